@@ -179,11 +179,7 @@ impl TryFrom<Up> for Report {
             Up::Prepared(m) => Self::Prepared(Prepared {
                 bad: bad_from_wire(m.bad),
                 checksums: m.checksums.into_iter().map(Checksum::new).collect(),
-                signatures: m
-                    .signatures
-                    .iter()
-                    .map(|of| Signature::from_bytes(of))
-                    .collect(),
+                signatures: Vec::from_iter(m.signatures.iter().map(|of| Signature::from_bytes(of))),
                 step: Duration::try_from_secs_f64(m.step_seconds).unwrap_or_default(),
             }),
             Up::Decoded(m) => Self::Decoded(Decoded {
@@ -191,9 +187,7 @@ impl TryFrom<Up> for Report {
                 checksums: m.checksums.into_iter().map(Checksum::new).collect(),
                 bad: bad_from_wire(m.bad),
             }),
-            Up::GroupReady(m) => Self::GroupReady {
-                generation: m.generation,
-            },
+            Up::GroupReady(v1::GroupReady { generation }) => Self::GroupReady { generation },
             Up::StepReport(m) => Self::Step(m.into()),
             Up::StateChecksum(m) => Self::Checksum(m.into()),
             Up::EpochReport(m) => Self::EpochDone(m.into()),
@@ -319,6 +313,7 @@ impl TryFrom<v1::SaveState> for SaveState {
 
 impl From<Assignment> for v1::Assignment {
     fn from(assignment: Assignment) -> Self {
+        let pairs = assignment.duplicates.into_iter();
         Self {
             generation: assignment.generation,
             rank: assignment.rank,
@@ -344,11 +339,7 @@ impl From<Assignment> for v1::Assignment {
             source: assignment.source,
             position: Some(assignment.position.into()),
             threads: assignment.threads,
-            duplicates: assignment
-                .duplicates
-                .into_iter()
-                .flat_map(<[u32; 2]>::from)
-                .collect(),
+            duplicates: pairs.flat_map(<[u32; 2]>::from).collect(),
         }
     }
 }
@@ -382,11 +373,7 @@ impl TryFrom<v1::Assignment> for Assignment {
             source: message.source,
             position: message.position.unwrap_or_default().into(),
             store: message.store,
-            duplicates: message
-                .duplicates
-                .chunks_exact(2)
-                .map(|pair| (pair[0], pair[1]))
-                .collect(),
+            duplicates: Vec::from_iter(message.duplicates.chunks_exact(2).map(|of| (of[0], of[1]))),
             threads: message.threads,
         })
     }
@@ -424,11 +411,8 @@ impl TryFrom<v1::EpochPlan> for EpochPlan {
         let steps = plan.local_counts.len();
         let samples: u64 = plan.local_counts.iter().map(|n| u64::from(*n)).sum();
         let mut counts = plan.local_counts.iter().zip(&plan.global_counts);
-        let weights = if plan.class_weights.is_empty() {
-            0
-        } else {
-            steps
-        };
+        let is_weighted = !plan.class_weights.is_empty();
+        let weights = if is_weighted { steps } else { 0 };
         let wrong = plan.global_counts.len() != steps
             || plan.neighbours.len() != steps
             || plan.lr_factors.len() != steps

@@ -199,10 +199,7 @@ impl Groups {
                     .and_modify(|(_, taken)| taken[fold] += images);
             }
         }
-        numbers
-            .iter()
-            .map(|group| chosen[*group as usize])
-            .collect()
+        Vec::from_iter(numbers.iter().map(|group| chosen[*group as usize]))
     }
 }
 
@@ -225,16 +222,8 @@ mod tests {
         };
         let mut groups = Groups::separate(400);
         let joined = groups.join_duplicates(&duplicates, &labels);
-        assert_eq!(
-            joined.pairs(),
-            [
-                chain(0..100),
-                chain(200..260),
-                chain(350..390),
-                chain(272..282)
-            ]
-            .concat()
-        );
+        let expected = [0..100, 200..260, 350..390, 272..282].map(chain).concat();
+        assert_eq!(joined.pairs(), expected);
         let firsts = [99, 194, 259, 349, 389].map(|image| groups.of(image));
         assert_eq!(firsts, [0, 194, 200, 349, 350]);
     }

@@ -34,12 +34,8 @@ impl Plane {
         let thumbnail = image.thumbnail();
         let plane: [f32; PIXELS] = from_fn(|at| {
             let (x, y) = (mirror(at % SIDE, 1), mirror(at / SIDE, 2));
-            thumbnail[if bits & 4 == 0 {
-                y * SIDE + x
-            } else {
-                x * SIDE + y
-            }]
-            .into()
+            let (x, y) = if bits & 4 == 0 { (x, y) } else { (y, x) };
+            thumbnail[y * SIDE + x].into()
         });
         Self(blur_and_transpose(&blur_and_transpose(&plane)))
     }

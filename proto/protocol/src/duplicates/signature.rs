@@ -45,14 +45,8 @@ impl Signature {
             [0, 1, 2].map(|of| cells().map(|(cell, by)| cell[of] * by).sum::<u64>() / total)
         };
         let [light, dark] = [0, 255].map(|from| mean(grey.map(|of| of.abs_diff(from).pow(2))));
-        let mut bytes = [0; Self::BYTES];
-        for (byte, value) in bytes
-            .iter_mut()
-            .zip(grey.into_iter().chain(light).chain(dark))
-        {
-            *byte = value as u8;
-        }
-        Self(Box::new(bytes))
+        let values = [&grey[..], &light, &dark].concat();
+        Self(Box::new(std::array::from_fn(|at| values[at] as u8)))
     }
 
     /// Returns `None` unless there are exactly [`Self::BYTES`] bytes.

@@ -3,27 +3,31 @@ use crate::SplitMix64;
 
 const SIZE: usize = 48;
 
+/// Returns the signature of a square image, given the colour at each index.
+fn image(size: usize, pixel: impl FnMut(usize) -> [u8; 3]) -> Option<Signature> {
+    let rgb: Vec<u8> = (0..size * size).flat_map(pixel).collect();
+    Some(Signature::of(&rgb, size))
+}
+
 /// Returns the signature of the smooth random scene `number`. `view` maps a position in the image to one in the
 /// scene, both from 0 to 1.
 fn photo(
     number: u64,
     size: usize,
     gain: f32,
-    view: impl Fn(f32, f32) -> (f32, f32),
+    view: fn(f32, f32) -> (f32, f32),
 ) -> Option<Signature> {
     let mut random = SplitMix64::keyed(&[number]);
     let mut uniform = || random.below(2000) as f32 / 1000.0 - 1.0;
     let waves = [0; 12].map(|_| [14.0 * uniform(), 14.0 * uniform(), 3.0 * uniform()]);
-    let pixel = |at: usize| {
+    image(size, |at| {
         let position = |of: usize| (of as f32 + 0.5) / size as f32;
         let (x, y) = view(position(at % size), position(at / size));
         let waves = waves
             .iter()
             .map(|[u, v, phase]| (u * x + v * y + phase).sin());
         [(gain * (120.0 + 14.0 * waves.sum::<f32>())) as u8; 3]
-    };
-    let rgb: Vec<u8> = (0..size * size).flat_map(pixel).collect();
-    Some(Signature::of(&rgb, size))
+    })
 }
 
 fn original(number: u64) -> Option<Signature> {
@@ -70,7 +74,7 @@ fn many_copies_of_one_image_form_one_group_with_a_pair_for_each() {
 
 #[test]
 fn blank_images_are_duplicates_only_in_the_same_colour() {
-    let blank = |rgb: [u8; 3], size: usize| Some(Signature::of(&rgb.repeat(size * size), size));
+    let blank = |rgb: [u8; 3], size: usize| image(size, |_| rgb);
     let images = [
         blank([9, 0, 0], 32),
         None,
@@ -88,10 +92,7 @@ fn images_that_all_look_alike_are_not_duplicates() {
         let mut random = SplitMix64::keyed(&[number]);
         let pixel =
             |at: usize| [(if at / 24 % 8 < 3 { 40 } else { 180 } + random.below(50)) as u8; 3];
-        Some(Signature::of(
-            &Vec::from_iter((0..24 * 24).flat_map(pixel)),
-            24,
-        ))
+        image(24, pixel)
     };
     let mut images: Vec<_> = (0..100).map(cell).collect();
     images.push(cell(7));
@@ -103,28 +104,20 @@ fn parts_under_a_fixed_camera_are_not_duplicates_across_classes() {
     // A disc in one of two positions, with sensor noise. Half of the discs have a faint scratch.
     let part = |number: usize| {
         let mut random = SplitMix64::keyed(&[number as u64]);
-        let pixel = |at: usize| {
+        image(SIZE, |at| {
             let (x, y) = (at % SIZE, at / SIZE);
             let on_disc = x.abs_diff(22 + number % 2).pow(2) + y.abs_diff(24).pow(2) < 300;
             let scratch = number >= 30 && x == number / 2 && (20..26).contains(&y);
             [40 + 140 * u8::from(on_disc) - 10 * u8::from(scratch) + random.below(6) as u8; 3]
-        };
-        Some(Signature::of(
-            &Vec::from_iter((0..SIZE * SIZE).flat_map(pixel)),
-            SIZE,
-        ))
+        })
     };
     let parts = Vec::from_iter((0..60).chain([59]).map(part));
     let labels = Vec::from_iter((0..61).map(|number| u32::from(number >= 30)));
     let found = Duplicates::find(&parts, &labels).without_chains(&labels);
     assert_eq!(found.identical, [(59, 60)]);
     let pairs = found.pairs();
-    assert!(
-        pairs
-            .iter()
-            .all(|(one, other)| (*one < 30) == (*other < 30)),
-        "{pairs:?}"
-    );
+    let same_class = |(one, other): &Pair| (*one < 30) == (*other < 30);
+    assert!(pairs.iter().all(same_class), "{pairs:?}");
     assert!(pairs.len() < 20, "{pairs:?}");
 }
 

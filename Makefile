@@ -18,8 +18,7 @@ WHEELS := $(shell nvidia-smi -L >/dev/null 2>&1 && echo cuda || echo cpu)
 STAMP := .venv/$(WHEELS)-$(subst ==,-,$(TORCH)).stamp
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 BUILD := cargo build --release --locked -p coordinator -p worker
-# All but the generator of the contract's code.
-TESTED := --release --locked --workspace --exclude proto-generate
+TESTED := --release --locked --workspace
 ARGS ?=
 # The Python tools share the package tests/tools.
 TOOLS := PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$(CURDIR)/tests"
@@ -297,8 +296,8 @@ $(BENCH_STAMP): tests/bench/requirements.txt
 	touch $@
 
 .PHONY: proto
-proto: ## Generate the Rust code of proto/trainer/v1/trainer.proto
-	cargo run --release --locked --quiet -p proto-generate -- proto/src
+proto: ## Generate the Rust code of proto/trainer/v1/trainer.proto, as every build does
+	cargo check --release --locked -p proto
 
 .PHONY: reference
 reference: setup ## Generate docs/reference from the flags, metrics and exit codes in the source

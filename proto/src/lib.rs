@@ -1,4 +1,4 @@
-//! The gRPC contract, generated from `trainer/v1/trainer.proto` by `make proto`, and the constants that the
+//! The gRPC contract, generated from `trainer/v1/trainer.proto`, and the constants that the
 //! coordinator and the workers must agree on, such as the protocol version and the size limits.
 
 mod convert;
@@ -11,7 +11,7 @@ mod convert;
     reason = "generated; the .proto file documents them"
 )]
 pub mod v1 {
-    include!("trainer.v1.rs");
+    tonic::include_proto!("trainer.v1");
 }
 
 /// The protocol version, checked in `Register`. Increase it with every change that an older peer would
@@ -52,16 +52,4 @@ pub fn file_entries(files: &[protocol::DataFile], first: usize) -> Vec<v1::FileE
         .take(FILES_IN_MESSAGE)
         .take_while(has_room);
     files.cloned().map(Into::into).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use sha2::{Digest, Sha256};
-
-    #[test]
-    fn the_generated_code_is_that_of_the_contract() {
-        let digest = Sha256::digest(include_bytes!("../trainer/v1/trainer.proto"));
-        let generated = include_str!("trainer.v1.sha256");
-        assert_eq!(format!("{digest:x}"), generated, "run `make proto`");
-    }
 }

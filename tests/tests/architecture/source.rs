@@ -37,9 +37,7 @@ pub(crate) fn root() -> PathBuf {
 
 /// Every Rust file of the workspace.
 pub(crate) fn files() -> Vec<File> {
-    let mut paths = files_ending_in("rs");
-    // This file is generated.
-    paths.retain(|path| !path.ends_with("proto/src/trainer.v1.rs"));
+    let paths = files_ending_in("rs");
     paths.iter().map(|path| read(&root(), path)).collect()
 }
 
@@ -81,9 +79,7 @@ fn crate_roots() -> Vec<(Name, PathBuf)> {
     let mut roots = Vec::new();
     for package in metadata["packages"].as_array().expect("a list") {
         let mut targets = package["targets"].as_array().expect("a list").iter();
-        let is_product = package["name"] != "integration-tests"
-            && package["name"] != "zip"
-            && package["name"] != "proto-generate";
+        let is_product = package["name"] != "integration-tests" && package["name"] != "zip";
         if let Some(library) = targets.find(|target| is_product && target["kind"][0] == "lib") {
             let [name, path] = ["name", "src_path"].map(|key| library[key].as_str().expect("text"));
             let main = Path::new(path).with_file_name("main.rs");

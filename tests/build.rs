@@ -19,6 +19,10 @@ const NCCL: [&str; 3] = ["nccl.cc", "trace.cc", "real/device.cc"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=fakegpu");
+    // Clippy links nothing, and would compile the C++ code a second time.
+    if cfg!(clippy) {
+        return Ok(());
+    }
     println!("cargo:rerun-if-env-changed=LIBTORCH");
     let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?);
     let Some(build) = compiler()? else {

@@ -16,6 +16,11 @@ const NCCL_LIBRARY: &str = "libc10d_nccl.so";
 
 fn main() -> Result<(), BuildError> {
     println!("cargo:rerun-if-changed=csrc");
+    // Clippy links nothing, and would compile the C++ code a second time.
+    if cfg!(clippy) {
+        println!("cargo:rustc-env=C10D_NCCL_BUILT=");
+        return Ok(());
+    }
     let libtorch = build::libtorch()?;
     let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?);
     let mut shim = compiler(&libtorch);

@@ -47,6 +47,10 @@ const X86_64: [InstructionSet; 2] = [
 
 fn main() -> Result<(), BuildError> {
     println!("cargo:rerun-if-changed=csrc");
+    // Clippy links nothing, and would compile the C++ code a second time.
+    if cfg!(clippy) {
+        return Ok(());
+    }
     let libtorch = build::libtorch()?;
     let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?);
     let mut shim = build::compiler(&libtorch);

@@ -211,8 +211,13 @@ impl Overlapped {
         mut loss: impl FnMut(&P) -> Result<Tensor, TrainError>,
     ) -> Result<Rc<Tensor>, TrainError> {
         self.begun = false;
-        // Zero in place, so that the gradients remain views of the reducer's buckets.
-        replica.optimizer.zero_grad().map_err(internal)?;
+        // The reducer scales a new gradient as it copies it into its bucket, which saves a CPU two passes over memory.
+        // But it then multiplies by a reciprocal, which equals its usual division only for a power of two.
+        let reset = match (replica.device(), self.group.world_size().is_power_of_two()) {
+            (Device::Cpu, true) if micro_batches.len() == 1 => replica.optimizer.clear_grad(),
+            _ => replica.optimizer.zero_grad(),
+        };
+        reset.map_err(internal)?;
         kernels::zero_grads(std::slice::from_ref(&self.loss_carrier)).map_err(internal)?;
         self.reducer.prepare_for_forward().map_err(collective)?;
         let (last, before) = micro_batches

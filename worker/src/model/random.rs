@@ -34,14 +34,13 @@ impl Generator {
     /// Returns `count` uniform values in `(0, 1]`. Each is a multiple of 2⁻²⁴ and so exact in float32. The
     /// upper 48 bits of one draw yield two values.
     fn unit(&mut self, count: usize) -> Tensor {
-        let mut values = vec![0f32; count];
-        for pair in values.chunks_mut(2) {
+        let scaled = |bits: u64| ((bits as i32 & 0xff_ffff) + 1) as f32 / (1 << 24) as f32;
+        let mut pairs = vec![[0f32; 2]; count.div_ceil(2)];
+        for pair in &mut pairs {
             let bits = self.0.next_u64();
-            for (value, shift) in pair.iter_mut().zip([40, 16]) {
-                *value = ((bits >> shift & 0xff_ffff) + 1) as f32 / (1u32 << 24) as f32;
-            }
+            *pair = [scaled(bits >> 40), scaled(bits >> 16)];
         }
-        Tensor::from_slice(&values)
+        Tensor::from_slice(&pairs.as_flattened()[..count])
     }
 }
 

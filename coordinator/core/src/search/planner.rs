@@ -47,6 +47,9 @@ const PREFERENCE_MARGIN: f64 = 1.15;
 /// The factor by which a flip must raise the loss of a probe to be left out. It is small, because pretrained features
 /// hardly change under a horizontal flip, even where the flip changes the class.
 const FLIP_MARGIN: f64 = 1.05;
+/// The fewest epochs at which upright images, which a vertical flip harms, are flipped horizontally. A probe can miss
+/// that this changes a class, such as a character's, and shorter runs gain too little for that risk.
+const UPRIGHT_FLIP_EPOCHS: u32 = 10;
 
 /// Returns the trials that the search needs next, or its choice.
 pub fn next(space: &Space, job: &Job, results: &[TrialResult]) -> Step {
@@ -251,10 +254,9 @@ impl Planner<'_> {
         let losses = score.flipped_losses.unwrap_or([f64::NAN; 2]);
         let [hflip, vflip] = losses.map(|flipped| !is_below(score.loss, flipped, FLIP_MARGIN));
         for tuning in arms.iter_mut().flat_map(|arm| &mut arm.fine_tuning) {
-            (tuning.hflip, tuning.vflip) = (
-                hflip && space.constraints.tunes_hflip,
-                vflip && space.constraints.tunes_vflip,
-            );
+            let pays = vflip || tuning.epochs >= UPRIGHT_FLIP_EPOCHS;
+            tuning.hflip = hflip && pays && space.constraints.tunes_hflip;
+            tuning.vflip = vflip && space.constraints.tunes_vflip;
         }
         Some(arms)
     }

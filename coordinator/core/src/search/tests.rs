@@ -115,19 +115,25 @@ fn tuning_gives(tuned: f64) -> impl Fn(&Choice) -> f64 {
 }
 
 #[test]
-fn fine_tuning_is_chosen_only_if_it_beats_the_probe_and_gets_the_harmless_flips() {
+fn fine_tuning_is_chosen_only_if_it_beats_the_probe() {
     let (tuned, _) = search(&space(), &JOB, IN_ORDER, tuning_gives(0.5));
-    let tuning = tuned.fine_tuning.unwrap();
-    assert_eq!(
-        (&*tuned.model, tuned.image_size, tuning.hflip, tuning.vflip),
-        ("large", 64, true, false)
-    );
+    assert!(tuned.fine_tuning.is_some());
+    assert_eq!((&*tuned.model, tuned.image_size), ("large", 64));
     for loss in [3.0, f64::NAN] {
         let (probe, _) = search(&space(), &JOB, IN_ORDER, tuning_gives(loss));
         assert_eq!(
             (&*probe.model, probe.image_size, probe.fine_tuning),
             ("large", 224, None)
         );
+    }
+}
+
+#[test]
+fn upright_images_are_flipped_horizontally_only_in_long_runs() {
+    for (job, hflip) in [(JOB, false), (ON_GPU, true)] {
+        let (tuned, _) = search(&space(), &job, IN_ORDER, tuning_gives(0.5));
+        let tuning = tuned.fine_tuning.unwrap();
+        assert_eq!((tuning.hflip, tuning.vflip), (hflip, false));
     }
 }
 

@@ -18,7 +18,7 @@ mkdirSync(screenshots, { recursive: true });
 const run = new Run();
 const browser = await launch();
 try {
-  await run.start(programs, ["--metrics-linger=600", "--epochs=6"]);
+  await run.start(programs, ["--metrics-linger=600", "--epochs=4"]);
   const { page, errors } = await open(browser, run.url);
   await page.goto(run.url);
   const text = (id) => page.locator(`#${id}`).textContent();
@@ -57,6 +57,7 @@ try {
     assert.match(await text("events"), /Resumed/);
     await eventually("training", async () => (await text("state")) === "Training");
   });
+  const real = await run.status();
 
   await step("the keyboard reaches all controls in reading order", async () => {
     await page.evaluate(() => document.activeElement.blur());
@@ -95,7 +96,6 @@ try {
     await page.setViewportSize({ width: 1180, height: 900 });
   });
 
-  const real = await run.status();
   for (const [name, status] of Object.entries(states(real))) {
     await step(`a run that is ${name}`, async () => {
       const other = await open(browser, run.url);

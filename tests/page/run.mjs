@@ -31,7 +31,7 @@ export class Run {
     const place = ["--metrics-listen", this.#address ?? "127.0.0.1:0"];
     const what = resumed
       ? ["--resume", this.directory]
-      : ["--workers=2", "--data=demo", "--model=resnet18", "--run-dir", this.directory, "--threads-per-worker=1"];
+      : ["--workers=2", "--data=demo", "--run-dir", this.directory, "--threads-per-worker=1"];
     const worker = ["--worker-binary", programs.worker];
     this.output = "";
     const child = spawn(programs.coordinator, [...what, ...place, ...worker, ...flags], {

@@ -18,7 +18,7 @@ mkdirSync(screenshots, { recursive: true });
 const run = new Run();
 const browser = await launch();
 try {
-  await run.start(programs, ["--metrics-linger=600", "--epochs=4"]);
+  await run.start(programs, ["--metrics-linger=600", "--epochs=5"]);
   const { page, errors } = await open(browser, run.url);
   await page.goto(run.url);
   const text = (id) => page.locator(`#${id}`).textContent();

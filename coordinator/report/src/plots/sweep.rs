@@ -63,7 +63,7 @@ pub fn render(sweep: &Sweep) -> anyhow::Result<Vec<u8>> {
             .axis_desc_style(font(16, INK)?)
             .x_label_formatter(&|lr| format!("{lr:e}"))
             .x_desc("learning rate of the head (log scale)")
-            .y_desc("training loss (nats)")
+            .y_desc("training loss")
             .draw()?;
         let inside = |loss: f64| loss.min(range.end);
         let points = sweep.steps.iter().zip(losses);

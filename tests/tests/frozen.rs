@@ -77,6 +77,7 @@ fn ghost_batch_norm_gives_the_same_weights_and_statistics_however_the_batch_is_d
     };
     let alone = weights(1, &[]);
     let distance = |other: Vec<f32>| {
+        assert!(other.iter().all(|weight| weight.is_finite()));
         let apart = |(one, other): (&f32, f32)| (one - other).abs() / one.abs().max(1.0);
         alone.iter().zip(other).map(apart).fold(0.0, f32::max)
     };

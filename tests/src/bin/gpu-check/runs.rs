@@ -66,6 +66,7 @@ pub(crate) fn apart(ended: &Ended, expected: Option<&Ended>, keys: &[&str]) -> f
         };
         assert_eq!(losses.len(), expected.len(), "the number of epochs");
         for (a, b) in losses.iter().zip(expected) {
+            assert!(a.is_finite(), "{key} is {a}");
             largest = largest.max((a - b).abs());
         }
     }

@@ -72,7 +72,7 @@ pub struct WorkerView {
     pub step: u64,
     /// The worker's fraction of each global batch, from 0 to 1.
     pub batch_share: Option<f64>,
-    /// The worker's median compute time per step, divided by the median of all ranks. `None` until every rank
+    /// The worker's median compute time per step, divided by the median of all ranks. `None` until the worker
     /// has completed a step.
     pub straggler_ratio: Option<f64>,
     /// The Unix time of the worker's last heartbeat.

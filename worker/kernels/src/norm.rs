@@ -7,7 +7,7 @@ use std::ffi::CStr;
 use tch::Tensor;
 
 use crate::error::Error;
-use crate::ffi;
+use crate::ffi::{self, pointer};
 use crate::fused::Activation;
 use crate::ranks::Ranks;
 
@@ -32,7 +32,7 @@ pub fn batch_norm_instruction_set() -> String {
     name.to_string_lossy().into_owned()
 }
 
-/// A BatchNorm layer, like `torch.nn.BatchNorm2d`. Its tensors are float32 `[C]` on the CPU.
+/// A BatchNorm layer, like `torch.nn.BatchNorm2d`. Its tensors are float32 `[C]` on the input's device.
 ///
 /// The fused methods take non-empty float32 or bfloat16 activations `[N, C, H, W]` on the CPU. C must be a
 /// multiple of 16, and batch statistics need more than one value per channel. They compute in float32 and
@@ -47,7 +47,7 @@ pub struct BatchNorm<'a> {
     /// The running mean.
     pub running_mean: &'a Tensor,
     /// The running, unbiased variance.
-    pub running_variance: &'a Tensor,
+    pub running_var: &'a Tensor,
     /// The weight of each batch in the running statistics, from 0 to 1, as in PyTorch.
     pub momentum: f64,
     /// The constant added to the variance for numerical stability.
@@ -73,13 +73,7 @@ impl BatchNorm<'_> {
         // SAFETY: the input, the layer's tensors and the residual, unless null, are alive
         // for the call; `out` is writable. The shim checks types, shapes and devices.
         ffi::new_tensor(OPERATION, |out| unsafe {
-            ffi::kernels_batch_norm(
-                ffi::pointer(input),
-                &layer,
-                residual,
-                activation as i32,
-                out,
-            )
+            ffi::kernels_batch_norm(pointer(input), &layer, residual, activation as i32, out)
         })
     }
 
@@ -98,7 +92,7 @@ impl BatchNorm<'_> {
         // SAFETY: the input and the layer's tensors are alive for the call; `out` is
         // writable. The shim checks types, shapes and devices.
         ffi::new_tensor(OPERATION, |out| unsafe {
-            ffi::kernels_batch_norm_relu_max_pool(ffi::pointer(input), &layer, out)
+            ffi::kernels_batch_norm_relu_max_pool(pointer(input), &layer, out)
         })
     }
 
@@ -113,16 +107,16 @@ impl BatchNorm<'_> {
         // SAFETY: the input, the layer's tensors and the ranks are alive for the call; `out` is
         // writable. The shim retains the ranks for the backward pass.
         ffi::new_tensor(OPERATION, |out| unsafe {
-            ffi::kernels_batch_norm_of_ranks(ffi::pointer(input), &layer, out)
+            ffi::kernels_batch_norm_of_ranks(pointer(input), &layer, out)
         })
     }
 
     fn layer(&self, statistics: Statistics<'_>, ranks: Option<&ffi::NormRanks>) -> ffi::NormLayer {
         ffi::NormLayer {
-            weight: ffi::pointer(self.weight),
-            bias: ffi::pointer(self.bias),
-            running_mean: ffi::pointer(self.running_mean),
-            running_variance: ffi::pointer(self.running_variance),
+            weight: pointer(self.weight),
+            bias: pointer(self.bias),
+            running_mean: pointer(self.running_mean),
+            running_variance: pointer(self.running_var),
             batch: i32::from(!matches!(statistics, Statistics::Running)),
             ranks: ranks.map_or(std::ptr::null(), std::ptr::from_ref),
             momentum: self.momentum,

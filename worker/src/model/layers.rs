@@ -3,7 +3,7 @@
 //! All activations are `[B, C, H, W]`, and channels_last if the input is. A sequence of tokens is `[B, C, 1, T]`, which
 //! in that format has the memory layout of `[B, T, C]`.
 
-use kernels::{Error, winograd};
+use kernels::{BatchNorm, Error, winograd};
 use models::Layer;
 use models::layer::{
     Activation, Attention, Conv, ConvBn, LayerNorm, Linear, ResNetBlock, SqueezeExcite, Tokens,
@@ -12,7 +12,7 @@ use settings::training::Convolution;
 use tch::{Device, Tensor};
 
 use super::exported;
-use super::norm::{MOMENTUM, Norm, Then};
+use super::norm::{MOMENTUM, Then, batch_norm};
 use super::pass::Forward;
 
 impl<'a> Forward<'a> {
@@ -78,8 +78,8 @@ impl<'a> Forward<'a> {
         self.conv(conv, Some(self.get(&conv.name, "bias")), x)
     }
 
-    pub(super) fn norm(self, ConvBn { norm, .. }: &ConvBn) -> Norm<'a> {
-        Norm {
+    pub(super) fn norm(self, ConvBn { norm, .. }: &ConvBn) -> BatchNorm<'a> {
+        BatchNorm {
             weight: self.get(norm, "weight"),
             bias: self.get(norm, "bias"),
             running_mean: self.get(norm, "running_mean"),
@@ -91,7 +91,7 @@ impl<'a> Forward<'a> {
 
     fn conv_bn(self, layer: &ConvBn, x: &Tensor) -> Result<Tensor, Error> {
         let (x, norm) = (self.conv_without_bias(&layer.conv, x)?, self.norm(layer));
-        let forward = |then| norm.forward(&x, then, self.statistics);
+        let forward = |then| batch_norm(norm, &x, then, self.statistics);
         match layer.activation {
             _ if layer.max_pool => forward(Then::ReluMaxPool),
             None => forward(Then::Nothing),
@@ -115,7 +115,7 @@ impl<'a> Forward<'a> {
             Some(conv) => self.conv_bn(conv, x)?,
         };
         let norm = self.norm(&block.last);
-        norm.forward(&out, Then::AddRelu(&shortcut), self.statistics)
+        batch_norm(norm, &out, Then::AddRelu(&shortcut), self.statistics)
     }
 
     fn squeeze_excite(self, layer: &SqueezeExcite, x: &Tensor) -> Tensor {
@@ -142,10 +142,8 @@ impl<'a> Forward<'a> {
 
     /// Applies multi-head self-attention to tokens `[B, 1, T, C]`.
     fn attention(self, layer: &Attention, x: &Tensor) -> Tensor {
-        self.linear(
-            &layer.projection,
-            &attend(&self.linear(&layer.qkv, x), layer.heads),
-        )
+        let heads = attend(&self.linear(&layer.qkv, x), layer.heads);
+        self.linear(&layer.projection, &heads)
     }
 }
 

@@ -93,11 +93,9 @@ impl Network {
 
     /// Sets the algorithms with which a CPU computes in float32.
     #[must_use]
-    pub fn with_convolution(self, convolution: Convolution) -> Self {
-        Self {
-            convolution,
-            ..self
-        }
+    pub fn with_convolution(mut self, convolution: Convolution) -> Self {
+        self.convolution = convolution;
+        self
     }
 
     pub fn convolution(&self) -> Convolution {
@@ -158,9 +156,8 @@ impl Network {
         mode: Statistics<'_>,
     ) -> Result<Tensor, Error> {
         let stages = frozen..self.architecture.stages.len();
-        Ok(self
-            .backbone(stages, inputs, self.pass(mode))?
-            .flatten(1, -1))
+        let features = self.backbone(stages, inputs, self.pass(mode))?;
+        Ok(features.flatten(1, -1))
     }
 
     /// Applies the classifier to `features` and returns float32 logits.
@@ -278,9 +275,8 @@ impl Network {
     }
 
     fn pass<'a>(&'a self, statistics: Statistics<'a>) -> Forward<'a> {
-        let tensors = &self.tensors;
         Forward {
-            tensors,
+            tensors: &self.tensors,
             constants: &self.constants,
             keys: None,
             statistics,

@@ -43,144 +43,116 @@ pub(super) enum Then<'a> {
     Hardswish,
 }
 
-/// The parameters and buffers of one BatchNorm layer, each `[C]` and on the same device.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Norm<'a> {
-    pub(super) weight: &'a Tensor,
-    pub(super) bias: &'a Tensor,
-    pub(super) running_mean: &'a Tensor,
-    pub(super) running_var: &'a Tensor,
-    pub(super) momentum: f64,
-    pub(super) epsilon: f64,
+/// Returns `then(norm(x))`.
+pub(super) fn batch_norm(
+    norm: BatchNorm,
+    x: &Tensor,
+    then: Then,
+    mode: Statistics,
+) -> Result<Tensor, Error> {
+    let mode = match mode {
+        Statistics::Ghost { before } => return each_group(norm, x, then, before),
+        Statistics::Batch => kernels::Statistics::Batch,
+        Statistics::AllRanks(ranks) => kernels::Statistics::AllRanks(ranks),
+        Statistics::Running => kernels::Statistics::Running,
+    };
+    if has_kernel(x) {
+        return match then {
+            Then::Nothing => norm.forward(x, None, mode, Identity),
+            Then::Relu => norm.forward(x, None, mode, Activation::Relu),
+            Then::AddRelu(shortcut) => norm.forward(x, Some(shortcut), mode, Activation::Relu),
+            Then::ReluMaxPool => norm.forward_relu_max_pool(x, mode),
+            Then::Silu => norm.forward(x, None, mode, Activation::Silu),
+            Then::Hardswish => norm.forward(x, None, mode, Activation::Hardswish),
+        };
+    }
+    let mut y = normalise(norm, x, mode)?;
+    Ok(match then {
+        Then::Nothing => y,
+        Then::Relu => y.relu_(),
+        Then::AddRelu(shortcut) => y.g_add_(shortcut).relu_(),
+        Then::ReluMaxPool => y.relu_().max_pool2d([3, 3], [2, 2], [1, 1], [1, 1], false),
+        Then::Silu => y.silu(),
+        Then::Hardswish => y.hardswish(),
+    })
 }
 
-impl Norm<'_> {
-    /// Returns `then(norm(x))`.
-    pub(super) fn forward(
-        &self,
-        x: &Tensor,
-        then: Then<'_>,
-        mode: Statistics<'_>,
-    ) -> Result<Tensor, Error> {
-        let mode = match mode {
-            Statistics::Ghost { before } => return self.each_group(x, then, before),
-            Statistics::Batch => kernels::Statistics::Batch,
-            Statistics::AllRanks(ranks) => kernels::Statistics::AllRanks(ranks),
-            Statistics::Running => kernels::Statistics::Running,
-        };
-        if let Some(fused) = self.fused(x) {
-            return match then {
-                Then::Nothing => fused.forward(x, None, mode, Identity),
-                Then::Relu => fused.forward(x, None, mode, Activation::Relu),
-                Then::AddRelu(shortcut) => fused.forward(x, Some(shortcut), mode, Activation::Relu),
-                Then::ReluMaxPool => fused.forward_relu_max_pool(x, mode),
-                Then::Silu => fused.forward(x, None, mode, Activation::Silu),
-                Then::Hardswish => fused.forward(x, None, mode, Activation::Hardswish),
+/// Normalizes each ghost group as a batch. A momentum of 1 / n for the n-th group makes the running statistics
+/// their mean.
+fn each_group(norm: BatchNorm, x: &Tensor, then: Then, before: usize) -> Result<Tensor, Error> {
+    let nth = |group: usize| BatchNorm {
+        momentum: 1.0 / (before + group + 1) as f64,
+        ..norm
+    };
+    let length = x.size()[0] as usize;
+    let size = |group| Grouping::GHOST.samples(length, group..group + 1).len() as i64;
+    let sizes = Vec::from_iter((0..Grouping::GHOST.count(length)).map(size));
+    if sizes.len() <= 1 {
+        return batch_norm(nth(0), x, then, Statistics::Batch);
+    }
+    let shortcuts = match then {
+        Then::AddRelu(shortcut) => shortcut.split_with_sizes(&sizes, 0),
+        _ => Vec::new(),
+    };
+    let groups = x.split_with_sizes(&sizes, 0);
+    let outputs = groups.iter().enumerate().map(|(group, x)| {
+        let then = shortcuts.get(group).map_or(then, Then::AddRelu);
+        batch_norm(nth(group), x, then, Statistics::Batch)
+    });
+    Ok(Tensor::cat(&outputs.collect::<Result<Vec<_>, _>>()?, 0))
+}
+
+/// Returns whether the fused kernel supports `x`: a non-empty fp32 or bf16 CPU tensor with a suitable channel count.
+fn has_kernel(x: &Tensor) -> bool {
+    let kind = matches!(x.kind(), Kind::Float | Kind::BFloat16);
+    x.device() == Device::Cpu && kind && x.numel() > 0 && x.size()[1] % CHANNEL_UNIT == 0
+}
+
+/// Runs the fused kernel with the channels zero-padded. On a CPU, only that kernel supports synchronized
+/// BatchNorm.
+fn padded(norm: BatchNorm, x: &Tensor, mode: kernels::Statistics) -> Result<Tensor, Error> {
+    let channels = x.size()[1];
+    let extra = (-channels).rem_euclid(CHANNEL_UNIT);
+    let tensors = [norm.weight, norm.bias, norm.running_mean, norm.running_var];
+    let [weight, bias, mean, variance] = &tensors.map(|of| of.constant_pad_nd([0, extra]));
+    let padded = BatchNorm {
+        weight,
+        bias,
+        running_mean: mean,
+        running_var: variance,
+        ..norm
+    };
+    let x = x.constant_pad_nd([0, 0, 0, 0, 0, extra]);
+    let output = padded.forward(&x, None, mode, Identity)?;
+    for (own, updated) in [(norm.running_mean, mean), (norm.running_var, variance)] {
+        own.shallow_clone().copy_(&updated.narrow(0, 0, channels));
+    }
+    // Copy, because the kernel saves its output for the backward pass.
+    Ok(output.narrow(1, 0, channels).copy())
+}
+
+/// Applies BatchNorm without fusing. The result may be changed in place, because autograd saves only the
+/// input.
+fn normalise(norm: BatchNorm, x: &Tensor, mode: kernels::Statistics) -> Result<Tensor, Error> {
+    let batch = match mode {
+        kernels::Statistics::AllRanks(_) if x.device() == Device::Cpu => {
+            return match x.kind() {
+                Kind::Half => Ok(padded(norm, &x.to_kind(Kind::Float), mode)?.to_kind(Kind::Half)),
+                _ => padded(norm, x, mode),
             };
         }
-        let mut y = self.normalise(x, mode)?;
-        Ok(match then {
-            Then::Nothing => y,
-            Then::Relu => y.relu_(),
-            Then::AddRelu(shortcut) => y.g_add_(shortcut).relu_(),
-            Then::ReluMaxPool => y.relu_().max_pool2d([3, 3], [2, 2], [1, 1], [1, 1], false),
-            Then::Silu => y.silu(),
-            Then::Hardswish => y.hardswish(),
-        })
-    }
-
-    /// Normalizes each ghost group as a batch. A momentum of 1 / n for the n-th group makes the running statistics
-    /// their mean.
-    fn each_group(&self, x: &Tensor, then: Then<'_>, before: usize) -> Result<Tensor, Error> {
-        let nth = |group: usize| Self {
-            momentum: 1.0 / (before + group + 1) as f64,
-            ..*self
-        };
-        let length = x.size()[0] as usize;
-        let size = |group| Grouping::GHOST.samples(length, group..group + 1).len() as i64;
-        let sizes = Vec::from_iter((0..Grouping::GHOST.count(length)).map(size));
-        if sizes.len() <= 1 {
-            return nth(0).forward(x, then, Statistics::Batch);
-        }
-        let shortcuts = match then {
-            Then::AddRelu(shortcut) => shortcut.split_with_sizes(&sizes, 0),
-            _ => Vec::new(),
-        };
-        let groups = x.split_with_sizes(&sizes, 0);
-        let outputs = groups.iter().enumerate().map(|(group, x)| {
-            let then = shortcuts.get(group).map_or(then, Then::AddRelu);
-            nth(group).forward(x, then, Statistics::Batch)
-        });
-        Ok(Tensor::cat(&outputs.collect::<Result<Vec<_>, _>>()?, 0))
-    }
-
-    /// Returns the fused kernel if it supports `x`: a non-empty fp32 or bf16 CPU tensor with a suitable
-    /// channel count.
-    fn fused(&self, x: &Tensor) -> Option<BatchNorm<'_>> {
-        let kind = matches!(x.kind(), Kind::Float | Kind::BFloat16);
-        let fits = x.numel() > 0 && x.size()[1] % CHANNEL_UNIT == 0;
-        (x.device() == Device::Cpu && kind && fits).then_some(self.layer())
-    }
-
-    fn layer(&self) -> BatchNorm<'_> {
-        BatchNorm {
-            weight: self.weight,
-            bias: self.bias,
-            running_mean: self.running_mean,
-            running_variance: self.running_var,
-            momentum: self.momentum,
-            epsilon: self.epsilon,
-        }
-    }
-
-    /// Runs the fused kernel with the channels zero-padded. On a CPU, only that kernel supports synchronized
-    /// BatchNorm.
-    fn padded(&self, x: &Tensor, mode: kernels::Statistics<'_>) -> Result<Tensor, Error> {
-        let channels = x.size()[1];
-        let extra = (-channels).rem_euclid(CHANNEL_UNIT);
-        let tensors = [self.weight, self.bias, self.running_mean, self.running_var];
-        let [weight, bias, mean, variance] = &tensors.map(|of| of.constant_pad_nd([0, extra]));
-        let padded = BatchNorm {
-            weight,
-            bias,
-            running_mean: mean,
-            running_variance: variance,
-            ..self.layer()
-        };
-        let x = x.constant_pad_nd([0, 0, 0, 0, 0, extra]);
-        let output = padded.forward(&x, None, mode, Identity)?;
-        for (own, updated) in [(self.running_mean, mean), (self.running_var, variance)] {
-            own.shallow_clone().copy_(&updated.narrow(0, 0, channels));
-        }
-        // Copy, because the kernel saves its output for the backward pass.
-        Ok(output.narrow(1, 0, channels).copy())
-    }
-
-    /// Applies BatchNorm without fusing. The result may be changed in place, because autograd saves only the
-    /// input.
-    fn normalise(&self, x: &Tensor, mode: kernels::Statistics<'_>) -> Result<Tensor, Error> {
-        let batch = match mode {
-            kernels::Statistics::AllRanks(_) if x.device() == Device::Cpu => {
-                return match x.kind() {
-                    Kind::Half => Ok(self
-                        .padded(&x.to_kind(Kind::Float), mode)?
-                        .to_kind(Kind::Half)),
-                    _ => self.padded(x, mode),
-                };
-            }
-            kernels::Statistics::AllRanks(ranks) => return self.layer().forward_sync(x, ranks),
-            kernels::Statistics::Batch => true,
-            kernels::Statistics::Running => false,
-        };
-        Ok(x.batch_norm(
-            Some(self.weight),
-            Some(self.bias),
-            Some(self.running_mean),
-            Some(self.running_var),
-            batch,
-            self.momentum,
-            self.epsilon,
-            true,
-        ))
-    }
+        kernels::Statistics::AllRanks(ranks) => return norm.forward_sync(x, ranks),
+        kernels::Statistics::Batch => true,
+        kernels::Statistics::Running => false,
+    };
+    Ok(x.batch_norm(
+        Some(norm.weight),
+        Some(norm.bias),
+        Some(norm.running_mean),
+        Some(norm.running_var),
+        batch,
+        norm.momentum,
+        norm.epsilon,
+        true,
+    ))
 }

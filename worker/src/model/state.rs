@@ -19,28 +19,17 @@ pub enum LoadError {
     Plan(String),
     #[error(transparent)]
     Unusable(#[from] Unusable),
-    /// libtorch could not copy a tensor.
-    #[error("cannot copy {name}: {source}")]
-    Copy {
-        name: String,
-        /// The error from libtorch.
-        source: TchError,
-    },
+    /// libtorch could not copy the named tensor.
+    #[error("cannot copy {0}: {1}")]
+    Copy(String, #[source] TchError),
 }
 
 pub(super) fn shapes(entries: &[(String, Tensor)]) -> Shapes {
-    let entries = entries.iter();
-    entries
-        .map(|(name, tensor)| (name.clone(), shape(tensor)))
-        .collect()
+    Shapes::from_iter(entries.iter().map(|(name, of)| (name.clone(), shape(of))))
 }
 
-fn shape(tensor: &Tensor) -> Vec<usize> {
-    tensor
-        .size()
-        .into_iter()
-        .map(|size| size as usize)
-        .collect()
+pub(super) fn shape(tensor: &Tensor) -> Vec<usize> {
+    tensor.size().iter().map(|size| *size as usize).collect()
 }
 
 /// Copies every entry into the target with the same name, keeping the target's dtype, device and strides.
@@ -62,13 +51,8 @@ pub(crate) fn overwrite(
             // Skip an entry that shares its memory with the target.
             let other = |entry: &&Tensor| entry.data_ptr() != target.data_ptr();
             if let Some(entry) = entries.get(name).filter(other) {
-                target
-                    .shallow_clone()
-                    .f_copy_(entry)
-                    .map_err(|source| LoadError::Copy {
-                        name: name.clone(),
-                        source,
-                    })?;
+                let copied = target.shallow_clone().f_copy_(entry);
+                copied.map_err(|error| LoadError::Copy(name.clone(), error))?;
             }
         }
         Ok(())

@@ -70,15 +70,9 @@ pub(super) fn stage(
         [batch, ..] => batch == frame.batch && !is_last,
         [] => false,
     };
-    let output = frame.slots[nodes.len()]
-        .first()
-        .filter(|output| fits(output));
-    output.map(Tensor::shallow_clone).ok_or_else(|| {
-        failed(format!(
-            "the output of `{}` has an unexpected shape",
-            stage.name
-        ))
-    })
+    let (name, output) = (&stage.name, frame.slots[nodes.len()].first());
+    let output = output.map(Tensor::shallow_clone).filter(fits);
+    output.ok_or_else(|| failed(format!("the output of `{name}` has an unexpected shape")))
 }
 
 /// The state of one stage's forward pass.

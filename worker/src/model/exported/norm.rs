@@ -6,7 +6,7 @@ use kernels::operators::Value;
 use models::graph::Fusion;
 use tch::{TchError, Tensor};
 
-use crate::model::norm::{Norm, Statistics, Then};
+use crate::model::norm::{Statistics, Then, batch_norm};
 use crate::model::pass::Forward;
 
 /// Returns the result of `batch_norm` and of the operators that are fused with it, for `batch` samples.
@@ -31,13 +31,10 @@ pub(super) fn apply(
     else {
         return Err("it needs running statistics".into());
     };
-    let norm = Norm {
-        weight: &weight
-            .tensor()
-            .map_or_else(|| running_mean.ones_like(), Tensor::contiguous),
-        bias: &bias
-            .tensor()
-            .map_or_else(|| running_mean.zeros_like(), Tensor::contiguous),
+    let [weight, bias] = [weight, bias].map(|part| part.tensor().map(Tensor::contiguous));
+    let norm = kernels::BatchNorm {
+        weight: &weight.unwrap_or_else(|| running_mean.ones_like()),
+        bias: &bias.unwrap_or_else(|| running_mean.zeros_like()),
         running_mean,
         running_var,
         momentum: momentum.number().ok_or("it needs a momentum")?,
@@ -73,16 +70,13 @@ pub(super) fn apply(
         _ => true,
     };
     let y = match (shape.len(), rows == batch) {
-        (4, true) if is_fusable => return Ok(norm.forward(x, then, mode)?),
-        (4, true) => norm.forward(x, Then::Nothing, mode)?,
+        (4, true) if is_fusable => return Ok(batch_norm(norm, x, then, mode)?),
+        (4, true) => batch_norm(norm, x, Then::Nothing, mode)?,
         // Ghost groups consist of samples, each of which may have several rows, such as one for each token.
         _ => {
-            let map = x
-                .f_reshape([batch, rows / batch, channels, -1])?
-                .transpose(1, 2);
-            norm.forward(&map, Then::Nothing, mode)?
-                .transpose(1, 2)
-                .reshape(shape)
+            let map = x.f_reshape([batch, rows / batch, channels, -1])?;
+            let y = batch_norm(norm, &map.transpose(1, 2), Then::Nothing, mode)?;
+            y.transpose(1, 2).reshape(shape)
         }
     };
     Ok(unfused(y, then)?)
@@ -94,9 +88,7 @@ fn unfused(y: Tensor, then: Then<'_>) -> Result<Tensor, TchError> {
         Then::Nothing => y,
         Then::Relu => y.relu(),
         Then::AddRelu(shortcut) => y.f_add(shortcut)?.relu(),
-        Then::ReluMaxPool => y
-            .relu()
-            .f_max_pool2d([3, 3], [2, 2], [1, 1], [1, 1], false)?,
+        Then::ReluMaxPool => y.relu().f_max_pool2d(3, 2, 1, 1, false)?,
         Then::Silu => y.silu(),
         Then::Hardswish => y.hardswish(),
     })

@@ -123,11 +123,8 @@ mod tests {
     use super::*;
 
     fn draws(epoch: u32, samples: &[u32], slot: usize, batch_dim: u8) -> Draws {
-        Draws::new(
-            &sample_keys(7, epoch, samples, Device::Cpu),
-            [0, slot],
-            batch_dim,
-        )
+        let keys = sample_keys(7, epoch, samples, Device::Cpu);
+        Draws::new(&keys, [0, slot], batch_dim)
     }
 
     fn mean(values: Tensor) -> f64 {
@@ -161,42 +158,22 @@ mod tests {
     fn each_operator_has_the_mean_and_variance_of_its_distribution() {
         let draws = draws(1, &Vec::from_iter(0..20_000), 1, 0);
         let x = Tensor::full([20_000, 1, 2, 1], 0.25, FLOAT_CPU);
-        let (x, number) = (|| Value::Tensor(&x), Value::Float);
-        for (op, args, expected, variance) in [
-            (
-                "feature_dropout.default",
-                vec![x(), number(0.8)],
-                0.25,
-                0.25,
-            ),
-            ("bernoulli.p", vec![x(), number(0.9)], 0.9, 0.09),
-            ("bernoulli.default", vec![x()], 0.25, 0.1875),
-            (
-                "uniform.default",
-                vec![x(), number(1.0), number(4.0)],
-                2.5,
-                0.75,
-            ),
-            (
-                "rand.default",
-                vec![Value::List(vec![Value::Int(20_000)])],
-                0.5,
-                1.0 / 12.0,
-            ),
-            ("randn_like.default", vec![x()], 0.0, 1.0),
-            (
-                ATTENTION,
-                vec![x(), x(), x(), Value::None, number(0.8)],
-                0.25,
-                0.125,
-            ),
-        ] {
-            let errors = draws.apply(op, &args).unwrap() - expected;
-            assert!(
-                (mean(errors.square()) / variance - 1.0).abs() < 0.06,
-                "{op}"
-            );
+        let check = |op, args: &[Value<'_>], expected: f64, variance: f64| {
+            let errors = draws.apply(op, args).unwrap() - expected;
+            let ratio = mean(errors.square()) / variance;
+            assert!((ratio - 1.0).abs() < 0.06, "{op}");
             assert!(mean(errors).abs() < 0.02, "{op}");
-        }
+        };
+        let (x, number) = (|| Value::Tensor(&x), Value::Float);
+        check("feature_dropout.default", &[x(), number(0.8)], 0.25, 0.25);
+        check("bernoulli.p", &[x(), number(0.9)], 0.9, 0.09);
+        check("bernoulli.default", &[x()], 0.25, 0.1875);
+        let uniform = [x(), number(1.0), number(4.0)];
+        check("uniform.default", &uniform, 2.5, 0.75);
+        let shape = Value::List(vec![Value::Int(20_000)]);
+        check("rand.default", &[shape], 0.5, 1.0 / 12.0);
+        check("randn_like.default", &[x()], 0.0, 1.0);
+        let attention = [x(), x(), x(), Value::None, number(0.8)];
+        check(ATTENTION, &attention, 0.25, 0.125);
     }
 }

@@ -39,18 +39,15 @@ impl FusedStages {
         pass: Forward<'_>,
     ) -> Result<Rc<[Operation]>, Error> {
         let mut stages = self.0.borrow_mut();
-        if let Some(stage) = stages.get(&index).filter(|stage| stage.version == version) {
-            return Ok(Rc::clone(&stage.operations));
-        }
-        let operations: Rc<[Operation]> = operation::fuse(layers, pass)?.into();
-        stages.insert(
-            index,
-            FusedStage {
+        if stages.get(&index).map(|stage| stage.version) != Some(version) {
+            let operations = operation::fuse(layers, pass)?.into();
+            let stage = FusedStage {
                 version,
-                operations: Rc::clone(&operations),
-            },
-        );
-        Ok(operations)
+                operations,
+            };
+            stages.insert(index, stage);
+        }
+        Ok(Rc::clone(&stages[&index].operations))
     }
 
     /// Drops a stage that is being trained. BatchNorm updates its running statistics without changing their version.

@@ -8,7 +8,7 @@ use models::layer::{Activation, Conv, ConvBn, LayerNorm, Linear};
 use tch::Tensor;
 
 use crate::model::layers::{attend, per_position};
-use crate::model::norm::{Statistics, Then};
+use crate::model::norm::{Statistics, Then, batch_norm};
 use crate::model::pass::Forward;
 
 #[derive(Debug)]
@@ -81,10 +81,8 @@ impl<'a> Fusion<'a> {
             (Layer::Linear(linear), _) => self.begin(Draft::linear(linear, pass))?,
             (Layer::LayerNorm(norm), _) => self.push(Operation::LayerNorm(norm.clone()))?,
             (Layer::SqueezeExcite(gate), _) => {
-                let reduce = Draft::biased(&gate.reduce, pass)
-                    .then(gate.activation)
-                    .pack()?;
-                let expand = Draft::biased(&gate.expand, pass).then(gate.gate).pack()?;
+                let reduce = Draft::biased(&gate.reduce, pass).pack_with(gate.activation)?;
+                let expand = Draft::biased(&gate.expand, pass).pack_with(gate.gate)?;
                 self.push(Operation::SqueezeExcite([reduce, expand]))?;
             }
             (Layer::Attention(attention), _) => {
@@ -93,32 +91,24 @@ impl<'a> Fusion<'a> {
                 self.begin(Draft::linear(&attention.projection, pass))?;
             }
             (Layer::Residual(body), _) => {
-                let Self {
-                    done: body, open, ..
-                } = Self::new(body, pass)?;
-                self.push(
-                    match open.filter(|last| last.activation.is_none() && !last.geometry.depthwise)
-                    {
-                        Some(last) => Operation::Residual {
-                            body,
-                            last: last.pack()?,
-                            shortcut: None,
-                        },
-                        None => Operation::Unfused(layer.clone()),
+                let body = Self::new(body, pass)?;
+                let can_add = |last: &Draft| last.activation.is_none() && !last.geometry.depthwise;
+                self.push(match body.open.filter(can_add) {
+                    Some(last) => Operation::Residual {
+                        body: body.done,
+                        last: last.pack()?,
+                        shortcut: None,
                     },
-                )?;
+                    None => Operation::Unfused(layer.clone()),
+                })?;
             }
             (Layer::ResNetBlock(block), _) => {
                 let body = Vec::from_iter(block.body.iter().cloned().map(Layer::ConvBn));
-                let shortcut = block.shortcut.as_ref();
+                let pack = |layer| Draft::folded(layer, pass).pack();
                 self.push(Operation::Residual {
                     body: fuse(&body, pass)?,
-                    last: Draft::folded(&block.last, pass)
-                        .then(Activation::Relu)
-                        .pack()?,
-                    shortcut: shortcut
-                        .map(|layer| Draft::folded(layer, pass).pack())
-                        .transpose()?,
+                    last: Draft::folded(&block.last, pass).pack_with(Activation::Relu)?,
+                    shortcut: block.shortcut.as_ref().map(pack).transpose()?,
                 })?;
             }
             _ => self.push(Operation::Unfused(layer.clone()))?,
@@ -176,11 +166,9 @@ impl Draft {
     /// A fully connected layer is a 1×1 convolution.
     fn linear(linear: &Linear, pass: Forward<'_>) -> Self {
         let conv = Conv::pointwise(linear.name.clone(), linear.input, linear.output);
-        let draft = Self::biased(&conv, pass);
-        Self {
-            weight: draft.weight.unsqueeze(2).unsqueeze(3),
-            ..draft
-        }
+        let mut draft = Self::biased(&conv, pass);
+        draft.weight = draft.weight.unsqueeze(2).unsqueeze(3);
+        draft
     }
 
     /// Folds BatchNorm, with its running statistics, into the convolution.
@@ -188,11 +176,9 @@ impl Draft {
         let (mut draft, norm) = (Self::new(&layer.conv, pass), pass.norm(layer));
         draft.bias -= norm.running_mean;
         draft.scale(&(norm.weight / (norm.running_var + ConvBn::EPSILON).sqrt()));
-        Self {
-            bias: &draft.bias + norm.bias,
-            activation: layer.activation,
-            ..draft
-        }
+        draft.bias = &draft.bias + norm.bias;
+        draft.activation = layer.activation;
+        draft
     }
 
     /// Multiplies each output channel by its factor.
@@ -201,11 +187,9 @@ impl Draft {
         self.bias = &self.bias * factors;
     }
 
-    fn then(self, activation: Activation) -> Self {
-        Self {
-            activation: Some(activation),
-            ..self
-        }
+    fn pack_with(mut self, activation: Activation) -> Result<Convolution, Error> {
+        self.activation = Some(activation);
+        self.pack()
     }
 
     fn pack(self) -> Result<Convolution, Error> {
@@ -240,8 +224,7 @@ impl Operation {
                 last.forward(&inner, Some(projected.as_ref().unwrap_or(x)))
             }
             Self::NormMaxPool(layer) => {
-                pass.norm(layer)
-                    .forward(x, Then::ReluMaxPool, Statistics::Running)
+                batch_norm(pass.norm(layer), x, Then::ReluMaxPool, Statistics::Running)
             }
             Self::LayerNorm(norm) => {
                 let [weight, bias] = ["weight", "bias"].map(|part| pass.get(&norm.name, part));

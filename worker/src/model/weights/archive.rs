@@ -19,20 +19,14 @@ pub(super) fn parse(bytes: &[u8], key: Option<&str>) -> Result<Vec<(String, Tens
         .map(|(name, tensor)| {
             let storage = storage(&mut archive, &mut storages, name, &tensor)?;
             if !tensor.lies_within(storage.numel() as i64) {
-                return Err(outside(name));
+                return Err(Cause::Outside(name.to_owned()));
             }
             // A view takes no memory of its own.
             let view = storage.f_as_strided(&tensor.size, &tensor.stride, tensor.offset);
-            let view = view.map_err(Cause::tensor(name))?;
+            let view = view.map_err(|error| Cause::Tensor(name.to_owned(), error))?;
             Ok((name.to_owned(), view))
         })
         .collect()
-}
-
-fn outside(name: &str) -> Cause {
-    Cause::Outside {
-        tensor: name.to_owned(),
-    }
 }
 
 fn storage<'a>(
@@ -48,7 +42,7 @@ fn storage<'a>(
         return if storage.kind() == kind {
             Ok(storage.shallow_clone())
         } else {
-            Err(outside(name))
+            Err(Cause::Outside(name.to_owned()))
         };
     }
     let bytes = archive.storage(key)?;
@@ -56,7 +50,7 @@ fn storage<'a>(
     // libtorch trusts the element count, so drop any incomplete element at the end.
     let (whole, count) = (bytes.len() / width * width, bytes.len() / width);
     let storage = Tensor::f_from_data_size(&bytes[..whole], &[count as i64], kind);
-    let storage = storage.map_err(Cause::tensor(name))?;
+    let storage = storage.map_err(|error| Cause::Tensor(name.to_owned(), error))?;
     storages.insert(key, storage.shallow_clone());
     Ok(storage)
 }

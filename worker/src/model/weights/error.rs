@@ -1,6 +1,6 @@
 //! Errors in reading and writing weight files. Their messages suggest a fix where there is one.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tch::{Kind, TchError};
 use weight_files::Unusable;
@@ -13,52 +13,40 @@ pub struct WeightsError {
     pub cause: Cause,
 }
 
-/// The reason why a weight file cannot be read.
+/// The reason why a weight file cannot be read. Each string is the name of a tensor.
 #[derive(Debug, thiserror::Error)]
 pub enum Cause {
     /// The file's format, tensor names or values are invalid.
     #[error(transparent)]
     Unusable(#[from] Unusable),
     /// A tensor's offset, shape and strides reach beyond its storage.
-    #[error("{tensor} reaches outside its storage")]
-    Outside { tensor: String },
+    #[error("{0} reaches outside its storage")]
+    Outside(String),
     /// A tensor has an unsupported dtype.
-    #[error("{tensor} is of type {dtype}, which is not supported")]
-    Dtype {
-        tensor: String,
-        /// The dtype, as the file names it.
-        dtype: String,
-    },
+    #[error("{0} is of type {1:?}, which is not supported")]
+    Dtype(String, safetensors::Dtype),
     /// libtorch could not create the tensor.
-    #[error("{tensor}: {source}")]
-    Tensor {
-        tensor: String,
-        /// The error from libtorch.
-        source: TchError,
-    },
+    #[error("{0}: {1}")]
+    Tensor(String, #[source] TchError),
 }
 
 impl Cause {
-    pub(super) fn tensor(name: &str) -> impl FnOnce(TchError) -> Self {
-        let tensor = name.to_owned();
-        |source| Self::Tensor { tensor, source }
+    pub(super) fn in_file(self, path: &Path) -> WeightsError {
+        let path = path.to_owned();
+        WeightsError { path, cause: self }
     }
 }
 
-/// An error in writing tensors as a `.safetensors` file.
+/// An error in writing tensors as a `.safetensors` file, with the name of the tensor.
 #[derive(Debug, thiserror::Error)]
 pub enum EncodeError {
     /// A tensor has a dtype that the writer does not support.
-    #[error("{name} has dtype {kind:?}, which cannot be saved as safetensors")]
-    Kind { name: String, kind: Kind },
+    #[error("{0} has dtype {1:?}, which cannot be saved as safetensors")]
+    Kind(String, Kind),
     /// A tensor name is used twice, or is the name reserved for metadata.
-    #[error("the name {name} is taken")]
-    Name { name: String },
+    #[error("the name {0} is taken")]
+    Name(String),
     /// libtorch could not copy the tensor's data.
-    #[error("{name}: {source}")]
-    Tensor {
-        name: String,
-        /// The error from libtorch.
-        source: TchError,
-    },
+    #[error("{0}: {1}")]
+    Tensor(String, #[source] TchError),
 }

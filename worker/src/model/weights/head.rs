@@ -29,12 +29,8 @@ pub fn match_head_by_name(
         .filter_map(|(to, from)| Some((to, from? as i64)))
         .unzip();
     let [to, from] = [to, from].map(|rows| Tensor::from_slice(&rows));
-    for (part, own) in model
-        .architecture(ANY_SIZE)
-        .classifier_names()
-        .iter()
-        .zip(head)
-    {
+    let parts = model.architecture(ANY_SIZE).classifier_names();
+    for (part, own) in parts.iter().zip(head) {
         let mut entries = entries.iter_mut();
         if let Some((_, tensor)) = entries.find(|(name, _)| plan.names.get(name) == Some(part)) {
             let matched = tensor.index_select(0, &from).to_kind(own.kind());

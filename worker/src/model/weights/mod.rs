@@ -46,10 +46,7 @@ impl Pretrained {
     /// Parses a file that has `path` on another machine.
     pub fn parse(path: &str, bytes: &[u8]) -> Result<Self, WeightsError> {
         let (file, key) = weight_files::named(path);
-        let entries = parse_key(bytes, key).map_err(|cause| WeightsError {
-            path: file.to_owned(),
-            cause,
-        })?;
+        let entries = parse_key(bytes, key).map_err(|cause| cause.in_file(file))?;
         Ok(Self {
             path: path.to_owned(),
             entries,
@@ -65,10 +62,7 @@ pub fn read(path: &Path, key: Option<&str>) -> Result<Vec<(String, Tensor)>, Wei
     weight_files::read(path)
         .map_err(Cause::from)
         .and_then(|bytes| parse_key(&bytes, key))
-        .map_err(|cause| WeightsError {
-            path: path.to_owned(),
-            cause,
-        })
+        .map_err(|cause| cause.in_file(path))
 }
 
 /// Like [`read`], but parses a file's content and takes no key. Memory use stays within a small multiple of

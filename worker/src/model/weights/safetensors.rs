@@ -7,6 +7,7 @@ use tch::{Device, Kind, Tensor};
 use weight_files::{METADATA, Unusable, lay_out_safetensors};
 
 use super::error::{Cause, EncodeError};
+use crate::model::state::shape;
 
 /// The dtypes that both libtorch and safetensors support. Bool is excluded, because its bytes would have to
 /// be checked for 0 or 1.
@@ -31,7 +32,8 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<(String, Tensor)>, Cause> {
             let shape: Vec<i64> = view.shape().iter().map(|&size| size as i64).collect();
             // The crate has checked that the data length matches the shape, which libtorch does not check.
             let values = Tensor::f_from_data_size(view.data(), &shape, kind);
-            Ok((name.to_owned(), values.map_err(Cause::tensor(name))?))
+            let values = values.map_err(|error| Cause::Tensor(name.to_owned(), error))?;
+            Ok((name.to_owned(), values))
         })
         .collect()
 }
@@ -39,10 +41,8 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<(String, Tensor)>, Cause> {
 /// Converts a safetensors dtype to libtorch's. `tensor` is the name for the error message.
 pub(super) fn kind_of(tensor: &str, dtype: Dtype) -> Result<Kind, Cause> {
     let known = KINDS.iter().find(|(_, known)| *known == dtype);
-    known.map(|(kind, _)| *kind).ok_or_else(|| Cause::Dtype {
-        tensor: tensor.to_owned(),
-        dtype: format!("{dtype:?}"),
-    })
+    let (kind, _) = known.ok_or_else(|| Cause::Dtype(tensor.to_owned(), dtype))?;
+    Ok(*kind)
 }
 
 /// Serializes `state` and `metadata` as a `.safetensors` file, deterministically. Tensors may be on any
@@ -55,16 +55,12 @@ pub fn to_safetensors(
     for (name, tensor) in state {
         let kind = tensor.kind();
         let Some((_, dtype)) = KINDS.iter().find(|(known, _)| *known == kind) else {
-            return Err(EncodeError::Kind {
-                name: name.clone(),
-                kind,
-            });
+            return Err(EncodeError::Kind(name.clone(), kind));
         };
         if !names.insert(name) {
-            return Err(EncodeError::Name { name: name.clone() });
+            return Err(EncodeError::Name(name.clone()));
         }
-        let shape = tensor.size().into_iter().map(|size| size as usize);
-        entries.push((name, *dtype, shape.collect()));
+        entries.push((name, *dtype, shape(tensor)));
     }
     let (mut file, ranges) = lay_out_safetensors(entries, metadata);
     for ((name, tensor), range) in state.iter().zip(ranges) {
@@ -72,10 +68,7 @@ pub fn to_safetensors(
             .f_to_device(Device::Cpu)
             .and_then(|tensor| tensor.f_contiguous())
             .and_then(|tensor| tensor.f_copy_data_u8(&mut file[range], tensor.numel()))
-            .map_err(|source| EncodeError::Tensor {
-                name: name.clone(),
-                source,
-            })?;
+            .map_err(|source| EncodeError::Tensor(name.clone(), source))?;
     }
     Ok(file)
 }

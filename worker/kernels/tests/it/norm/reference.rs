@@ -35,7 +35,7 @@ pub(super) struct Layer {
     pub(super) weight: Tensor,
     pub(super) bias: Tensor,
     pub(super) running_mean: Tensor,
-    pub(super) running_variance: Tensor,
+    pub(super) running_var: Tensor,
 }
 
 impl Layer {
@@ -47,7 +47,7 @@ impl Layer {
             weight: ramp(-1.5, 2.0).set_requires_grad(true),
             bias: ramp(1.0, -0.5).set_requires_grad(true),
             running_mean: ramp(-0.2, 0.3),
-            running_variance: ramp(0.5, 2.0),
+            running_var: ramp(0.5, 2.0),
         }
     }
 
@@ -56,7 +56,7 @@ impl Layer {
             weight: &self.weight,
             bias: &self.bias,
             running_mean: &self.running_mean,
-            running_variance: &self.running_variance,
+            running_var: &self.running_var,
             momentum: MOMENTUM,
             epsilon: EPSILON,
         }
@@ -94,7 +94,7 @@ impl Layer {
             Some(&self.weight),
             Some(&self.bias),
             Some(&self.running_mean),
-            Some(&self.running_variance),
+            Some(&self.running_var),
             matches!(statistics, Statistics::Batch),
             MOMENTUM,
             EPSILON,
@@ -112,12 +112,11 @@ impl Layer {
     }
 
     pub(super) fn in_double(&self) -> Self {
-        let double = |tensor: &Tensor| tensor.detach().to_kind(Kind::Double);
         Self {
-            weight: double(&self.weight).set_requires_grad(true),
-            bias: double(&self.bias).set_requires_grad(true),
-            running_mean: double(&self.running_mean),
-            running_variance: double(&self.running_variance),
+            weight: double(&self.weight),
+            bias: double(&self.bias),
+            running_mean: self.running_mean.to_kind(Kind::Double),
+            running_var: self.running_var.to_kind(Kind::Double),
         }
     }
 }
@@ -179,7 +178,7 @@ pub(super) fn everything(
         ("weight's gradient", layer.weight.grad()),
         ("bias's gradient", layer.bias.grad()),
         ("running mean", layer.running_mean.shallow_clone()),
-        ("running variance", layer.running_variance.shallow_clone()),
+        ("running variance", layer.running_var.shallow_clone()),
     ];
     if shortcut.grad().defined() {
         all.push(("shortcut's gradient", shortcut.grad()));

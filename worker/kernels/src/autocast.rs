@@ -12,8 +12,7 @@ use crate::ffi;
 /// # Errors
 /// [`Error::Failed`] for devices other than CPU and CUDA.
 pub fn autocast_bf16<T>(device: Device, body: impl FnOnce() -> T) -> Result<T, Error> {
-    let _guard = Enabled::enter(device, false)?;
-    Ok(body())
+    autocast(device, false, body)
 }
 
 /// Like [`autocast_bf16`], with float16.
@@ -21,8 +20,7 @@ pub fn autocast_bf16<T>(device: Device, body: impl FnOnce() -> T) -> Result<T, E
 /// # Errors
 /// As for [`autocast_bf16`].
 pub fn autocast_fp16<T>(device: Device, body: impl FnOnce() -> T) -> Result<T, Error> {
-    let _guard = Enabled::enter(device, true)?;
-    Ok(body())
+    autocast(device, true, body)
 }
 
 struct Enabled {
@@ -30,31 +28,30 @@ struct Enabled {
     previous: ffi::AutocastState,
 }
 
-impl Enabled {
-    fn enter(device: Device, half: bool) -> Result<Self, Error> {
-        let operation = "autocast";
-        let device_type = match device {
-            Device::Cpu => 0,
-            Device::Cuda(_) => 1,
-            other => {
-                let message = format!("{other:?} is neither CPU nor CUDA");
-                return Err(Error::Failed { operation, message });
-            }
-        };
-        let mut previous = ffi::AutocastState::default();
-        // SAFETY: the device type is one that the shim knows; `previous` is writable.
-        unsafe { ffi::kernels_autocast_enter(device_type, half.into(), &mut previous) }
-            .context(operation)?;
-        Ok(Self {
-            device_type,
-            previous,
-        })
-    }
+fn autocast<T>(device: Device, half: bool, body: impl FnOnce() -> T) -> Result<T, Error> {
+    let operation = "autocast";
+    let device_type = match device {
+        Device::Cpu => 0,
+        Device::Cuda(_) => 1,
+        other => {
+            let message = format!("{other:?} is neither CPU nor CUDA");
+            return Err(Error::Failed { operation, message });
+        }
+    };
+    let mut previous = ffi::AutocastState::default();
+    // SAFETY: the device type is one that the shim knows; `previous` is writable.
+    unsafe { ffi::kernels_autocast_enter(device_type, half.into(), &mut previous) }
+        .context(operation)?;
+    let _guard = Enabled {
+        device_type,
+        previous,
+    };
+    Ok(body())
 }
 
 impl Drop for Enabled {
     fn drop(&mut self) {
-        // SAFETY: undoes one `enter` on the same thread, to which the guard is bound
+        // SAFETY: undoes one `kernels_autocast_enter` on the same thread, to which the guard is bound
         // by living on the stack of its caller.
         unsafe { ffi::kernels_autocast_leave(self.device_type, &self.previous) }
     }

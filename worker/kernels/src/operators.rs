@@ -79,10 +79,8 @@ pub fn call(name: &str, arguments: &[Value<'_>]) -> Result<Vec<Tensor>, Error> {
         unsafe { (*results.cast::<Vec<Tensor>>()).push(Tensor::from_ptr(tensor)) }
     }
     let (mut lists, mut results) = (Lists::default(), Vec::<Tensor>::new());
-    let (name, arguments) = (
-        lists.encode(&Value::Text(name)),
-        lists.encode_all(arguments),
-    );
+    let name = lists.encode(&Value::Text(name));
+    let arguments = lists.encode_all(arguments);
     // SAFETY: the encoded arguments point into the borrowed values and into `lists`, which outlive the call.
     unsafe { ffi::kernels_call_operator(&name, &arguments, receive, (&raw mut results).cast()) }
         .context("the operator")?;

@@ -173,11 +173,8 @@ pub fn unscale_grads(
     inverse: &Tensor,
     found_inf: &mut Tensor,
 ) -> Result<(), Error> {
-    let (pointers, inverse, found_inf) = (
-        ffi::pointers(tensors),
-        ffi::pointer(inverse),
-        found_inf.as_mut_ptr(),
-    );
+    let pointers = ffi::pointers(tensors);
+    let (inverse, found_inf) = (ffi::pointer(inverse), found_inf.as_mut_ptr());
     // SAFETY: the tensors are alive for the call; the count is the length of `pointers`.
     unsafe { ffi::kernels_unscale_grads(pointers.as_ptr(), pointers.len(), inverse, found_inf) }
         .context("unscaling gradients")

@@ -282,10 +282,8 @@ mod avx2 {
             let mut sums = [Sums::new(); 4];
             for &([one, two], weights) in pairs {
                 let (one, two) = (load(one), load(two));
-                let (left, right) = (
-                    _mm256_unpacklo_epi8(one, two),
-                    _mm256_unpackhi_epi8(one, two),
-                );
+                let left = _mm256_unpacklo_epi8(one, two);
+                let right = _mm256_unpackhi_epi8(one, two);
                 sums[0].add(_mm256_unpacklo_epi8(left, zero), weights);
                 sums[1].add(_mm256_unpackhi_epi8(left, zero), weights);
                 sums[2].add(_mm256_unpacklo_epi8(right, zero), weights);
@@ -404,10 +402,8 @@ mod tests {
             .collect();
         for (width, height) in [(61, 83), (7, 83), (61, 5), (1, 1)] {
             for size in [1, 24, 100] {
-                let (across, down) = (
-                    AxisFilter::new(width, size, 0..size),
-                    AxisFilter::new(height, size, 0..size),
-                );
+                let across = AxisFilter::new(width, size, 0..size);
+                let down = AxisFilter::new(height, size, 0..size);
                 let mut pixels = vec![0; 3 * (size * size) as usize];
                 let mut plain = pixels.clone();
                 resize(&image, 61, &across, &down, &mut pixels);

@@ -41,15 +41,10 @@ pub fn depthwise(
     bias: Option<&Tensor>,
     stride: usize,
 ) -> Result<Tensor, Error> {
+    let (bias, stride) = (nullable(bias), stride as i64);
     // SAFETY: the tensors are alive for the call, and `out` is writable. The shim checks them.
     ffi::new_tensor("the depthwise convolution", |out| unsafe {
-        ffi::kernels_depthwise(
-            pointer(input),
-            pointer(weight),
-            nullable(bias),
-            stride as i64,
-            out,
-        )
+        ffi::kernels_depthwise(pointer(input), pointer(weight), bias, stride, out)
     })
 }
 

@@ -167,10 +167,8 @@ mod avx2 {
             let wide = _mm256_slli_epi32::<CONSTANT_BITS>(_mm256_cvtepi16_epi32(sum));
             _mm256_add_epi32(wide, half)
         };
-        let (sum, difference) = (
-            widened(_mm_add_epi16(r0, r4)),
-            widened(_mm_sub_epi16(r0, r4)),
-        );
+        let sum = widened(_mm_add_epi16(r0, r4));
+        let difference = widened(_mm_sub_epi16(r0, r4));
         let r26 = pairs(r2, r6);
         let outer = dot(r26, F_0_541 + F_0_765, F_0_541);
         let inner = dot(r26, F_0_541, F_0_541 - F_1_847);
@@ -199,14 +197,10 @@ mod avx2 {
         let rows45 = _mm256_unpackhi_epi16(rows04, rows15);
         let rows23 = _mm256_unpacklo_epi16(rows26, rows37);
         let rows67 = _mm256_unpackhi_epi16(rows26, rows37);
-        let (upper_left, upper_right) = (
-            _mm256_unpacklo_epi32(rows01, rows23),
-            _mm256_unpackhi_epi32(rows01, rows23),
-        );
-        let (lower_left, lower_right) = (
-            _mm256_unpacklo_epi32(rows45, rows67),
-            _mm256_unpackhi_epi32(rows45, rows67),
-        );
+        let upper_left = _mm256_unpacklo_epi32(rows01, rows23);
+        let upper_right = _mm256_unpackhi_epi32(rows01, rows23);
+        let lower_left = _mm256_unpacklo_epi32(rows45, rows67);
+        let lower_right = _mm256_unpackhi_epi32(rows45, rows67);
         [
             _mm256_unpacklo_epi64(upper_left, lower_left),
             _mm256_unpackhi_epi64(upper_left, lower_left),

@@ -73,15 +73,7 @@ impl<'a> Decompress<'a> {
         matches!(self.state.jpeg_color_space, JCS_CMYK | JCS_YCCK)
     }
 
-    pub(super) fn rgb(&mut self) -> Vec<u8> {
-        self.pixels(J_COLOR_SPACE::JCS_RGB, 3)
-    }
-
-    pub(super) fn cmyk(&mut self) -> Vec<u8> {
-        self.pixels(J_COLOR_SPACE::JCS_CMYK, 4)
-    }
-
-    fn pixels(&mut self, space: J_COLOR_SPACE, channels: usize) -> Vec<u8> {
+    pub(super) fn pixels(&mut self, space: J_COLOR_SPACE, channels: usize) -> Vec<u8> {
         self.state.out_color_space = space;
         // SAFETY: the header was read.
         unsafe { jpeg_start_decompress(&mut self.state) };

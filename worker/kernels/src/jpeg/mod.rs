@@ -13,6 +13,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use colour::Planes;
 use libjpeg::Decompress;
+use mozjpeg_sys::J_COLOR_SPACE::{JCS_CMYK, JCS_RGB};
 
 /// libjpeg's error message for a file that it cannot decode.
 #[derive(Debug, thiserror::Error)]
@@ -60,10 +61,10 @@ impl<'a> Jpeg<'a> {
         raised(move || {
             let size = self.decompress.scale(1 << divisor.clamp(1, 8).ilog2());
             let pixels = match self.decompress.is_cmyk() {
-                true => JpegPixels::Cmyk(self.decompress.cmyk()),
+                true => JpegPixels::Cmyk(self.decompress.pixels(JCS_CMYK, 4)),
                 false => match self.decompress.planes() {
                     Some(planes) => JpegPixels::Planes(planes),
-                    None => JpegPixels::Rgb(self.decompress.rgb()),
+                    None => JpegPixels::Rgb(self.decompress.pixels(JCS_RGB, 3)),
                 },
             };
             (pixels, size)

@@ -1,7 +1,5 @@
 //! Compares Winograd's convolution and the fused inference layers with libtorch in float64.
 
-use std::process::Command;
-
 use kernels::fused::{self, Activation, Convolution, Geometry};
 use kernels::winograd;
 use proptest::prelude::*;
@@ -93,14 +91,8 @@ fn check_fused(
     let weight = random(&weight) / fan_in.sqrt();
     let [stride, padding] = [geometry.stride, geometry.padding].map(|size| size as i64);
     let groups = if geometry.depthwise { input[1] } else { 1 };
-    let mut expected = exact(&x).conv2d(
-        &exact(&weight),
-        Some(exact(&bias)),
-        stride,
-        padding,
-        1,
-        groups,
-    );
+    let [images, filters, offsets] = [&x, &weight, &bias].map(exact);
+    let mut expected = images.conv2d(&filters, Some(offsets), stride, padding, 1, groups);
     let residual = adds.then(|| random(&expected.size()));
     if let Some(residual) = &residual {
         expected += exact(residual);
@@ -176,10 +168,8 @@ fn property_activations_are_accurate_and_keep_nan() {
     for activation in ACTIVATIONS {
         let layer =
             Convolution::new(&one, &Tensor::from_slice(&[0_f32]), PLAIN, activation).unwrap();
-        let (found, expected) = (
-            exact(&layer.forward(&x, None).unwrap()),
-            activated(&exact(&x), activation),
-        );
+        let found = exact(&layer.forward(&x, None).unwrap());
+        let expected = activated(&exact(&x), activation);
         assert!(
             found.allclose(&expected, 1e-6, 1e-6, true),
             "{activation:?}"
@@ -190,11 +180,7 @@ fn property_activations_are_accurate_and_keep_nan() {
 /// A process selects its instruction set once, so the tests above run again in another process.
 #[test]
 fn the_avx2_kernels_have_the_same_properties() {
-    let mut tests = Command::new(std::env::current_exe().unwrap());
-    let tests = tests.args(["convolution::property_", "--test-threads=1"]);
-    let output = tests.env("ATEN_CPU_CAPABILITY", "avx2").output().unwrap();
-    let report = String::from_utf8_lossy(&output.stdout);
-    assert!(report.contains("6 passed; 0 failed"), "{report}");
+    crate::rerun("avx2", &["convolution::property_", "--test-threads=1"], 6);
 }
 
 #[test]

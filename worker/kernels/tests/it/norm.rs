@@ -3,8 +3,6 @@
 mod ranks;
 mod reference;
 
-use std::process::Command;
-
 use kernels::Statistics::{self, Batch, Running};
 use kernels::fused::Activation::{self, Identity};
 use kernels::{Error, batch_norm_instruction_set};
@@ -89,14 +87,8 @@ fn activations_without_a_kernel_are_refused() {
 #[test]
 fn every_instruction_set_equals_the_separate_operations() {
     for limit in ["default", "avx2", "avx512"] {
-        let output = Command::new(std::env::current_exe().unwrap())
-            .env("ATEN_CPU_CAPABILITY", limit)
-            .args(["norm::equals", "norm::nan", "norm::says", "--nocapture"])
-            .output()
-            .unwrap();
-        let said = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success(), "{limit}: {said}");
-        assert!(said.contains("3 passed"), "{limit}: {said}");
+        let tests = ["norm::equals", "norm::nan", "norm::says", "--nocapture"];
+        let said = crate::rerun(limit, &tests, 3);
         assert!(said.contains(&format!("{SET}{}", best(limit))), "{said}");
     }
 }
@@ -181,31 +173,26 @@ fn any_memory_format_will_do() {
     }
 }
 
+/// Returns the error in the gradient of `input`, which is also the residual.
+fn gradient_error(layer: &Layer, input: &Tensor, statistics: Statistics, then: FusedOp) -> f64 {
+    let (x, exact) = (leaf(input), double(input));
+    let expected = layer.in_double().separate(&exact, &exact, statistics, then);
+    expected.sum(None).backward();
+    layer.fused(&x, &x, statistics, then).sum(None).backward();
+    distance(&x.grad(), &exact.grad())
+}
+
 #[test]
 fn the_first_of_equals_gets_the_gradient() {
-    let x = leaf(&Tensor::ones([1, 16, 4, 4], FLOAT));
-    let layer = Layer::new(16);
-    let _ = tch::no_grad(|| layer.bias.shallow_clone().fill_(9.0));
-    let y = layer.fused(&x, &x, Running, FusedOp::ReluMaxPool);
-    y.sum(Kind::Float).backward();
-    let reference = double(&x);
-    let layer = layer.in_double();
-    let y = layer.separate(&reference, &reference, Running, FusedOp::ReluMaxPool);
-    y.sum(Kind::Double).backward();
-    assert!(distance(&x.grad(), &reference.grad()) < 1e-6);
+    let (layer, x) = (Layer::new(16), Tensor::ones([1, 16, 4, 4], FLOAT));
+    let _ = layer.bias.detach().fill_(9.0);
+    assert!(gradient_error(&layer, &x, Running, FusedOp::ReluMaxPool) < 1e-6);
 }
 
 #[test]
 fn a_tensor_may_be_its_own_residual() {
-    let x = leaf(&noise([2, 16, 6, 6], Kind::Float));
-    let layer = Layer::new(16);
-    let y = layer.fused(&x, &x, Batch, FusedOp::AddRelu);
-    y.sum(Kind::Float).backward();
-    let reference = double(&x);
-    let layer = Layer::new(16).in_double();
-    let y = layer.separate(&reference, &reference, Batch, FusedOp::AddRelu);
-    y.sum(Kind::Double).backward();
-    assert!(distance(&x.grad(), &reference.grad()) < 1e-4);
+    let x = noise([2, 16, 6, 6], Kind::Float);
+    assert!(gradient_error(&Layer::new(16), &x, Batch, FusedOp::AddRelu) < 1e-4);
 }
 
 /// The backward pass reads the saved input and output, so modifying them in place would silently corrupt the

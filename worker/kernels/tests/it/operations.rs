@@ -8,11 +8,6 @@ use tch::{Device, Kind, Tensor};
 
 const FLOAT: (Kind, Device) = (Kind::Float, Device::Cpu);
 
-/// Returns ones of shape `[2, 3, 2, 2]` in channels-last format, like the model's weights.
-fn channels_last_ones() -> Tensor {
-    Tensor::empty_strided([2, 3, 2, 2], [12, 1, 6, 3], FLOAT).fill_(1.0)
-}
-
 #[test]
 fn gradients_are_zeroed_where_they_are() {
     let leaf = Tensor::ones([3], FLOAT).set_requires_grad(true);
@@ -66,7 +61,8 @@ fn autocast_forgets_the_weights_it_has_cast() {
 #[test]
 fn adam_refuses_what_the_fused_kernel_would_garble() {
     let (rate, options) = (Tensor::from(0.1), AdamOptions::default());
-    let leaf = channels_last_ones();
+    // The parameter is channels_last, like the model's weights.
+    let leaf = Tensor::empty_strided([2, 3, 2, 2], [12, 1, 6, 3], FLOAT).fill_(1.0);
     let parameters = [leaf.set_requires_grad(true)];
     parameters[0].sum(Kind::Float).backward();
     let plain = || [Tensor::zeros([2, 3, 2, 2], FLOAT)];

@@ -1,15 +1,15 @@
 //! Compares the training layers and their gradients with libtorch in float64.
 
-use std::process::Command;
-
 use kernels::training;
 use proptest::prelude::*;
 use tch::{Device, Kind, Tensor};
 
 use crate::convolution::{activation_inputs, assert_close, channels, exact, random};
 
+type Layer<'a> = &'a dyn Fn(&[Tensor]) -> Tensor;
+
 /// Returns the output, followed by the gradient of each tensor that is not frozen. Bit `i` of `frozen` freezes tensor `i`.
-fn results(tensors: &[Tensor], frozen: u8, layer: &dyn Fn(&[Tensor]) -> Tensor) -> Vec<Tensor> {
+fn results(tensors: &[Tensor], frozen: u8, layer: Layer<'_>) -> Vec<Tensor> {
     let leaf =
         |(index, of): (usize, &Tensor)| of.detach().set_requires_grad(frozen >> index & 1 == 0);
     let leaves = Vec::from_iter(tensors.iter().enumerate().map(leaf));
@@ -20,19 +20,12 @@ fn results(tensors: &[Tensor], frozen: u8, layer: &dyn Fn(&[Tensor]) -> Tensor) 
         (&output * grad.to_kind(output.kind())).sum(None).backward();
     }
     let trained = leaves.iter().filter(|leaf| leaf.requires_grad());
-    [output.detach()]
-        .into_iter()
-        .chain(trained.map(Tensor::grad))
-        .collect()
+    let gradients = trained.map(Tensor::grad);
+    [output.detach()].into_iter().chain(gradients).collect()
 }
 
 /// Checks that `ours` agrees with `theirs`, and that its bits do not depend on the number of threads.
-fn check(
-    tensors: &[Tensor],
-    frozen: u8,
-    ours: &dyn Fn(&[Tensor]) -> Tensor,
-    theirs: &dyn Fn(&[Tensor]) -> Tensor,
-) {
+fn check(tensors: &[Tensor], frozen: u8, ours: Layer<'_>, theirs: Layer<'_>) {
     tch::set_num_threads(3);
     let shared = results(tensors, frozen, ours);
     tch::set_num_threads(1);
@@ -173,11 +166,8 @@ fn property_gelu_and_its_derivative_are_accurate_and_keep_nan() {
 /// A process selects its instruction set once, so the tests above run again in another process.
 #[test]
 fn the_avx2_kernels_have_the_same_properties() {
-    let mut tests = Command::new(std::env::current_exe().unwrap());
-    let tests = tests.args(["training::property_", "norm::gated", "--test-threads=1"]);
-    let output = tests.env("ATEN_CPU_CAPABILITY", "avx2").output().unwrap();
-    let report = String::from_utf8_lossy(&output.stdout);
-    assert!(report.contains("7 passed; 0 failed"), "{report}");
+    let tests = ["training::property_", "norm::gated", "--test-threads=1"];
+    crate::rerun("avx2", &tests, 7);
 }
 
 /// Adam would turn a rounding error in place of these zeros into a step.

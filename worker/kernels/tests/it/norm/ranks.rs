@@ -47,11 +47,10 @@ fn ranks_together_equal_one_rank_that_has_all_samples() {
 
 fn compare(kind: Kind, then: FusedOp) {
     let input = noise([5, 32, 6, 6], kind);
-    let upstream = |y: &Tensor| draws(y.numel() as i64).view_as(y).to_kind(kind);
     let whole = Layer::new(32);
     let (x, s) = (leaf(&input), leaf(&input));
     let y = whole.fused(&x, &s, Statistics::Batch, then);
-    let gradient = upstream(&y);
+    let gradient = draws(y.numel() as i64).view_as(&y).to_kind(kind);
     let expected = everything(&whole, &x, &s, &y, &gradient);
 
     let threads = Arc::new(Threads {
@@ -77,11 +76,7 @@ fn compare(kind: Kind, then: FusedOp) {
     });
     let (name, unused) = &found[2][1];
     assert_eq!(*name, "input's gradient");
-    assert_eq!(
-        unused.abs().max().double_value(&[]),
-        0.0,
-        "{kind:?} {then:?}"
-    );
+    assert_eq!(*unused, unused.zeros_like(), "{kind:?} {then:?}");
     for (at, (name, expected)) in expected.iter().enumerate() {
         let parts = found.iter().map(|rank| &rank[at].1);
         let per_sample = expected.size().first() == Some(&5);

@@ -111,10 +111,7 @@ impl MicroBatches {
 
     /// Returns the size of the largest micro-batch for a batch of `samples`.
     pub(super) fn largest(self, samples: u32) -> u32 {
-        let sizes = self
-            .of(samples)
-            .into_iter()
-            .map(|part| part.end - part.start);
+        let sizes = self.of(samples).into_iter().map(Range::count);
         sizes.max().unwrap_or_default() as u32
     }
 
@@ -140,8 +137,8 @@ mod tests {
     fn pieces_are_all_samples_in_order_and_none_is_too_large() {
         for samples in 1..40 {
             for max_size in 1..45 {
-                let batches = MicroBatches::new(MicroBatch::Samples(max_size), BatchNorm::PerRank)
-                    .of(samples);
+                let fixed = MicroBatches::new(MicroBatch::Samples(max_size), BatchNorm::PerRank);
+                let batches = fixed.of(samples);
                 let mut next = 0;
                 for part in &batches {
                     assert_eq!(part.start, next);
@@ -150,9 +147,7 @@ mod tests {
                 }
                 assert_eq!(next, i64::from(samples));
                 let lengths = batches.iter().map(|part| part.end - part.start);
-                let largest = MicroBatches::new(MicroBatch::Samples(max_size), BatchNorm::PerRank)
-                    .largest(samples);
-                assert_eq!(lengths.max(), Some(largest.into()));
+                assert_eq!(lengths.max(), Some(fixed.largest(samples).into()));
                 assert_eq!(batches.len(), samples.div_ceil(max_size) as usize);
             }
         }

@@ -45,16 +45,10 @@ struct Clip {
 /// The optimization algorithm with its state, which has one tensor of each kind per parameter.
 #[derive(Debug)]
 enum Algorithm {
-    Adam {
-        options: AdamOptions,
-        exp_avg: Vec<Tensor>,
-        exp_avg_sq: Vec<Tensor>,
-        steps: Vec<Tensor>,
-    },
-    Sgd {
-        options: SgdOptions,
-        buffers: Vec<Tensor>,
-    },
+    /// The first moments, the second moments and the step counts.
+    Adam(AdamOptions, [Vec<Tensor>; 3]),
+    /// The momentum buffers.
+    Sgd(SgdOptions, Vec<Tensor>),
 }
 
 /// The equivalent of `torch.optim`'s `Adam`, `AdamW` or `SGD` with `fused=True`. Options without a setting
@@ -99,13 +93,9 @@ impl Optimizer {
         let mut groups = Vec::new();
         for members in parameters.chunk_by(|one, next| one.group == next.group) {
             let (decayed, others): (Vec<_>, Vec<_>) = members.iter().partition(decays);
-            groups.extend(Group::new(
-                &decayed,
-                settings,
-                settings.weight_decay,
-                &current,
-            ));
-            groups.extend(Group::new(&others, settings, 0.0, &current));
+            for (members, decay) in [(decayed, settings.weight_decay), (others, 0.0)] {
+                groups.extend(Group::new(&members, settings, decay, &current));
+            }
         }
         let all = groups.iter().flat_map(|group| &group.parameters);
         let max_norm = Some(settings.clip_grad_norm).filter(|max_norm| *max_norm > 0.0);
@@ -213,10 +203,9 @@ impl Optimizer {
         let mut state = Vec::new();
         for group in &self.groups {
             for (kind, tensors) in group.algorithm.state() {
-                let named = group.names.iter().zip(tensors);
-                let named =
-                    named.map(|(name, tensor)| (format!("{kind}.{name}"), tensor.shallow_clone()));
-                state.extend(named);
+                for (name, tensor) in group.names.iter().zip(tensors) {
+                    state.push((format!("{kind}.{name}"), tensor.shallow_clone()));
+                }
             }
         }
         state
@@ -237,36 +226,25 @@ impl Algorithm {
                     weight_decay,
                     nesterov: settings.nesterov,
                 };
-                let buffers = zeros();
-                return Self::Sgd { options, buffers };
+                return Self::Sgd(options, zeros());
             }
         };
         let step = |p: &Tensor| Tensor::zeros([0_i64; 0], (Kind::Float, p.device()));
-        Self::Adam {
-            options: AdamOptions {
-                weight_decay,
-                decoupled,
-                ..AdamOptions::default()
-            },
-            exp_avg: zeros(),
-            exp_avg_sq: zeros(),
-            steps: parameters.iter().map(step).collect(),
-        }
+        let steps = parameters.iter().map(step).collect();
+        let options = AdamOptions {
+            weight_decay,
+            decoupled,
+            ..AdamOptions::default()
+        };
+        Self::Adam(options, [zeros(), zeros(), steps])
     }
 
     fn state(&self) -> Vec<(&'static str, &[Tensor])> {
         match self {
-            Self::Adam {
-                exp_avg,
-                exp_avg_sq,
-                steps,
-                ..
-            } => vec![
-                ("exp_avg", exp_avg),
-                ("exp_avg_sq", exp_avg_sq),
-                ("step", steps),
-            ],
-            Self::Sgd { buffers, .. } => vec![("momentum_buffer", buffers)],
+            Self::Adam(_, [first, second, steps]) => {
+                vec![("exp_avg", first), ("exp_avg_sq", second), ("step", steps)]
+            }
+            Self::Sgd(_, buffers) => vec![("momentum_buffer", buffers)],
         }
     }
 }
@@ -280,15 +258,12 @@ impl Group {
         rates: &Tensor,
     ) -> Option<Self> {
         let index = members.first()?.group;
-        let (names, parameters): (Vec<String>, Vec<Tensor>) = members
-            .iter()
-            .map(|p| (p.name.clone(), p.tensor.shallow_clone()))
-            .unzip();
+        let parameters = Vec::from_iter(members.iter().map(|p| p.tensor.shallow_clone()));
         Some(Self {
             index,
             learning_rate: rates.get(index as i64),
             algorithm: Algorithm::new(&parameters, settings, weight_decay),
-            names,
+            names: members.iter().map(|p| p.name.clone()).collect(),
             parameters,
             is_trained: true,
         })
@@ -297,15 +272,10 @@ impl Group {
     fn step(&self, found_inf: Option<&Tensor>) -> Result<(), kernels::Error> {
         let (parameters, rate) = (&self.parameters, &self.learning_rate);
         match &self.algorithm {
-            Algorithm::Adam {
-                options,
-                exp_avg,
-                exp_avg_sq,
-                steps,
-            } => kernels::adam_step(
-                parameters, exp_avg, exp_avg_sq, steps, rate, found_inf, options,
-            ),
-            Algorithm::Sgd { options, buffers } => {
+            Algorithm::Adam(options, [first, second, steps]) => {
+                kernels::adam_step(parameters, first, second, steps, rate, found_inf, options)
+            }
+            Algorithm::Sgd(options, buffers) => {
                 kernels::sgd_step(parameters, buffers, rate, found_inf, options)
             }
         }
@@ -347,14 +317,11 @@ mod tests {
             optimizer.scaler.is_enabled = true;
             let mut step = |input: f64| {
                 let input = Tensor::from_slice(&[1_f32, 2.0]).view([1, 2]) * input;
-                let output =
-                    kernels::autocast_fp16(Device::Cpu, || input.linear::<Tensor>(&weight, None))
-                        .unwrap();
+                let forward = || input.linear::<Tensor>(&weight, None);
+                let output = kernels::autocast_fp16(Device::Cpu, forward).unwrap();
+                let loss = (output.to_kind(Kind::Float) - 1.0).square().sum(None);
                 optimizer.clear_grad().unwrap();
-                optimizer
-                    .scaler
-                    .scale((output.to_kind(Kind::Float) - 1.0).square().sum(None))
-                    .backward();
+                optimizer.scaler.scale(loss).backward();
                 optimizer.step(&[0.1]).unwrap();
                 optimizer.scaler.state()[0].1.int64_value(&[])
             };

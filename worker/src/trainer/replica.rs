@@ -164,12 +164,8 @@ impl Replica {
         settings: &Settings,
         mut classes: &[String],
     ) -> Result<(), TrainError> {
-        let weights::Pretrained {
-            path,
-            mut entries,
-            mut class_names,
-            task,
-        } = pretrained;
+        let (path, task) = (pretrained.path, pretrained.task);
+        let (mut entries, mut class_names) = (pretrained.entries, pretrained.class_names);
         let training = &settings.training;
         if task.as_deref().unwrap_or(Objective::SingleLabel.name()) != settings.objective.name() {
             class_names.get_or_insert_with(|| vec![String::new(); self.classes() as usize]);
@@ -180,13 +176,8 @@ impl Replica {
             self.model.head().into_iter().for_each(empty);
         }
         if let Some(names) = class_names {
-            weights::match_head_by_name(
-                self.model.head(),
-                training.model,
-                &mut entries,
-                &names,
-                classes,
-            );
+            let head = self.model.head();
+            weights::match_head_by_name(head, training.model, &mut entries, &names, classes);
         }
         let plan = self.model.load_pretrained(entries);
         let plan = plan.map_err(|error| weights_failure(format!("{path}: {error}")))?;
@@ -274,19 +265,15 @@ impl Replica {
         mode: Statistics<'_>,
         keys: Option<&Tensor>,
     ) -> Result<Tensor, TrainError> {
-        self.compute(mode, || {
-            self.model
-                .forward_from(self.frozen_stages(), inputs, mode, keys)
-        })
+        let frozen = self.frozen_stages();
+        self.compute(mode, || self.model.forward_from(frozen, inputs, mode, keys))
     }
 
     /// Returns the classifier's input, float32 `[B, features]`, for the output of
     /// [`forward_frozen`](Self::forward_frozen).
     pub(super) fn features(&self, inputs: &Tensor) -> Result<Tensor, TrainError> {
-        let mode = Statistics::Running;
-        let features = self.compute(mode, || {
-            self.model.features(self.frozen_stages(), inputs, mode)
-        })?;
+        let (frozen, mode) = (self.frozen_stages(), Statistics::Running);
+        let features = self.compute(mode, || self.model.features(frozen, inputs, mode))?;
         Ok(features.to_kind(Kind::Float))
     }
 
@@ -324,13 +311,9 @@ impl Replica {
         entries.extend(prefixed("optimizer", self.optimizer.state()));
         entries.extend(prefixed("scaler", self.optimizer.scaler.state()));
         entries.extend(prefixed("average", self.averages()));
-        let refitted = self
-            .refitted_head
-            .iter()
-            .flatten()
-            .map(Tensor::shallow_clone);
+        let refitted = self.refitted_head.iter().flatten();
         let names = ["refit.weight", "refit.bias"].map(str::to_owned);
-        entries.extend(names.into_iter().zip(refitted));
+        entries.extend(names.into_iter().zip(refitted.map(Tensor::shallow_clone)));
         entries.push(("counters".to_owned(), counters));
         entries
     }
@@ -341,13 +324,10 @@ impl Replica {
 
     /// Loads a state in the form of [`entries`](Self::entries) from any device. A mismatch changes nothing.
     fn load(&mut self, entries: Vec<(String, Tensor)>) -> Result<(), TrainError> {
-        let mut targets = self.entries();
-        let entries: BTreeMap<String, Tensor> = entries.into_iter().collect();
-        no_grad(|| overwrite(&targets, &entries, |_| false)).map_err(internal)?;
-        let counters = targets.pop().map(|(_, counters)| counters);
-        let counters: Vec<f64> = counters
-            .and_then(|counters| counters.try_into().ok())
-            .unwrap_or_default();
+        let targets = self.entries();
+        overwrite(&targets, &BTreeMap::from_iter(entries), |_| false).map_err(internal)?;
+        let counters = targets.last().and_then(|(_, last)| last.try_into().ok());
+        let counters: Vec<f64> = counters.unwrap_or_default();
         let [epoch, completed, loss_sum] = counters[..] else {
             return Err(internal("a state without counters"));
         };
@@ -532,23 +512,13 @@ mod tests {
 
     #[test]
     fn one_bit_of_any_float_changes_the_sum_of_words() {
-        for shape in [
-            vec![1],
-            vec![7],
-            vec![8],
-            vec![4, 3, 3, 3],
-            vec![5, 2, 3, 3],
-        ] {
-            let plain = Tensor::randn(&shape, (Kind::Float, Device::Cpu));
+        for shape in [&[1_i64][..], &[7], &[8], &[4, 3, 3, 3], &[5, 2, 3, 3]] {
+            let plain = Tensor::randn(shape, (Kind::Float, Device::Cpu));
             let mut layouts = vec![plain.copy()];
             if shape.len() == 4 {
                 // Also test the channels_last format.
-                layouts.push(
-                    plain
-                        .permute([0, 2, 3, 1])
-                        .contiguous()
-                        .permute([0, 3, 1, 2]),
-                );
+                let rows = plain.permute([0, 2, 3, 1]).contiguous();
+                layouts.push(rows.permute([0, 3, 1, 2]));
             }
             for tensor in layouts {
                 let length = tensor.numel() as i64;

@@ -154,10 +154,8 @@ impl<'a> Trial<'a> {
             self.proceed()?;
             let images = batch.map_err(loading)?.images;
             let images = flip.map_or(images.shallow_clone(), |flip| images.flip([flip]));
-            let computed = no_grad(|| {
-                self.replica
-                    .features(&self.replica.forward_frozen(&images)?)
-            })?;
+            let inputs = self.replica.forward_frozen(&images)?;
+            let computed = no_grad(|| self.replica.features(&inputs))?;
             // The copy waits for a GPU, so the throughput is that of the device.
             features.push(computed.to_device(Device::Cpu));
             throughput.add(images.size()[0] as usize);
@@ -178,20 +176,17 @@ impl<'a> Trial<'a> {
     /// before fine-tuning.
     fn fit_head(&self, samples: Samples) -> Result<(), TrainError> {
         let (classes, alone) = (self.replica.classes(), |_: &mut Tensor| self.proceed());
+        let scale = head::scale(self.settings.training.head);
         let fitted = if self.plan.epochs.is_empty() {
             let regression = LinearProbe::new(samples, classes, &alone)?;
             regression.fit(&regression.cross_validate()?)?
         } else if samples.elementwise.is_some() {
-            LinearProbe::new(samples, classes, &alone)?
-                .fit_scaled(head::scale(self.settings.training.head))?
+            LinearProbe::new(samples, classes, &alone)?.fit_scaled(scale)?
         } else {
-            let Samples {
-                features, labels, ..
-            } = &samples;
+            let (features, labels) = (&samples.features, &samples.labels);
             let width = features.size()[1];
             let inputs = Tensor::cat(&[features, &features.narrow(1, 0, 1).ones_like()], 1);
-            let fitted = fixed_penalty::fit(&inputs, labels, classes, alone)?
-                * head::scale(self.settings.training.head);
+            let fitted = fixed_penalty::fit(&inputs, labels, classes, alone)? * scale;
             [fitted.narrow(1, 0, width), fitted.select(1, width)]
         };
         for (mut own, fitted) in self.replica.model.head().into_iter().zip(fitted) {
@@ -274,47 +269,33 @@ impl<'a> Trial<'a> {
     /// Returns the validation loss at the best temperature, and the headline metric. The class weights apply to the
     /// loss and to an accuracy.
     fn score(&self, flip: Option<i64>) -> Result<(f64, f64), TrainError> {
-        let Features {
-            samples, indices, ..
-        } = self.features(&self.plan.validation, flip)?;
-        let Samples {
-            features,
-            labels,
-            weights,
-            elementwise,
-            ..
-        } = samples;
-        let logits = no_grad(|| self.replica.model.classify(&features));
+        let validation = self.features(&self.plan.validation, flip)?;
+        let (samples, indices) = (validation.samples, validation.indices);
+        let logits = no_grad(|| self.replica.model.classify(&samples.features));
         // A short decimal is read back from the journal's JSON exactly, so a resumed search compares the same numbers.
         let rounded = |value: f64| (value * 1e4).round() / 1e4;
-        if let Some(loss) = elementwise {
+        if let Some(loss) = samples.elementwise {
             let temperatures = match loss {
                 Elementwise::SquaredError => &[1.0][..],
                 _ => &TEMPERATURES,
             };
             let mean = |temperature: &f64| {
-                loss.losses(&(&logits / *temperature), &labels)
-                    .mean(Kind::Float)
-                    .double_value(&[])
+                let losses = loss.losses(&(&logits / *temperature), &samples.labels);
+                losses.mean(Kind::Float).double_value(&[])
             };
             let lowest = temperatures.iter().map(mean).fold(f64::NAN, f64::min);
-            return Ok((
-                rounded(lowest),
-                self.context.data.supervision.headline(&indices, &logits),
-            ));
+            let metric = self.context.data.supervision.headline(&indices, &logits);
+            return Ok((rounded(lowest), metric));
         }
         let [logits, labels, weights] =
-            [logits, labels, weights].map(|of| of.to_device(Device::Cpu));
+            [logits, samples.labels, samples.weights].map(|of| of.to_device(Device::Cpu));
         let mean = |of: Tensor| {
             ((of * &weights).sum(Kind::Float) / weights.sum(Kind::Float)).double_value(&[])
         };
         let loss = |temperature: f64| {
             let log_probabilities = (&logits / temperature).log_softmax(1, Kind::Float);
-            mean(
-                -log_probabilities
-                    .gather(1, &labels.unsqueeze(1), false)
-                    .view([-1]),
-            )
+            let of_label = log_probabilities.gather(1, &labels.unsqueeze(1), false);
+            mean(-of_label.view([-1]))
         };
         let lowest = TEMPERATURES.map(loss).into_iter().fold(f64::NAN, f64::min);
         let accuracy = mean(logits.argmax(1, false).eq_tensor(&labels));
@@ -333,9 +314,8 @@ impl Throughput {
 
     fn add(&mut self, images: usize) {
         if self.batches.is_empty() {
-            self.first_seconds = std::mem::replace(&mut self.since, Instant::now())
-                .elapsed()
-                .as_secs_f64();
+            self.first_seconds = self.since.elapsed().as_secs_f64();
+            self.since = Instant::now();
         }
         self.batches.push(images);
     }

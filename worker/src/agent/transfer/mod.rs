@@ -184,12 +184,9 @@ async fn fetch(
 fn labelled(upload: Upload) -> (v1::BlobHeader, LazyFile) {
     let (kind, epoch, completed, file) = match upload {
         Upload::Best { epoch, file } => (v1::BlobKind::BestState, epoch, 0, file),
-        Upload::Checkpoint { position, file } => (
-            v1::BlobKind::Checkpoint,
-            position.epoch,
-            position.completed,
-            file,
-        ),
+        Upload::Checkpoint { position: at, file } => {
+            (v1::BlobKind::Checkpoint, at.epoch, at.completed, file)
+        }
         Upload::Predictions(predictions) => {
             let predictions = convert::predictions(predictions);
             let file = LazyFile::new(move || Ok(predictions.encode_to_vec()));

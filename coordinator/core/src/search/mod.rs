@@ -143,10 +143,7 @@ pub enum Step {
 
 impl Space {
     fn backbone(&self, choice: &Choice) -> &Backbone {
-        let named = self
-            .backbones
-            .iter()
-            .find(|backbone| backbone.model == choice.model);
+        let named = self.backbones.iter().find(|it| it.model == choice.model);
         named.unwrap_or(&self.backbones[0])
     }
 
@@ -164,18 +161,16 @@ impl Space {
         let lr_factor = (batch_size as f64 / backbone.batch_size as f64).sqrt();
         let (mut training, mut epochs) = (backbone.training.clone(), Vec::new());
         if let Some(tuning) = trial.choice.fine_tuning {
-            for (key, probability) in self.flips(tuning) {
+            let open = [self.constraints.tunes_hflip, self.constraints.tunes_vflip];
+            let flips = tuning.flip_settings().into_iter().zip(open);
+            for ((key, probability), _) in flips.filter(|(_, is_open)| *is_open) {
                 training.retain(|(other, _)| other != key);
                 training.push((key.to_owned(), probability.to_owned()));
             }
+            let tuned = self.constraints.tunes_lr.then_some(tuning.lr);
+            let scaled = |lr| tuned.unwrap_or(lr) * lr_factor;
             let schedule = Schedule {
-                base: backbone
-                    .schedule
-                    .base
-                    .map(|lr| match self.constraints.tunes_lr {
-                        true => tuning.lr * lr_factor,
-                        false => lr * lr_factor,
-                    }),
+                base: backbone.schedule.base.map(scaled),
                 // The worker fits the head before the first epoch, and most of a trial follows the warmup.
                 probes_first: false,
                 warmup_epochs: backbone.schedule.warmup_epochs.min(tuning.epochs / 2),
@@ -208,15 +203,6 @@ impl Space {
             batch_size: batch_size as u32,
             epochs,
         }
-    }
-
-    /// Returns the open flip settings, each with its probability.
-    fn flips(&self, tuning: FineTuning) -> impl Iterator<Item = (&'static str, &'static str)> {
-        let settings = tuning
-            .flip_settings()
-            .into_iter()
-            .zip([self.constraints.tunes_hflip, self.constraints.tunes_vflip]);
-        settings.filter_map(|(setting, is_open)| is_open.then_some(setting))
     }
 }
 

@@ -89,11 +89,8 @@ impl Planner<'_> {
             .size(preferred, first.image_size.max(REFERENCE_SIZE))
             .min(largest);
         // The probes run side by side, so both are requested before either is awaited.
-        let reference = self
-            .space
-            .constraints
-            .may_probe
-            .then(|| self.score(probe(preferred, size), false));
+        let may_probe = self.space.constraints.may_probe;
+        let reference = may_probe.then(|| self.score(probe(preferred, size), false));
         let arms = self.with_flips(arms)?;
         let arms = self.affordable(arms, &budget);
         let winner = match (&arms[..], reference) {
@@ -188,24 +185,23 @@ impl Planner<'_> {
 
     /// Returns the ways to fine-tune that are worth a trial, in order of preference and at their full length.
     fn arms(&self, budget: &Budget) -> Vec<Choice> {
-        let (space, job) = (self.space, self.job);
+        let (space, job, constraints) = (self.space, self.job, self.space.constraints);
         let has_few_images = job.train + job.validation < MIN_IMAGES_PER_CLASS * job.classes;
-        if !space.constraints.may_fine_tune || space.constraints.may_probe && has_few_images {
+        if !constraints.may_fine_tune || constraints.may_probe && has_few_images {
             return Vec::new();
         }
         let arm = |backbone: &Backbone, factor: f64| {
             let affordable = |size| budget.epochs(budget.training, job, backbone, size);
-            let enough = space.constraints.epochs.unwrap_or(ENOUGH_EPOCHS);
+            let enough = constraints.epochs.unwrap_or(ENOUGH_EPOCHS);
             let image_size = self.largest_size(backbone, |size| affordable(size) >= enough);
             // Without a time limit, a size or a model that the user has chosen may cost more than the budget.
             let fewest = if job.time.is_some() { 0 } else { ENOUGH_EPOCHS };
             let epochs = affordable(image_size).clamp(fewest, MAX_EPOCHS);
             let lr = backbone.schedule.base.values().last().unwrap_or_default();
             let tuning = FineTuning {
-                epochs: space
-                    .constraints
+                epochs: constraints
                     .epochs
-                    .unwrap_or(epochs.max(space.constraints.min_epochs)),
+                    .unwrap_or(epochs.max(constraints.min_epochs)),
                 lr: if factor == 1.0 {
                     lr
                 } else {
@@ -214,7 +210,7 @@ impl Planner<'_> {
                 hflip: false,
                 vflip: false,
             };
-            (epochs >= enough.min(MIN_EPOCHS) || !space.constraints.may_probe).then(|| Choice {
+            (epochs >= enough.min(MIN_EPOCHS) || !constraints.may_probe).then(|| Choice {
                 model: backbone.model.clone(),
                 image_size,
                 fine_tuning: Some(tuning),
@@ -231,16 +227,13 @@ impl Planner<'_> {
             (preferred, higher),
             (others, lower),
         ];
-        let order = order
-            .into_iter()
-            .filter(|(_, factor)| space.constraints.tunes_lr || *factor == usual);
-        order
-            .flat_map(|(backbones, factor)| {
-                backbones
-                    .iter()
-                    .filter_map(move |backbone| arm(backbone, factor))
-            })
-            .collect()
+        let mut arms = Vec::new();
+        for (backbones, factor) in order {
+            if constraints.tunes_lr || factor == usual {
+                arms.extend(backbones.iter().filter_map(|of| arm(of, factor)));
+            }
+        }
+        arms
     }
 
     /// Adds the flips that do not raise the loss of a linear probe.
@@ -289,8 +282,7 @@ impl Planner<'_> {
             let shortened = |arm: &Choice| {
                 with_epochs(arm, |full| epochs.min(full / 2).max(TRIAL_EPOCHS).min(full))
             };
-            let scores = Vec::from_iter(arms.iter().map(|arm| self.score(shortened(arm), false)));
-            let mut ranked = ranked(arms, scores)?;
+            let mut ranked = self.ranked(arms, shortened)?;
             if ranked.len() <= 2 {
                 return Some(ranked.swap_remove(0));
             }
@@ -331,19 +323,32 @@ impl Planner<'_> {
                 probes.push(probe(backbone, size));
             }
         }
-        if probes.len() > 1 {
-            let scores =
-                Vec::from_iter(probes.iter().map(|probe| self.score(probe.clone(), false)));
-            probes = ranked(probes, scores)?
-                .into_iter()
-                .map(|(probe, _)| probe)
-                .collect();
-        }
-        let backbone = space.backbone(&probes[0]);
-        Some(probe(
-            backbone,
-            self.probe_size(backbone, budget, budget.left),
-        ))
+        let backbone = if probes.len() > 1 {
+            space.backbone(&self.ranked(probes, Choice::clone)?[0].0)
+        } else {
+            space.backbone(&probes[0])
+        };
+        let size = self.probe_size(backbone, budget, budget.left);
+        Some(probe(backbone, size))
+    }
+
+    /// Sorts `choices` by the loss of their `trial`, once all have one. The first keeps its place unless another is
+    /// clearly better.
+    fn ranked(
+        &mut self,
+        choices: Vec<Choice>,
+        trial: impl Fn(&Choice) -> Choice,
+    ) -> Option<Vec<(Choice, f64)>> {
+        // All trials are requested before any is awaited.
+        let loss = |choice| Some(self.score(trial(choice), false)?.loss);
+        let losses = Vec::from_iter(choices.iter().map(loss));
+        let losses: Vec<f64> = losses.into_iter().collect::<Option<_>>()?;
+        let mut all = Vec::from_iter(choices.into_iter().zip(losses).enumerate());
+        let key = |(place, (_, loss)): &(usize, (Choice, f64))| {
+            handicapped(*loss, if *place == 0 { 1.0 } else { PREFERENCE_MARGIN })
+        };
+        all.sort_by(|one, other| key(one).total_cmp(&key(other)));
+        Some(all.into_iter().map(|(_, scored)| scored).collect())
     }
 }
 
@@ -362,14 +367,11 @@ fn probe(backbone: &Backbone, image_size: u32) -> Choice {
 
 /// Returns `choice` with `change` applied to its number of epochs.
 fn with_epochs(choice: &Choice, change: impl Fn(u32) -> u32) -> Choice {
-    let changed = |tuning: FineTuning| FineTuning {
-        epochs: change(tuning.epochs),
-        ..tuning
-    };
-    Choice {
-        fine_tuning: choice.fine_tuning.map(changed),
-        ..choice.clone()
+    let mut changed = choice.clone();
+    if let Some(tuning) = &mut changed.fine_tuning {
+        tuning.epochs = change(tuning.epochs);
     }
+    changed
 }
 
 /// Returns whether `loss` is lower than `other` by `factor`. NaN is higher than any number.
@@ -383,20 +385,6 @@ fn handicapped(loss: f64, factor: f64) -> f64 {
     } else {
         (loss + LOSS_EPSILON) * factor
     }
-}
-
-/// Sorts `choices` by loss, once all have a score. The first keeps its place unless another is clearly better.
-fn ranked(choices: Vec<Choice>, scores: Vec<Option<TrialScore>>) -> Option<Vec<(Choice, f64)>> {
-    let losses: Vec<f64> = scores
-        .into_iter()
-        .map(|score| Some(score?.loss))
-        .collect::<Option<_>>()?;
-    let mut all = Vec::from_iter(choices.into_iter().zip(losses).enumerate());
-    let key = |(place, (_, loss)): &(usize, (Choice, f64))| {
-        handicapped(*loss, if *place == 0 { 1.0 } else { PREFERENCE_MARGIN })
-    };
-    all.sort_by(|one, other| key(one).total_cmp(&key(other)));
-    Some(all.into_iter().map(|(_, scored)| scored).collect())
 }
 
 /// Rounds a learning rate to two significant digits.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use crate::shard::epoch_order;
-use crate::split::{Division, Labelled, Method, Split};
+use crate::split::{Division, Method, Split};
 
 /// The bounds of the sample's size, which is otherwise a third of the images.
 const SIZE: (usize, usize) = (400, 1200);
@@ -24,10 +24,8 @@ pub(crate) fn draw(
 ) -> Split {
     let all = split.train.len() + split.validation.len();
     let size = (all / 3).clamp(SIZE.0, SIZE.1).min(all);
-    let (mut train, mut validation) = (
-        epoch_order(&split.train, seed, 0),
-        epoch_order(&split.validation, seed, 0),
-    );
+    let mut train = epoch_order(&split.train, seed, 0);
+    let mut validation = epoch_order(&split.validation, seed, 0);
     let classes = BTreeSet::from_iter(train.iter().map(|sample| label(*sample)))
         .len()
         .max(1);
@@ -37,11 +35,9 @@ pub(crate) fn draw(
         kept.contains(&label(*sample)) || kept.len() < most && kept.insert(label(*sample))
     });
     // A validation set may have only classes that were left out.
-    if validation
-        .iter()
-        .any(|sample| kept.contains(&label(*sample)))
-    {
-        validation.retain(|sample| kept.contains(&label(*sample)));
+    let is_kept = |sample: &u32| kept.contains(&label(*sample));
+    if validation.iter().any(is_kept) {
+        validation.retain(is_kept);
     }
     let wanted = ((size as f64 * VALIDATION) as usize).max(1);
     validation.truncate(wanted);
@@ -51,10 +47,7 @@ pub(crate) fn draw(
         validation: (wanted - validation.len()) as f64 / train.len() as f64,
         test: 0.0,
     };
-    let labelled: Vec<Labelled> = train
-        .iter()
-        .map(|sample| (*sample, label(*sample)))
-        .collect();
+    let labelled = Vec::from_iter(train.iter().map(|sample| (*sample, label(*sample))));
     let plain = (held_out.validation > 0.0).then(|| held_out.draw(&labelled, seed));
     if let Some(more) = plain.flatten().and_then(|plain| regroup(&plain)) {
         train = epoch_order(&more.train, seed, 0);
@@ -100,8 +93,9 @@ mod tests {
 
     #[test]
     fn a_sample_of_many_classes_keeps_enough_images_of_some() {
+        let split = split(30_000, 500, 1);
         let sample = draw(
-            &split(30_000, 500, 1),
+            &split,
             |sample| sample % 500,
             1,
             |plain| Some(plain.clone()),

@@ -54,6 +54,10 @@ const ON_GPU: Job = Job {
     on_gpu: true,
     ..JOB
 };
+const FEW_PER_CLASS: Job = Job {
+    classes: 400,
+    ..ON_GPU
+};
 
 fn within(seconds: u64) -> Job {
     let total = Duration::from_secs(seconds);
@@ -75,21 +79,14 @@ fn search(
     (pick, speed): (usize, f64),
     loss: impl Fn(&Choice) -> f64,
 ) -> (Choice, Vec<Trial>) {
-    let mut results: Vec<TrialResult> = Vec::new();
+    let (mut trials, mut results) = (Vec::new(), Vec::new());
     loop {
         let trial = match next(space, job, &results) {
-            Step::Choose(choice) => {
-                return (
-                    choice,
-                    results.into_iter().map(|result| result.trial).collect(),
-                );
-            }
-            Step::Run(mut trials) => trials.swap_remove(pick % trials.len()),
+            Step::Choose(choice) => return (choice, trials),
+            Step::Run(mut ready) => ready.swap_remove(pick % ready.len()),
         };
-        assert!(
-            results.iter().all(|result| result.trial != trial),
-            "{trial:?} runs twice"
-        );
+        assert!(!trials.contains(&trial), "{trial:?} runs twice");
+        trials.push(trial.clone());
         let (loss, choice) = (loss(&trial.choice), &trial.choice);
         let score = TrialScore {
             loss,
@@ -105,13 +102,11 @@ const IN_ORDER: (usize, f64) = (0, 60.0);
 
 /// Returns losses that are `tuned` after fine-tuning, and 1 for a linear probe.
 fn tuning_gives(tuned: f64) -> impl Fn(&Choice) -> f64 {
-    move |choice| {
-        if choice.fine_tuning.is_some() {
-            tuned
-        } else {
-            1.0
-        }
-    }
+    move |choice| choice.fine_tuning.map_or(1.0, |_| tuned)
+}
+
+fn is_probe(trial: &Trial) -> bool {
+    trial.choice.fine_tuning.is_none()
 }
 
 #[test]
@@ -158,44 +153,22 @@ fn regression_fine_tunes_without_a_trial_if_larger_images_do_not_help_the_probe(
         };
         let (choice, trials) = search(&space(), &job, IN_ORDER, loss);
         assert_eq!(choice.fine_tuning.is_some(), fine_tunes);
-        let only_probes = trials
-            .iter()
-            .all(|trial| trial.choice.fine_tuning.is_none());
-        assert_eq!(only_probes, fine_tunes);
+        assert_eq!(trials.iter().all(is_probe), fine_tunes);
     }
 }
 
 #[test]
 fn ten_images_per_class_get_a_probe_without_a_fine_tuning_trial() {
-    let job = Job {
-        classes: 400,
-        ..ON_GPU
-    };
-    let (choice, trials) = search(&space(), &job, IN_ORDER, tuning_gives(0.1));
+    let (choice, trials) = search(&space(), &FEW_PER_CLASS, IN_ORDER, tuning_gives(0.1));
     assert_eq!(choice.fine_tuning, None);
-    assert!(
-        !trials.is_empty()
-            && trials
-                .iter()
-                .all(|trial| trial.choice.fine_tuning.is_none())
-    );
+    assert!(!trials.is_empty() && trials.iter().all(is_probe));
 }
 
 #[test]
 fn a_later_backbone_has_to_be_clearly_better() {
     let winner = |of_vit: f64| {
         let loss = |choice: &Choice| if choice.model == "vit" { of_vit } else { 1.0 };
-        search(
-            &space(),
-            &Job {
-                classes: 400,
-                ..ON_GPU
-            },
-            IN_ORDER,
-            loss,
-        )
-        .0
-        .model
+        search(&space(), &FEW_PER_CLASS, IN_ORDER, loss).0.model
     };
     assert_eq!([0.95, 0.7].map(winner), ["large", "vit"]);
 }
@@ -224,19 +197,10 @@ fn a_gpu_halves_more_arms_in_longer_rounds_and_finds_the_learning_rate() {
         None => 1.0,
     };
     let (choice, trials) = search(&space(), &ON_GPU, IN_ORDER, loss);
-    assert_eq!(
-        (
-            &*choice.model,
-            choice.image_size,
-            choice.fine_tuning.unwrap().lr
-        ),
-        ("large", 224, 1e-4)
-    );
-    let epochs = Vec::from_iter(
-        trials
-            .iter()
-            .filter_map(|trial| Some(trial.choice.fine_tuning?.epochs)),
-    );
+    assert_eq!((&*choice.model, choice.image_size), ("large", 224));
+    assert_eq!(choice.fine_tuning.unwrap().lr, 1e-4);
+    let tunings = trials.iter().filter_map(|trial| trial.choice.fine_tuning);
+    let epochs = Vec::from_iter(tunings.map(|tuning| tuning.epochs));
     assert!(
         epochs.is_sorted() && epochs[0] < epochs[epochs.len() - 1],
         "{epochs:?}"
@@ -283,16 +247,7 @@ fn what_the_user_has_set_is_not_searched() {
         vflip: false,
     };
     assert_eq!((choice.image_size, choice.fine_tuning), (80, Some(tuning)));
-    assert!(
-        matches!(
-            trials[..],
-            [Trial {
-                tests_flips: true,
-                ..
-            }]
-        ),
-        "{trials:?}"
-    );
+    assert!(trials.len() == 1 && trials[0].tests_flips, "{trials:?}");
 }
 
 #[test]
@@ -321,35 +276,22 @@ fn a_plan_has_the_coordinators_schedule_and_keeps_the_users_flips() {
         test: Vec::new(),
     };
     let plan = space.plan(&trial, &sample, 1, 1);
-    let settings = Vec::from_iter(
-        plan.training
-            .iter()
-            .map(|(key, value)| format!("{key}={value}")),
-    );
+    let setting = |(key, value): &(String, String)| format!("{key}={value}");
+    let settings = Vec::from_iter(plan.training.iter().map(setting));
     assert_eq!(settings, ["hflip=0.25", "vflip=0.5"]);
     let [warmup, decay] = &plan.epochs[..] else {
         panic!("{plan:?}")
     };
-    assert_eq!(
-        (&warmup.lr_factors, &decay.lrs),
-        (&vec![1.0, 2.0, 3.0], &vec![5e-4, 1e-3])
-    );
+    assert_eq!(warmup.lr_factors, [1.0, 2.0, 3.0]);
+    assert_eq!(decay.lrs, [5e-4, 1e-3]);
     assert_ne!(warmup.samples, decay.samples);
+    assert_eq!(decay.samples.iter().max(), Some(&95));
+    assert_eq!(plan.validation.len(), 10);
 
-    let mut large = space.clone();
-    large
-        .backbones
-        .iter_mut()
-        .for_each(|it| it.batch_size = 512);
-    let capped = large.plan(&trial, &sample, 1, 1);
-    assert_eq!(
-        (capped.batch_size, &capped.epochs[1].lrs),
-        (128, &vec![2.5e-4, 5e-4])
-    );
-    assert_eq!(
-        (decay.samples.iter().max(), plan.validation.len()),
-        (Some(&95), 10)
-    );
+    space.backbones[1].batch_size = 512;
+    let capped = space.plan(&trial, &sample, 1, 1);
+    assert_eq!(capped.batch_size, 128);
+    assert_eq!(capped.epochs[1].lrs, [2.5e-4, 5e-4]);
 }
 
 proptest! {

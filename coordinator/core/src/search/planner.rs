@@ -47,8 +47,8 @@ const PREFERENCE_MARGIN: f64 = 1.15;
 /// The factor by which a flip must raise the loss of a probe to be left out. It is small, because pretrained features
 /// hardly change under a horizontal flip, even where the flip changes the class.
 const FLIP_MARGIN: f64 = 1.05;
-/// The fewest epochs at which upright images, which a vertical flip harms, are flipped horizontally. A probe can miss
-/// that this changes a class, such as a character's, and shorter runs gain too little for that risk.
+/// The fewest planned epochs at which upright images, which a vertical flip harms, are flipped horizontally. A probe
+/// can miss that this changes a class, such as a character's, and shorter runs gain too little for that risk.
 const UPRIGHT_FLIP_EPOCHS: u32 = 10;
 
 /// Returns the trials that the search needs next, or its choice.
@@ -236,7 +236,7 @@ impl Planner<'_> {
         arms
     }
 
-    /// Adds the flips that do not raise the loss of a linear probe.
+    /// Adds the flips that do not raise the loss of a linear probe, subject to [`UPRIGHT_FLIP_EPOCHS`].
     fn with_flips(&mut self, mut arms: Vec<Choice>) -> Option<Vec<Choice>> {
         let space = self.space;
         let is_too_small = self.images[0] < FLIP_IMAGES.min(self.job.sample[0]);

@@ -133,6 +133,15 @@ fn upright_images_are_flipped_horizontally_only_in_long_runs() {
 }
 
 #[test]
+fn a_short_run_gets_both_flips_if_neither_does_harm() {
+    // Doubling a loss of zero does not raise it.
+    let loss = |choice: &Choice| f64::from(choice.image_size > 64);
+    let (tuned, _) = search(&space(), &JOB, IN_ORDER, loss);
+    let tuning = tuned.fine_tuning.unwrap();
+    assert!(tuning.epochs < 10 && tuning.hflip && tuning.vflip);
+}
+
+#[test]
 fn regression_fine_tunes_without_a_trial_if_larger_images_do_not_help_the_probe() {
     for (objective, at_64_px, fine_tunes) in [
         (Objective::Regression, 0.99, true),

@@ -64,7 +64,7 @@ impl TensorRef<'_> {
         let count = self.size.iter().copied().try_fold(1, i64::checked_mul);
         let mut dimensions = self.size.iter().zip(&self.stride);
         let last = dimensions.try_fold(self.offset, |last, (n, step)| {
-            last.checked_add((n - 1).max(0).checked_mul(*step)?)
+            last.checked_add(n.saturating_sub(1).max(0).checked_mul(*step)?)
         });
         self.size.len() == self.stride.len()
             && natural(&self.size)

@@ -88,14 +88,14 @@ fn every_training_setting() {
 }
 
 /// `probe` has no step to capture, and neither has the SyncBatchNorm of `quick` on two ranks. `strong` has the
-/// steps of `quick`, and `every_family` runs `notebook` on two ranks.
+/// steps of `quick`.
 #[test]
 fn every_recipe() {
     for (recipe, workers) in [
         ("auto --freeze=none", &[1, 2][..]),
         ("finetune --epochs=3", &[1, 2]),
         ("transfer", &[1, 2]),
-        ("notebook", &[1]),
+        ("notebook", &[1, 2]),
         ("quick", &[1]),
     ] {
         let flags = demo(&format!("--recipe={recipe}")).replace("--batch-norm=frozen", "");
@@ -120,7 +120,7 @@ fn an_exported_model_with_dropout() {
     compare(None, &demo(&flags), &[1, 2]);
 }
 
-/// `tiny` stands for the ResNets. To save time, only the last stage trains, once on 19 images in batches of 3.
+/// `tiny` stands for the ResNets. To save time, only the last stage trains, twice on 10 images in batches of 3.
 /// The all-reduce depends on the parameters' strides, so one model with BatchNorm and one without have two workers.
 #[test]
 fn every_family() {
@@ -133,7 +133,7 @@ fn every_family() {
         let groups = models::Model::named(model).unwrap().groups();
         let frozen = groups[..groups.len() - 2].join(",");
         let flags = demo(&format!(
-            "--limit-per-class=3 --validation-fraction=0.36 --global-batch=3 --epochs=1 --image-size=42 \
+            "--limit-per-class=2 --validation-fraction=0.5 --global-batch=3 --image-size=42 \
              --recipe=notebook --optimizer=sgd --layer-lr=1e-4 --freeze={frozen}"
         ));
         compare(Some(model), &flags, &[workers]);

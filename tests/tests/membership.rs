@@ -78,9 +78,12 @@ fn leaves_at_a_step_boundary(flags: &[&str], ask: impl FnOnce(&Child)) {
     run.until("the second epoch", |run| {
         run.steps() >= STEADY_STEPS as u64 + 3
     });
+    // The run must not end before the first worker notices the request, which it may poll for.
+    let throttled = Throttled::new(second.id());
     ask(&first);
     assert_succeeded([first]);
     assert!(!run.has_ended(), "{}", run.output());
+    drop(throttled);
     let ended = run.finish().left_no_process();
     assert_succeeded([second]);
     Baseline::of(&[STEADY, LONGER].concat()).assert_same(&ended);

@@ -88,7 +88,7 @@ fn a_killed_worker_and_a_resume_change_no_bit() {
     for case in cases(IMAGES) {
         let options = case.options();
         let flags = format!("{options} --workers=2 --min-workers=2 --ema=0.8 --test-fraction=0.1");
-        let flags = format!("{flags} {}", ENDLESS.join(" "));
+        let flags = format!("{flags} --lr-schedule=constant {}", ENDLESS.join(" "));
         let mut run = case.start(&flags);
         run.until_written("checkpoints/latest");
         run.lose_worker(0);

@@ -30,9 +30,9 @@ impl Disk {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
-            .spawn();
-        let holder = holder.map_err(|error| skip(format!("unshare cannot be started: {error}")));
-        let holder = holder.ok()?;
+            .spawn()
+            .inspect_err(|error| skip(format!("unshare cannot be started: {error}")))
+            .ok()?;
         let disk = Self { holder, at };
         let mounted = disk.outside().join("mounted");
         within(TIMEOUT, || mounted.exists() || !alive(disk.holder.id()));

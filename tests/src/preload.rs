@@ -43,13 +43,14 @@ impl Preload {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let source = PathBuf::from_iter([env!("CARGO_MANIFEST_DIR"), "src", source]);
         let preload = Self { folder, variable };
-        let compiled = Command::new("cc")
+        let status = Command::new("cc")
             .args(["-shared", "-fPIC", "-O1", "-o"])
             .args([preload.library(), source])
             .arg("-ldl")
-            .status();
-        let status = compiled.map_err(|error| skip(format!("cc cannot be started: {error}")));
-        assert!(status.ok()?.success(), "cc compiles the library");
+            .status()
+            .inspect_err(|error| skip(format!("cc cannot be started: {error}")))
+            .ok()?;
+        assert!(status.success(), "cc compiles the library");
         preload.set(0);
         Some(preload)
     }

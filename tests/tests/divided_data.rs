@@ -1,6 +1,5 @@
 //! Tests of data sets with predefined training, validation and test splits, and of a randomly drawn test set.
 
-use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
 
@@ -33,7 +32,7 @@ fn arguments<'a>(data: &'a str, further: &[&'a str]) -> Vec<&'a str> {
 }
 
 /// Returns the sorted paths, relative to `root`, of the files in the split directory `part`.
-fn files_in(root: &Path, part: &str) -> BTreeSet<String> {
+fn files_in(root: &Path, part: &str) -> Vec<String> {
     let files = sorted(&root.join(part));
     let files = files.iter().flat_map(|class| sorted(class));
     let paths = files.map(|file| file.strip_prefix(root).unwrap().display().to_string());
@@ -76,8 +75,8 @@ fn folders_and_a_list_of_a_split_are_used_as_they_are() {
     let folders = Run::start(&arguments(&by_folders, &["--workers=2"])).finish();
     let split = folders.json("split.json");
     for (part, name) in [("train", "train"), ("val", "validation"), ("test", "test")] {
-        let images = BTreeSet::from_iter(folders.images(name));
-        assert_eq!(images.len(), folders.images(name).len(), "{name}");
+        let mut images = folders.images(name);
+        images.sort();
         assert_eq!(images, files_in(data.path(), part), "{name}");
     }
     let loss = check_test(&folders, 12);

@@ -15,6 +15,7 @@ use integration_tests::{
 use crate::admission::certificates::{Authority, HOST};
 
 /// The flags of a coordinator on the first host, whose run outlasts the loss of any process.
+/// It listens on `Network::address(0)`.
 pub(crate) const EXTERNAL: &[&str] = &[
     "--no-spawn",
     "--insecure",

@@ -128,7 +128,6 @@ impl Refusal {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     #[derive(Debug, Parser)]

@@ -191,8 +191,9 @@ impl Predictions<'_> {
             means.add(&table);
             let is_numeric = self.objective == Objective::Regression;
             let is_plotted = is_numeric && output < PLOTTED.0;
-            let step = column.len().div_ceil(PLOTTED.1).max(1);
-            let plotted = column.iter().step_by(step).take_while(|_| is_plotted);
+            let plotted = if is_plotted { &column[..] } else { &[] };
+            let step = plotted.len().div_ceil(PLOTTED.1).max(1);
+            let plotted = plotted.iter().step_by(step);
             evaluation.outputs.push(OutputEvaluation {
                 stats,
                 known: column.len() as u64,

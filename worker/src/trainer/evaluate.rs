@@ -191,8 +191,9 @@ fn sums(
     let mut predicted = predicted.into_iter().map(|class| class as u32);
     let mut first = 0;
     let mut of_chunk = |&(chunk, samples): &ChunkHeader| {
-        let is_skipped = |_: &u32| all_labels.next() == Some(IGNORE_INDEX);
-        let skipped = Vec::from_iter((0..samples).filter(is_skipped));
+        let labelled = (0..samples).zip(all_labels.by_ref());
+        let skipped = labelled.filter(|(_, label)| *label == IGNORE_INDEX);
+        let skipped = Vec::from_iter(skipped.map(|(at, _)| at));
         let samples = samples - skipped.len() as u32;
         let own = |of: &Tensor| of.f_narrow(0, first, samples.into());
         let found = own(&found)?;

@@ -213,6 +213,7 @@ impl Overlapped {
         self.begun = false;
         // The reducer scales a new gradient as it copies it into its bucket, which saves a CPU two passes over memory.
         // But it then multiplies by a reciprocal, which equals its usual division only for a power of two.
+        // With several micro-batches, the new gradients would all live beside the buckets until the last one.
         let reset = match (replica.device(), self.group.world_size().is_power_of_two()) {
             (Device::Cpu, true) if micro_batches.len() == 1 => replica.optimizer.clear_grad(),
             _ => replica.optimizer.zero_grad(),

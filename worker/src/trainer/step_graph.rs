@@ -172,7 +172,9 @@ impl StepGraph {
 
     /// Drops the captured graphs. If graphs were disabled, they stay disabled.
     pub(super) fn forget(&mut self) {
-        if std::mem::take(self).mode == Mode::Disabled {
+        let was_disabled = self.mode == Mode::Disabled;
+        *self = Self::default();
+        if was_disabled {
             self.mode = Mode::Disabled;
         }
     }

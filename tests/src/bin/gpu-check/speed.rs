@@ -71,7 +71,7 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
 
     let epochs = ended.epochs();
     // Skip the first epoch, which includes all warm-up costs.
-    let later = &epochs[usize::from(epochs.len() > 1)..];
+    let later = &epochs[if epochs.len() > 1 { 1 } else { 0 }..];
     let total = seconds_in(later, "total");
     let waited = seconds_in(later, "data_wait") / total;
     let written = checkpoints(&ended.path()) / (total / later.len() as f64);
@@ -79,7 +79,8 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
         assert!(waited.is_finite() && written.is_finite(), "{epochs:?}");
         return Ok(());
     }
-    let speed: f64 = ended.column("images_per_second").iter().skip(1).sum();
+    let speed_of = |epoch: &Value| epoch["images_per_second"].as_f64();
+    let speed: f64 = later.iter().filter_map(speed_of).sum();
     seen.figure("images/s", speed / later.len() as f64);
     let busy = busy.unwrap_or_default();
     seen.figure("SM, %", busy);

@@ -58,7 +58,7 @@ pub(crate) fn channels_last(plain: &Tensor) -> Tensor {
     tensor
 }
 
-/// Zeroes gradients in place, as `gradient_as_bucket_view` requires.
+/// Zeroes gradients in place, so that they remain views of the reducer's buckets.
 pub(crate) fn zero_grads(leaves: &[Tensor]) {
     for leaf in leaves {
         let _ = leaf.grad().zero_();

@@ -38,19 +38,26 @@ impl<S: State> Control<S> {
                 self.doing = Activity::Testing(test);
                 self.queue.push_back(Task::Test(chunk));
             }
-            None => self.tested(test, None),
+            None => self.end_test(&test),
         }
     }
 
     pub(super) fn tested(&mut self, test: TestSet, sum: Option<ValidationSum>) {
-        let (generation, tested) = (test.generation, test.asked);
         match sum {
             Some(sum) => {
+                let generation = test.generation;
                 self.report(Report::Tested { generation, sum });
                 self.doing = Activity::Testing(test);
             }
-            // No chunk is left, or one cannot be evaluated, and then neither can the others.
-            None => self.report(Report::Finished { generation, tested }),
+            // If one chunk cannot be evaluated, neither can the others.
+            None => self.end_test(&test),
         }
+    }
+
+    fn end_test(&mut self, test: &TestSet) {
+        self.report(Report::Finished {
+            generation: test.generation,
+            tested: test.asked,
+        });
     }
 }

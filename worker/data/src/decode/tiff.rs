@@ -43,8 +43,6 @@ struct Layout {
     /// The colour map of a palette image: all red values, then all green, then all blue.
     palette: Vec<u16>,
     reversed: bool,
-    /// The number of planes in which the decoder returns the samples.
-    planes: usize,
 }
 
 /// The arrangement of the samples that the decoder returned.
@@ -69,7 +67,7 @@ pub(super) fn decode(bytes: &[u8], preprocessing: Preprocessing) -> Result<Image
     let (width, height) = decoder.dimensions()?;
     check_size(width as usize, height as usize)?;
     let turned = decoder.find_tag_unsigned(Tag::Orientation);
-    let mut layout = Layout::read(&mut decoder)?;
+    let layout = Layout::read(&mut decoder)?;
     let bytes = layout.photometric.as_samples(&mut decoder, bytes)?;
     let mut decoder = open(&bytes)?;
     let mut samples = DecodingResult::U8(Vec::new());
@@ -77,9 +75,8 @@ pub(super) fn decode(bytes: &[u8], preprocessing: Preprocessing) -> Result<Image
     if samples.as_buffer(0).as_bytes().len() < stored.complete_len {
         return Err(TiffError::LimitsExceeded.into());
     }
-    layout.planes = stored.planes;
-    let levels = levels(&layout, samples, preprocessing.bit_depth)?;
-    let rgb = layout.to_rgb(&levels, preprocessing.transparency)?;
+    let levels = levels(&layout, samples, stored.planes, preprocessing.bit_depth)?;
+    let rgb = layout.to_rgb(&levels, stored.planes, preprocessing.transparency)?;
     // The orientation tag is part of the TIFF format, and Pillow always applies it.
     let turned = turned.ok().flatten().and_then(Orientation::from_exif);
     let turned = turned.unwrap_or(Orientation::NoTransforms);
@@ -133,18 +130,17 @@ impl Layout {
             multiplied: extra == Some(ASSOCIATED_ALPHA),
             palette: list(Tag::ColorMap)?.unwrap_or_default(),
             reversed,
-            planes: 1,
         })
     }
 
     /// Returns the arrangement of `length` samples. If there are several planes, they follow each other.
-    fn strides(&self, length: usize) -> Result<Strides, DecodeError> {
+    fn strides(&self, length: usize, planes: usize) -> Result<Strides, DecodeError> {
         let pixels = self.width * self.height;
         let (samples, colours) = (length / pixels.max(1), self.photometric.channels());
         if samples < colours {
             return Err(self.unsupported());
         }
-        let (sample, pixel) = match self.planes {
+        let (sample, pixel) = match planes {
             1 => (1, samples),
             _ => (pixels, 1),
         };
@@ -157,8 +153,14 @@ impl Layout {
     }
 
     /// Converts 8-bit samples to opaque, interleaved RGB.
-    fn to_rgb(&self, levels: &[u8], transparency: Transparency) -> Result<Vec<u8>, DecodeError> {
-        let (strides, pixels) = (self.strides(levels.len())?, self.width * self.height);
+    fn to_rgb(
+        &self,
+        levels: &[u8],
+        planes: usize,
+        transparency: Transparency,
+    ) -> Result<Vec<u8>, DecodeError> {
+        let strides = self.strides(levels.len(), planes)?;
+        let pixels = self.width * self.height;
         let alpha = strides
             .alpha
             .filter(|_| transparency != Transparency::Ignore);
@@ -193,8 +195,14 @@ impl Layout {
     }
 
     /// Reduces unsigned 16-bit samples to 8 bits.
-    fn narrowed(&self, values: &[u16], depth: BitDepth) -> Result<Vec<u8>, DecodeError> {
-        let (strides, pixels) = (self.strides(values.len())?, self.width * self.height);
+    fn narrowed(
+        &self,
+        values: &[u16],
+        planes: usize,
+        depth: BitDepth,
+    ) -> Result<Vec<u8>, DecodeError> {
+        let strides = self.strides(values.len(), planes)?;
+        let pixels = self.width * self.height;
         // The highest value of an ink or a chroma channel says nothing about the range.
         let is_light = self.photometric.is_grey() || self.photometric == Photometric::Rgb;
         let range = |pixel| {
@@ -227,6 +235,7 @@ impl Layout {
 fn levels(
     layout: &Layout,
     samples: DecodingResult,
+    planes: usize,
     depth: BitDepth,
 ) -> Result<Vec<u8>, DecodeError> {
     let grey = layout.photometric.is_grey() && layout.samples == 1;
@@ -237,7 +246,7 @@ fn levels(
         }
         DecodingResult::I8(values) => values.into_iter().map(|value| value as u8).collect(),
         DecodingResult::U16(values) if layout.photometric != Photometric::Palette => {
-            layout.narrowed(&values, depth)?
+            layout.narrowed(&values, planes, depth)?
         }
         DecodingResult::I16(values) if grey => scaled(&values, depth),
         DecodingResult::U32(values) if grey => scaled(&values, depth),

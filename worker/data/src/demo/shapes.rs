@@ -5,6 +5,8 @@
 //! machines render the same image.
 
 /// The shape in a demo image, which is its class.
+///
+/// The order of the variants seeds the images, and their names in lower case are the class folders.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shape {
     Checkerboard,

@@ -69,7 +69,11 @@ impl Index {
         following
             .iter()
             .take_while(move |image| image.key.starts_with(&key))
-            .filter(move |image| wanted.iter().all(|it| *it == extension(&image.path)))
+            .filter(move |image| {
+                wanted
+                    .as_ref()
+                    .is_none_or(|it| *it == extension(&image.path))
+            })
     }
 }
 

@@ -41,7 +41,13 @@ fn is_id(table: &Table, at: usize) -> bool {
 }
 
 fn is_numeric(table: &Table, at: usize) -> bool {
-    let vote = |cell| number(cell).map_or_else(|| -i64::from(!is_unknown(cell)), |_| 1);
+    let vote = |cell| {
+        if number(cell).is_some() {
+            1
+        } else {
+            -i64::from(!is_unknown(cell))
+        }
+    };
     !is_id(table, at) && !table.is_like_groups(at) && examined(table, at).map(vote).sum::<i64>() > 0
 }
 

@@ -196,14 +196,19 @@ impl Files<'_> {
 
     /// Returns the classes that do not occur in `samples`.
     fn lacking(&self, samples: &[Labelled]) -> Vec<Untrained> {
-        let there: BTreeSet<u32> = samples.iter().map(|(_, label)| *label).collect();
+        let mut there = vec![false; self.classes.len()];
+        for (_, label) in samples {
+            if let Some(there) = there.get_mut(*label as usize) {
+                *there = true;
+            }
+        }
         let bad = || self.bad.keys().map(|sample| self.labelled(*sample).1);
         let untrained = |(label, class): (u32, &String)| Untrained {
             class: class.clone(),
             bad: bad().filter(|of| *of == label).count(),
         };
         let classes = (0..).zip(self.classes);
-        let lacking = classes.filter(|(label, _)| !there.contains(label));
+        let lacking = classes.filter(|(label, _)| !there[*label as usize]);
         lacking.map(untrained).collect()
     }
 }

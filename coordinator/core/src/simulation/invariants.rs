@@ -249,7 +249,8 @@ impl Cluster {
         let mut losses = validation_losses;
         losses.push(summary.validation_loss);
         let stopping = Reference::replay(&self.scenario.recipe, &losses);
-        self.check(stopping == told, "early stopping counts every epoch", told);
+        let invariant = "early stopping counts every epoch";
+        self.check(stopping == told, invariant, (summary, stopping, told));
     }
 
     pub(super) fn check_slices(&self, change: &Rebalanced) {

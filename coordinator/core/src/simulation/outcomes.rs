@@ -14,12 +14,11 @@ impl Cluster {
             Ok(StopReason::MaxTime) => self.check_time_is_up(),
             Ok(reason) => {
                 let reference = &self.scenario.reference;
-                let validation_losses = self.disk.epochs.len();
-                let whole = validation_losses == reference.validation_losses.len()
+                let epochs = self.disk.epochs.len();
+                let whole = epochs == reference.validation_losses.len()
                     || *reason == StopReason::NonFiniteLoss
-                        && validation_losses + 1 == reference.validation_losses.len();
-                let what =
-                    format_args!("{reason:?} after {validation_losses} epochs: {reference:?}");
+                        && epochs + 1 == reference.validation_losses.len();
+                let what = format_args!("{reason:?} after {epochs} epochs: {reference:?}");
                 self.check(whole && *reason == reference.reason, name, what);
             }
             Err(error) => self.check_failure(error),
@@ -102,9 +101,9 @@ impl Cluster {
     /// retains. The grace period is longer than any simulated action that does not hang.
     fn check_resumable(&self) {
         let steps = self.scenario.reference.steps;
-        let validation_losses = self.disk.epochs.len() as u32;
+        let epochs = self.disk.epochs.len() as u32;
         let normal = |at: Position| {
-            if at.epoch <= validation_losses && at.completed >= steps {
+            if at.epoch <= epochs && at.completed >= steps {
                 Position::start_of(at.epoch + 1)
             } else {
                 at
@@ -127,7 +126,7 @@ impl Cluster {
                 continue;
             };
             let at = normal(at);
-            let usable = at.epoch <= validation_losses + 1 && at > Position::start_of(1);
+            let usable = at.epoch <= epochs + 1 && at > Position::start_of(1);
             let stored = !usable || newest >= Some(at);
             let invariant = "a stopped run can be resumed from its last state";
             let what =

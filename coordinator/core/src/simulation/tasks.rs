@@ -112,14 +112,14 @@ impl Cluster {
         if self.processes[pid].inbox.is_cancelled() {
             return broken();
         }
-        let at = self.processes[pid].place.1;
+        let position = self.processes[pid].place.1;
         // A process that was suspended does not know yet that its session is cut.
         let connected = self.session_of(pid).is_some_and(|session| !session.cut);
-        let found = self.disk.checkpoints.get(&at).cloned();
+        let found = self.disk.checkpoints.get(&position).cloned();
         let Some(checkpoint) = found.filter(|_| connected) else {
             let excused = !connected || self.disk.was_corrupt;
             let invariant = "the checkpoint of a generation exists";
-            self.check(excused, invariant, at);
+            self.check(excused, invariant, position);
             return broken();
         };
         if let Some(state) = self.processes[pid].control.state_mut() {
@@ -161,10 +161,10 @@ impl Cluster {
         self.read(pid, &samples, "a worker trains on what is decoded");
         self.check_groups(samples.len(), plan.global_counts[index] as usize);
         let begins = at(plan.epoch, plan.completed + index as u32);
-        let at = self.state(pid).map(|state| state.position);
+        let position = self.state(pid).map(|state| state.position);
         let invariant = "a step begins where the state is";
-        let what = format_args!("process {pid} at {at:?}, not at {begins}");
-        self.check(at == Some(begins), invariant, what);
+        let what = format_args!("process {pid} at {position:?}, not at {begins}");
+        self.check(position == Some(begins), invariant, what);
         let Some(state) = self.processes[pid].control.state_mut() else {
             return;
         };

@@ -96,7 +96,7 @@ async fn perform(
         let kind = request.config.training.head;
         let [_, noun] = request.config.layout.objective().output_nouns();
         let note = move |classes: &[String]| weights::head::describe(&head, kind, classes, noun);
-        running.driver.effects.observers.class_note = Some(Box::new(note));
+        running.driver.observers().say_with_classes(Box::new(note));
     }
     let mut outcome = running.driver.drive(&mut running.inputs).await;
     if let (Ok(StopReason::ModelSelected), Some(progress)) = (&outcome, successor) {
@@ -126,7 +126,7 @@ impl Running {
             mut inputs,
             services,
         } = self;
-        if let Some(launcher) = &mut driver.effects.launcher {
+        if let Some(launcher) = driver.launcher() {
             launcher.shutdown(GRACE).await;
         }
         let flushed = driver
@@ -161,14 +161,14 @@ impl Running {
         // Drop the pending requests, so that their workers are also told that the run is over.
         while inputs.inbox.try_recv().is_some() {}
         if let Some(local_rank) = outcome.as_ref().err().and_then(RunError::local_rank) {
-            await_exit(local_rank, &mut driver.effects.observers, &mut inputs).await;
+            await_exit(local_rank, driver.observers(), &mut inputs).await;
         }
-        if let Some(launcher) = &mut driver.effects.launcher {
+        if let Some(launcher) = driver.launcher() {
             launcher.shutdown(GRACE).await;
         }
         // The run is not reported as ended before its results are durable.
         let mut flushed = driver.flush(&outcome, &mut inputs.recorded).await;
-        let observers = &mut driver.effects.observers;
+        let observers = driver.observers();
         if observers.finds_lr() && flushed.is_ok() {
             let forgotten = rundir::remove_weights(observers.run_dir());
             flushed = forgotten.map_err(|error| error.to_string());

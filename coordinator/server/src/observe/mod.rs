@@ -79,8 +79,7 @@ pub struct Observers {
     traces: Option<Traces>,
     tensorboard: Option<TensorBoard>,
     exits: BTreeMap<u32, WorkerExit>,
-    /// A line to print once the classes are known.
-    pub(crate) class_note: Option<ClassNote>,
+    class_note: Option<ClassNote>,
 }
 
 impl Observers {
@@ -228,6 +227,11 @@ impl Observers {
 
     pub fn say(&mut self, line: &str) {
         self.progress.say(line);
+    }
+
+    /// Prints the line of `note` once the classes are known.
+    pub fn say_with_classes(&mut self, note: ClassNote) {
+        self.class_note = Some(note);
     }
 
     pub fn run_dir(&self) -> &Path {

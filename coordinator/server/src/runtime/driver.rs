@@ -13,7 +13,8 @@ use super::channels::Inbox;
 use super::clock::{Clock, boot_time};
 use super::effects::Effects;
 use super::input::{DriverInput, Upload};
-use crate::launcher::LauncherEvent;
+use crate::launcher::{Launcher, LauncherEvent};
+use crate::observe::Observers;
 
 const TICK: Duration = Duration::from_millis(200);
 
@@ -39,7 +40,7 @@ pub struct Driver {
     run: Run,
     clock: Clock,
     next_worker: u64,
-    pub effects: Effects,
+    effects: Effects,
     /// The number of inputs processed since the metrics were last updated, excluding ticks.
     taken: u64,
     /// The run's outcome, once it has ended.
@@ -96,6 +97,15 @@ impl Driver {
     /// Stops the run, as an interrupt signal would.
     pub fn interrupt(&mut self) {
         self.step(Event::Interrupt);
+    }
+
+    /// Returns the launcher of the local worker processes, which may outlive the run.
+    pub fn launcher(&mut self) -> Option<&mut Launcher> {
+        self.effects.launcher.as_mut()
+    }
+
+    pub fn observers(&mut self) -> &mut Observers {
+        &mut self.effects.observers
     }
 
     /// Records how the run ended and waits until everything is durable.

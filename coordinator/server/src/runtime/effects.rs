@@ -16,13 +16,13 @@ use crate::observe::Observers;
 pub struct Effects {
     pub(super) sessions: HashMap<WorkerId, Outbox>,
     /// The launcher of the local workers, which may outlive the run, or `None` if they are started externally.
-    pub launcher: Option<Launcher>,
+    pub(super) launcher: Option<Launcher>,
     /// The recorder, or `None` once the run is over.
     recorder: Option<Recorder>,
     /// The store that the recorder returns on closing, which keeps the run directory locked until the process
     /// exits.
     pub(super) closed: Option<RunStore>,
-    pub observers: Observers,
+    pub(super) observers: Observers,
     /// The corrupt checkpoint messages already reported, so that each is reported only once.
     corrupt: BTreeSet<String>,
     /// Events for the core that result from failed actions.

@@ -75,6 +75,7 @@ pub fn render(report: &Report) -> String {
         Some(repeat::settings(report)),
         Some(repeat::section(report)),
     ];
+    let sections = sections.into_iter().flatten();
     let (card, foot) = (overview::card(report), directory(&report.run.path));
     document([&report.name, "report"], &card, sections, &foot)
 }
@@ -103,6 +104,7 @@ pub fn output_evaluation(run: &Path, title: &str, results: &OutputResults) -> St
         Some(outputs::section(results)),
         outputs::plots(results),
     ];
+    let sections = sections.into_iter().flatten();
     let card = overview::evaluated_outputs(title, results);
     document([&name(run), "evaluation"], &card, sections, &directory(run))
 }
@@ -122,10 +124,10 @@ fn directory(run: &Path) -> String {
 fn document(
     [name, kind]: [&str; 2],
     card: &Card,
-    sections: impl IntoIterator<Item: Into<Option<Section>>>,
+    sections: impl IntoIterator<Item = Section>,
     foot: &str,
 ) -> String {
-    let sections: Vec<Section> = sections.into_iter().filter_map(Into::into).collect();
+    let sections = Vec::from_iter(sections);
     let written = events::time(&rfc3339(SystemTime::now()));
     let mut html = Html::default();
     html.raw(HEAD)

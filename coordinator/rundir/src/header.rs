@@ -37,7 +37,9 @@ pub(super) fn epoch(path: &Path) -> Result<Option<u32>, StoreError> {
             Err(error) => Err(StoreError::read(path)(error)),
         }
     };
-    let length = u64::from_le_bytes(read(8)?.try_into().unwrap_or_default());
+    let mut length = [0; 8];
+    length.copy_from_slice(&read(8)?);
+    let length = u64::from_le_bytes(length);
     if length > MAX_HEADER {
         return Err(damaged(format!(
             "its header would have {length} bytes, more than the format's {MAX_HEADER}"

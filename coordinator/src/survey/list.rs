@@ -69,7 +69,8 @@ fn csv(manifest: &Manifest, objective: Objective, groups: &[u32]) -> Result<Vec<
         let mut fields = vec![path.as_os_str().as_bytes()];
         fields.extend(cells.iter().chain([&group]).map(String::as_bytes));
         let is_test = file.part == Part::Test;
-        fields.extend(tests.then_some(if is_test { "test" } else { "train" }.as_bytes()));
+        let set = if is_test { "test" } else { "train" };
+        fields.extend(tests.then_some(set.as_bytes()));
         text.extend(Vec::from_iter(fields.into_iter().map(field)).join(&b','));
         text.push(b'\n');
     }

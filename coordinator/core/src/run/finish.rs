@@ -292,7 +292,12 @@ impl Run {
 
     /// Whether `Finish` has been sent and the run is not waiting for this worker's answer.
     pub(super) fn has_finished(&self, worker: WorkerId) -> bool {
-        matches!(&self.phase, Phase::Finishing(Finishing { waits: Some(waits), .. }) if !waits.contains(&worker))
+        match &self.phase {
+            Phase::Finishing(finishing) => {
+                (finishing.waits.as_ref()).is_some_and(|waits| !waits.contains(&worker))
+            }
+            _ => false,
+        }
     }
 
     pub(super) fn lost_while_finishing(&mut self, worker: WorkerId) {

@@ -112,7 +112,8 @@ fn item(images: &[Image], facts: &[(&'static str, String)]) -> Html {
     for image in images.iter().take(OF_EACH) {
         html.add("<p class=\"file\">{} ({})</p>", &[&image.path, &image.set]);
     }
-    if let more @ 1.. = images.len().saturating_sub(OF_EACH) {
+    if images.len() > OF_EACH {
+        let more = images.len() - OF_EACH;
         html.add("<p class=\"file\">and {} more</p>", &[&more]);
     }
     html.raw("</li>\n");

@@ -68,8 +68,14 @@ fn cells(area: &Area, of: &Confusion, (left, top): Point, cell: u32) -> anyhow::
 /// are visible.
 fn shade(share: f64) -> RGBColor {
     let share = 0.1 + 0.9 * share;
-    let mix = |full: u8| (255.0 + (f64::from(full) - 255.0) * share).round() as u8;
-    RGBColor(mix(BLUE.0), mix(BLUE.1), mix(BLUE.2))
+    let mix = |white: u8, full: u8| {
+        (f64::from(white) + (f64::from(full) - f64::from(white)) * share).round() as u8
+    };
+    RGBColor(
+        mix(PAPER.0, BLUE.0),
+        mix(PAPER.1, BLUE.1),
+        mix(PAPER.2, BLUE.2),
+    )
 }
 
 fn labels(area: &Area, classes: &[String], (left, top): Point, cell: u32) -> anyhow::Result<()> {

@@ -47,8 +47,8 @@ impl Checkpoints {
         let (later, rest): (Vec<_>, Vec<_>) =
             self.positions()?.into_iter().partition(|at| *at > position);
         // Update `latest` first, so that it never names a deleted checkpoint.
-        let is_kept = |name: String| rest.iter().any(|at| folder_name(*at) == name);
-        if !self.latest()?.is_none_or(is_kept) {
+        let is_stale = |name: String| rest.iter().all(|at| folder_name(*at) != name);
+        if self.latest()?.is_some_and(is_stale) {
             self.point_to(rest.first().copied())?;
         }
         for at in &later {

@@ -21,7 +21,8 @@ fn interpreter() -> PathBuf {
         let environment = program.ancestors().find(is_environment)?;
         Some(environment.join("bin/python3"))
     };
-    named.map_or_else(|| own().unwrap_or_else(|| "python3".into()), PathBuf::from)
+    let found = named.map(PathBuf::from).or_else(own);
+    found.unwrap_or_else(|| "python3".into())
 }
 
 /// Runs one command of the exporter. `purpose` starts an error message, and `packages` are those that the command

@@ -172,7 +172,9 @@ impl Checkpoints {
     pub(crate) fn store(&mut self, position: Position, restart: Position) {
         self.newest = self.newest.max(Some(position));
         let answered = self.awaited.0.take_if(|(_, from)| restart >= *from);
-        self.due &= answered.is_none();
+        if answered.is_some() {
+            self.due = false;
+        }
     }
 
     /// Forgets a checkpoint after `position`, to which the run was rolled back.

@@ -17,6 +17,7 @@ use coordinator::app::exit_code::ExitCode;
 use coordinator::launcher::{Placement, worker_program};
 use coordinator_config::Device;
 pub(crate) use lines::{Answer, Row};
+use rundir::OutputError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -215,7 +216,10 @@ fn end<A>(mut worker: Worker<A>, broken: Option<io::Error>) -> Result<(), Failur
     match (broken, status.code()) {
         // The reader closed standard output, as `head` does.
         (Some(error), _) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        (Some(error), _) => Err(error.downcast().map_or_else(error::worker, error::output)),
+        (Some(error), _) => match error.downcast::<OutputError>() {
+            Ok(error) => Err(error.into()),
+            Err(error) => Err(error::worker(error)),
+        },
         (None, Some(0)) => Ok(()),
         (None, Some(code)) => {
             let message = said.lines().last().unwrap_or("a worker failed");

@@ -13,7 +13,6 @@ use report::facts::settings;
 use report::plots::comparison::{self, Compared};
 use rundir::{CONFIG, StoreError, StoredRun, check_output, write_output};
 
-use crate::error;
 use crate::output::{print, printable_path, table};
 use crate::runs::{figures, state};
 
@@ -35,7 +34,7 @@ pub struct CompareArgs {
 impl CompareArgs {
     pub fn run(self) -> Result<(), Failure> {
         if let Some(output) = &self.output {
-            check_output(output, self.force).map_err(error::output)?;
+            check_output(output, self.force)?;
         }
         let mut runs = Vec::new();
         for name in &self.runs {
@@ -68,8 +67,8 @@ impl CompareArgs {
         let curves = Vec::from_iter(curves.map(|(name, epochs)| Compared { name, epochs }));
         let image = comparison::render(task, &curves);
         let image = image.map_err(|error| Failure::usage(error.to_string()))?;
-        write_output(&output, &image, self.force).map_err(error::output)?;
-        print(&format!("\ncurves: {}\n", output.display()))
+        write_output(&output, &image, self.force)?;
+        print(&format!("\ncurves: {}\n", printable_path(output)))
     }
 }
 

@@ -16,10 +16,6 @@ pub(crate) fn worker(message: impl Display) -> Failure {
     Failure::new(ExitCode::Environment, message)
 }
 
-pub(crate) fn output(error: OutputError) -> Failure {
-    Failure::new(ExitCode::Output, error)
-}
-
 pub(crate) fn unwritable(path: &Path, source: std::io::Error) -> OutputError {
     let path = path.to_owned();
     OutputError::Write { path, source }

@@ -23,7 +23,6 @@ use samples::{Samples, SplitChoice};
 use serde::{Serialize, Serializer};
 
 use crate::answers::WorkerArgs;
-use crate::error;
 use crate::latest::note_skipped_run;
 use crate::output::print;
 use crate::predict::weights::Weights;
@@ -85,7 +84,7 @@ impl EvaluateArgs {
         // Report missing weights before scanning for images.
         let weights = Weights::find(&find::best_weights(&run)?)?;
         if let Some(file) = &self.report {
-            check_output(file, self.force).map_err(error::output)?;
+            check_output(file, self.force)?;
         }
         let samples = Samples::of(&run, self.data.as_deref(), self.part)?;
         for note in &samples.notes {
@@ -107,7 +106,7 @@ impl EvaluateArgs {
             }
             if let Some(file) = &self.report {
                 let report = outcome.report(&run, evaluator)?;
-                write_output(file, report.as_bytes(), self.force).map_err(error::output)?;
+                write_output(file, report.as_bytes(), self.force)?;
             }
             return Ok(outcome.unreadable.is_empty());
         }
@@ -137,7 +136,7 @@ impl EvaluateArgs {
                 evaluator.show(&mut judged.worst)?;
             }
             let report = html::evaluation(&run, &samples.title, &judged, assessment);
-            write_output(file, report.as_bytes(), self.force).map_err(error::output)?;
+            write_output(file, report.as_bytes(), self.force)?;
         }
         Ok(unreadable.is_empty())
     }

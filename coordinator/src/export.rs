@@ -16,7 +16,7 @@ use rundir::{StoreError, check_output, write_output};
 
 use crate::error;
 use crate::latest::note_skipped_run;
-use crate::output::print;
+use crate::output::{print, printable_path};
 
 #[derive(Debug, Clone, clap::Args)]
 // A fixed width keeps a narrow terminal from wrapping the lines of the Python example.
@@ -115,7 +115,7 @@ impl ExportArgs {
         let run = find::existing(&self.run, Needs::Weights)?;
         note_skipped_run(&self.run, &run);
         let output = self.output(&run);
-        check_output(&output, self.force).map_err(error::output)?;
+        check_output(&output, self.force)?;
         let path = find::best_weights(&run)?;
         let unusable =
             |error| Failure::new(ExitCode::Weights, format!("{} {error}", path.display()));
@@ -140,7 +140,7 @@ impl ExportArgs {
         if needs_python {
             file = with_backbone(&file, &path)?;
         }
-        write_output(&output, &file, self.force).map_err(error::output)?;
+        write_output(&output, &file, self.force)?;
         let extension = output.extension().unwrap_or_default();
         if extension == "pt" || extension == "pth" {
             eprintln!(
@@ -148,7 +148,7 @@ impl ExportArgs {
             );
         }
         let summary = trained.summary(file.len());
-        print(&format!("{}: {summary}\n", output.display()))
+        print(&format!("{}: {summary}\n", printable_path(output)))
     }
 
     fn format(&self) -> Format {

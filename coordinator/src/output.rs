@@ -20,7 +20,7 @@ pub(crate) fn print(text: &str) -> Result<(), Failure> {
     match written.and_then(|()| output.flush()) {
         Err(source) if source.kind() != ErrorKind::BrokenPipe => {
             let path = Path::new("the standard output");
-            Err(error::output(error::unwritable(path, source)))
+            Err(error::unwritable(path, source).into())
         }
         _ => Ok(()),
     }

@@ -144,7 +144,7 @@ impl PredictArgs {
                 None => "Predictions".to_owned(),
             };
             let image = grid::render(weights.objective, &title, &tiles).map_err(error::data)?;
-            write_output(file, &image, self.force).map_err(error::output)?;
+            write_output(file, &image, self.force)?;
         }
         Ok(unreadable == 0 && images.empty.is_empty())
     }
@@ -172,7 +172,7 @@ fn check_grid(file: &Path, images: usize, force: bool) -> Result<(), Failure> {
             "{images} images do not fit into one --grid: name at most {MAX_TILES}"
         )));
     }
-    check_output(file, force).map_err(error::output)
+    Ok(check_output(file, force)?)
 }
 
 /// Returns the tile of an answer with a thumbnail. The caption starts with the output that the heat map shows.

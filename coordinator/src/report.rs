@@ -12,7 +12,6 @@ use report::facts::Report;
 use report::html;
 use rundir::{REPORT, StoredRun, check_output, write_output};
 
-use crate::error;
 use crate::output::{print, printable_path};
 
 #[derive(Debug, Clone, clap::Args)]
@@ -46,9 +45,9 @@ impl ReportArgs {
         let run = find::existing(&self.run, Needs::Epochs)?;
         let output = self.output.unwrap_or_else(|| run.join(REPORT));
         let force = self.force || output == run.join(REPORT);
-        check_output(&output, force).map_err(error::output)?;
+        check_output(&output, force)?;
         let report = Report::of(StoredRun::read(&run)?)?;
-        write_output(&output, html::render(&report).as_bytes(), force).map_err(error::output)?;
+        write_output(&output, html::render(&report).as_bytes(), force)?;
         print(&format!("report: {}\n", printable_path(output)))
     }
 }

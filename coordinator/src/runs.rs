@@ -42,7 +42,7 @@ impl RunsArgs {
             print(&lines.collect::<String>())
         } else if runs.is_empty() {
             let folder = std::path::absolute(&self.folder).unwrap_or(self.folder);
-            print(&format!("no runs in {}\n", folder.display()))
+            print(&format!("no runs in {}\n", printable_path(folder)))
         } else {
             print(&listed(&runs, Timestamp::now()))
         }

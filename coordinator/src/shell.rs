@@ -72,7 +72,7 @@ impl ManArgs {
         };
         let written = std::fs::create_dir_all(&folder)
             .and_then(|()| clap_mangen::generate_to(command, &folder));
-        written.map_err(|source| error::output(error::unwritable(&folder, source)))
+        written.map_err(|source| error::unwritable(&folder, source).into())
     }
 }
 

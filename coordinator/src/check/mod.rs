@@ -24,7 +24,7 @@ use serde::Serialize;
 
 use crate::args::CheckArgs;
 use crate::output::{print, printable_path};
-use crate::{backbone, error, survey};
+use crate::{backbone, survey};
 
 #[derive(Debug, Serialize)]
 struct Report {
@@ -98,7 +98,7 @@ fn images(config: &RunConfig, data: &mut data::Data, asked: &CheckArgs) -> Resul
         ));
     }
     if let Some(file) = &asked.report {
-        rundir::check_output(file, asked.force).map_err(error::output)?;
+        rundir::check_output(file, asked.force)?;
     }
     let config = &mut config.clone();
     config.pretrained = backbone::weights(config, asked.json)?;
@@ -106,7 +106,7 @@ fn images(config: &RunConfig, data: &mut data::Data, asked: &CheckArgs) -> Resul
     let survey = survey::look(config, &found.manifest, asked.report.is_some())?;
     if let Some(file) = &asked.report {
         let page = report::html::survey(&data.source, &survey);
-        rundir::write_output(file, page.as_bytes(), asked.force).map_err(error::output)?;
+        rundir::write_output(file, page.as_bytes(), asked.force)?;
         eprintln!("written: {}", printable_path(file));
     }
     Ok(survey)

@@ -19,7 +19,7 @@ pub(crate) struct OutputFile {
 
 impl OutputFile {
     pub(crate) fn create(path: &Path, force: bool) -> Result<Self, Failure> {
-        check_output(path, force).map_err(error::output)?;
+        check_output(path, force)?;
         let body = tempfile::tempfile_in(folder(path)).map_err(|error| failed(path, error))?;
         Ok(Self {
             path: path.to_owned(),
@@ -77,5 +77,5 @@ fn folder(path: &Path) -> PathBuf {
 }
 
 fn failed(path: &Path, source: io::Error) -> Failure {
-    error::output(error::unwritable(path, source))
+    error::unwritable(path, source).into()
 }

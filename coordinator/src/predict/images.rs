@@ -16,6 +16,7 @@ use input::file_name::{to_path, to_text};
 use input::text::{printable, quoted};
 
 use crate::error;
+use crate::output::printable_path;
 
 const STANDARD_INPUT: &str = "-";
 
@@ -57,7 +58,7 @@ impl ImageArgs {
             let files = images.files.iter().map(|file| to_path(file.path()));
             let mut inputs = files.chain(self.paths.iter().map(Into::into));
             if inputs.any(|input| identity(&input) == Some(own)) {
-                let output = printable(&output.to_string_lossy());
+                let output = printable_path(output);
                 return Err(Failure::usage(format!(
                     "{output} is an input, and would be overwritten: choose another --output"
                 )));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use coordinator_config::ConfigError;
 use coordinator_core::event::{Outcome, ProcessStatus, RunError, StopReason};
 use input::text::printable;
-use rundir::StoreError;
+use rundir::{OutputError, StoreError};
 
 use crate::app::exit_code::ExitCode;
 use crate::app::find::FindError;
@@ -118,6 +118,7 @@ exit_codes! {
     LaunchError => Environment,
     BindError => Address,
     StoreError => RunDirectory,
+    OutputError => Output,
 }
 
 #[cfg(test)]

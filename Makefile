@@ -306,10 +306,16 @@ reference: setup ## Generate docs/reference from the flags, metrics and exit cod
 CARGO_DENY := 0.19.0
 
 .PHONY: lint
-lint: setup ## Check formatting, lints, documentation, and dependencies (with cargo-deny)
+lint: lint-code rustdoc ## Check formatting, lints, documentation, and dependencies (with cargo-deny)
+
+.PHONY: rustdoc
+rustdoc: setup
+	RUSTDOCFLAGS="-D warnings" cargo doc $(TESTED) --no-deps
+
+.PHONY: lint-code
+lint-code: setup
 	cargo fmt --all --check
 	cargo clippy $(TESTED) --all-targets -- -D warnings
-	RUSTDOCFLAGS="-D warnings" cargo doc $(TESTED) --no-deps
 	@PATH="$(abspath $(TARGET)/tools/bin):$$PATH"; \
 	if ! command -v cargo-deny >/dev/null 2>&1; then \
 	    echo "SKIPPED: licences, sources and advisories of dependencies: cargo-deny is not installed" \

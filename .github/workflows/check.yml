@@ -37,6 +37,7 @@ jobs:
         env:
           # Ubuntu's package of Chromium is a snap, which cannot read the folders of a test.
           CHROMIUM: google-chrome
+          SLOW_TESTS: 1
         run: .ci/run
 
   compat:

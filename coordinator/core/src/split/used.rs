@@ -19,8 +19,8 @@ pub struct UsedImages {
     by_checksum: HashMap<Checksum, Set>,
     /// The sizes of the images in `by_checksum`.
     sizes: HashSet<u64>,
-    /// The set for each path and size, and whether `by_checksum` has the image too.
-    by_path: HashMap<(String, u64), (Set, bool)>,
+    /// The set and the checksum for each path and size.
+    by_path: HashMap<(String, u64), (Set, Option<Checksum>)>,
 }
 
 impl UsedImages {
@@ -31,7 +31,7 @@ impl UsedImages {
             *known = set.min(*known);
         }
         let key = (file.path.clone(), file.size);
-        let new = (set, file.checksum.is_some());
+        let new = (set, file.checksum);
         let known = self.by_path.entry(key).or_insert(new);
         *known = new.min(*known);
     }
@@ -45,10 +45,22 @@ impl UsedImages {
         self.sizes.contains(&size)
     }
 
+    /// Returns the set for the path of each image whose content is not `present` any more.
+    pub fn vanished(&self, present: &HashSet<Checksum>) -> HashMap<&str, Set> {
+        let mut sets = HashMap::new();
+        for ((path, _), (set, checksum)) in &self.by_path {
+            if checksum.is_none_or(|checksum| !present.contains(&checksum)) {
+                let known = sets.entry(path.as_str()).or_insert(*set);
+                *known = (*set).min(*known);
+            }
+        }
+        sets
+    }
+
     pub fn set_of(&self, path: &str, size: u64, checksum: Option<Checksum>) -> Option<Set> {
         let by_checksum = checksum.and_then(|checksum| self.by_checksum.get(&checksum).copied());
         let by_path = self.by_path.get(&(path.to_owned(), size));
-        let by_path = by_path.filter(|(_, has_checksum)| !has_checksum || checksum.is_none());
+        let by_path = by_path.filter(|(_, known)| known.is_none() || checksum.is_none());
         let by_path = by_path.map(|(set, _)| *set);
         by_checksum.into_iter().chain(by_path).min()
     }

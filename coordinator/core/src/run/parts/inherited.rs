@@ -11,6 +11,9 @@ pub(super) struct EarlierSets<'a> {
     files: &'a [DataFile],
     /// The set of each sample that an earlier run has used.
     sets: HashMap<u32, Set>,
+    /// The sets of earlier images that are gone, by path. A file in the place of one is probably that image, resized or
+    /// saved again. It takes over the set, which does no harm otherwise, but it causes no warning.
+    vanished: HashMap<&'a str, Set>,
 }
 
 impl<'a> EarlierSets<'a> {
@@ -18,17 +21,22 @@ impl<'a> EarlierSets<'a> {
     pub(super) fn new(
         files: &'a [DataFile],
         checksums: &[Option<Checksum>],
-        inherited: &UsedImages,
+        inherited: &'a UsedImages,
     ) -> Self {
         let set = |(file, sample): (&DataFile, u32)| {
             let checksum = checksums.get(sample as usize).copied().flatten();
             Some((sample, inherited.set_of(&file.path, file.size, checksum)?))
         };
-        let sets = match inherited.is_empty() {
-            true => HashMap::new(),
-            false => files.iter().zip(0..).filter_map(set).collect(),
-        };
-        Self { files, sets }
+        let (mut sets, mut vanished) = (HashMap::new(), HashMap::new());
+        if !inherited.is_empty() {
+            sets = files.iter().zip(0..).filter_map(set).collect();
+            vanished = inherited.vanished(&checksums.iter().flatten().copied().collect());
+        }
+        Self {
+            files,
+            sets,
+            vanished,
+        }
     }
 
     pub(super) fn has_trained(&self, sample: u32) -> bool {
@@ -45,7 +53,12 @@ impl<'a> EarlierSets<'a> {
         groups: impl FnOnce() -> Groups,
         draw: impl FnOnce(&[Labelled]) -> Option<Split>,
     ) -> Option<(Split, SplitNote)> {
-        let with_set = |(sample, _): &Labelled| Some((*sample, *self.sets.get(sample)?));
+        let with_set = |(sample, _): &Labelled| {
+            let by_path = self
+                .vanished
+                .get(self.files[*sample as usize].path.as_str());
+            Some((*sample, *self.sets.get(sample).or(by_path)?))
+        };
         let mut used = Vec::from_iter(samples.iter().filter_map(with_set));
         used.retain(|(_, set)| keeps_test || *set != Set::Test);
         if used.is_empty() {
@@ -145,6 +158,24 @@ mod tests {
                 earlier = split;
             }
         }
+    }
+
+    #[test]
+    fn a_changed_file_keeps_the_set_of_its_path_unless_the_earlier_image_has_moved() {
+        let mut recipe = recipe(1, 0);
+        for content in 1..=20 {
+            let earlier = listed_file(format!("{}-{content}", recipe.seed), 0, content + 20);
+            let set = if content <= 3 {
+                Set::Validation
+            } else {
+                Set::Train
+            };
+            recipe.inherited.add(&earlier, set);
+        }
+        let saved_again = divide(&Vec::from_iter(1..=20), &recipe, false);
+        assert_eq!(saved_again.split.validation, [0, 1, 2]);
+        let moved = divide(&Vec::from_iter(1..=40), &recipe, false);
+        assert_eq!(moved.notes, [SplitNote::Inherited { kept: 20, new: 20 }]);
     }
 
     #[test]

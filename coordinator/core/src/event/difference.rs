@@ -89,7 +89,9 @@ impl Display for Difference {
             }
         }
         match separator {
-            "" => f.write_str("no file is known to differ"),
+            "" => f.write_str(
+                "no file is known to differ, so a label, group or split may have changed",
+            ),
             _ => Ok(()),
         }
     }

@@ -99,7 +99,8 @@ impl EvaluateArgs {
             workers: &self.workers,
         };
         if !weights.objective.has_classes() {
-            let mut outcome = Outcome::of(&stored, evaluator, validates)?;
+            let mut outcome =
+                Outcome::of(&stored, evaluator, validates || samples.is_validation_set)?;
             match self.json {
                 true => print(&outcome.json())?,
                 false => print(&outcome.text())?,

@@ -66,6 +66,8 @@ fn an_evaluation_repeats_the_run_and_matches_other_columns_by_name() {
             assert_close(&test[key], tested);
         }
         assert_eq!(validation["coverage"], Value::Null);
+        let named = format!("evaluate run --part=validation --data={}", list.1);
+        assert_eq!(json(&data, &named)["coverage"], Value::Null);
         assert_eq!(test["coverage"], recorded["test_coverage"]);
         let page = read(data.path().join("test.html"));
         let pictures = page.matches("data:image/jpeg").count();

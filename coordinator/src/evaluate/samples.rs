@@ -56,6 +56,8 @@ pub(super) struct Samples {
     /// A description of the images, such as `8 test images of DIR`.
     pub(super) title: String,
     pub(super) notes: Vec<String>,
+    /// Whether these images are exactly the run's validation set.
+    pub(super) is_validation_set: bool,
 }
 
 impl Samples {
@@ -119,10 +121,17 @@ impl Samples {
         if copies > 0 && chosen.is_some_and(|chosen| chosen != SplitChoice::Train) {
             notes.push(trained_warning(objective, copies, manifest.files.len()));
         }
+        let is_validation_set = other.is_none()
+            && manifest.files.len() == split.validation.len()
+            && manifest
+                .files
+                .iter()
+                .all(|file| file.part == Part::Validation);
         let mut samples = Self {
             classes: split.classes,
             title,
             notes,
+            is_validation_set,
             ..Self::default()
         };
         match objective.has_classes() {

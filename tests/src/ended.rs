@@ -42,7 +42,7 @@ impl Ended {
 
     /// Returns the `--epochs` flag that ends the resumed run after two further epochs. A run that starts as
     /// [`ENDLESS`](crate::ENDLESS) thus outlasts its faults on any machine, and trains no longer than necessary.
-    /// The learning rate schedule must not depend on `--epochs`, or the run differs from one that starts with this flag.
+    /// The result equals that of an uninterrupted run only if the learning rate schedule ignores `--epochs`, unlike cosine.
     pub fn two_more_epochs(&self) -> String {
         format!("--epochs={}", self.epochs().len() + 2)
     }

@@ -302,7 +302,7 @@ fn read_if_there(path: &Path) -> Result<Option<Vec<u8>>, StoreError> {
     if_there(std::fs::read(path)).map_err(StoreError::read(path))
 }
 
-/// Reads a file that may be missing. An error from `parse` says how the file is damaged.
+/// Reads and parses a file, or returns `None` if it does not exist. A parse error is reported as a damaged file.
 fn parse_if_there<T, E: ToString>(
     path: &Path,
     parse: impl FnOnce(Vec<u8>) -> Result<T, E>,

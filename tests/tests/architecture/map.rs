@@ -14,7 +14,7 @@ const OF_THE_WORKER: [&str; 6] = [
     "trainer",
 ];
 
-/// What each component or file imports.
+/// An import graph, which maps each component or source file to those that it imports.
 pub(crate) type Graph = BTreeMap<String, BTreeSet<String>>;
 
 /// Returns the name of the component that a module belongs to, which follows from its folder.

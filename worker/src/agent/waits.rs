@@ -36,7 +36,7 @@ impl AbortHandles {
         }
     }
 
-    /// Keeps the handle of a store or a process group, and drops any other message.
+    /// Saves the handle that aborts a wait on the TCPStore or the process group, if `outgoing` carries one.
     pub(super) fn keep(&mut self, outgoing: Outgoing) {
         match outgoing {
             Outgoing::Store(store) => self.store = Some(store),

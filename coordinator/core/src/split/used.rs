@@ -45,7 +45,7 @@ impl UsedImages {
         self.sizes.contains(&size)
     }
 
-    /// Returns the set for the path of each image whose content is not `present` any more.
+    /// Maps the path of each earlier image whose checksum is not in `present` to its training, validation or test set.
     pub fn vanished(&self, present: &HashSet<Checksum>) -> HashMap<&str, Set> {
         let mut sets = HashMap::new();
         for ((path, _), (set, checksum)) in &self.by_path {

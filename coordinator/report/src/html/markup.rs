@@ -42,7 +42,7 @@ impl Html {
         html
     }
 
-    /// Starts a fragment with a [note](Self::note).
+    /// Creates an HTML fragment whose first paragraph is the explanatory `text`.
     pub(super) fn with_note(text: impl Display) -> Self {
         Self::of("<p class=\"note\">{}</p>\n", &[&text])
     }

@@ -14,7 +14,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
 /// The limit on a wait that something other than the timeout [`PATIENCE`] has to end.
 const BEFORE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Asserts that a wait which `began` then has ended long before its timeout.
+/// Asserts that a blocking call, which started at `began`, did not end by reaching the timeout [`PATIENCE`].
 #[track_caller]
 pub(crate) fn assert_ended_early(began: Instant) {
     let took = began.elapsed();

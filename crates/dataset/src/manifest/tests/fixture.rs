@@ -49,13 +49,13 @@ impl Folder {
         source
     }
 
-    /// Reads the directory itself.
+    /// Reads this directory as a data set, with the default settings.
     #[track_caller]
     pub(super) fn manifest(&self) -> Manifest {
         source(self.path()).manifest()
     }
 
-    /// Asserts that the directory itself is refused with these `words`.
+    /// Asserts that reading this directory as a data set fails with a message that contains `words`.
     #[track_caller]
     pub(super) fn assert_refused(&self, words: &str) {
         assert_contains(&source(self.path()).refusal(), words);

@@ -138,10 +138,17 @@ impl Iterator for Loader {
 
     fn next(&mut self) -> Option<Self::Item> {
         let ready = self.ready.as_ref()?;
-        match &mut self.uploader {
+        let next = match &mut self.uploader {
             Some(uploader) => uploader.next(ready),
-            None => Some(ready.recv().ok()?.map(|(_, batch)| batch)),
+            None => ready.recv().ok().map(|prefetched| Ok(prefetched?.1)),
+        };
+        // A panic also closes the queue, and must not be taken for the end of the batches.
+        if next.is_none()
+            && let Err(panic) = self.thread.take()?.join()
+        {
+            std::panic::resume_unwind(panic);
         }
+        next
     }
 }
 
@@ -192,6 +199,14 @@ mod tests {
         let batch = loader(vec![vec![1, 4, 2]]).next().unwrap().unwrap();
         let labels = Vec::<i64>::try_from(batch.labels).unwrap();
         assert_eq!(labels, [1, IGNORE_INDEX, 2]);
+    }
+
+    #[test]
+    #[should_panic(expected = "out of memory")]
+    fn a_panic_of_its_thread_reaches_the_consumer() {
+        let mut loader = loader(vec![]);
+        loader.thread = Some(thread::spawn(|| panic!("out of memory")));
+        loader.next();
     }
 
     #[test]

@@ -9,6 +9,8 @@ use crate::split::MAX_SEARCHED;
 use crate::words::{count, few};
 
 const SEVERAL_LABELS: &str = "; if an image can have several labels, give --task multi-label";
+const REDIVIDED: &str = "split: there are too few new images, so those that the earlier run held out are split \
+    again; a test result is slightly optimistic if that run validated on them";
 
 /// What decides which set an image is in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +63,8 @@ pub enum SplitNote {
     DuplicatesCross(Crossing),
     /// `kept` images stay in the sets that they had in the runs that trained the initial weights.
     Inherited { kept: usize, new: usize },
+    /// The earlier runs held out only one set, and there are too few new images to fill the other.
+    HeldOutRedivided,
     /// Validation or test images have trained the initial weights. `example` is the path of one.
     TrainedBefore {
         images: usize,
@@ -145,6 +149,7 @@ impl Display for SplitNote {
                 count(*kept, "image"),
                 count(*new, "new image")
             ),
+            Self::HeldOutRedivided => f.write_str(REDIVIDED),
             Self::TrainedBefore {
                 images,
                 example,

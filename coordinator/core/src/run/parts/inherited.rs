@@ -1,10 +1,10 @@
 //! Keeps images in the sets that they had in the runs that trained the initial weights, so that an image that has
 //! trained a model never validates it. Only new images are split at random.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use crate::event::{Checksum, DataFile, Part, SplitNote, SplitOrigin};
-use crate::split::{Groups, Labelled, Set, Split, UsedImages};
+use crate::split::{Division, Groups, Labelled, Set, Split, UsedImages};
 
 /// The earlier sets of a data set's images.
 pub(super) struct EarlierSets<'a> {
@@ -84,6 +84,32 @@ impl<'a> EarlierSets<'a> {
         }
         let (kept, new) = (used.len(), samples.len() - used.len());
         Some((split, SplitNote::Inherited { kept, new }))
+    }
+
+    /// Deals the held-out groups of `split` to the validation and test sets, class by class, in the ratio of their
+    /// fractions. This fills a set that the earlier runs lack without taking their training images.
+    pub(super) fn redivide_held_out(
+        &self,
+        mut split: Split,
+        asked: Division,
+        mut groups: Groups,
+    ) -> Split {
+        let (numbers, mut members) = (groups.numbers(), BTreeMap::<_, Vec<u32>>::new());
+        for sample in split.validation.drain(..).chain(split.test.drain(..)) {
+            let first = numbers[sample as usize];
+            let key = (self.files[first as usize].label, first);
+            members.entry(key).or_default().push(sample);
+        }
+        for group in members.into_values() {
+            let due = split.validation.len() as f64 * asked.test / asked.validation;
+            match (split.test.len() as f64) < due {
+                true => split.test.extend(group),
+                false => split.validation.extend(group),
+            }
+        }
+        split.validation.sort_unstable();
+        split.test.sort_unstable();
+        split
     }
 
     /// Reports the validation and test images of `split` that have trained the initial weights.
@@ -198,6 +224,41 @@ mod tests {
         recipe.division_asked = vec![crate::run::DivisionSetting::TestFraction];
         let split = divide(&contents, &recipe, false).split;
         assert_eq!((split.train.len(), split.test.len()), (10, 0));
+    }
+
+    #[test]
+    fn a_set_that_no_new_image_fills_takes_whole_groups_from_the_other_held_out_set() {
+        let paired = |from, to| (from..=to).chain(100 + from..=100 + to);
+        for (held_out, fraction, test_images) in [(Set::Validation, 0.125, 8), (Set::Test, 0.0, 0)]
+        {
+            let mut recipe = recipe(1, 0);
+            (recipe.division.validation, recipe.division.test) = (0.25, fraction);
+            inherit(&mut recipe, paired(1, 8), Set::Train);
+            inherit(&mut recipe, paired(9, 20), held_out);
+            let Sets { split, notes, .. } = divide(&Vec::from_iter(paired(1, 20)), &recipe, true);
+            assert_eq!(split.train, Vec::from_iter((0..8).chain(20..28)));
+            assert_eq!(
+                (split.test.len(), split.held_out().count()),
+                (test_images, 24)
+            );
+            assert!(
+                split
+                    .test
+                    .iter()
+                    .all(|at| split.test.contains(&((at + 20) % 40)))
+            );
+            assert_eq!(notes, [SplitNote::HeldOutRedivided]);
+        }
+    }
+
+    #[test]
+    fn one_held_out_image_of_each_class_suffices_for_a_new_test_set() {
+        let mut recipe = recipe(1, 0);
+        recipe.division.test = 0.1;
+        inherit(&mut recipe, 1..=8, Set::Train);
+        inherit(&mut recipe, 9..=10, Set::Validation);
+        let split = divide(&Vec::from_iter(1..=10), &recipe, false).split;
+        assert_eq!((split.validation, split.test), (vec![9], vec![8]));
     }
 
     #[test]

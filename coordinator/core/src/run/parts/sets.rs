@@ -88,7 +88,16 @@ impl Files<'_> {
             let keeps_test = !tests && (test > 0.0 || !is_asked);
             let draw_new = |new: &[Labelled]| draw(new, &mut Vec::new()).ok();
             let kept = earlier.split(&to_train, keeps_test, || related.groups(), draw_new);
-            match kept.filter(|(split, _)| division.is_filled_by(split)) {
+            let fill = |(split, note)| {
+                if division.is_filled_by(&split) {
+                    return Some((split, note));
+                }
+                let split = earlier.redivide_held_out(split, division, related.groups());
+                division
+                    .is_filled_by(&split)
+                    .then_some((split, SplitNote::HeldOutRedivided))
+            };
+            match kept.and_then(fill) {
                 Some((split, note)) => {
                     notes.push(note);
                     split

@@ -49,6 +49,10 @@ fn images_keep_their_set_although_they_are_renamed_and_the_first_run_is_deleted(
     let now = contents(&third, "validation");
     assert!(!now.is_disjoint(&validated) && now.is_disjoint(&contents(&second, "train")));
 
+    // A trailing byte changes the size and the checksum, as saving an image again would.
+    let saved_again = data.path().join(&third.images("train")[0]);
+    let content = [std::fs::read(&saved_again).unwrap(), vec![0]].concat();
+    std::fs::write(saved_again, content).unwrap();
     let mut folds = coordinator();
     folds.args(["--folds=2", "--image-size=32", "--batch-norm=frozen"]);
     folds.args([flag("data", &data), flag("pretrained", third.path())]);

@@ -100,17 +100,22 @@ fn leave_out_trained(config: &RunConfig, manifest: &Manifest, found: &mut Findin
     let biased = if is_error { "low" } else { "high" };
     let used = lineage.used_images();
     let checksums = lineage::checksums(&used, manifest);
-    let mut trained = BTreeSet::new();
+    // A file in the place of an earlier image that is gone is probably that image, resized or saved again.
+    let vanished = used.vanished(&checksums.iter().flatten().copied().collect());
+    let (mut trained, mut is_certain) = (BTreeSet::new(), true);
     for ((file, checksum), group) in manifest.files.iter().zip(checksums).zip(&found.groups) {
-        if used.set_of(&file.path, file.size, checksum) == Some(Set::Train) {
+        let known = used.set_of(&file.path, file.size, checksum);
+        if known.or(vanished.get(file.path.as_str()).copied()) == Some(Set::Train) {
             trained.insert(*group);
+            is_certain &= known.is_some();
         }
     }
+    let probably = if is_certain { "" } else { " probably" };
     let has_trained = |image: &usize| trained.contains(&found.groups[*image]);
     if found.lines.iter().all(has_trained) {
         return vec![format!(
-            "warning: an earlier run trained the weights on all of these images or their groups, so the {metric} is \
-             too {biased}; add images, or leave out --pretrained"
+            "warning: an earlier run{probably} trained the weights on all of these images or their groups, so the \
+             {metric} is too {biased}; add images, or leave out --pretrained"
         )];
     }
     let mut left_out = 0;
@@ -123,7 +128,7 @@ fn leave_out_trained(config: &RunConfig, manifest: &Manifest, found: &mut Findin
     if left_out > 0 {
         let images = count(left_out, "image");
         notes.push(format!(
-            "folds: the {metric} leaves out {images} on which an earlier run trained the weights"
+            "folds: the {metric} leaves out {images} on which an earlier run{probably} trained the weights"
         ));
     }
     let is_present = |class| manifest.classes.contains(class);

@@ -239,29 +239,33 @@ fn symbol(area: &Area, is_right: bool, (x, y): Point) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Resizes a square RGB image from `size` to `edge` pixels per side with bilinear interpolation. It uses a
-/// plain loop, because iterators are slow in unoptimised builds.
+/// Resizes a square RGB image from `size` to `edge` pixels per side with bilinear interpolation.
 fn resized(pixels: &[u8], size: usize, edge: usize) -> Vec<u8> {
     // Maps a target coordinate to its two source coordinates and the weight of the second, in 256ths.
     let tap = |at: usize| {
         let middle = (2 * at + 1) * size * 128 / edge;
         let from = middle.saturating_sub(128).min(256 * (size - 1));
-        (from / 256, (from / 256 + 1).min(size - 1), from % 256)
+        (
+            from / 256,
+            (from / 256 + 1).min(size - 1),
+            from as u32 % 256,
+        )
     };
+    let blend = |first: u32, second: u32, weight: u32| first * (256 - weight) + second * weight;
     let taps: Vec<_> = (0..edge).map(tap).collect();
-    let mut resized = vec![0; 3 * edge * edge];
-    let mut place = 0;
-    while place < resized.len() {
-        let (pixel, channel) = (place / 3, place % 3);
-        let (top, bottom, down) = taps[pixel / edge];
-        let (left, right, across) = taps[pixel % edge];
-        let (above, below) = (3 * top * size + channel, 3 * bottom * size + channel);
-        let upper = pixels[above + 3 * left] as usize * (256 - across)
-            + pixels[above + 3 * right] as usize * across;
-        let lower = pixels[below + 3 * left] as usize * (256 - across)
-            + pixels[below + 3 * right] as usize * across;
-        resized[place] = ((upper * (256 - down) + lower * down + (1 << 15)) >> 16) as u8;
-        place += 1;
+    let mut widened = Vec::with_capacity(3 * edge * size);
+    for row in pixels.as_chunks::<3>().0.chunks_exact(size) {
+        for &(left, right, weight) in &taps {
+            let channels = row[left].iter().zip(row[right]);
+            widened.extend(channels.map(|(&left, right)| blend(left.into(), right.into(), weight)));
+        }
+    }
+    let rows = Vec::from_iter(widened.chunks_exact(3 * edge));
+    let mut resized = Vec::with_capacity(3 * edge * edge);
+    for &(top, bottom, weight) in &taps {
+        let values = rows[top].iter().zip(rows[bottom]);
+        let values = values.map(|(&top, &bottom)| blend(top, bottom, weight));
+        resized.extend(values.map(|value| ((value + (1 << 15)) >> 16) as u8));
     }
     resized
 }

@@ -154,22 +154,16 @@ pub(super) fn png(
     Ok(bytes)
 }
 
-/// Downsamples the canvas by averaging blocks of [`SCALE`]² pixels. It uses a plain loop, because iterators
-/// take ten times as long in unoptimised builds.
+/// Downsamples the canvas to `width` by averaging blocks of [`SCALE`]² pixels.
 fn downsampled(pixels: &[u8], width: usize) -> Vec<u8> {
-    let (row, below) = (3 * width, 3 * width * SCALE as usize);
-    let mut means = vec![0; pixels.len() / (SCALE * SCALE) as usize];
-    let (mut place, mut at) = (0, 0);
-    while place < means.len() {
-        let upper = pixels[at] as u32 + pixels[at + 3] as u32;
-        let lower = pixels[at + below] as u32 + pixels[at + below + 3] as u32;
-        means[place] = ((upper + lower) / (SCALE * SCALE)) as u8;
-        place += 1;
-        at += match (place % row, place % 3) {
-            (0, _) => below + 4,
-            (_, 0) => 4,
-            _ => 1,
-        };
+    let mut means = Vec::with_capacity(pixels.len() / (SCALE * SCALE) as usize);
+    let (pairs, _) = pixels.as_chunks::<{ 3 * SCALE as usize }>();
+    for rows in pairs.chunks_exact(SCALE as usize * width) {
+        for (upper, lower) in rows.iter().zip(&rows[width..]) {
+            let column = |at: usize| u32::from(upper[at]) + u32::from(lower[at]);
+            let mean = |channel| ((column(channel) + column(channel + 3)) / (SCALE * SCALE)) as u8;
+            means.extend_from_slice(&[mean(0), mean(1), mean(2)]);
+        }
     }
     means
 }

@@ -161,8 +161,7 @@ pub(crate) fn weights(run_dir: &Path) -> Vec<(String, Vec<f32>)> {
     Vec::from_iter(tensors.map(|(name, tensor)| (name, floats(tensor.data()))))
 }
 
-/// Decodes little-endian `f32` values.
+/// Decodes `f32` values in this machine's byte order, which is that of safetensors files.
 pub fn floats(bytes: &[u8]) -> Vec<f32> {
-    let (values, _) = bytes.as_chunks();
-    values.iter().copied().map(f32::from_le_bytes).collect()
+    bytemuck::pod_collect_to_vec(bytes)
 }

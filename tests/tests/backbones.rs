@@ -48,10 +48,11 @@ pub(crate) fn write_weights(folder: &Path, model: &str) -> PathBuf {
             _ if spec.name.ends_with("weight") || spec.name.ends_with("var") => (1.0, 0.1),
             _ => (0.0, 0.1),
         };
-        let values = (0..spec.numel()).map(|_| middle + spread * (2.0 * random.f32() - 1.0));
-        let mut bytes = Vec::with_capacity(4 * spec.numel());
-        values.for_each(|value| bytes.extend_from_slice(&value.to_le_bytes()));
-        bytes
+        // Drawing every value would take seconds. The period is prime, so the rows of a weight still differ.
+        let values = (0..spec.numel().min(65_537)).map(|_| 2.0 * random.f32() - 1.0);
+        let period = Vec::from_iter(values.map(|value| middle + spread * value));
+        let values = period.repeat(spec.numel().div_ceil(period.len()));
+        bytemuck::cast_slice(&values[..spec.numel()]).to_vec()
     });
     let data: Vec<Vec<u8>> = data.collect();
     let views = specs.iter().zip(&data).map(|(spec, bytes)| {

@@ -439,10 +439,10 @@ $(STAMP): Makefile
 	    "$$python" -m venv .venv; \
 	fi
 	if test $(WHEELS) = cuda; then \
-	    .venv/bin/pip install --disable-pip-version-check $(TORCH); \
-	    .venv/bin/pip install --disable-pip-version-check --no-deps $(HEADERS); \
+	    .venv/bin/pip install --disable-pip-version-check --no-compile $(TORCH); \
+	    .venv/bin/pip install --disable-pip-version-check --no-compile --no-deps $(HEADERS); \
 	else \
-	    .venv/bin/pip install --disable-pip-version-check --no-deps $(TORCH) $(RUNTIME) $(HEADERS); \
+	    .venv/bin/pip install --disable-pip-version-check --no-compile --no-deps $(TORCH) $(RUNTIME) $(HEADERS); \
 	fi
 	touch $@
 

@@ -19,6 +19,7 @@ STAMP := .venv/$(WHEELS)-$(subst ==,-,$(TORCH)).stamp
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 BUILD := cargo build --release --locked -p coordinator -p worker
 TESTED := --release --locked --workspace
+SKIP_SLOW := $(if $(SLOW_TESTS),,-- --skip ::slow::)
 ARGS ?=
 # The Python tools share the package tests/tools.
 TOOLS := PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$(CURDIR)/tests"
@@ -38,13 +39,13 @@ train: setup ## Set up, build, and train two workers on the built-in demo set (A
 # processes that they started: with as many as there are processors, a third of these would be idle.
 # nproc obeys OMP_NUM_THREADS. A test that cannot run here adds a line to the file SKIPPED_TESTS.
 .PHONY: test
-test: setup ## Build and run all tests
+test: setup ## Build and run the tests (SLOW_TESTS=1 adds those in modules named `slow`)
 	threads=$$((($$(env -u OMP_NUM_THREADS nproc) * 3 + 1) / 2)); \
 	export OMP_NUM_THREADS=1 SKIPPED_TESTS="$(abspath $(TARGET))/skipped-tests"; \
 	rm -f "$$SKIPPED_TESTS"; \
 	if command -v cargo-nextest >/dev/null 2>&1; then \
-	    cargo nextest run $(TESTED) --test-threads $$threads; \
-	else cargo test $(TESTED); fi; \
+	    cargo nextest run $(TESTED) --test-threads $$threads $(SKIP_SLOW); \
+	else cargo test $(TESTED) $(SKIP_SLOW); fi; \
 	if test -e "$$SKIPPED_TESTS"; then sort -u "$$SKIPPED_TESTS" >&2; fi
 
 # The sanitizer's library must be loaded first, and libstdc++ with it so that it can intercept exceptions. libtorch

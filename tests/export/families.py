@@ -20,6 +20,8 @@ from tools.coordinator import Run, RunTest
 # Each model has a gain for its random weights, with which activations neither vanish nor explode. BatchNorm cannot
 # correct their scale, because it uses fixed statistics in inference.
 GAINS = {"convnext_tiny": 1.0, "mobilenetv3_large_100": 1.2, "efficientnet_b0": 1.44, "vit_small_patch14_dinov2": 1.0}
+# To save time, some tests take these two models, which together have every kind of layer of the four.
+ALL_LAYERS = "mobilenetv3_large_100", "vit_small_patch14_dinov2"
 # This is a multiple of the ViT's patch size, and gives the convolutional networks feature maps of odd sizes.
 SIZE = 70
 TEMPERATURE = 1.5
@@ -149,15 +151,15 @@ class Exports(FamilyTest):
                 self.check_onnx(model, "model.onnx", TOLERANCE)
 
     def test_onnx_in_half_precision(self) -> None:
-        """To save time, this takes two models that together have every kind of layer of the four."""
-        for model in "mobilenetv3_large_100", "vit_small_patch14_dinov2":
+        for model in ALL_LAYERS:
             with self.subTest(model):
                 self.check_onnx(model, "half.onnx", HALF_TOLERANCE, "--half")
 
     @unittest.skipUnless("PAGE_TEST_MODULES" in os.environ, "needs node, npm and chromium, which are not installed")
     def test_html(self) -> None:
-        for model, case in self.cases.items():
+        for model in self.cases if os.environ.get("SLOW_TESTS") else ALL_LAYERS:
             with self.subTest(model):
+                case = self.cases[model]
                 page = self.export(case, "model.html")
                 answers = json.loads(run("node", ROOT / "tests/export/page.mjs", page, *self.images))
                 names, found, _ = zip(*answers, strict=True)

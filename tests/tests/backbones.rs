@@ -88,20 +88,10 @@ fn a_kill_and_a_resume_change_no_bit(model: &str, further: &[&str]) {
     Baseline::from(&undisturbed).assert_within(&stopped.resume(&[]).finish(), EXACT);
 }
 
-#[test]
-fn a_kill_and_a_resume_change_no_bit_of_convnext() {
-    a_kill_and_a_resume_change_no_bit("convnext_tiny", &[]);
-}
-
 /// MobileNet has channel counts that are not multiples of 16, which the fused BatchNorm needs.
 #[test]
 fn a_kill_and_a_resume_change_no_bit_of_mobilenet_with_synchronized_batch_norm() {
     a_kill_and_a_resume_change_no_bit(MOBILENET, &["--batch-norm=sync", "--epochs=5"]);
-}
-
-#[test]
-fn a_kill_and_a_resume_change_no_bit_of_a_vit_in_micro_batches() {
-    a_kill_and_a_resume_change_no_bit("vit_small_patch14_dinov2", &["--micro-batch=2"]);
 }
 
 #[test]
@@ -196,4 +186,18 @@ fn a_run_that_is_killed_while_it_selects_chooses_when_it_is_resumed() {
     assert!(killed.text("config.toml").contains("model = \"auto\""));
     let resumed = killed.resume_in(&folder, &[]).finish().left_no_process();
     assert_eq!((choice(&resumed).1.len(), resumed.epochs().len()), (2, 2));
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_kill_and_a_resume_change_no_bit_of_convnext() {
+        a_kill_and_a_resume_change_no_bit("convnext_tiny", &[]);
+    }
+
+    #[test]
+    fn a_kill_and_a_resume_change_no_bit_of_a_vit_in_micro_batches() {
+        a_kill_and_a_resume_change_no_bit("vit_small_patch14_dinov2", &["--micro-batch=2"]);
+    }
 }

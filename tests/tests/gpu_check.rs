@@ -53,26 +53,30 @@ fn part(number: u32, expected: &[u64]) {
 }
 
 #[test]
-fn the_machine_and_its_numbers() {
-    part(1, &[0, 1, 2, 3, 11]);
-}
-
-#[test]
 fn training_and_its_faults() {
     part(2, &[5, 6]);
 }
 
-#[test]
-fn two_ranks_on_one_gpu() {
-    part(3, &[4, 7, 15, 16, 17, 18]);
-}
+mod slow {
+    use super::*;
 
-#[test]
-fn errors_and_the_benchmark() {
-    part(4, &[8, 9, 10]);
-}
+    #[test]
+    fn the_machine_and_its_numbers() {
+        part(1, &[0, 1, 2, 3, 11]);
+    }
 
-#[test]
-fn two_gpus() {
-    part(5, &[12, 13, 14]);
+    #[test]
+    fn two_ranks_on_one_gpu() {
+        part(3, &[4, 7, 15, 16, 17, 18]);
+    }
+
+    #[test]
+    fn errors_and_the_benchmark() {
+        part(4, &[8, 9, 10]);
+    }
+
+    #[test]
+    fn two_gpus() {
+        part(5, &[12, 13, 14]);
+    }
 }

@@ -83,35 +83,34 @@ fn every_training_setting() {
         assert_contains(&SETTINGS.concat(), &[&format!("--{name}=")]);
     }
     for flags in SETTINGS {
-        compare(Some("tiny"), &demo(flags), &[1, 2]);
+        compare(Some("tiny"), &demo(flags), &[2]);
     }
 }
 
-/// `probe` has no step to capture, and neither has the SyncBatchNorm of `quick` on two ranks. `strong` has the
-/// steps of `quick`.
-#[test]
-fn every_recipe() {
-    for (recipe, workers) in [
-        ("auto --freeze=none", &[1, 2][..]),
-        ("finetune --epochs=3", &[1, 2]),
-        ("transfer", &[1, 2]),
-        ("notebook", &[1, 2]),
-        ("quick", &[1]),
-    ] {
-        let flags = demo(&format!("--recipe={recipe}")).replace("--batch-norm=frozen", "");
-        compare(Some("tiny"), &flags, workers);
-    }
+fn compare_recipe(recipe: &str, workers: &[usize]) {
+    let flags = demo(&format!("--recipe={recipe}")).replace("--batch-norm=frozen", "");
+    compare(Some("tiny"), &flags, workers);
 }
 
 #[test]
-fn every_task() {
+fn the_auto_recipe_and_the_default_recipe() {
+    compare_recipe("auto --freeze=none", &[2]);
+    compare_recipe("transfer", &[2]);
+}
+
+fn compare_tasks(workers: usize) {
     let folder = tasks::coloured(tasks::IMAGES / 2);
     let losses = ["--class-weights=balanced", "--mixup=0.4"];
     for (list, loss) in tasks::LISTS.into_iter().zip(losses) {
         let task = tasks::flags(&folder, list).join(" ");
         let flags = format!("{task} {loss} --global-batch=6 --epochs=2");
-        compare(None, &flags, &[2]);
+        compare(None, &flags, &[workers]);
     }
+}
+
+#[test]
+fn every_task() {
+    compare_tasks(2);
 }
 
 #[test]
@@ -120,24 +119,20 @@ fn an_exported_model_with_dropout() {
     compare(None, &demo(&flags), &[1, 2]);
 }
 
-/// `tiny` stands for the ResNets. To save time, only the last stage trains, twice on 10 images in batches of 3.
-/// The all-reduce depends on the parameters' strides, so one model with BatchNorm and one without have two workers.
+/// To save time, only the last stage trains, twice on 10 images in batches of 3.
+fn compare_model(model: &str, workers: usize) {
+    let groups = models::Model::named(model).unwrap().groups();
+    let frozen = groups[..groups.len() - 2].join(",");
+    let flags = demo(&format!(
+        "--limit-per-class=2 --validation-fraction=0.5 --global-batch=3 --image-size=42 \
+         --recipe=notebook --optimizer=sgd --layer-lr=1e-4 --freeze={frozen}"
+    ));
+    compare(Some(model), &flags, &[workers]);
+}
+
 #[test]
-fn every_family() {
-    for (model, workers) in [
-        ("convnext_tiny", 2),
-        ("efficientnet_b0", 1),
-        ("mobilenetv3_large_100", 2),
-        ("vit_small_patch14_dinov2", 1),
-    ] {
-        let groups = models::Model::named(model).unwrap().groups();
-        let frozen = groups[..groups.len() - 2].join(",");
-        let flags = demo(&format!(
-            "--limit-per-class=2 --validation-fraction=0.5 --global-batch=3 --image-size=42 \
-             --recipe=notebook --optimizer=sgd --layer-lr=1e-4 --freeze={frozen}"
-        ));
-        compare(Some(model), &flags, &[workers]);
-    }
+fn a_model_with_depthwise_convolutions() {
+    compare_model("mobilenetv3_large_100", 2);
 }
 
 #[test]
@@ -221,4 +216,34 @@ fn two_gpus_train_as_one_cpu_does() {
     let cpu = Run::start(&words(&flags)).finish();
     let gpus = start(&gpu, &format!("{flags} --workers=2"), true).finish();
     Baseline::from(&cpu).assert_within(&gpus, 1e-3);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn every_training_setting_and_task_on_one_rank() {
+        for flags in SETTINGS {
+            compare(Some("tiny"), &demo(flags), &[1]);
+        }
+        compare_tasks(1);
+    }
+
+    /// `probe` has no step to capture, and neither has the SyncBatchNorm of `quick` and `strong` on two ranks.
+    #[test]
+    fn every_recipe() {
+        for recipe in ["auto --freeze=none", "transfer", "quick", "strong"] {
+            compare_recipe(recipe, &[1]);
+        }
+        compare_recipe("finetune --epochs=3", &[1, 2]);
+        compare_recipe("notebook", &[1, 2]);
+    }
+
+    /// The all-reduce depends on the parameters' strides, so a model without BatchNorm has two workers too.
+    #[test]
+    fn every_other_family() {
+        compare_model("convnext_tiny", 2);
+        compare_model("efficientnet_b0", 1);
+        compare_model("vit_small_patch14_dinov2", 1);
+    }
 }

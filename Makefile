@@ -305,6 +305,8 @@ reference: setup ## Generate docs/reference from the flags, metrics and exit cod
 	UPDATE_REFERENCE=1 cargo test $(TESTED) --test it the_reference_is_up_to_date
 
 CARGO_DENY := 0.19.0
+# Clippy links nothing, and would compile the C++ code of torch-sys a second time.
+UNLINKED := --features tch/doc-only
 
 .PHONY: lint
 lint: lint-code rustdoc ## Check formatting, lints, documentation, and dependencies (with cargo-deny)
@@ -316,7 +318,7 @@ rustdoc: setup
 .PHONY: lint-code
 lint-code: setup
 	cargo fmt --all --check
-	cargo clippy $(TESTED) --all-targets -- -D warnings
+	cargo clippy $(TESTED) $(UNLINKED) --all-targets -- -D warnings
 	@PATH="$(abspath $(TARGET)/tools/bin):$$PATH"; \
 	if ! command -v cargo-deny >/dev/null 2>&1; then \
 	    echo "SKIPPED: licences, sources and advisories of dependencies: cargo-deny is not installed" \

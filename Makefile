@@ -23,6 +23,8 @@ SKIP_SLOW := $(if $(SLOW_TESTS),,-- --skip ::slow::)
 ARGS ?=
 # The Python tools share the package tests/tools.
 TOOLS := PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$(CURDIR)/tests"
+# After `pip install --no-compile`, Python compiles only the modules that are imported, and caches them.
+CACHING_TOOLS := $(TOOLS) PYTHONDONTWRITEBYTECODE=
 # ONNX Runtime is to report nothing about tests and benchmarks.
 export ORT_DISABLE_TELEMETRY := 1
 
@@ -167,13 +169,13 @@ BROWSER_TEST := $(firstword $(PAGE_TEST)) onnxruntime-web@1.31.1
 export-test: setup ## Check exported models with onnx and onnxruntime, also those of a real run
 	cargo build $(TESTED)
 	python3 -m venv $(EXPORT)
-	$(EXPORT)/bin/pip install --quiet --disable-pip-version-check -r tests/export/requirements.txt
+	$(EXPORT)/bin/pip install --quiet --disable-pip-version-check --no-compile -r tests/export/requirements.txt
 	@if command -v node >/dev/null && command -v npm >/dev/null && command -v $${CHROMIUM:-chromium} >/dev/null; then \
 	    $(NPM) $(TARGET)/export-test $(BROWSER_TEST); \
 	    export PAGE_TEST_MODULES="$(abspath $(TARGET)/export-test)"; \
 	fi; \
-	$(TOOLS) $(EXPORT)/bin/python tests/export/main.py --programs $(TARGET)/release && \
-	$(TOOLS) $(EXPORT)/bin/python tests/export/families.py --programs $(TARGET)/release Exports
+	$(CACHING_TOOLS) $(EXPORT)/bin/python tests/export/main.py --programs $(TARGET)/release && \
+	$(CACHING_TOOLS) $(EXPORT)/bin/python tests/export/families.py --programs $(TARGET)/release Exports
 
 # PYTHON= names an installation that has python/tests/requirements.txt.
 PYTHON_TEST := $(TARGET)/python-test
@@ -349,11 +351,11 @@ LINTED_TESTS := tests/export/awkward.py tests/export/contract.py tests/export/ta
 deploy-check: setup ## Check images, Compose file, manifests, rules and dashboards
 	cargo build $(TESTED)
 	python3 -m venv $(TARGET)/deploy-check
-	$(TARGET)/deploy-check/bin/pip install --quiet --disable-pip-version-check \
+	$(TARGET)/deploy-check/bin/pip install --quiet --disable-pip-version-check --no-compile \
 	    -r tests/deploy-check/requirements.txt
 	$(TARGET)/deploy-check/bin/ruff check --no-cache $(LINTED) $(LINTED_TESTS)
 	MYPYPATH=deploy/dist/package:tests $(TARGET)/deploy-check/bin/mypy --strict --cache-dir=/dev/null $(LINTED)
-	$(TOOLS) $(TARGET)/deploy-check/bin/python tests/deploy-check
+	$(CACHING_TOOLS) $(TARGET)/deploy-check/bin/python tests/deploy-check
 
 .PHONY: k8s-test
 k8s-test: ## Test the manifests on a real cluster (CONTEXT=name REGISTRY=)

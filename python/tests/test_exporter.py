@@ -24,6 +24,8 @@ MODELS = {
     "vit": lambda: timm.create_model("test_vit", img_size=zoo.SIZE, patch_size=12, depth=2),
     "efficientnet": lambda: timm.create_model("test_efficientnet"),
     "standardized": lambda: torch.nn.Sequential(timm.layers.ScaledStdConv2d(3, 8, 3), torch.nn.Tanh()),
+    "strided": lambda: torch.nn.Sequential(
+        torch.nn.Conv2d(3, 4, 1, stride=2), torch.nn.Conv2d(4, 64, 1, stride=(2, 1)), torch.nn.Tanh()),
 }
 
 

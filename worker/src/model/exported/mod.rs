@@ -4,6 +4,7 @@
 mod fast;
 mod norm;
 mod random;
+mod strided;
 
 use kernels::Error;
 use kernels::operators::{self, Value};
@@ -103,8 +104,8 @@ impl Frame<'_> {
             _ if self.pass.convolution == Convolution::Direct => None,
             _ => fast::apply(self.pass, &node.op, &args)?,
         };
-        let results = match own {
-            Some(result) => vec![result],
+        let results = match own.map(Ok).or_else(|| strided::pointwise(&node.op, &args)) {
+            Some(result) => vec![result?],
             None => operators::call(&node.op, &args)?,
         };
         for result in &results {

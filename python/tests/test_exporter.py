@@ -95,6 +95,13 @@ def test_an_autocast_region_is_dropped_with_a_warning():
         ft.export_model(zoo.around(torch.autocast("cuda", enabled=False)(torch.tanh)), FILE, image_size=zoo.SIZE)
 
 
+def test_an_infinite_buffer_is_refused_because_no_worker_would_load_it():
+    module = zoo.Residual()
+    module.register_buffer("bound", torch.tensor(torch.inf))
+    with pytest.raises(ft.ExportError, match="`bound` holds values that are infinite"):
+        ft.export_model(module, FILE, image_size=zoo.SIZE)
+
+
 @pytest.mark.parametrize("cause", zoo.REFUSED)
 def test_a_model_that_export_would_change_is_refused_in_one_line(cause, capfd):
     with pytest.raises(ft.ExportError, match=cause) as error:

@@ -83,6 +83,8 @@ def describe(backbone: Backbone, size: int) -> dict[str, Any]:
         raise ExportError("the model has no weights below its classifier")
     if (weights := sum(tensor.numel() for tensor in backbone.tensors().values())) > MAX_WEIGHTS:
         raise ExportError(f"the model has {weights:,} weights, and the limit is {MAX_WEIGHTS:,}")
+    if names := [name for name, tensor in backbone.tensors().items() if not tensor.isfinite().all()]:
+        raise ExportError(f"`{names[0]}` holds values that are infinite or NaN; make them finite, as with nan_to_num_()")
     reference, images = Reference(backbone, size), torch.randn(2, 3, size, size)
     with FlopCounterMode(display=False) as counter:
         backbone.eval()(images.clone())

@@ -4,7 +4,6 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bytemuck::cast_slice;
 use serde_json::Value;
 
 use crate::{Ended, Run, binary, ended, scratch};
@@ -112,10 +111,6 @@ impl Baseline {
         for ((name, a), (expected, b)) in found.iter().zip(&self.weights) {
             if name != expected || a.len() != b.len() {
                 return Err(format!("{name} instead of {expected}"));
-            }
-            // This crate is not optimized, so the loop takes seconds for a real model. NaN weights show in the losses.
-            if cast_slice::<_, u8>(a) == cast_slice::<_, u8>(b) {
-                continue;
             }
             for (a, b) in a.iter().zip(b) {
                 let apart = f64::from((a - b).abs());

@@ -161,7 +161,7 @@ pub(crate) fn weights(run_dir: &Path) -> Vec<(String, Vec<f32>)> {
     Vec::from_iter(tensors.map(|(name, tensor)| (name, floats(tensor.data()))))
 }
 
-/// Decodes `f32` values in this machine's byte order, which is that of safetensors files.
+/// Converts the bytes of a float32 tensor to its values, like `torch.frombuffer`.
 pub fn floats(bytes: &[u8]) -> Vec<f32> {
     bytemuck::pod_collect_to_vec(bytes)
 }

@@ -142,7 +142,7 @@ impl Iterator for Loader {
             Some(uploader) => uploader.next(ready),
             None => ready.recv().ok().map(|prefetched| Ok(prefetched?.1)),
         };
-        // A panic also closes the queue, and must not be taken for the end of the batches.
+        // If the prefetching thread has panicked, raise that here, as `DataLoader` does with a worker's exception.
         if next.is_none()
             && let Err(panic) = self.thread.take()?.join()
         {

@@ -36,7 +36,8 @@ impl AbortHandles {
         }
     }
 
-    /// Saves the handle that aborts a wait on the TCPStore or the process group, if `outgoing` carries one.
+    /// If this message of the training thread has a handle to its TCPStore or process group, saves that handle, so
+    /// that a blocked rendezvous or collective can be aborted.
     pub(super) fn keep(&mut self, outgoing: Outgoing) {
         match outgoing {
             Outgoing::Store(store) => self.store = Some(store),

@@ -86,7 +86,7 @@ impl<'a> EarlierSets<'a> {
         Some((split, SplitNote::Inherited { kept, new }))
     }
 
-    /// Deals the held-out groups of `split` to the validation and test sets, class by class, in the ratio of their
+    /// Splits the held-out groups of `split` into validation and test sets, stratified by class, in the ratio of their
     /// fractions. This fills a set that the earlier runs lack without taking their training images.
     pub(super) fn redivide_held_out(
         &self,

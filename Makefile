@@ -37,6 +37,10 @@ train: setup ## Set up, build, and train two workers on the built-in demo set (A
 	$(BUILD)
 	$(TARGET)/release/coordinator --workers 2 --data demo $(ARGS)
 
+.PHONY: build-tests
+build-tests: setup
+	cargo test $(TESTED) --no-run
+
 # The tests run beside each other, and threads of OpenMP that wait take a whole processor. Many tests wait for
 # processes that they started: with as many as there are processors, a third of these would be idle.
 # nproc obeys OMP_NUM_THREADS. A test that cannot run here adds a line to the file SKIPPED_TESTS.
@@ -311,16 +315,22 @@ CARGO_DENY := 0.19.0
 UNLINKED := --features tch/doc-only
 
 .PHONY: lint
-lint: lint-code rustdoc ## Check formatting, lints, documentation, and dependencies (with cargo-deny)
+lint: format-check clippy dependency-check rustdoc ## Check formatting, lints, documentation, and dependencies (with cargo-deny)
 
 .PHONY: rustdoc
 rustdoc: setup
 	RUSTDOCFLAGS="-D warnings" cargo doc $(TESTED) --no-deps
 
-.PHONY: lint-code
-lint-code: setup
+.PHONY: format-check
+format-check:
 	cargo fmt --all --check
+
+.PHONY: clippy
+clippy: setup
 	cargo clippy $(TESTED) $(UNLINKED) --all-targets -- -D warnings
+
+.PHONY: dependency-check
+dependency-check:
 	@PATH="$(abspath $(TARGET)/tools/bin):$$PATH"; \
 	if ! command -v cargo-deny >/dev/null 2>&1; then \
 	    echo "SKIPPED: licences, sources and advisories of dependencies: cargo-deny is not installed" \

@@ -12,6 +12,7 @@ use super::error::{ManifestError, Result, few};
 use super::groups::Numbers;
 use super::layout::{self, DATA, SplitDirectory, VALIDATION, part};
 use super::names::{are_storage, folder_and_name, is_for_masks, is_storage, split_in};
+use super::suspects::escaped;
 use super::tree::Tree;
 use super::walk::{SkippedFiles, is_system_folder};
 use super::{DataFile, Manifest, Part, Purpose, Source, detection};
@@ -141,27 +142,31 @@ fn classes(
 /// of classes, in which case the error suggests that directory.
 fn without_images(tree: &Tree, folder: &Path, flag: &'static str, empty: PathBuf) -> ManifestError {
     let names = tree.sub_folders(folder).unwrap_or_default();
-    let folders = names.iter().map(|name| folder.join(name));
-    let holds_images = |folder: &PathBuf| {
-        let images = SkippedFiles::default().walk(tree, folder);
+    let holds_images = |name: &String| {
+        let images = SkippedFiles::default().walk(tree, &folder.join(name));
         images.is_ok_and(|images| !images.is_empty())
     };
-    let full: Vec<PathBuf> = folders.filter(holds_images).collect();
+    let (full, mut unusable): (Vec<_>, Vec<_>) = names.into_iter().partition(holds_images);
     if let [only] = &full[..]
-        && tree.sub_folders(only).is_ok_and(|all| all.len() >= 2)
+        && tree
+            .sub_folders(&folder.join(only))
+            .is_ok_and(|all| all.len() >= 2)
     {
         return ManifestError::TooHigh {
             flag,
             folder: folder.to_owned(),
-            below: only.clone(),
+            below: folder.join(only),
         };
     }
+    // Leaving folders out only helps if classes remain.
+    unusable.retain(|name| full.len() >= 2 && !is_system_folder(name));
     let mut found = SkippedFiles::default();
     // The same walk succeeded a moment ago, so errors are ignored.
     let _ = found.walk(tree, &empty);
     ManifestError::NoImages {
         others: found.kinds(),
         folder: empty,
+        globs: unusable.iter().map(|name| escaped(name)).collect(),
     }
 }
 

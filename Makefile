@@ -23,8 +23,15 @@ SKIP_SLOW := $(if $(SLOW_TESTS),,-- --skip ::slow::)
 ARGS ?=
 # The Python tools share the package tests/tools.
 TOOLS := PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$(CURDIR)/tests"
-# After `pip install --no-compile`, Python compiles only the modules that are imported, and caches them.
+# Packages are installed without bytecode. Python compiles only the modules that are imported, and caches them.
 CACHING_TOOLS := $(TOOLS) PYTHONDONTWRITEBYTECODE=
+# $(call install,VENV,ARGUMENTS) installs the packages of a test, and needs $(UV). uv is several times as fast as pip,
+# which remains as the fallback for an index that only pip is configured for.
+UV_VERSION := 0.13.15
+UV := $(TARGET)/uv-$(UV_VERSION)/bin/uv
+install = python3 -m venv --without-pip $(1) && \
+    UV_HTTP_TIMEOUT=300 $(UV) pip install --quiet --system-certs --no-cache --python $(1)/bin/python $(2) || \
+    { python3 -m venv $(1) && $(1)/bin/pip install --quiet --disable-pip-version-check --no-compile $(2); }
 # ONNX Runtime is to report nothing about tests and benchmarks.
 export ORT_DISABLE_TELEMETRY := 1
 
@@ -170,10 +177,9 @@ EXPORT := $(TARGET)/export-test/venv
 BROWSER_TEST := $(firstword $(PAGE_TEST)) onnxruntime-web@1.31.1
 
 .PHONY: export-test
-export-test: setup ## Check exported models with onnx and onnxruntime, also those of a real run
+export-test: setup $(UV) ## Check exported models with onnx and onnxruntime, also those of a real run
 	cargo build $(TESTED)
-	python3 -m venv $(EXPORT)
-	$(EXPORT)/bin/pip install --quiet --disable-pip-version-check --no-compile -r tests/export/requirements.txt
+	$(call install,$(EXPORT),-r tests/export/requirements.txt)
 	@if command -v node >/dev/null && command -v npm >/dev/null && command -v $${CHROMIUM:-chromium} >/dev/null; then \
 	    $(NPM) $(TARGET)/export-test $(BROWSER_TEST); \
 	    export PAGE_TEST_MODULES="$(abspath $(TARGET)/export-test)"; \
@@ -188,9 +194,6 @@ PYTHON_STAMP := $(PYTHON_TEST)/venv/installed.stamp
 WITH_PACKAGE := PYTHONDONTWRITEBYTECODE= PYTHONPATH="$(CURDIR)/python:$(CURDIR)/tests" PATH="$(abspath $(TARGET)/release):$$PATH" \
     $(or $(PYTHON),$(PYTHON_TEST)/venv/bin/python)
 PYTHON_TYPED := python/finetune_rs tests/own-models tests/bench/predict.py
-# It downloads and unpacks PyTorch's libraries in parallel, which pip does not. pip remains as the fallback, for an
-# index that only pip is configured for.
-UV := uv==0.13.15
 
 .PHONY: python-test
 python-test: setup python-lint ## Test the Python package and execute the notebook (PYTHON=; ARGS="..." for pytest)
@@ -213,12 +216,12 @@ bench-exported: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare the training s
 	$(BUILD)
 	$(WITH_PACKAGE) tests/own-models/speed.py --programs $(TARGET)/release $(ARGS)
 
-$(PYTHON_STAMP): python/tests/requirements.txt
-	python3 -m venv $(@D)
-	$(@D)/bin/pip install --quiet --disable-pip-version-check $(UV)
-	UV_HTTP_TIMEOUT=300 $(@D)/bin/uv pip install --quiet --system-certs --no-cache --no-deps \
-	    --python $(@D)/bin/python -r $< || \
-	    $(@D)/bin/pip install --quiet --disable-pip-version-check --no-compile --no-deps -r $<
+$(UV):
+	python3 -m venv $(dir $(@D))
+	$(@D)/pip install --quiet --disable-pip-version-check uv==$(UV_VERSION)
+
+$(PYTHON_STAMP): python/tests/requirements.txt | $(UV)
+	$(call install,$(@D),--no-deps -r $<)
 	touch $@
 
 # An installation of PyTorch apart from .venv; PYTHON= names one that has torch and torchvision.
@@ -358,11 +361,9 @@ LINTED := tests/bench/inference.py tests/bench/input_pipeline.py tests/bench/reg
 LINTED_TESTS := tests/export/awkward.py tests/export/contract.py tests/export/tasks.py
 
 .PHONY: deploy-check
-deploy-check: setup ## Check images, Compose file, manifests, rules and dashboards
+deploy-check: setup $(UV) ## Check images, Compose file, manifests, rules and dashboards
 	cargo build $(TESTED)
-	python3 -m venv $(TARGET)/deploy-check
-	$(TARGET)/deploy-check/bin/pip install --quiet --disable-pip-version-check --no-compile \
-	    -r tests/deploy-check/requirements.txt
+	$(call install,$(TARGET)/deploy-check,-r tests/deploy-check/requirements.txt)
 	$(TARGET)/deploy-check/bin/ruff check --no-cache $(LINTED) $(LINTED_TESTS)
 	MYPYPATH=deploy/dist/package:tests $(TARGET)/deploy-check/bin/mypy --strict --cache-dir=/dev/null $(LINTED)
 	$(CACHING_TOOLS) $(TARGET)/deploy-check/bin/python tests/deploy-check

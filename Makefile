@@ -358,7 +358,7 @@ LINTED := tests/bench/inference.py tests/bench/input_pipeline.py tests/bench/reg
     deploy/wheel/backend.py deploy/dist/package/own_wheel.py tests/accuracy tests/tools tests/engine-test tests/k8s-test \
     tests/compat worker/tests/fixtures/record_families.py tests/export/families.py tests/slurm-test
 # Tests that are linted only.
-LINTED_TESTS := tests/export/awkward.py tests/export/contract.py tests/export/tasks.py
+LINTED_TESTS := tests/deploy-check/compiler_wrapper.py tests/export/awkward.py tests/export/contract.py tests/export/tasks.py
 
 .PHONY: deploy-check
 deploy-check: setup $(UV) ## Check images, Compose file, manifests, rules and dashboards

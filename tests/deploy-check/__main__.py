@@ -7,6 +7,7 @@ skipped.
 import sys
 
 import agreement  # noqa: F401
+import compiler_wrapper  # noqa: F401
 import compose  # noqa: F401
 import dashboards  # noqa: F401
 import linters  # noqa: F401

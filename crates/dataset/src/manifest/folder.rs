@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
-use input::text::printable;
+use input::text::{printable, quoted};
 use protocol::Objective;
 use unicode_normalization::UnicodeNormalization;
 
@@ -54,7 +54,8 @@ pub(super) fn read(
                     }
                     check_names(&place.folder, &names, &mut found)?;
                     let nested = nested(&classes).filter(|_| is_open && shared.len() < 2);
-                    nested.into_iter().for_each(|line| found.note(line));
+                    let note = repeated_classes(&classes).or(nested);
+                    note.into_iter().for_each(|line| found.note(line));
                 }
                 trained = Some(place.folder.clone());
             }
@@ -299,6 +300,23 @@ fn check_names(root: &Path, names: &[String], found: &mut SkippedFiles) -> Resul
     Ok(())
 }
 
+/// Returns a note about a class whose subfolders are named like other classes, as in `augmented/cat`.
+fn repeated_classes(classes: &[Class]) -> Option<String> {
+    let names: BTreeSet<&str> = classes.iter().map(|(name, _)| name.as_str()).collect();
+    let (class, _) = classes.iter().find(|(class, images)| {
+        let folders = images.iter().map(|(path, _)| folder_of(path));
+        let others = folders.map(|folder| folder.filter(|it| it != class && names.contains(it)));
+        others
+            .collect::<Option<BTreeSet<_>>>()
+            .is_some_and(|others| others.len() >= 2)
+    })?;
+    // Numbered classes may all have numbered subfolders.
+    class.contains(char::is_alphabetic).then(|| printable(&format!(
+        "the subfolders of the class `{class}` are named like other classes; if they hold copies, --exclude {} leaves them out",
+        quoted(&escaped(class))
+    )))
+}
+
 /// Returns a note if the classes look like categories, because many images lie in several folders below them.
 fn nested(classes: &[Class]) -> Option<String> {
     let (mut leaves, mut deep, mut all, mut example) = (0, 0, 0, None);
@@ -323,6 +341,21 @@ fn nested(classes: &[Class]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_folder_that_repeats_the_classes_is_found() {
+        let note = |name: &str, paths: [&str; 2]| {
+            let class =
+                |name: &str, paths: [&str; 2]| (name.into(), paths.map(|it| (it.into(), 1)).into());
+            let plain = ["a.jpg", "b.jpg"];
+            repeated_classes(&[class("0", plain), class("1", plain), class(name, paths)])
+        };
+        let line = note("more data", ["0/a.jpg", "1/a.jpg"]).unwrap();
+        assert!(line.contains("--exclude 'more data' "), "{line}");
+        assert_eq!(note("more data", ["0/a.jpg", "0/b.jpg"]), None);
+        assert_eq!(note("more data", ["0/a.jpg", "x/a.jpg"]), None);
+        assert_eq!(note("2", ["0/a.jpg", "1/a.jpg"]), None);
+    }
 
     #[test]
     fn names_that_read_alike_are_found() {

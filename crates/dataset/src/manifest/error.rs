@@ -146,14 +146,14 @@ pub enum ManifestError {
 
     #[error(
         "the folder `{}` has no images of a class (.jpg, .jfif, .png, .webp, .tif, .bmp, .gif, .ppm){}",
-        .folder.display(), way_out(.others, .globs)
+        .folder.display(), way_out(.others, .exclude)
     )]
     NoImages {
         folder: PathBuf,
         /// A summary of the other files in the folder, by extension.
         others: String,
-        /// The patterns that match this folder and its siblings without images, if `--exclude` would help.
-        globs: Vec<String>,
+        /// Advice on how to leave out this folder and its siblings without images.
+        exclude: String,
     },
 
     #[error("`{}` {flaw}", .file.display())]
@@ -236,21 +236,12 @@ fn named(path: &Path) -> String {
     quoted(&path.display().to_string())
 }
 
-fn way_out(others: &str, globs: &[String]) -> String {
+fn way_out(others: &str, exclude: &str) -> String {
     let add = match others {
         "" => ": add some".to_owned(),
         others => format!(" but {others}: add or convert some"),
     };
-    let value = quoted(&globs.join(","));
-    let exclude = match globs.len() {
-        0 => "it out with --exclude".to_owned(),
-        1 => format!("it out with --exclude {value}"),
-        count @ 2..=10 => format!("out the {count} folders without images with --exclude {value}"),
-        count => format!("out the {count} folders without images with --exclude"),
-    };
-    format!(
-        "{add}, or leave {exclude}; if one of its siblings holds the classes, give that as --data"
-    )
+    format!("{add}, or {exclude}; if one of its siblings holds the classes, give that as --data")
 }
 
 /// Describes what `flag` expects as its value.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use input::file_name::to_text;
-use input::text::{excerpt, printable};
+use input::text::{excerpt, printable, quoted};
 use regex_automata::meta::Regex;
 
 use super::Source;
@@ -13,6 +13,8 @@ use super::error::{ManifestError, Result, counted};
 
 #[derive(Default)]
 pub(super) struct Exclusion {
+    /// The value of `--exclude`.
+    globs: String,
     /// The expressions for a path and for a label. `None` without `--exclude`.
     patterns: Option<(Regex, Regex)>,
     /// The directories to which the patterns are relative.
@@ -37,10 +39,21 @@ impl Exclusion {
         let paths = compiled(format!("(?:^|/)(?:{any})(?:$|/)"))?;
         let roots = source.validation.iter().chain([&source.data]);
         Ok(Self {
+            globs: globs.clone(),
             patterns: Some((paths, compiled(format!("^(?:{any})$"))?)),
             roots: roots.cloned().collect(),
             left_out: RefCell::default(),
         })
+    }
+
+    /// Returns the flag that also leaves out `more`. It repeats the current patterns, because only the last
+    /// `--exclude` of a command counts.
+    pub(super) fn flag_with(&self, more: &str) -> String {
+        let comma = if self.globs.is_empty() { "" } else { "," };
+        format!(
+            "--exclude {}",
+            quoted(&format!("{}{comma}{more}", self.globs))
+        )
     }
 
     /// Whether a pattern matches a relative path or one of its folders.

@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
-use input::text::{printable, quoted};
+use input::text::printable;
 use protocol::Objective;
 use unicode_normalization::UnicodeNormalization;
 
 use super::error::{ManifestError, Result, few};
+use super::exclusion::Exclusion;
 use super::groups::Numbers;
 use super::layout::{self, DATA, SplitDirectory, VALIDATION, part};
 use super::names::{are_storage, folder_and_name, is_for_masks, is_storage, split_in};
@@ -54,7 +55,7 @@ pub(super) fn read(
                     }
                     check_names(&place.folder, &names, &mut found)?;
                     let nested = nested(&classes).filter(|_| is_open && shared.len() < 2);
-                    let note = repeated_classes(&classes).or(nested);
+                    let note = repeated_classes(&classes, &tree.exclusion).or(nested);
                     note.into_iter().for_each(|line| found.note(line));
                 }
                 trained = Some(place.folder.clone());
@@ -161,13 +162,21 @@ fn without_images(tree: &Tree, folder: &Path, flag: &'static str, empty: PathBuf
     }
     // Leaving folders out only helps if classes remain.
     unusable.retain(|name| full.len() >= 2 && !is_system_folder(name));
+    let globs = Vec::from_iter(unusable.iter().map(|name| escaped(name)));
+    let flag = tree.exclusion.flag_with(&globs.join(","));
+    let exclude = match globs.len() {
+        0 => "leave it out with --exclude".to_owned(),
+        1 => format!("leave it out with {flag}"),
+        count @ 2..=10 => format!("leave out the {count} folders without images with {flag}"),
+        count => format!("leave out the {count} folders without images with --exclude"),
+    };
     let mut found = SkippedFiles::default();
     // The same walk succeeded a moment ago, so errors are ignored.
     let _ = found.walk(tree, &empty);
     ManifestError::NoImages {
         others: found.kinds(),
         folder: empty,
-        globs: unusable.iter().map(|name| escaped(name)).collect(),
+        exclude,
     }
 }
 
@@ -301,7 +310,7 @@ fn check_names(root: &Path, names: &[String], found: &mut SkippedFiles) -> Resul
 }
 
 /// Returns a note about a class whose subfolders are named like other classes, as in `augmented/cat`.
-fn repeated_classes(classes: &[Class]) -> Option<String> {
+fn repeated_classes(classes: &[Class], exclusion: &Exclusion) -> Option<String> {
     let names: BTreeSet<&str> = classes.iter().map(|(name, _)| name.as_str()).collect();
     let (class, _) = classes.iter().find(|(class, images)| {
         let folders = images.iter().map(|(path, _)| folder_of(path));
@@ -311,10 +320,13 @@ fn repeated_classes(classes: &[Class]) -> Option<String> {
             .is_some_and(|others| others.len() >= 2)
     })?;
     // Numbered classes may all have numbered subfolders.
-    class.contains(char::is_alphabetic).then(|| printable(&format!(
-        "the subfolders of the class `{class}` are named like other classes; if they hold copies, --exclude {} leaves them out",
-        quoted(&escaped(class))
-    )))
+    class.contains(char::is_alphabetic).then(|| {
+        printable(&format!(
+            "the subfolders of the class `{class}` are named like other classes; \
+             if they hold copies, {} leaves them out",
+            exclusion.flag_with(&escaped(class))
+        ))
+    })
 }
 
 /// Returns a note if the classes look like categories, because many images lie in several folders below them.
@@ -348,7 +360,8 @@ mod tests {
             let class =
                 |name: &str, paths: [&str; 2]| (name.into(), paths.map(|it| (it.into(), 1)).into());
             let plain = ["a.jpg", "b.jpg"];
-            repeated_classes(&[class("0", plain), class("1", plain), class(name, paths)])
+            let classes = [class("0", plain), class("1", plain), class(name, paths)];
+            repeated_classes(&classes, &Exclusion::default())
         };
         let line = note("more data", ["0/a.jpg", "1/a.jpg"]).unwrap();
         assert!(line.contains("--exclude 'more data' "), "{line}");

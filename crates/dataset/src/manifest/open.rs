@@ -156,7 +156,7 @@ fn of_folders(tree: &Tree, request: &Request, inner: &Source) -> Result<Manifest
         false => folder::read(tree, inner, purpose, trusted),
     };
     if let Ok(manifest) = &mut by_folders {
-        let masks = suspects::masks(manifest);
+        let masks = suspects::masks(manifest, &tree.exclusion);
         manifest.notes.extend(masks);
     }
     if trusted || by_leaves {

@@ -13,7 +13,7 @@ pub(super) fn apply(
     request: &Request,
 ) -> Result<()> {
     let layout = &request.source.layout;
-    let missing = suspects::missing_values(&manifest.classes, request.objective());
+    let missing = suspects::missing_values(&manifest.classes, request.objective(), exclusion);
     manifest.notes.extend(missing);
     if layout.task.is_none() && request.purpose == Purpose::Training {
         manifest.notes.extend(suspects::measurements(manifest));

@@ -2,16 +2,21 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use input::text::{excerpt, printable, quoted};
+use input::text::{excerpt, printable};
 use protocol::Objective;
 
 use super::error::{counted, few};
+use super::exclusion::Exclusion;
 use super::names::{folder_and_name, is_for_masks, is_mask_word, means_no_label, stem, words};
 use super::table::numbers::number;
 use super::{DataFile, Manifest};
 
 /// Returns a note about classes such as `NA` or `unlabeled`.
-pub(super) fn missing_values(classes: &[String], objective: Objective) -> Option<String> {
+pub(super) fn missing_values(
+    classes: &[String],
+    objective: Objective,
+    exclusion: &Exclusion,
+) -> Option<String> {
     // -1 and 1 are the usual labels of a binary problem.
     let is_binary = |class: &str| classes.len() == 2 && class.starts_with("-1");
     let marks = (classes.iter()).filter(|class| means_no_label(class) && !is_binary(class));
@@ -19,9 +24,10 @@ pub(super) fn missing_values(classes: &[String], objective: Objective) -> Option
     let globs: Vec<String> = marks.iter().map(|mark| escaped(mark)).collect();
     (!marks.is_empty()).then(|| {
         printable(&format!(
-            "{} whose names usually mean that an image has no label: {}; --exclude {} leaves them out",
-            objective.output_nouns()[1], few(&marks),
-            quoted(&excerpt(&globs.join(",")))
+            "{} whose names usually mean that an image has no label: {}; {} leaves them out",
+            objective.output_nouns()[1],
+            few(&marks),
+            exclusion.flag_with(&excerpt(&globs.join(",")))
         ))
     })
 }
@@ -47,8 +53,11 @@ pub(super) fn measurements(manifest: &Manifest) -> Option<String> {
         && (is_scattered || says(&QUANTITIES))
         && !says(&["id", "class", "category"]);
     (is_ordered || values.iter().any(|value| value.fract() != 0.0)).then(|| {
-format!("the labels are numbers from {low} to {high}, and each is a class; --task regression predicts the number")
-})
+        format!(
+            "the labels are numbers from {low} to {high}, and each is a class; \
+             --task regression predicts the number"
+        )
+    })
 }
 
 /// Returns a glob that matches only `name`.
@@ -58,7 +67,7 @@ pub(super) fn escaped(name: &str) -> String {
 }
 
 /// Returns a note about files that look like the segmentation masks of other images.
-pub(super) fn masks(manifest: &Manifest) -> Option<String> {
+pub(super) fn masks(manifest: &Manifest, exclusion: &Exclusion) -> Option<String> {
     let files = &manifest.files;
     let mut found = named_masks(files);
     if found.is_empty() {
@@ -68,10 +77,10 @@ pub(super) fn masks(manifest: &Manifest) -> Option<String> {
     let globs: BTreeSet<&str> = found.iter().map(|(glob, _)| glob.as_str()).collect();
     let globs: Vec<&str> = globs.into_iter().take(5).collect();
     Some(printable(&format!(
-        "the classes include {} of other images, such as {}; if they are masks, --exclude {} leaves them out",
+        "the classes include {} of other images, such as {}; if they are masks, {} leaves them out",
         counted(&found.len(), "possible mask"),
         excerpt(first),
-        quoted(&globs.join(","))
+        exclusion.flag_with(&globs.join(","))
     )))
 }
 

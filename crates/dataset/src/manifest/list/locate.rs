@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use input::file_name::{to_path, to_text};
-use input::text::{excerpt, printable, quoted};
+use input::text::{excerpt, printable};
 
 use super::index::{Index, Indexed};
 use crate::extension::{IMAGES, extension, is_image};
 use crate::manifest::Part;
 use crate::manifest::error::few;
+use crate::manifest::exclusion::Exclusion;
 use crate::manifest::names::{
     folder_and_name, is_for_lists, is_for_masks, is_submission, plain, split_in, split_of_list,
 };
@@ -267,7 +268,7 @@ impl<'a> Choice<'a> {
         let mut others = candidates.filter(|one| is_elsewhere(one) || may_be_mask(one));
         match others.find(|one| rank(one) == rank(best) && !rank(one).0) {
             None => Ok(Some(best)),
-            Some(other) => Err((row.line, ambiguity(row, best, other))),
+            Some(other) => Err((row.line, ambiguity(row, best, other, &self.tree.exclusion))),
         }
     }
 
@@ -307,13 +308,13 @@ fn either(row: &Row, best: &Match, other: &Match, advice: &str) -> String {
 }
 
 /// Like [`either`], with advice on how to leave one file out.
-fn ambiguity(row: &Row, best: &Match, other: &Match) -> String {
+fn ambiguity(row: &Row, best: &Match, other: &Match, exclusion: &Exclusion) -> String {
     let first = &best.file.path;
     let glob = match other.base.eq_ignore_ascii_case(best.base) {
         true => format!("*{}", first.rfind('.').map_or("", |dot| &first[dot..])),
         false => escaped(other.base.trim_end_matches('/')),
     };
-    let flag = format!("--exclude {}", quoted(&glob));
+    let flag = exclusion.flag_with(&glob);
     let advice = format!("leave one out, as in {flag}, or write the whole path in the list");
     either(row, best, other, &advice)
 }

@@ -147,3 +147,12 @@ fn the_annotations_of_a_detection_data_set_are_noted() {
         .with("b/2.json", "{}");
     assert_eq!(dir.manifest().notes.len(), 1);
 }
+
+#[test]
+fn a_suggested_exclusion_keeps_the_given_patterns() {
+    let dir = tree("a/1.jpg a/1.png b/2.jpg NA/3.jpg more/a/4.jpg more/b/5.jpg logs/x.txt");
+    for flag in ["'logs,*.png'", "logs,NA", "logs,more"] {
+        dir.assert_says("--exclude=logs", &[&format!("--exclude {flag} ")]);
+    }
+    dir.assert_lists("--exclude=logs,*.png,NA,more", "a/1.jpg=a b/2.jpg=b");
+}

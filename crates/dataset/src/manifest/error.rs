@@ -146,14 +146,14 @@ pub enum ManifestError {
 
     #[error(
         "the folder `{}` has no images of a class (.jpg, .jfif, .png, .webp, .tif, .bmp, .gif, .ppm){}",
-        .folder.display(), way_out(.others, .exclude)
+        .folder.display(), way_out(.others, .exclude.as_deref())
     )]
     NoImages {
         folder: PathBuf,
         /// A summary of the other files in the folder, by extension.
         others: String,
         /// Advice on how to leave out this folder and its siblings without images.
-        exclude: String,
+        exclude: Option<String>,
     },
 
     #[error("`{}` {flaw}", .file.display())]
@@ -236,7 +236,8 @@ fn named(path: &Path) -> String {
     quoted(&path.display().to_string())
 }
 
-fn way_out(others: &str, exclude: &str) -> String {
+fn way_out(others: &str, exclude: Option<&str>) -> String {
+    let exclude = exclude.unwrap_or("leave it out with --exclude");
     let add = match others {
         "" => ": add some".to_owned(),
         others => format!(" but {others}: add or convert some"),

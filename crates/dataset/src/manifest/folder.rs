@@ -9,14 +9,12 @@ use protocol::Objective;
 use unicode_normalization::UnicodeNormalization;
 
 use super::error::{ManifestError, Result, few};
-use super::exclusion::Exclusion;
 use super::groups::Numbers;
 use super::layout::{self, DATA, SplitDirectory, VALIDATION, part};
 use super::names::{are_storage, folder_and_name, is_for_masks, is_storage, split_in};
-use super::suspects::escaped;
 use super::tree::Tree;
 use super::walk::{SkippedFiles, is_system_folder};
-use super::{DataFile, Manifest, Part, Purpose, Source, detection};
+use super::{DataFile, Manifest, Part, Purpose, Source, detection, suspects};
 
 /// A class name, with the path and size of each of its images.
 pub(super) type Class = (String, Vec<(String, u64)>);
@@ -55,7 +53,7 @@ pub(super) fn read(
                     }
                     check_names(&place.folder, &names, &mut found)?;
                     let nested = nested(&classes).filter(|_| is_open && shared.len() < 2);
-                    let note = repeated_classes(&classes, &tree.exclusion).or(nested);
+                    let note = suspects::repeated_classes(&classes, &tree.exclusion).or(nested);
                     note.into_iter().for_each(|line| found.note(line));
                 }
                 trained = Some(place.folder.clone());
@@ -144,39 +142,28 @@ fn classes(
 /// of classes, in which case the error suggests that directory.
 fn without_images(tree: &Tree, folder: &Path, flag: &'static str, empty: PathBuf) -> ManifestError {
     let names = tree.sub_folders(folder).unwrap_or_default();
-    let holds_images = |name: &String| {
-        let images = SkippedFiles::default().walk(tree, &folder.join(name));
+    let folders = names.iter().map(|name| folder.join(name));
+    let holds_images = |folder: &PathBuf| {
+        let images = SkippedFiles::default().walk(tree, folder);
         images.is_ok_and(|images| !images.is_empty())
     };
-    let (full, mut unusable): (Vec<_>, Vec<_>) = names.into_iter().partition(holds_images);
+    let full: Vec<PathBuf> = folders.filter(holds_images).collect();
     if let [only] = &full[..]
-        && tree
-            .sub_folders(&folder.join(only))
-            .is_ok_and(|all| all.len() >= 2)
+        && tree.sub_folders(only).is_ok_and(|all| all.len() >= 2)
     {
         return ManifestError::TooHigh {
             flag,
             folder: folder.to_owned(),
-            below: folder.join(only),
+            below: only.clone(),
         };
     }
-    // Leaving folders out only helps if classes remain.
-    unusable.retain(|name| full.len() >= 2 && !is_system_folder(name));
-    let globs = Vec::from_iter(unusable.iter().map(|name| escaped(name)));
-    let flag = tree.exclusion.flag_with(&globs.join(","));
-    let exclude = match globs.len() {
-        0 => "leave it out with --exclude".to_owned(),
-        1 => format!("leave it out with {flag}"),
-        count @ 2..=10 => format!("leave out the {count} folders without images with {flag}"),
-        count => format!("leave out the {count} folders without images with --exclude"),
-    };
     let mut found = SkippedFiles::default();
     // The same walk succeeded a moment ago, so errors are ignored.
     let _ = found.walk(tree, &empty);
     ManifestError::NoImages {
         others: found.kinds(),
         folder: empty,
-        exclude,
+        exclude: suspects::folders_without_images(tree, folder),
     }
 }
 
@@ -309,26 +296,6 @@ fn check_names(root: &Path, names: &[String], found: &mut SkippedFiles) -> Resul
     Ok(())
 }
 
-/// Returns a note about a class whose subfolders are named like other classes, as in `augmented/cat`.
-fn repeated_classes(classes: &[Class], exclusion: &Exclusion) -> Option<String> {
-    let names: BTreeSet<&str> = classes.iter().map(|(name, _)| name.as_str()).collect();
-    let (class, _) = classes.iter().find(|(class, images)| {
-        let folders = images.iter().map(|(path, _)| folder_of(path));
-        let others = folders.map(|folder| folder.filter(|it| it != class && names.contains(it)));
-        others
-            .collect::<Option<BTreeSet<_>>>()
-            .is_some_and(|others| others.len() >= 2)
-    })?;
-    // Numbered classes may all have numbered subfolders.
-    class.contains(char::is_alphabetic).then(|| {
-        printable(&format!(
-            "the subfolders of the class `{class}` are named like other classes; \
-             if they hold copies, {} leaves them out",
-            exclusion.flag_with(&escaped(class))
-        ))
-    })
-}
-
 /// Returns a note if the classes look like categories, because many images lie in several folders below them.
 fn nested(classes: &[Class]) -> Option<String> {
     let (mut leaves, mut deep, mut all, mut example) = (0, 0, 0, None);
@@ -353,22 +320,6 @@ fn nested(classes: &[Class]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_folder_that_repeats_the_classes_is_found() {
-        let note = |name: &str, paths: [&str; 2]| {
-            let class =
-                |name: &str, paths: [&str; 2]| (name.into(), paths.map(|it| (it.into(), 1)).into());
-            let plain = ["a.jpg", "b.jpg"];
-            let classes = [class("0", plain), class("1", plain), class(name, paths)];
-            repeated_classes(&classes, &Exclusion::default())
-        };
-        let line = note("more data", ["0/a.jpg", "1/a.jpg"]).unwrap();
-        assert!(line.contains("--exclude 'more data' "), "{line}");
-        assert_eq!(note("more data", ["0/a.jpg", "0/b.jpg"]), None);
-        assert_eq!(note("more data", ["0/a.jpg", "x/a.jpg"]), None);
-        assert_eq!(note("2", ["0/a.jpg", "1/a.jpg"]), None);
-    }
 
     #[test]
     fn names_that_read_alike_are_found() {

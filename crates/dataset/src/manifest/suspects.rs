@@ -1,14 +1,18 @@
-//! Notes about data that can be read, but is probably not what its user means.
+//! Notes and advice about data that is probably not what its user means.
 
 use std::collections::{BTreeSet, HashSet};
+use std::path::Path;
 
 use input::text::{excerpt, printable};
 use protocol::Objective;
 
 use super::error::{counted, few};
 use super::exclusion::Exclusion;
+use super::folder::Class;
 use super::names::{folder_and_name, is_for_masks, is_mask_word, means_no_label, stem, words};
 use super::table::numbers::number;
+use super::tree::Tree;
+use super::walk::{SkippedFiles, is_system_folder};
 use super::{DataFile, Manifest};
 
 /// Returns a note about classes such as `NA` or `unlabeled`.
@@ -64,6 +68,64 @@ pub(super) fn measurements(manifest: &Manifest) -> Option<String> {
 pub(super) fn escaped(name: &str) -> String {
     let escape = |character| r"\*?[]{},".contains(character).then_some('\\');
     String::from_iter(name.chars().flat_map(|it| [escape(it), Some(it)]).flatten())
+}
+
+/// Whether `--exclude NAME`, which matches at any depth, would leave out an image of another class.
+fn occurs_in_another_class(name: &str, classes: &[Class]) -> bool {
+    let others = classes.iter().filter(|(class, _)| class != name);
+    let mut images = others.flat_map(|(_, images)| images);
+    images.any(|(path, _)| path.split('/').any(|part| part == name))
+}
+
+/// Returns advice on how to leave out all subfolders without images, if that leaves the classes intact.
+pub(super) fn folders_without_images(tree: &Tree, folder: &Path) -> Option<String> {
+    let names = tree.sub_folders(folder).ok()?.into_iter();
+    let readable = names
+        .filter(|name| !is_system_folder(name))
+        .filter_map(|name| {
+            let images = SkippedFiles::default().walk(tree, &folder.join(&name));
+            Some((name, images.ok()?))
+        });
+    let (empty, classes): (Vec<Class>, _) = readable.partition(|(_, images)| images.is_empty());
+    if classes.len() < 2 || !(1..=10).contains(&empty.len()) {
+        return None;
+    }
+    let (mut globs, mut contents) = (Vec::new(), SkippedFiles::default());
+    for (name, _) in &empty {
+        if occurs_in_another_class(name, &classes) {
+            return None;
+        }
+        globs.push(escaped(name));
+        contents.walk(tree, &folder.join(name)).ok()?;
+    }
+    // The contents show whether a folder is a class in an unsupported format.
+    let what = match (globs.len(), contents.kinds().as_str()) {
+        (1, _) => "it out".to_owned(),
+        (count, "") => format!("out {count} such folders"),
+        (count, kinds) => format!("out {count} such folders ({kinds})"),
+    };
+    let flag = tree.exclusion.flag_with(&globs.join(","));
+    Some(printable(&format!("leave {what} with {flag}")))
+}
+
+/// Returns a note about a class whose subfolders are named like other classes, as in `augmented/cat`.
+pub(super) fn repeated_classes(classes: &[Class], exclusion: &Exclusion) -> Option<String> {
+    let names: HashSet<&str> = classes.iter().map(|(name, _)| name.as_str()).collect();
+    let (class, _) = classes.iter().find(|(class, images)| {
+        let folders = images.iter().map(|(path, _)| {
+            let (folder, _) = path.split_once('/')?;
+            (folder != class && names.contains(folder)).then_some(folder)
+        });
+        let folders: Option<HashSet<&str>> = folders.collect();
+        // Numbered classes may have numbered subfolders.
+        class.contains(char::is_alphabetic)
+            && folders.is_some_and(|folders| folders.len() >= 2)
+            && !occurs_in_another_class(class, classes)
+    })?;
+    Some(printable(&format!(
+        "the subfolders of the class `{class}` are named like other classes; if they hold copies, {} leaves them out",
+        exclusion.flag_with(&escaped(class))
+    )))
 }
 
 /// Returns a note about files that look like the segmentation masks of other images.

@@ -156,8 +156,9 @@ fn each_unusable_folder_has_its_own_message() {
     tree("a/1.jpg b/.hidden").assert_refused("b` has no images");
     tree("a/1.HEIC a/2.heic b/3.jpg").assert_refused(" but 2 .heic: add or convert some");
     tree("a/1.jpg b/2.jpg logs/x.txt").assert_refused("leave it out with --exclude logs;");
-    tree("a/1.jpg b/2.jpg logs/x.txt v[1]/x.h5 __MACOSX/x")
-        .assert_refused(r"the 2 folders without images with --exclude 'logs,v\[1\]';");
+    tree("a/1.jpg b/2.jpg logs/x.txt v[1]/x.heic __MACOSX/x")
+        .assert_refused(r"2 such folders (1 .heic, 1 .txt) with --exclude 'logs,v\[1\]';");
+    tree("a/raw/1.jpg b/2.jpg raw/x.txt").assert_refused("leave it out with --exclude;");
     tree("a/1.heic b/2.heic c/3.jpg").assert_refused("leave it out with --exclude;");
 
     let odd = tree("a/1.jpg b/2.jpg");

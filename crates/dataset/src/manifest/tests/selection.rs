@@ -156,3 +156,18 @@ fn a_suggested_exclusion_keeps_the_given_patterns() {
     }
     dir.assert_lists("--exclude=logs,*.png,NA,more", "a/1.jpg=a b/2.jpg=b");
 }
+
+#[test]
+fn a_class_that_repeats_the_other_classes_gets_a_note() {
+    for (files, is_noted) in [
+        ("more/0/c.jpg more/1/d.jpg", true),
+        ("more/0/c.jpg more/0/d.jpg", false),
+        ("more/0/c.jpg more/1/d.jpg more/e.jpg", false),
+        ("more/0/c.jpg more/1/d.jpg 0/more/e.jpg", false),
+        ("2/0/c.jpg 2/1/d.jpg", false),
+    ] {
+        let notes = tree(&format!("0/a.jpg 1/b.jpg {files}")).manifest().notes;
+        let found = notes.concat().contains("named like other classes");
+        assert_eq!(found, is_noted, "{files}: {notes:?}");
+    }
+}

@@ -13,11 +13,8 @@ use super::groups::Numbers;
 use super::layout::{self, DATA, SplitDirectory, VALIDATION, part};
 use super::names::{are_storage, folder_and_name, is_for_masks, is_storage, split_in};
 use super::tree::Tree;
-use super::walk::{SkippedFiles, is_system_folder};
+use super::walk::{Class, SkippedFiles, is_system_folder};
 use super::{DataFile, Manifest, Part, Purpose, Source, detection, suspects};
-
-/// A class name, with the path and size of each of its images.
-pub(super) type Class = (String, Vec<(String, u64)>);
 
 /// Lists the class folders. Unless they are `trusted` to be the classes, their names and levels are checked.
 pub(super) fn read(

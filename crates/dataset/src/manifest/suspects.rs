@@ -8,11 +8,10 @@ use protocol::Objective;
 
 use super::error::{counted, few};
 use super::exclusion::Exclusion;
-use super::folder::Class;
 use super::names::{folder_and_name, is_for_masks, is_mask_word, means_no_label, stem, words};
 use super::table::numbers::number;
 use super::tree::Tree;
-use super::walk::{SkippedFiles, is_system_folder};
+use super::walk::{Class, SkippedFiles, is_system_folder};
 use super::{DataFile, Manifest};
 
 /// Returns a note about classes such as `NA` or `unlabeled`.

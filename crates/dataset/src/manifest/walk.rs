@@ -11,6 +11,9 @@ use super::error::{Result, failed};
 use super::tree::{Identity, Kind, Tree};
 use crate::extension::{extension, is_image};
 
+/// A class name, with the path and size of each of its images.
+pub(super) type Class = (String, Vec<(String, u64)>);
+
 /// The folders that operating systems and tools create. They are skipped, as some hold thumbnails or deleted
 /// images.
 const SYSTEM_FOLDERS: [&str; 8] = [

@@ -116,7 +116,7 @@ pub(super) fn repeated_classes(classes: &[Class], exclusion: &Exclusion) -> Opti
             (folder != class && names.contains(folder)).then_some(folder)
         });
         let folders: Option<HashSet<&str>> = folders.collect();
-        // Numbered classes may have numbered subfolders.
+        // Class `2` may have subfolders `0` and `1` for patients or scenes, so numeric class names are skipped.
         class.contains(char::is_alphabetic)
             && folders.is_some_and(|folders| folders.len() >= 2)
             && !occurs_in_another_class(class, classes)

@@ -139,12 +139,13 @@ fn classes(
 /// of classes, in which case the error suggests that directory.
 fn without_images(tree: &Tree, folder: &Path, flag: &'static str, empty: PathBuf) -> ManifestError {
     let names = tree.sub_folders(folder).unwrap_or_default();
-    let folders = names.iter().map(|name| folder.join(name));
-    let holds_images = |folder: &PathBuf| {
-        let images = SkippedFiles::default().walk(tree, folder);
-        images.is_ok_and(|images| !images.is_empty())
+    let list = |name: String| {
+        let images = SkippedFiles::default().walk(tree, &folder.join(&name));
+        Some((name, images.ok()?))
     };
-    let full: Vec<PathBuf> = folders.filter(holds_images).collect();
+    let listed: Vec<Class> = names.into_iter().filter_map(list).collect();
+    let full = listed.iter().filter(|(_, images)| !images.is_empty());
+    let full: Vec<PathBuf> = full.map(|(name, _)| folder.join(name)).collect();
     if let [only] = &full[..]
         && tree.sub_folders(only).is_ok_and(|all| all.len() >= 2)
     {
@@ -160,7 +161,7 @@ fn without_images(tree: &Tree, folder: &Path, flag: &'static str, empty: PathBuf
     ManifestError::NoImages {
         others: found.kinds(),
         folder: empty,
-        exclude: suspects::folders_without_images(tree, folder),
+        exclude: suspects::folders_without_images(tree, folder, listed),
     }
 }
 

@@ -77,15 +77,15 @@ fn occurs_in_another_class(name: &str, classes: &[Class]) -> bool {
 }
 
 /// Returns advice on how to leave out all subfolders without images, if that leaves the classes intact.
-pub(super) fn folders_without_images(tree: &Tree, folder: &Path) -> Option<String> {
-    let names = tree.sub_folders(folder).ok()?.into_iter();
-    let readable = names
-        .filter(|name| !is_system_folder(name))
-        .filter_map(|name| {
-            let images = SkippedFiles::default().walk(tree, &folder.join(&name));
-            Some((name, images.ok()?))
-        });
-    let (empty, classes): (Vec<Class>, _) = readable.partition(|(_, images)| images.is_empty());
+pub(super) fn folders_without_images(
+    tree: &Tree,
+    folder: &Path,
+    subfolders: Vec<Class>,
+) -> Option<String> {
+    let listed = subfolders
+        .into_iter()
+        .filter(|(name, _)| !is_system_folder(name));
+    let (empty, classes): (Vec<Class>, _) = listed.partition(|(_, images)| images.is_empty());
     if classes.len() < 2 || !(1..=10).contains(&empty.len()) {
         return None;
     }

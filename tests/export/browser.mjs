@@ -4,7 +4,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 
-import { launch } from "../page/browser.mjs";
+import { launch } from "../observability/page/browser.mjs";
 
 const [folder, snippet] = process.argv.slice(2);
 const runtime = join(process.env.PAGE_TEST_MODULES, "node_modules/onnxruntime-web/dist");

@@ -3,7 +3,7 @@
 
 import { pathToFileURL } from "node:url";
 
-import { launch } from "../page/browser.mjs";
+import { launch } from "../observability/page/browser.mjs";
 
 const [file, photo] = process.argv.slice(2);
 const browser = await launch();

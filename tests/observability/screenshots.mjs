@@ -4,7 +4,7 @@
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 
-import { launch } from "../page/browser.mjs";
+import { launch } from "./page/browser.mjs";
 
 const { headers, folder, pages } = JSON.parse(await text(process.stdin));
 const TIMEOUT = 60_000;

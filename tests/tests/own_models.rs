@@ -17,9 +17,9 @@ use crate::separate_hosts::EXTERNAL;
 pub(crate) const MODEL: &str = concat!(
     "--model=",
     env!("CARGO_MANIFEST_DIR"),
-    "/own-models/residual.safetensors"
+    "/../benchmarks/own-models/residual.safetensors"
 );
-const FILE: &[u8] = include_bytes!("../own-models/residual.safetensors");
+const FILE: &[u8] = include_bytes!("../../benchmarks/own-models/residual.safetensors");
 const OWN: &[&str] = &[
     MODEL,
     "--image-size=36",

@@ -1,4 +1,4 @@
-"""What the Python tools below tests/ share: waiting, programs, HTTP, and errors.
+"""What the Python tools below tests/ and benchmarks/ share: waiting, programs, HTTP, and errors.
 
 The Makefile puts tests/ on their PYTHONPATH.
 """

@@ -45,7 +45,8 @@ pub(crate) fn files() -> Vec<File> {
 /// builds, data sets and runs.
 pub(crate) fn files_ending_in(extension: &str) -> Vec<PathBuf> {
     let code = ["coordinator", "crates", "proto", "tests", "worker"];
-    let folders = code.iter().chain(&[".github", "deploy", "docs"]);
+    let others = [".github", "benchmarks", "deploy", "docs"];
+    let folders = code.iter().chain(&others);
     let mut pending = Vec::from_iter(folders.map(|folder| root().join(folder)));
     let mut found = Vec::new();
     while let Some(path) = pending.pop() {

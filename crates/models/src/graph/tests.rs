@@ -5,7 +5,7 @@ use crate::Model;
 
 /// Returns the architecture of `Residual` in `python/tests/zoo.py`.
 fn residual() -> Value {
-    let file = include_bytes!("../../../../tests/own-models/residual.safetensors");
+    let file = include_bytes!("../../../../benchmarks/own-models/residual.safetensors");
     let mut header = serde_json::Deserializer::from_slice(&file[8..]).into_iter::<Value>();
     let header = header.next().unwrap().unwrap();
     serde_json::from_str(header["__metadata__"][METADATA_KEY].as_str().unwrap()).unwrap()

@@ -147,7 +147,7 @@ fn median_of_dmon(text: &str) -> f64 {
 
 pub(crate) fn beside_pytorch(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    if !root.join("tests/bench/main.py").is_file() {
+    if !root.join("benchmarks/speed/main.py").is_file() {
         return Err(Waits::for_("a checkout of the sources"));
     }
     if let Some(missing) = ["make", "python3"].into_iter().find(|tool| !exists(tool)) {
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn committed_results_are_read() {
-        let file = "../tests/bench/results/amd-epyc-2-cores.json";
+        let file = "../benchmarks/speed/results/amd-epyc-2-cores.json";
         let text =
             std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).expect("results");
         let results: Value = serde_json::from_slice(&text).expect("JSON");

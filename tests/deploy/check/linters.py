@@ -61,7 +61,8 @@ def workflows_agree_with_the_rest():
     checked = [job for job, step in steps() if ".ci/run" in step.get("run", "")]
     if checked != ["check, check"]:
         yield f"{checked} run .ci/run; a release calls check.yml, so that it is tested where pull requests are"
-    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.M))
+    makefiles = "".join(path.read_text() for path in (ROOT / "Makefile", *ROOT.glob("*/*.mk")))
+    targets = set(re.findall(r"^([a-z-]+):", makefiles, re.M))
     for job, step in steps():
         for target in re.findall(r"\bmake ([a-z-]+)", step.get("run", "")):
             if target not in targets:

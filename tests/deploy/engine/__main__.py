@@ -47,7 +47,7 @@ def compose() -> str:
     folders = package.submodule_search_locations if package else None
     found = shutil.which("docker-compose", path=folders[0] if folders else None)
     if not found:
-        sys.exit("missing: docker-compose; pip install -r tests/engine-test/requirements.txt")
+        sys.exit("missing: docker-compose; pip install -r tests/deploy/engine/requirements.txt")
     return found
 
 

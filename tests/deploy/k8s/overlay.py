@@ -8,7 +8,7 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-SHIPPED = Path(__file__).resolve().parents[2] / "deploy/k8s"
+SHIPPED = Path(__file__).resolve().parents[3] / "deploy/k8s"
 # Everything that the test makes has this label, with the name of the test as its value.
 LABEL = "finetune/k8s-test"
 IMAGES = ("finetune/coordinator", "finetune/worker-cpu")

@@ -3,7 +3,7 @@
 `run.predict` also decodes, resizes and normalizes the image, whereas timm receives a finished tensor. They take turns,
 because the speed of a shared machine changes within seconds. The weights are random, so nothing is downloaded.
 
-    PYTHONPATH=python PATH="$PWD/target/release:$PATH" target/python-test/venv/bin/python tests/bench/predict.py
+    PYTHONPATH=python PATH="$PWD/target/release:$PATH" target/python-test/venv/bin/python benchmarks/speed/predict.py
 """
 
 import argparse

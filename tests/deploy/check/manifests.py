@@ -118,7 +118,7 @@ def pods_follow_the_profile():
 @check
 def the_test_has_the_shipped_objects():
     """k8s-test: its overlay has the shipped objects, in its own namespace."""
-    sys.path.append(str(ROOT / "tests/k8s-test"))
+    sys.path.append(str(ROOT / "tests/deploy/k8s"))
     from overlay import LABEL, Overlay
 
     with tempfile.TemporaryDirectory() as folder:

@@ -1,0 +1,88 @@
+# The measurements of accuracy and speed. The Makefile includes this file.
+
+##@ Benchmarks of accuracy
+
+# SOURCES=DIR has the repositories that benchmarks/accuracy/sets.py names, and WEIGHTS=DIR the files NAME.safetensors.
+# RUNS="--recipe auto; --model auto" are flags of the coordinator. PYTHON= has timm and scikit-learn.
+# What is in target/recipes/results.jsonl is not measured again.
+.PHONY: recipes
+recipes: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare --recipe auto with a timm probe and a fine-tuning script (SOURCES= WEIGHTS= SETS= RUNS=)
+	$(BUILD)
+	$(if $(PYTHON),,$(BENCH)/bin/pip install --quiet --disable-pip-version-check -r benchmarks/accuracy/requirements.txt)
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/accuracy/recipes.py --programs $(TARGET)/release \
+	    --sources "$(or $(SOURCES),data)" --weights "$(or $(WEIGHTS),data/weights)" --state $(TARGET)/recipes \
+	    $(if $(SETS),--sets $(SETS)) $(if $(RUNS),--runs="$(RUNS)")
+
+.PHONY: tasks
+tasks: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Like `make recipes`, for multi-label and regression data (SOURCES= WEIGHTS=)
+	$(BUILD)
+	$(if $(PYTHON),,$(BENCH)/bin/pip install --quiet --disable-pip-version-check -r benchmarks/accuracy/requirements.txt)
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/accuracy/tasks.py --programs $(TARGET)/release \
+	    --sources "$(or $(SOURCES),data)" --weights "$(or $(WEIGHTS),data/weights)" --state $(TARGET)/tasks
+
+.PHONY: bench-duplicates
+bench-duplicates: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Count missed and false duplicates (DATA="DIR ..." PYTHON=)
+	$(BUILD)
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/accuracy/duplicates.py --programs $(TARGET)/release $(DATA)
+
+# CI does not run this.
+.PHONY: model-sweep
+model-sweep: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Export and train a model of each timm architecture (PYTHON= ARGS=)
+	cargo build $(TESTED) --bins --examples
+	$(WITH_PACKAGE) benchmarks/own-models/sweep.py --programs $(TARGET)/release --state $(TARGET)/model-sweep $(ARGS)
+
+##@ Benchmarks of speed
+
+# DATA= LIMIT= SIZE= EPOCHS= GLOBAL_BATCH= WEIGHTS= DEVICE=cuda PRECISION=fp32 WORKERS="1 2" VARIANTS= ROUNDS= DRY=1
+# RECORD=1 replaces the committed results and the chart; otherwise they go below target/.
+BENCH_ARGS = --programs $(TARGET)/release \
+    --results $(if $(RECORD),benchmarks/speed/results,$(TARGET)/bench/results) \
+    --chart $(if $(RECORD),docs/images/bench.png,$(TARGET)/bench/bench.png) \
+    $(if $(DATA),--data "$(DATA)") $(if $(LIMIT),--limit $(LIMIT)) $(if $(SIZE),--size $(SIZE)) \
+    $(if $(EPOCHS),--epochs $(EPOCHS)) $(if $(GLOBAL_BATCH),--global-batch $(GLOBAL_BATCH)) \
+    $(if $(WEIGHTS),--weights "$(WEIGHTS)") $(if $(DEVICE),--device $(DEVICE)) \
+    $(if $(WORKERS),--workers $(WORKERS)) $(if $(VARIANTS),--variants $(VARIANTS)) \
+    $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PRECISION),--precision $(PRECISION))
+
+.PHONY: bench
+bench: ## Compare with PyTorch and ONNX Runtime (DATA= WEIGHTS= DEVICE=cuda PRECISION=fp32; RECORD=1 keeps results; DRY=1 prints commands)
+ifdef DRY
+	$(TOOLS) python3 benchmarks/speed/test.py
+	$(TOOLS) python3 benchmarks/speed/main.py $(BENCH_ARGS) --dry
+else
+	$(MAKE) --no-print-directory setup $(if $(PYTHON),,$(BENCH_STAMP))
+	$(BUILD)
+	cargo build $(TESTED) --example forward
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/main.py $(BENCH_ARGS)
+endif
+
+# CASES="convnext_tiny:64:16 ..." are MODEL:PIXELS:BATCH. THREADS= ROUNDS= CLOCK=cpu; PYTHON= has timm.
+.PHONY: bench-step
+bench-step: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare a training step of --convolution fused with timm (CASES= THREADS= PYTHON=)
+	cargo build $(TESTED) --example step
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/step.py --programs $(TARGET)/release \
+	    $(if $(CASES),--cases $(CASES)) $(if $(THREADS),--threads $(THREADS)) $(if $(ROUNDS),--rounds $(ROUNDS)) \
+	    $(if $(CLOCK),--clock $(CLOCK))
+
+.PHONY: bench-input
+bench-input: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare the input pipeline with torchvision's DataLoader (PHOTOS= PYTHON= ARGS=)
+	cargo build $(TESTED) --example pipeline
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/input_pipeline.py --programs $(TARGET)/release $(ARGS) $(PHOTOS)
+
+# DATA= LIMIT= SIZE= EPOCHS= ROUNDS= PYTHON=; root sets the CPU quota of a cgroup.
+.PHONY: bench-unequal
+bench-unequal: setup ## Time steps of two workers, one at half speed, by --balance (DATA= PYTHON=)
+	$(BUILD)
+	$(TOOLS) python3 benchmarks/speed/unequal.py --programs $(TARGET)/release $(if $(DATA),--data "$(DATA)") \
+	    $(if $(LIMIT),--limit $(LIMIT)) $(if $(SIZE),--size $(SIZE)) $(if $(EPOCHS),--epochs $(EPOCHS)) \
+	    $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PYTHON),--python "$(PYTHON)")
+
+.PHONY: bench-exported
+bench-exported: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare the training speed of exported models with PyTorch DDP (PYTHON= ARGS=)
+	$(BUILD)
+	$(WITH_PACKAGE) benchmarks/own-models/speed.py --programs $(TARGET)/release $(ARGS)
+
+.PHONY: crowd
+crowd: setup ## Measure one coordinator with many simulated workers (WORKERS=64 SECONDS=20)
+	cargo build $(TESTED)
+	$(TARGET)/release/crowd $(or $(WORKERS),64) $(or $(SECONDS),20)

@@ -1,0 +1,226 @@
+# The checks and test suites beyond `make test`. The Makefile includes this file.
+
+##@ Linters
+
+CARGO_DENY := 0.19.0
+# Clippy links nothing, and would compile the C++ code of torch-sys a second time.
+UNLINKED := --features tch/doc-only
+
+.PHONY: rustdoc
+rustdoc: setup
+	RUSTDOCFLAGS="-D warnings" cargo doc $(TESTED) --no-deps
+
+.PHONY: format-check
+format-check:
+	cargo fmt --all --check
+
+.PHONY: clippy
+clippy: setup
+	cargo clippy $(TESTED) $(UNLINKED) --all-targets -- -D warnings
+
+.PHONY: dependency-check
+dependency-check:
+	@PATH="$(abspath $(TARGET)/tools/bin):$$PATH"; \
+	if ! command -v cargo-deny >/dev/null 2>&1; then \
+	    echo "SKIPPED: licences, sources and advisories of dependencies: cargo-deny is not installed" \
+	        "(make cargo-deny)" >&2; \
+	    test -z "$${CI:-}"; \
+	elif cargo deny fetch db; then \
+	    cargo deny check; \
+	else \
+	    cargo deny check bans licenses sources; \
+	    echo "SKIPPED: advisories: the RustSec database cannot be downloaded here" >&2; \
+	fi
+
+.PHONY: cargo-deny
+cargo-deny: ## Install cargo-deny below target/, unless it is installed already
+	if command -v cargo-deny || test -x $(TARGET)/tools/bin/cargo-deny; then :; \
+	elif command -v micromamba; then \
+	    micromamba create --yes --quiet --prefix $(TARGET)/tools --channel conda-forge cargo-deny=$(CARGO_DENY); \
+	else cargo install --debug --locked --root $(TARGET)/tools cargo-deny@$(CARGO_DENY); fi
+
+PYTHON_TYPED := python/finetune_rs benchmarks/own-models benchmarks/speed/predict.py
+
+.PHONY: python-lint
+python-lint: $(if $(PYTHON),,$(PYTHON_STAMP)) ## Lint and type-check the Python package (PYTHON=)
+	$(WITH_PACKAGE) -m ruff check --no-cache $(PYTHON_TYPED) python/tests
+	MYPYPATH=tests $(WITH_PACKAGE) -m mypy --config-file python/pyproject.toml --cache-dir $(PYTHON_TEST)/mypy $(PYTHON_TYPED)
+
+##@ Tests of results
+
+# RELEASED=DIR has binaries of the released revision; without it they are built from git, once. Their results are
+# cached below target/compat. ONLY= is a part of the name of a case.
+.PHONY: compat
+compat: setup ## Compare checkpoints and ONNX files with the last release, bit for bit (ONLY= RELEASED=)
+	$(BUILD)
+	$(TOOLS) python3 tests/compat/compare.py --programs $(TARGET)/release --state $(TARGET)/compat \
+	    $(if $(RELEASED),--released "$(RELEASED)") $(if $(ONLY),--only "$(ONLY)")
+
+# The sanitizer's library must be loaded first, and libstdc++ with it so that it can intercept exceptions. libtorch
+# never frees its registries.
+ASAN_LIBRARIES = $(foreach library,asan stdc++,$(shell $(CXX) -print-file-name=lib$(library).so))
+
+.PHONY: asan
+asan: setup ## Run the tests of the CPU kernels under AddressSanitizer
+	CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="env LD_PRELOAD=$(subst $() ,:,$(ASAN_LIBRARIES)) ASAN_OPTIONS=detect_leaks=0" \
+	CXXFLAGS="-fsanitize=address -g1" RUSTFLAGS="-C link-arg=-Wl,--as-needed -C link-arg=-lasan" \
+	    cargo test --release --locked --target-dir $(TARGET)/asan -p kernels --test it
+
+# PART=N: one part; DRY=1: over the fake GPU; `$(CHECK)/bin/gpu-check --help` lists the others.
+CHECK := $(TARGET)/gpu-check
+
+.PHONY: gpu-check
+gpu-check: gpu-check-package ## Check everything that needs a GPU (PART=1 to 5; DRY=1 over the fake GPU)
+	PART="$(PART)" DRY="$(DRY)" RESULTS="$(or $(RESULTS),$(CHECK))" $(CHECK)/bin/gpu-check
+
+# What the check runs, stripped, in one folder: a machine with a GPU needs no compiler.
+.PHONY: gpu-check-package
+gpu-check-package: setup
+	rm -rf $(CHECK)/bin
+	mkdir -p $(CHECK)/bin
+	cargo build $(TESTED)
+	cargo build --release --locked -p worker --example step
+	cd $(TARGET)/release && cp coordinator worker gpu-check libc10d_nccl.so libfakegpu.so libfakenccl.so \
+	    libfakekernels.so examples/step $(abspath $(CHECK))/bin
+	for tests in 'worker parity parity' 'c10d it c10d-tests'; do \
+	    set -- $$tests; \
+	    built=$$(cargo test --release --locked --no-run -p $$1 --test $$2 2>&1 | tee /dev/stderr | \
+	        sed -n 's/.*Executable .*(\(.*\))/\1/p'); \
+	    cp "$$built" $(CHECK)/bin/$$3; \
+	done
+	strip --strip-unneeded $(CHECK)/bin/*
+
+##@ Tests of fault tolerance
+
+.PHONY: simulate
+simulate: ## Simulate a million random schedules of a cluster (SIMULATIONS= sets the number)
+	SIMULATIONS=$(or $(SIMULATIONS),1000000) cargo test --release --locked -p coordinator-core --lib \
+	    every_schedule -- --nocapture
+
+.PHONY: chaos
+chaos: setup ## Kill and stop processes at each point of a run (MINUTES=10 at random; FLAGS="--spares=1"; GPU=fake; SEED= repeats)
+	cargo build $(TESTED)
+	MINUTES="$(MINUTES)" SEED="$(SEED)" ONLY="$(ONLY)" FLAGS="$(FLAGS)" GPU="$(GPU)" \
+	    $(TARGET)/release/chaos
+
+# It stops and cuts off processes, fills disks, and sets clocks: all in namespaces of its own.
+.PHONY: nemesis
+nemesis: setup ## Judge runs under random faults of every kind, on hosts that are namespaces (root; MINUTES=10 SEED= ONLY= FLAGS= TOLERANCE=)
+	@test "$$(id -u)" = 0 || { echo "missing: root, for network and mount namespaces" >&2; exit 1; }; \
+	for tool in ip tc unshare nsenter cc; do \
+	    command -v "$$tool" >/dev/null 2>&1 || { \
+	        echo "missing: $$tool; on Debian or Ubuntu: apt install iproute2 util-linux gcc" >&2; exit 1; }; \
+	done
+	cargo build $(TESTED)
+	MINUTES="$(MINUTES)" SEED="$(SEED)" ONLY="$(ONLY)" FLAGS="$(FLAGS)" TOLERANCE="$(TOLERANCE)" \
+	    $(TARGET)/release/nemesis
+
+.PHONY: judge-test
+judge-test: setup ## Plant faults in the files of a real run, and in a running system: the judge has to find them
+	cargo build $(TESTED)
+	$(TOOLS) python3 tests/judge/test_judge.py --programs $(TARGET)/release
+
+##@ Tests of monitoring
+
+# Both come from npm and have no dependencies.
+PAGE_TEST := playwright-core@1.65.1 axe-core@4.14.1
+NPM := npm install --silent --no-audit --no-fund --no-save --prefix
+
+.PHONY: page-test
+page-test: setup ## Test the coordinator's page in Chromium during a real run
+	@for tool in node npm $${CHROMIUM:-chromium}; do \
+	    command -v "$$tool" >/dev/null 2>&1 || { \
+	        echo "missing: $$tool; on Debian or Ubuntu: apt install nodejs npm chromium" >&2; exit 1; }; \
+	done
+	cargo build $(TESTED)
+	$(NPM) $(TARGET)/page-test $(PAGE_TEST)
+	PAGE_TEST_MODULES="$(abspath $(TARGET)/page-test)" \
+	PAGE_TEST_SCREENSHOTS="$(abspath $(TARGET)/page-test/screenshots)" \
+	COORDINATOR="$(abspath $(TARGET)/release/coordinator)" WORKER="$(abspath $(TARGET)/release/worker)" \
+	    node tests/observability/page/test.mjs
+
+.PHONY: observability
+observability: setup ## Test alerts and dashboards with a real Prometheus and real runs (PYTHON=)
+	cargo build $(TESTED)
+	$(TOOLS) $(or $(PYTHON),python3) tests/observability/main.py --programs $(TARGET)/release
+
+# GRAFANA_TOKEN or GRAFANA_USER=NAME:PASSWORD is for a Grafana that admits nobody else; RUN= selects a run.
+# Without GRAFANA=, the queries go to a Prometheus that scrapes a coordinator with 64 simulated workers.
+.PHONY: grafana-test
+grafana-test: ## Ask a Grafana for the data of each panel, with screenshots (GRAFANA=URL RUN=)
+ifdef GRAFANA
+	$(NPM) $(TARGET)/grafana-test $(firstword $(PAGE_TEST))
+	PAGE_TEST_MODULES="$(abspath $(TARGET)/grafana-test)" $(TOOLS) python3 tests/observability/grafana.py \
+	    --url $(GRAFANA) $(if $(RUN),--run $(RUN)) --screenshots $(TARGET)/grafana-test/screenshots
+else
+	$(MAKE) --no-print-directory setup
+	cargo build $(TESTED)
+	$(TOOLS) python3 tests/observability/main.py --programs $(TARGET)/release --only many_ranks
+endif
+
+##@ Tests of exported models
+
+EXPORT := $(TARGET)/export-test/venv
+# Models also run in a browser, where there is one.
+BROWSER_TEST := $(firstword $(PAGE_TEST)) onnxruntime-web@1.31.1
+
+.PHONY: export-test
+export-test: setup $(UV) ## Check exported models with onnx and onnxruntime, also those of a real run
+	cargo build $(TESTED)
+	$(call install,$(EXPORT),-r tests/export/requirements.txt)
+	@if command -v node >/dev/null && command -v npm >/dev/null && command -v $${CHROMIUM:-chromium} >/dev/null; then \
+	    $(NPM) $(TARGET)/export-test $(BROWSER_TEST); \
+	    export PAGE_TEST_MODULES="$(abspath $(TARGET)/export-test)"; \
+	fi; \
+	$(CACHING_TOOLS) $(EXPORT)/bin/python tests/export/main.py --programs $(TARGET)/release && \
+	$(CACHING_TOOLS) $(EXPORT)/bin/python tests/export/families.py --programs $(TARGET)/release Exports
+
+# CI does not run this. PYTHON= names an installation that has timm.
+.PHONY: timm-test
+timm-test: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Load a run of each model family in timm, and compare with predict (PYTHON=)
+	$(BUILD)
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/export/families.py --programs $(TARGET)/release Timm
+
+##@ Tests of deployments
+
+# Python that is linted and typed. Files that are older than these checks are not.
+LINTED := benchmarks/speed/inference.py benchmarks/speed/input_pipeline.py benchmarks/speed/regression.py \
+    benchmarks/speed/step.py deploy/wheel/backend.py deploy/dist/package/own_wheel.py benchmarks/accuracy tests/tools \
+    tests/deploy/engine tests/deploy/k8s tests/compat worker/tests/fixtures/record_families.py \
+    tests/export/families.py tests/deploy/slurm
+# Tests that are linted only.
+LINTED_TESTS := tests/deploy/check/compiler_wrapper.py tests/export/awkward.py tests/export/contract.py \
+    tests/export/tasks.py
+
+.PHONY: deploy-check
+deploy-check: setup $(UV) ## Check images, Compose file, manifests, rules and dashboards
+	cargo build $(TESTED)
+	$(call install,$(TARGET)/deploy-check,-r tests/deploy/check/requirements.txt)
+	$(TARGET)/deploy-check/bin/ruff check --no-cache $(LINTED) $(LINTED_TESTS)
+	MYPYPATH=deploy/dist/package:tests $(TARGET)/deploy-check/bin/mypy --strict --cache-dir=/dev/null $(LINTED)
+	$(CACHING_TOOLS) $(TARGET)/deploy-check/bin/python tests/deploy/check
+
+.PHONY: k8s-test
+k8s-test: ## Test the manifests on a real cluster (CONTEXT=name REGISTRY=)
+	@$(TOOLS) python3 tests/deploy/k8s/steps.py --context "$(CONTEXT)" --registry "$(REGISTRY)" \
+	    --results $(TARGET)/k8s-test
+
+# CI does not run this. ONLY= is a part of the name of a scenario.
+.PHONY: slurm-test
+slurm-test: setup ## Run deploy/slurm/train.sbatch on a real Slurm with two nodes, in namespaces (root, Debian; ONLY=)
+	cargo build $(TESTED)
+	$(TOOLS) python3 tests/deploy/slurm/scenarios.py --programs $(TARGET)/release --state $(TARGET)/slurm-test \
+	    --only "$(ONLY)"
+
+# ENGINE=docker, or an address as in DOCKER_HOST, takes an engine that runs already; otherwise the test
+# starts its own, as root. SPEED="1 2 4": the numbers of workers to compare with the bare host.
+ENGINE_TEST := $(TARGET)/engine-test
+
+.PHONY: engine-test
+engine-test: setup ## Build the images and run the compose file on a real Docker engine (ENGINE= SPEED=)
+	$(BUILD)
+	python3 -m venv $(ENGINE_TEST)/venv
+	$(ENGINE_TEST)/venv/bin/pip install --quiet --disable-pip-version-check \
+	    -r tests/deploy/engine/requirements.txt
+	$(TOOLS) $(ENGINE_TEST)/venv/bin/python tests/deploy/engine --state $(ENGINE_TEST)/state \
+	    --programs $(TARGET)/release $(if $(ENGINE),--engine "$(ENGINE)") $(if $(SPEED),--speed $(SPEED))

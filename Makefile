@@ -94,6 +94,23 @@ proto: ## Generate the Rust code of proto/trainer/v1/trainer.proto, as every bui
 reference: setup ## Generate docs/reference from the flags, metrics and exit codes in the source
 	UPDATE_REFERENCE=1 cargo test $(TESTED) --test it the_reference_is_up_to_date
 
+DOCS := $(TARGET)/docs/venv
+DOCS_STAMP := $(DOCS)/installed.stamp
+
+.PHONY: docs
+docs: $(DOCS_STAMP) ## Build the manual as a site in target/site; a broken link is an error
+	$(DOCS)/bin/mkdocs build --strict -f docs/mkdocs.yml -d $(abspath $(TARGET))/site
+
+# A retry can hide a race, and the release profile lets integers wrap around. NEXTEST_RETRIES takes precedence over
+# .config/nextest.toml.
+.PHONY: release-check
+release-check: export CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS := true
+release-check: export NEXTEST_RETRIES := 0
+release-check: ## Run all of CI with the slow tests, compat and asan, with overflow checks and without retries
+	SLOW_TESTS=1 .ci/run
+	$(MAKE) --no-print-directory compat
+	$(MAKE) --no-print-directory asan
+
 .PHONY: clean
 clean: ## Remove what was built; .venv and runs stay
 	rm -rf $(TARGET)
@@ -136,6 +153,10 @@ $(UV):
 
 $(PYTHON_STAMP): python/tests/requirements.txt | $(UV)
 	$(call install,$(@D),--no-deps -r $<)
+	touch $@
+
+$(DOCS_STAMP): docs/requirements.txt | $(UV)
+	$(call install,$(@D),-r $<)
 	touch $@
 
 $(BENCH_STAMP): benchmarks/speed/requirements.txt

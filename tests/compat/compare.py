@@ -17,7 +17,7 @@ from digests import Digests
 from tools import ROOT, Failed, run, say, stop_once, until
 from tools.coordinator import Run, arguments
 
-REVISION = "1fbb3e1a"
+REVISION = "f9b7219a"
 CLASSES = ("circle", "cross", "ring", "star")
 IMAGES_PER_CLASS = 12
 # One thread fixes the order of summation. The long timeouts keep a busy machine from replacing a worker.
@@ -48,9 +48,11 @@ def build_released(state: Path) -> Path:
         for shared in (".venv", ".libtorch"):
             (source / shared).unlink(missing_ok=True)
             (source / shared).symlink_to(ROOT / shared)
+        # `make release-check` turns overflow checks on, which the release was built without.
+        settings = {"CARGO_TARGET_DIR": str(programs.parent), "CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS": "false"}
         run(
             "cargo", "build", "--release", "--locked", "-p", "coordinator", "-p", "worker",
-            cwd=source, env={**os.environ, "CARGO_TARGET_DIR": str(programs.parent)}, log=source / "build.log",
+            cwd=source, env=os.environ | settings, log=source / "build.log",
         )
         stamp.touch()
     return programs

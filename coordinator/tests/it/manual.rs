@@ -13,6 +13,17 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
+fn files_below(path: &Path) -> Vec<PathBuf> {
+    if !path.is_dir() {
+        return vec![path.to_owned()];
+    }
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(path).unwrap() {
+        files.extend(files_below(&entry.unwrap().path()));
+    }
+    files
+}
+
 /// Returns the words of each line in the `sh` blocks of a page, up to a comment, a pipe or a redirection.
 fn shell_commands(page: &str) -> Vec<Vec<String>> {
     let page = page.replace("\\\n", " ");
@@ -28,8 +39,7 @@ fn shell_commands(page: &str) -> Vec<Vec<String>> {
 
 #[test]
 fn every_example_command_parses() {
-    let pages = std::fs::read_dir(root().join("docs")).unwrap();
-    let pages = pages.map(|entry| entry.unwrap().path());
+    let pages = files_below(&root().join("docs")).into_iter();
     let pages = pages.filter(|path| path.extension().is_some_and(|it| it == "md"));
     let mut parsed = 0;
     for page in pages.chain([root().join("README.md")]) {
@@ -51,7 +61,7 @@ fn every_example_command_parses() {
 
 #[test]
 fn the_example_configuration_loads() {
-    let file = root().join("docs/config.toml");
+    let file = root().join("docs/reference/config.toml");
     let config = RunConfig::of_file(file).unwrap().config;
     assert_eq!((config.workers, config.epochs), (2, 5));
 }

@@ -1,4 +1,4 @@
-"""The chart in docs/benchmarks.md: time to the first step, time of the whole job and training speed."""
+"""The chart in docs/reference/benchmarks.md: time to the first step, time of the whole job and training speed."""
 
 import statistics
 

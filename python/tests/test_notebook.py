@@ -7,7 +7,7 @@ from jupyter_client import AsyncKernelManager
 from jupyter_client.kernelspec import KernelSpecManager
 from nbclient import NotebookClient
 
-NOTEBOOK = Path(__file__).resolve().parents[2] / "docs" / "quickstart.ipynb"
+NOTEBOOK = Path(__file__).resolve().parents[2] / "docs" / "getting-started" / "quickstart.ipynb"
 
 
 def test_the_notebook_runs_and_shows_its_results(tmp_path, monkeypatch):

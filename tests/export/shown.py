@@ -86,4 +86,4 @@ def check_card(test: unittest.TestCase, run: pathlib.Path) -> None:
     test.assertEqual(found["Accuracy"], best["validation_accuracy"])
     test.assertEqual(found["Top-5 accuracy"], best["validation_top5_accuracy"])
     test.assertEqual({result.dataset_name for result in data.eval_results}, {"demo"})
-    test.assertCountEqual(snippets(card.text), snippets((ROOT / "docs/export.md").read_text()))
+    test.assertCountEqual(snippets(card.text), snippets((ROOT / "docs/reference/export-formats.md").read_text()))

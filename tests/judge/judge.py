@@ -2,7 +2,7 @@
 """Judges a run by what it left: prints each broken invariant as a line with file, line and value.
 
 It is written apart from the programs that it judges, in another language, by the description of the
-run directory in docs/run-directory.md, and shares no code with them: a mistake in what they
+run directory in docs/reference/run-directory.md, and shares no code with them: a mistake in what they
 believe of themselves is none that it makes, too. It reads `events.jsonl`, `metrics.jsonl`,
 `best.safetensors`, and, for the limits and sizes of the run, `config.toml` and `split.json`. Python 3.11
 is enough, without packages.

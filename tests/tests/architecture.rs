@@ -1,4 +1,4 @@
-//! Tests that the imports between components match the map in docs/architecture.md and have no cycle, and
+//! Tests that the imports between components match the map in docs/development/architecture.md and have no cycle, and
 //! that files and functions stay within their length limits.
 
 mod map;
@@ -42,7 +42,7 @@ fn the_map_in_the_docs_is_the_map_of_the_imports() {
             found.insert(format!("{name} imports {imported:?}, not {documented:?}"));
         }
     }
-    judge("the map in docs/architecture.md", found);
+    judge("the map in docs/development/architecture.md", found);
     judge("components that import each other", map::in_cycles(&docs));
 }
 

@@ -95,8 +95,14 @@ fn links_and_headings_are_found_outside_code_only() {
 #[test]
 fn a_missing_file_or_heading_is_a_broken_link() {
     let readme = root().join("README.md");
-    assert!(resolves(&readme, "docs/architecture.md#architecture"));
-    assert!(!resolves(&readme, "docs/architecture.md#no-such-heading"));
+    assert!(resolves(
+        &readme,
+        "docs/development/architecture.md#architecture"
+    ));
+    assert!(!resolves(
+        &readme,
+        "docs/development/architecture.md#no-such-heading"
+    ));
     assert!(!resolves(&readme, "docs/no-such-page.md"));
     assert!(!resolves(&readme, "#no-such-heading"));
 }

@@ -12,7 +12,7 @@ use super::{ConfigError, DataSource, Given, Preset, RunConfig, auto_recipe, batc
 /// The help heading of the settings that recipes supply.
 pub(super) const HEADING: &str = "Model and recipe";
 
-// docs/benchmarks.md describes how these values were chosen. Those that depend on the family are in `models`.
+// docs/development/design-decisions.md explains these values. Those that depend on the family are in `models`.
 
 /// The values of `--recipe probe`. The recipe also freezes the whole backbone.
 const PROBE: &[(&str, &str)] = &[

@@ -195,7 +195,7 @@ pub struct RunConfig {
     /// Learning rate, such as 1e-4, or one per parameter group [default: auto]
     ///
     /// A number, or `uniform=1e-4`, applies to all layers. A list such as `fc=1e-3,layer4=1e-4` sets the
-    /// rates of parameter groups, as in torch.optim; docs/models.md lists the groups of each model. The
+    /// rates of parameter groups, as in torch.optim; docs/reference/models.md lists the groups of each model. The
     /// presets are `notebook` (alias `layerwise`: 1e-5 in the first layers to 1e-3 in the last), `readme`
     /// (alias `layerwise-low`: 1e-6 to 1e-3) and `scratch` (1e-3). `auto` also applies to groups that a list
     /// omits. With pretrained weights it depends on --head: notebook for random, 3e-4 for fitted, 1e-4 to

@@ -1,4 +1,4 @@
-//! Reads and writes the run directory, which `docs/run-directory.md` describes. Files are replaced
+//! Reads and writes the run directory, which `docs/reference/run-directory.md` describes. Files are replaced
 //! atomically: written under a temporary name in the same directory, synced and renamed, after which the
 //! directory is synced.
 //!

@@ -139,8 +139,8 @@ fn settings() -> String {
     let command = settings::command::<RunConfig>();
     let mut text = "# Settings\n\n\
         Each setting is a flag of `coordinator train` and `coordinator check`, a key of the same name in a `--config` file,\n\
-        and an [environment variable](variables.md). A [recipe](../models.md#recipes) replaces the defaults of the\n\
-        hyperparameters. [Configuration](../configuration.md) explains the precedence.\n"
+        and an [environment variable](variables.md). A [recipe](recipes.md) replaces the defaults of the\n\
+        hyperparameters. [Configuration](configuration.md) explains the precedence.\n"
         .to_owned();
     let mut headings = Vec::new();
     for heading in arguments(&command).map(|it| it.get_help_heading().unwrap()) {
@@ -183,7 +183,8 @@ fn variables() -> String {
     add(proto::LOCAL_RANK_VARIABLE, local_rank);
     let cache = "None. A launcher sets it for its workers, which share its image cache.";
     add(dataset::machine_cache::VARIABLE, cache);
-    let python = "None. It names the Python interpreter that [exports models](../own-models.md).";
+    let python =
+        "None. It names the Python interpreter that [exports models](../guides/own-models.md).";
     add("FINETUNE_PYTHON", python);
     for name in OTHER_VARIABLES {
         assert!(uses.contains_key(name), "{name} is not documented");
@@ -193,7 +194,7 @@ fn variables() -> String {
         .map(|(name, flags)| [code(name), flags.join(", ")]);
     "# Environment variables\n\n\
      Each variable stands for a [setting](settings.md) or for an option of a [command](commands.md). A flag overrides its\n\
-     variable. `RUST_LOG` sets the [log level](../monitoring.md#logs).\n\n"
+     variable. `RUST_LOG` sets the [log level](../guides/monitoring.md#logs).\n\n"
         .to_owned()
         + &table(["Variable", "Equivalent flag"], rows)
 }
@@ -211,7 +212,7 @@ fn metrics() -> String {
         let name = code(family.name());
         [name, kind, String::new(), cell(family.help())]
     });
-    "# Metrics\n\nThe coordinator exports these metrics at `/metrics`. See [Monitoring](../monitoring.md).\n\n".to_owned()
+    "# Metrics\n\nThe coordinator exports these metrics at `/metrics`. See [Monitoring](../guides/monitoring.md).\n\n".to_owned()
         + &table(["Metric", "Type", "Labels", "Description"], own.chain(process))
 }
 
@@ -236,7 +237,7 @@ fn exit_codes() -> String {
         [code.to_owned(), sentence(meaning)]
     });
     format!(
-        "# Exit codes\n\n[Troubleshooting](../troubleshooting.md) says what to do about each failure.\n\n\
+        "# Exit codes\n\n[Troubleshooting](../guides/troubleshooting.md) says what to do about each failure.\n\n\
          ## coordinator\n\nAfter a retryable exit, the same command or a resume may succeed without any other change.\n\n\
          {}\n## worker\n\n{}",
         table(["Code", "Meaning", "Retryable"], coordinator),

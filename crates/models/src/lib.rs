@@ -6,7 +6,7 @@
 //! A user's own model joins the registry at run time, with a [`graph`] of operators in place of layers.
 //! This crate does no IO and links no tensor library, so that the coordinator can use it too.
 //!
-//! `docs/adding-a-model.md` describes how to add a family.
+//! `docs/development/adding-a-model.md` describes how to add a family.
 
 mod architecture;
 mod exported;

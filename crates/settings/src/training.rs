@@ -124,7 +124,7 @@ pub struct Training {
     pub class_weights: ClassWeights,
 
     /// Parameter groups to freeze until --unfreeze-epoch, such as `stem,layer1`, as with
-    /// requires_grad_(False); docs/models.md lists the groups of each model. Their BatchNorm statistics still
+    /// requires_grad_(False); docs/reference/models.md lists the groups of each model. Their BatchNorm statistics still
     /// follow --batch-norm, unless you pass --freeze-batch-norm
     #[arg(long, value_name = "GROUPS", default_value = "none", value_parser = groups)]
     pub freeze: Groups,

@@ -11,7 +11,7 @@ impl Grouping {
     /// Each sample is a group.
     pub const SAMPLES: Self = Self(1);
     /// The groups of ghost BatchNorm (Hoffer, Hubara and Soudry: "Train longer, generalize better", 2017).
-    /// docs/benchmarks.md compares this size with others.
+    /// docs/development/design-decisions.md compares this size with others.
     pub const GHOST: Self = Self(16);
 
     /// Returns the number of samples in each group but the last.

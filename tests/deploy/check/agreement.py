@@ -203,11 +203,11 @@ def mounts_exist():
 
 @check
 def alerts_are_explained():
-    """Alerts: docs/alerts.md says for each what to do."""
+    """Alerts: docs/reference/alerts.md says for each what to do."""
     rules = yaml.safe_load((DEPLOY / "prometheus" / "rules" / "alerts.yml").read_text())
     alerts = {rule["alert"] for group in rules["groups"] for rule in group["rules"]}
-    explained = set(re.findall(r"^\| `(Finetune\w+)` \|", (ROOT / "docs/alerts.md").read_text(), re.M))
+    explained = set(re.findall(r"^\| `(Finetune\w+)` \|", (ROOT / "docs/reference/alerts.md").read_text(), re.M))
     for name in sorted(alerts - explained):
-        yield f"docs/alerts.md does not explain {name}"
+        yield f"docs/reference/alerts.md does not explain {name}"
     for name in sorted(explained - alerts):
-        yield f"docs/alerts.md explains {name}, which no rule has"
+        yield f"docs/reference/alerts.md explains {name}, which no rule has"

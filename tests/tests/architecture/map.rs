@@ -1,4 +1,4 @@
-//! Reads the components and their imports from the source code, and from the map in docs/architecture.md.
+//! Reads the components and their imports from the source code, and from the map in docs/development/architecture.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,17 +81,17 @@ fn resolve(module: &Module, path: &[String]) -> Vec<String> {
     }
 }
 
-/// The first line of the map in docs/architecture.md.
+/// The first line of the map in docs/development/architecture.md.
 const TITLE: &str = "# component -> the components that it imports";
 
-/// Parses the map in docs/architecture.md. A line is `component -> component, component`, or only the name of
+/// Parses the map in docs/development/architecture.md. A line is `component -> component, component`, or only the name of
 /// a component without imports. Lines that begin with `#` are comments.
 pub(crate) fn in_docs() -> Graph {
-    let page =
-        std::fs::read_to_string(source::root().join("docs/architecture.md")).expect("the page");
+    let page = std::fs::read_to_string(source::root().join("docs/development/architecture.md"))
+        .expect("the page");
     let (_, block) = page
         .split_once(TITLE)
-        .expect("docs/architecture.md has a map");
+        .expect("docs/development/architecture.md has a map");
     let (block, _) = block.split_once("```").expect("the block ends");
     let mut graph = Graph::new();
     for line in block.lines().map(str::trim) {

@@ -9,7 +9,7 @@
 //! Regression skips the last two steps if the budget pays for one arm, and a probe on that arm's smaller images beats
 //! the reference probe.
 //!
-//! docs/benchmarks.md describes how the constants were chosen.
+//! docs/reference/benchmarks.md describes how the constants were chosen.
 
 use protocol::Objective;
 

@@ -29,7 +29,7 @@ impl JournalLine {
     }
 }
 
-/// An event in the journal. `docs/run-directory.md` describes the fields. Older versions did not write the
+/// An event in the journal. `docs/reference/run-directory.md` describes the fields. Older versions did not write the
 /// fields that have a default.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]

@@ -31,7 +31,7 @@ pub fn run(purpose: &str, packages: &str, arguments: &[&OsStr]) -> Result<(), Fa
     let python = interpreter();
     let missing = |cause: &str| {
         let line = format!(
-            "{purpose} needs Python with finetune-rs (docs/installation.md) and `pip install numpy safetensors {packages}`; \
+            "{purpose} needs Python with finetune-rs (docs/getting-started/installation.md) and `pip install numpy safetensors {packages}`; \
              {PYTHON} selects the interpreter ({}: {cause})",
             python.display()
         );

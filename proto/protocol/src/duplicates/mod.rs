@@ -2,7 +2,7 @@
 //! recognises copies that were re-encoded, resized, brightened, slightly cropped, mirrored, or rotated by a
 //! multiple of 90 degrees. The result depends only on the signatures, their labels and their order.
 //!
-//! docs/splits.md shows what the thresholds find.
+//! docs/reference/benchmarks.md shows what the thresholds find.
 
 mod compare;
 mod index;

@@ -3,22 +3,24 @@
 ##@ Benchmarks of accuracy
 
 # SOURCES=DIR has the repositories that benchmarks/accuracy/sets.py names, and WEIGHTS=DIR the files NAME.safetensors.
-# RUNS="--recipe auto; --model auto" are flags of the coordinator. PYTHON= has timm and scikit-learn.
-# What is in target/recipes/results.jsonl is not measured again.
+# SETS= has names of sets, `development` (the default) or `held-out`. RUNS="--recipe auto; --model auto" are flags of
+# the coordinator. PYTHON= has timm and scikit-learn. `ARGS=--help` lists the other options.
+# What is in benchmarks/accuracy/results.jsonl is not measured again.
 .PHONY: recipes
-recipes: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare --recipe auto with a timm probe and a fine-tuning script (SOURCES= WEIGHTS= SETS= RUNS=)
+recipes: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare --recipe auto with a timm probe and a fine-tuning script (SOURCES= WEIGHTS= SETS= RUNS= ARGS=)
 	$(BUILD)
 	$(if $(PYTHON),,$(BENCH)/bin/pip install --quiet --disable-pip-version-check -r benchmarks/accuracy/requirements.txt)
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/accuracy/recipes.py --programs $(TARGET)/release \
 	    --sources "$(or $(SOURCES),data)" --weights "$(or $(WEIGHTS),data/weights)" --state $(TARGET)/recipes \
-	    $(if $(SETS),--sets $(SETS)) $(if $(RUNS),--runs="$(RUNS)")
+	    $(if $(SETS),--sets $(SETS)) $(if $(RUNS),--runs="$(RUNS)") $(ARGS)
 
 .PHONY: tasks
-tasks: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Like `make recipes`, for multi-label and regression data (SOURCES= WEIGHTS=)
-	$(BUILD)
-	$(if $(PYTHON),,$(BENCH)/bin/pip install --quiet --disable-pip-version-check -r benchmarks/accuracy/requirements.txt)
-	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/accuracy/tasks.py --programs $(TARGET)/release \
-	    --sources "$(or $(SOURCES),data)" --weights "$(or $(WEIGHTS),data/weights)" --state $(TARGET)/tasks
+tasks: SETS = tasks
+tasks: recipes ## Run `make recipes` on the multi-label and regression sets
+
+.PHONY: recipes-table
+recipes-table: $(if $(PYTHON),,$(BENCH_STAMP)) ## Print the stored results of `make recipes` (PYTHON= ARGS=)
+	@$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/accuracy/tables.py $(ARGS)
 
 .PHONY: bench-duplicates
 bench-duplicates: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Count missed and false duplicates (DATA="DIR ..." PYTHON=)

@@ -1,12 +1,15 @@
 """A peer of `make recipes`: the script that a PyTorch user would write to fine-tune all layers of ResNet18 at 64 px,
-on one thread in fp32. Prints the accuracy on test/, from 0 to 1.
+on one thread in fp32. Prints the accuracy and the balanced accuracy on test/ as JSON.
 """
 
 import argparse
+import json
+from collections import Counter
 from pathlib import Path
 
 import timm  # type: ignore[import-not-found]
 import torch  # type: ignore[import-not-found]
+from scores import accuracies
 from torchvision import datasets, transforms  # type: ignore[import-not-found]
 
 SIZE, BATCH, EPOCHS, LR = 64, 32, 8, 1e-3
@@ -18,9 +21,10 @@ def main() -> None:
     parser.add_argument("model", help="timm's name of the backbone")
     parser.add_argument("weights", type=Path, help="its safetensors file")
     parser.add_argument("--no-flips", action="store_true", help="for images whose class a flip changes")
+    parser.add_argument("--seed", type=int, default=0)
     given = parser.parse_args()
     torch.set_num_threads(1)
-    torch.manual_seed(0)
+    torch.manual_seed(given.seed)
     normalise = [transforms.ToTensor(), transforms.Normalize((0.485, 0.456, 0.406), (0.229, 0.224, 0.225))]
     augment = [
         transforms.RandomResizedCrop(SIZE, scale=(0.6, 1.0)),
@@ -44,7 +48,8 @@ def main() -> None:
     model.eval()
     with torch.inference_mode():
         predicted = torch.cat([model(images).argmax(1) for images, _ in torch.utils.data.DataLoader(test, BATCH)])
-    print(sum(train.classes[found] == test.classes[label] for found, label in zip(predicted, test.targets)) / len(test))
+    pairs = ((test.classes[label], train.classes[found]) for label, found in zip(test.targets, predicted))
+    print(json.dumps(accuracies(Counter(pairs))))
 
 
 if __name__ == "__main__":

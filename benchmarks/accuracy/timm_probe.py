@@ -1,13 +1,16 @@
 """A peer of `make recipes`: a frozen timm backbone and scikit-learn's logistic regression, fitted to all of
-train/ on one thread in fp32. Prints the accuracy on test/, from 0 to 1.
+train/ on one thread in fp32. Prints the accuracy and the balanced accuracy on test/ as JSON.
 """
 
 import argparse
+import json
+from collections import Counter
 from pathlib import Path
 from typing import Any
 
 import timm  # type: ignore[import-not-found]
 import torch  # type: ignore[import-not-found]
+from scores import accuracies
 from sklearn import linear_model, pipeline, preprocessing  # type: ignore[import-not-found]
 from torchvision import datasets, transforms  # type: ignore[import-not-found]
 
@@ -48,7 +51,8 @@ def main() -> None:
     ).eval()
     probe = pipeline.make_pipeline(preprocessing.StandardScaler(), linear_model.LogisticRegression(C=0.1, max_iter=1000))
     probe.fit(*features(model, given.data / "train", given.size))
-    print(probe.score(*features(model, given.data / "test", given.size)))
+    test, truth = features(model, given.data / "test", given.size)
+    print(json.dumps(accuracies(Counter(zip(truth, probe.predict(test))))))
 
 
 if __name__ == "__main__":

@@ -1,9 +1,10 @@
-"""The peers of `make tasks`: the two peers of `make recipes`, for a list with 0/1 or numeric columns. Prints the mAP or
-the MAE on the test rows.
+"""The two timm peers of `make recipes`, for a list with 0/1 or numeric columns. Prints the mAP or the MAE on the test
+rows as JSON.
 """
 
 import argparse
 import csv
+import json
 from pathlib import Path
 from typing import Any
 
@@ -59,17 +60,19 @@ def main() -> None:
     parser.add_argument("task", choices=["multi-label", "regression"])
     parser.add_argument("weights", type=Path, help="NAME.safetensors, with timm's name of the backbone")
     parser.add_argument("--probe", action="store_true")
+    parser.add_argument("--seed", type=int, default=0)
     given = parser.parse_args()
     torch.set_num_threads(1)
-    torch.manual_seed(0)
+    torch.manual_seed(given.seed)
     rows = list(csv.reader(given.data.read_text().splitlines()))
     parts = [[row for row in rows if row[1] == part] for part in ("train", "test")]
-    train, test = ([row[0] for row in part] for part in parts)
+    train, test = ([str(given.data.parent / row[0]) for row in part] for part in parts)
     targets, truth = (torch.tensor([[float(cell) for cell in row[2:]] for row in part]) for part in parts)
     overlay, is_numeric = {"file": str(given.weights)}, given.task == "regression"
     model = timm.create_model(given.weights.stem, pretrained=True, pretrained_cfg_overlay=overlay, num_classes=0)
     predicted = (probe if given.probe else fine_tune)(model, train, targets, test, is_numeric)
-    print((metrics.mean_absolute_error if is_numeric else metrics.average_precision_score)(truth.numpy(), predicted))
+    name, metric = ("mae", metrics.mean_absolute_error) if is_numeric else ("map", metrics.average_precision_score)
+    print(json.dumps({name: float(metric(truth.numpy(), predicted))}))
 
 
 if __name__ == "__main__":

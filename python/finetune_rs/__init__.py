@@ -15,6 +15,16 @@ from .run import Run
 from .training import train
 
 __all__ = [
-    "CommandError", "DataError", "ExportError", "FinetuneError", "MultiLabelPrediction", "Prediction",
-    "RegressionPrediction", "Run", "SettingsError", "StopTraining", "export_model", "train",
+    "CommandError",
+    "DataError",
+    "ExportError",
+    "FinetuneError",
+    "MultiLabelPrediction",
+    "Prediction",
+    "RegressionPrediction",
+    "Run",
+    "SettingsError",
+    "StopTraining",
+    "export_model",
+    "train",
 ]

@@ -18,8 +18,13 @@ _MAX_HEADER_BYTES = 100_000_000
 
 
 def export_model(
-    module: Module, path: StrPath, *, image_size: int | None = None, mean: Sequence[float] | None = None,
-    std: Sequence[float] | None = None, pretrained: bool | None = None,
+    module: Module,
+    path: StrPath,
+    *,
+    image_size: int | None = None,
+    mean: Sequence[float] | None = None,
+    std: Sequence[float] | None = None,
+    pretrained: bool | None = None,
 ) -> None:
     """Writes `module` to a `.safetensors` file that `coordinator --model FILE` trains, or raises `ExportError`.
 

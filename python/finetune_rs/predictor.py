@@ -65,8 +65,12 @@ class Predictor:
         program = os.environ.get("FINETUNE_WORKER_BINARY") or programs.find("worker")
         self._log = tempfile.TemporaryFile()  # noqa: SIM115
         self._process = subprocess.Popen(
-            [program, "predict", *arguments], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self._log,
-            env=programs.environment(), start_new_session=True,
+            [program, "predict", *arguments],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=self._log,
+            env=programs.environment(),
+            start_new_session=True,
         )
         self.close = weakref.finalize(self, _end, self._process, self._log)
 

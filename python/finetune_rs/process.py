@@ -39,7 +39,11 @@ class Command:
         self._streams.register(errors[0], selectors.EVENT_READ, self.stderr)
         # Outside of Python's process group, it receives each Ctrl-C once. A second one would skip the checkpoint.
         self._process = subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=output[1], stderr=errors[1], start_new_session=True,
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=output[1],
+            stderr=errors[1],
+            start_new_session=True,
             env={**programs.environment(), "TERM": "xterm"},
         )
         os.close(output[1])
@@ -72,7 +76,7 @@ class Command:
             if not chunk:
                 self._streams.unregister(stream.fd)
             *lines, rest = (self._unfinished[stream.fd] + chunk).split(b"\n")
-            self._unfinished[stream.fd] = rest[rest.rfind(b"\r", 0, -1) + 1:]
+            self._unfinished[stream.fd] = rest[rest.rfind(b"\r", 0, -1) + 1 :]
             for line in map(_visible, lines):
                 stream.data.append(line)
                 self._console.line(line)

@@ -20,8 +20,12 @@ if TYPE_CHECKING:
 
 
 def train(
-    data: Any = None, *, model: StrPath | Module | None = None, on_epoch: Callback | None = None,
-    verbose: bool = True, **settings: Any,
+    data: Any = None,
+    *,
+    model: StrPath | Module | None = None,
+    on_epoch: Callback | None = None,
+    verbose: bool = True,
+    **settings: Any,
 ) -> Run:
     """Trains an image model, by default with `recipe="auto"` on all GPUs, and returns the run.
 
@@ -40,7 +44,9 @@ def train(
         settings = inputs.with_data_files(settings, directory.parent / INPUTS, _given(settings, "task"))
         if module is not None:
             # For a module, these values describe its own weights instead of naming others.
-            pretrained = settings.pop("pretrained") is True if settings.get("pretrained") in (True, False, "none") else None
+            pretrained = (
+                settings.pop("pretrained") is True if settings.get("pretrained") in (True, False, "none") else None
+            )
             settings["model"] = _model_file(module, pretrained, settings, directory.parent / INPUTS)
         history.follow(directory, {**_defaults(settings), **settings, "run_dir": directory}, on_epoch, verbose)
     finally:
@@ -100,4 +106,6 @@ def _model_file(module: Module, pretrained: bool | None, settings: dict[str, Any
         raise TypeError(f"model must be a name, a path or a torch.nn.Module, not {type(module).__name__}")
     given = _given(settings, "image_size")
     size = int(given) if given.isdecimal() else None
-    return inputs.store(folder, "model.safetensors", partial(models.export_model, module, image_size=size, pretrained=pretrained))
+    return inputs.store(
+        folder, "model.safetensors", partial(models.export_model, module, image_size=size, pretrained=pretrained)
+    )

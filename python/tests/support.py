@@ -8,8 +8,16 @@ from pathlib import Path
 
 COLOURS = ["blue", "green", "red"]
 TINY = {
-    "model": "tiny", "pretrained": "none", "recipe": "notebook", "image_size": 33, "batch_size": 4, "epochs": 1,
-    "workers": 1, "threads_per_worker": 1, "device": "cpu", "precision": "fp32",
+    "model": "tiny",
+    "pretrained": "none",
+    "recipe": "notebook",
+    "image_size": 33,
+    "batch_size": 4,
+    "epochs": 1,
+    "workers": 1,
+    "threads_per_worker": 1,
+    "device": "cpu",
+    "precision": "fp32",
 }
 # This run ends only when a test stops it, and its last checkpoint may take any time.
 ENDLESS = TINY | {"epochs": 10_000, "patience": 10_000, "grace": 300, "run_dir": "endless"}

@@ -20,12 +20,15 @@ from parity import compare
 
 FILE = Path("model.safetensors")
 MODELS = {
-    "residual": zoo.Residual, "transformer": zoo.Transformer, "quirky": zoo.Quirky,
+    "residual": zoo.Residual,
+    "transformer": zoo.Transformer,
+    "quirky": zoo.Quirky,
     "vit": lambda: timm.create_model("test_vit", img_size=zoo.SIZE, patch_size=12, depth=2),
     "efficientnet": lambda: timm.create_model("test_efficientnet"),
     "standardized": lambda: torch.nn.Sequential(timm.layers.ScaledStdConv2d(3, 8, 3), torch.nn.Tanh()),
     "strided": lambda: torch.nn.Sequential(
-        torch.nn.Conv2d(3, 4, 1, stride=2), torch.nn.Conv2d(4, 64, 1, stride=(2, 1)), torch.nn.Tanh()),
+        torch.nn.Conv2d(3, 4, 1, stride=2), torch.nn.Conv2d(4, 64, 1, stride=(2, 1)), torch.nn.Tanh()
+    ),
 }
 
 
@@ -73,15 +76,18 @@ def test_one_step_of_training_makes_weights_count_as_pretrained():
         torch.optim.SGD(module.parameters(), 0.1).step()
 
 
-@pytest.mark.parametrize(("ending", "classes", "name"), [
-    (lambda fc, x: fc(x) / 2, 5, "fc"),
-    (lambda fc, x: fc(x).squeeze(1), 1, "fc"),
-    (lambda fc, x: sum(fc(x) for _ in range(3)) / 3, 5, "fc"),
-    (lambda fc, x: (x, fc(x)), 5, "fc"),
-    (lambda fc, x: {"features": x, "scores": fc(x).sigmoid()}, 5, "fc"),
-    (lambda fc, x: fc(x).relu(), 5, None),
-    (lambda fc, x: fc(fc(x)), 3, None),
-])
+@pytest.mark.parametrize(
+    ("ending", "classes", "name"),
+    [
+        (lambda fc, x: fc(x) / 2, 5, "fc"),
+        (lambda fc, x: fc(x).squeeze(1), 1, "fc"),
+        (lambda fc, x: sum(fc(x) for _ in range(3)) / 3, 5, "fc"),
+        (lambda fc, x: (x, fc(x)), 5, "fc"),
+        (lambda fc, x: {"features": x, "scores": fc(x).sigmoid()}, 5, "fc"),
+        (lambda fc, x: fc(x).relu(), 5, None),
+        (lambda fc, x: fc(fc(x)), 3, None),
+    ],
+)
 def test_the_classifier_is_found_behind_the_usual_endings(ending, classes, name):
     class Model(torch.nn.ModuleDict):
         def forward(self, x):

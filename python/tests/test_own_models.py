@@ -12,7 +12,11 @@ from support import TINY
 import finetune_rs as ft
 
 SETTINGS = {key: value for key, value in TINY.items() if key not in ("model", "pretrained")} | {
-    "image_size": zoo.SIZE, "mean": (0.1, 0.2, 0.3), "std": (0.5, 0.5, 0.5), "workers": 2, "batch_size": 8,
+    "image_size": zoo.SIZE,
+    "mean": (0.1, 0.2, 0.3),
+    "std": (0.5, 0.5, 0.5),
+    "workers": 2,
+    "batch_size": 8,
 }
 PIXELS = numpy.random.default_rng(0).integers(0, 256, (zoo.SIZE, zoo.SIZE, 3), dtype=numpy.uint8)
 INPUT = ((torch.tensor(PIXELS) / 255 - torch.tensor(SETTINGS["mean"])) / 0.5).permute(2, 0, 1)[None]
@@ -23,7 +27,9 @@ def probabilities(run, **options):
     return pytest.approx([predicted.probabilities[name] for name in run.classes], abs=1e-4)
 
 
-@pytest.mark.parametrize(("create", "frozen"), [(zoo.Quirky, "conv,depthwise,hidden"), (lambda: zoo.Transformer(0.1), "none")])
+@pytest.mark.parametrize(
+    ("create", "frozen"), [(zoo.Quirky, "conv,depthwise,hidden"), (lambda: zoo.Transformer(0.1), "none")]
+)
 def test_the_trained_module_agrees_with_predict(photos, create, frozen):
     torch.manual_seed(0)
     with ft.train(photos, model=create(), freeze=frozen, freeze_batch_norm=True, **SETTINGS) as run:

@@ -19,7 +19,9 @@ import finetune_rs as ft
 
 SETTINGS = TINY | {"image_size": zoo.SIZE, "mean": (0, 0, 0), "std": (1, 1, 1), "batch_size": 8}
 LEVELS = np.random.default_rng(0).random((75, 3))
-PIXELS = np.uint8(128 * LEVELS[:, None, None] + np.random.default_rng(1).integers(128, size=(75, zoo.SIZE, zoo.SIZE, 3)))
+PIXELS = np.uint8(
+    128 * LEVELS[:, None, None] + np.random.default_rng(1).integers(128, size=(75, zoo.SIZE, zoo.SIZE, 3))
+)
 INPUT = torch.tensor(PIXELS[:3]).permute(0, 3, 1, 2) / 255
 # The noise keeps the metrics away from 1.
 NOISY = LEVELS + np.random.default_rng(2).normal(0, 0.2, LEVELS.shape)
@@ -58,17 +60,23 @@ def regression(paths, tmp_path_factory):
 def label_metrics(name, truth, predictions, _):
     scores = np.array([prediction.probabilities[name] for prediction in predictions])
     decisions = [name in prediction.labels for prediction in predictions]
-    precision, recall, f1, _ = metrics.precision_recall_fscore_support(truth, decisions, average="binary", zero_division=0)
+    precision, recall, f1, _ = metrics.precision_recall_fscore_support(
+        truth, decisions, average="binary", zero_division=0
+    )
     return F.binary_cross_entropy(torch.tensor(scores), torch.tensor(truth), reduction="sum").item(), {
-        "map": metrics.average_precision_score(truth, scores), "auroc": metrics.roc_auc_score(truth, scores),
-        "precision": precision, "recall": recall, "f1": f1,
+        "map": metrics.average_precision_score(truth, scores),
+        "auroc": metrics.roc_auc_score(truth, scores),
+        "precision": precision,
+        "recall": recall,
+        "f1": f1,
     }
 
 
 def target_metrics(name, truth, predictions, std):
     values = np.array([prediction.values[name] for prediction in predictions])
     return F.mse_loss(torch.tensor(values / std), torch.tensor(truth / std), reduction="sum").item(), {
-        "mae": metrics.mean_absolute_error(truth, values), "rmse": metrics.root_mean_squared_error(truth, values),
+        "mae": metrics.mean_absolute_error(truth, values),
+        "rmse": metrics.root_mean_squared_error(truth, values),
         "r2": metrics.r2_score(truth, values),
     }
 
@@ -102,7 +110,9 @@ def test_an_own_regression_model_agrees_in_torch_and_onnx(regression):
     intervals = [[prediction.intervals[name] for name in COLOURS] for prediction in predictions]
     for model in (run.torch_model(), ft.Run(run.path).torch_model()):
         np.testing.assert_allclose(model(INPUT).detach(), values, atol=1e-4)
-    outputs = onnxruntime.InferenceSession(run.export("model.onnx")).run(["values", "intervals"], {"images": PIXELS[:3]})
+    outputs = onnxruntime.InferenceSession(run.export("model.onnx")).run(
+        ["values", "intervals"], {"images": PIXELS[:3]}
+    )
     np.testing.assert_allclose(outputs[0], values, atol=1e-4)
     np.testing.assert_allclose(outputs[1], intervals, atol=1e-4)
 

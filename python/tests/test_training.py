@@ -35,13 +35,16 @@ def test_folders_need_only_the_standard_library(photos):
     assert not programs()
 
 
-@pytest.mark.parametrize(("settings", "kind", "exit_code", "cause"), [
-    ({"epoch": 3}, ft.SettingsError, 2, "--epochs"),
-    ({"epochs": -1}, ft.SettingsError, 2, "epochs"),
-    ({"data": "nowhere"}, ft.DataError, 3, "nowhere"),
-    ({"data": "nowhere", "log_format": "json"}, ft.DataError, 3, "^[^{]*nowhere"),
-    ({"pretrained": "lost.safetensors", "model": "resnet18"}, ft.CommandError, 4, "lost.safetensors"),
-])
+@pytest.mark.parametrize(
+    ("settings", "kind", "exit_code", "cause"),
+    [
+        ({"epoch": 3}, ft.SettingsError, 2, "--epochs"),
+        ({"epochs": -1}, ft.SettingsError, 2, "epochs"),
+        ({"data": "nowhere"}, ft.DataError, 3, "nowhere"),
+        ({"data": "nowhere", "log_format": "json"}, ft.DataError, 3, "^[^{]*nowhere"),
+        ({"pretrained": "lost.safetensors", "model": "resnet18"}, ft.CommandError, 4, "lost.safetensors"),
+    ],
+)
 def test_a_failure_is_an_exception_with_its_cause(photos, settings, kind, exit_code, cause):
     with pytest.raises(kind, match=cause) as caught:
         ft.train(**TINY | {"data": photos} | settings)
@@ -62,18 +65,21 @@ def test_keywords_become_flags():
     assert flags(given) == ["--lr=fc=0.1,stem=0", "--mean=0.5,1.0", "--refit=false", "--no-spawn"]
 
 
-@pytest.mark.parametrize(("settings", "variables", "expected"), [
-    ({}, {}, ["workers", "recipe"]),
-    ({"workers": 2, "recipe": "probe"}, {}, []),
-    ({}, {"FINETUNE_WORKERS": "2", "FINETUNE_RECIPE": "probe"}, []),
-    ({}, {"FINETUNE_CONFIG": "workers.toml"}, []),
-    ({"config": "other.toml"}, {}, ["workers"]),
-    ({"no_spawn": True}, {}, ["recipe"]),
-    ({"pretrained": "none"}, {}, ["workers"]),
-    ({"model": "random.safetensors"}, {}, ["workers"]),
-    ({"lr_finder": True}, {}, ["workers"]),
-    ({"data": "demo"}, {}, ["workers"]),
-])
+@pytest.mark.parametrize(
+    ("settings", "variables", "expected"),
+    [
+        ({}, {}, ["workers", "recipe"]),
+        ({"workers": 2, "recipe": "probe"}, {}, []),
+        ({}, {"FINETUNE_WORKERS": "2", "FINETUNE_RECIPE": "probe"}, []),
+        ({}, {"FINETUNE_CONFIG": "workers.toml"}, []),
+        ({"config": "other.toml"}, {}, ["workers"]),
+        ({"no_spawn": True}, {}, ["recipe"]),
+        ({"pretrained": "none"}, {}, ["workers"]),
+        ({"model": "random.safetensors"}, {}, ["workers"]),
+        ({"lr_finder": True}, {}, ["workers"]),
+        ({"data": "demo"}, {}, ["workers"]),
+    ],
+)
 def test_the_defaults_override_nothing(monkeypatch, settings, variables, expected):
     Path("workers.toml").write_text("workers = 2\n")
     Path("other.toml").write_text("# workers = 2\nmin-workers = 1\n")

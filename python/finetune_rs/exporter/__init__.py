@@ -34,8 +34,14 @@ MAX_WEIGHTS = 1 << 28
 
 
 def save(
-    module: nn.Module, path: File, *, image_size: int | None = None, mean: Sequence[float] | None = None,
-    std: Sequence[float] | None = None, pretrained: bool | None = None, name: str | None = None,
+    module: nn.Module,
+    path: File,
+    *,
+    image_size: int | None = None,
+    mean: Sequence[float] | None = None,
+    std: Sequence[float] | None = None,
+    pretrained: bool | None = None,
+    name: str | None = None,
 ) -> None:
     """Implements `export_model`. The module is not changed."""
     defaults = getattr(module, "pretrained_cfg", {})
@@ -52,10 +58,16 @@ def save(
         is_pretrained = backbone.looks_trained() if pretrained is None else pretrained
         architecture = describe(backbone, size)
     if backbone.has_autocast:
-        warnings.warn("the model's torch.autocast regions are ignored: pass --precision fp32 if a part needs float32", stacklevel=3)
+        warnings.warn(
+            "the model's torch.autocast regions are ignored: pass --precision fp32 if a part needs float32",
+            stacklevel=3,
+        )
     name = name or defaults.get("architecture") or type(module).__name__
     architecture["name"] = re.sub(r"[^A-Za-z0-9_.-]", "_", name)[:100]
-    metadata = {"architecture": json.dumps(architecture, separators=(",", ":")), "pretrained": json.dumps(is_pretrained)}
+    metadata = {
+        "architecture": json.dumps(architecture, separators=(",", ":")),
+        "pretrained": json.dumps(is_pretrained),
+    }
     for key, given in {"mean": mean, "std": std}.items():
         if (values := defaults.get(key) if given is None else given) is not None:
             metadata[key] = json.dumps([float(value) for value in values])
@@ -84,7 +96,9 @@ def describe(backbone: Backbone, size: int) -> dict[str, Any]:
     if (weights := sum(tensor.numel() for tensor in backbone.tensors().values())) > MAX_WEIGHTS:
         raise ExportError(f"the model has {weights:,} weights, and the limit is {MAX_WEIGHTS:,}")
     if names := [name for name, tensor in backbone.tensors().items() if not tensor.isfinite().all()]:
-        raise ExportError(f"`{names[0]}` holds values that are infinite or NaN; make them finite, as with nan_to_num_()")
+        raise ExportError(
+            f"`{names[0]}` holds values that are infinite or NaN; make them finite, as with nan_to_num_()"
+        )
     reference, images = Reference(backbone, size), torch.randn(2, 3, size, size)
     with FlopCounterMode(display=False) as counter:
         backbone.eval()(images.clone())
@@ -93,9 +107,13 @@ def describe(backbone: Backbone, size: int) -> dict[str, Any]:
     def with_evaluation(nodes: list[Node]) -> dict[str, Any] | None:
         writer, classifier = Writer(reference.tensors, set(reference.gradients)), backbone.classifier_name()
         described = {
-            "format": 1, "image_size": size, "features": reference.output.shape[1], "classifier": classifier,
+            "format": 1,
+            "image_size": size,
+            "features": reference.output.shape[1],
+            "classifier": classifier,
             "flops": counter.get_total_flops() // len(images),
-            "stages": writer.stages(train, nodes, classifier), "constants": writer.constants,
+            "stages": writer.stages(train, nodes, classifier),
+            "constants": writer.constants,
         }
         return described if reference.evaluates_alike(described, size) else None
 
@@ -103,9 +121,13 @@ def describe(backbone: Backbone, size: int) -> dict[str, Any]:
     derived = as_evaluated(train)
     architecture = (derived and with_evaluation(derived)) or with_evaluation(trace(backbone.eval(), images))
     if not architecture and backbone.has_autocast:
-        raise ExportError("the model computes other outputs without its torch.autocast regions; remove them, and use --precision")
+        raise ExportError(
+            "the model computes other outputs without its torch.autocast regions; remove them, and use --precision"
+        )
     if not architecture:
-        raise ExportError("the traced model computes other outputs in eval mode, as when an image depends on its batch or squeeze() has no dim")
+        raise ExportError(
+            "the traced model computes other outputs in eval mode, as when an image depends on its batch or squeeze() has no dim"
+        )
     reference.check_training(architecture)
     resizable = all(reference.evaluates_alike(architecture, other) for other in (48, 77, size + 32))
     return {**architecture, "resizable": resizable}

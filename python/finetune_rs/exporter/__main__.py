@@ -1,7 +1,7 @@
 """The commands that the coordinator runs. The last line of standard error explains a failure.
 
-    python -m finetune_rs.exporter model LIBRARY:NAME FILE [--image-size N] [--random]
-    python -m finetune_rs.exporter onnx WEIGHTS FILE
+python -m finetune_rs.exporter model LIBRARY:NAME FILE [--image-size N] [--random]
+python -m finetune_rs.exporter onnx WEIGHTS FILE
 """
 
 import argparse

@@ -21,7 +21,9 @@ class Backbone(nn.Module):
         super().__init__()
         # Only leaves of the autograd graph can be copied, and `weight_norm` stores another tensor.
         attributes = (value for layer in module.modules() for value in vars(layer).values())
-        detached = {id(value): value.detach() for value in attributes if isinstance(value, Tensor) and not value.is_leaf}
+        detached = {
+            id(value): value.detach() for value in attributes if isinstance(value, Tensor) and not value.is_leaf
+        }
         self.module = copy.deepcopy(module, detached).cpu().float().eval()
         self.has_autocast = False  # Tracing sets this.
         self.classifier = find_classifier(self.module, images)
@@ -93,20 +95,34 @@ def main_output(output: Any) -> Tensor:
 
 @torch.no_grad()
 def find_classifier(module: nn.Module, images: Tensor) -> str | None:
-    names: dict[nn.Module, str] = {layer: name for name, layer in module.named_modules() if isinstance(layer, nn.Linear)}
+    names: dict[nn.Module, str] = {
+        layer: name for name, layer in module.named_modules() if isinstance(layer, nn.Linear)
+    }
     calls: list[tuple[str, Tensor]] = []
     hooks = [layer.register_forward_hook(lambda of, _, out: calls.append((names[of], out.clone()))) for layer in names]
     returned = module(images)
     for hook in hooks:
         hook.remove()
-    parts = returned.values() if isinstance(returned, Mapping) else returned if isinstance(returned, (tuple, list)) else [returned]
+    parts = (
+        returned.values()
+        if isinstance(returned, Mapping)
+        else returned
+        if isinstance(returned, (tuple, list))
+        else [returned]
+    )
     outputs = [part.reshape(len(part), -1) for part in parts if isinstance(part, Tensor) and part.dim() in (1, 2)]
     for name, result in reversed(calls):
         logits = result.reshape(-1, result.shape[-1])
         # With multi-sample dropout the classifier is called several times, and in eval mode on the same features.
         is_last_layer = all(torch.equal(other, result) for of, other in calls if of == name)
         for output in (output for output in outputs if output.shape == logits.shape and is_last_layer):
-            forms = logits, logits * (output.norm() / logits.norm()), logits.softmax(1), logits.log_softmax(1), logits.sigmoid()
+            forms = (
+                logits,
+                logits * (output.norm() / logits.norm()),
+                logits.softmax(1),
+                logits.log_softmax(1),
+                logits.sigmoid(),
+            )
             if any((output - form).norm() <= 1e-6 * output.norm() for form in forms):
                 return name
     return None

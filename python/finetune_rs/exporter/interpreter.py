@@ -16,8 +16,15 @@ from .backbone import pooled
 OPERATORS = set(Path(__file__).with_name("operators.txt").read_text().split())
 ATTENTION = "scaled_dot_product_attention.default"
 DROPOUT = {"dropout.default", "feature_dropout.default"}
-RANDOM = DROPOUT | {"bernoulli.default", "bernoulli.p", "rand.default", "rand_like.default", "randn.default",
-                    "randn_like.default", "uniform.default"}
+RANDOM = DROPOUT | {
+    "bernoulli.default",
+    "bernoulli.p",
+    "rand.default",
+    "rand_like.default",
+    "randn.default",
+    "randn_like.default",
+    "uniform.default",
+}
 
 
 def features(architecture: dict[str, Any], tensors: dict[str, Tensor], images: Tensor, training: bool) -> Tensor:
@@ -80,7 +87,9 @@ class Rebuilt(nn.Module):
                 owner.register_buffer(leaf, tensor)
 
     def forward_features(self, images: Tensor) -> Tensor:
-        return features(self._architecture, dict([*self.named_parameters(), *self.named_buffers()]), images, self.training)
+        return features(
+            self._architecture, dict([*self.named_parameters(), *self.named_buffers()]), images, self.training
+        )
 
     def forward(self, images: Tensor) -> Tensor:
         weight, bias = (self.get_parameter(f"{self._architecture['classifier']}.{part}") for part in ("weight", "bias"))

@@ -27,11 +27,18 @@ def insert_backbone(weights: str, file: str) -> None:
     try:
         with quiet():
             program = torch.onnx.export(
-                module, (torch.zeros(2, 3, size, size),), input_names=["input"], output_names=["output"],
-                dynamic_shapes=({0: "N"},), opset_version=model.opset_import[0].version, verbose=False,
+                module,
+                (torch.zeros(2, 3, size, size),),
+                input_names=["input"],
+                output_names=["output"],
+                dynamic_shapes=({0: "N"},),
+                opset_version=model.opset_import[0].version,
+                verbose=False,
             )
     except torch.onnx.OnnxExporterError as error:
-        raise ExportError(f"torch.onnx cannot translate it: {str(error.__cause__ or error).partition('See the stack')[0]}") from error
+        raise ExportError(
+            f"torch.onnx cannot translate it: {str(error.__cause__ or error).partition('See the stack')[0]}"
+        ) from error
     assert program is not None
     backbone, graph = onnx.compose.add_prefix_graph(program.model_proto.graph, "backbone."), model.graph
     place = [node.op_type for node in graph.node].index("ExportedBackbone")

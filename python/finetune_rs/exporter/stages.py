@@ -22,7 +22,9 @@ def blocks(nodes: list[Node]) -> list[str]:
         return [".".join(parts[: end + 1]) for end in range(len(parts))]
 
     sizes = Counter(parent for node in nodes for parent in parents(node))
-    weighted = (node for node in nodes if any(isinstance(of, nn.Parameter) and of.dim() > 1 for of in leaves(node.args)))
+    weighted = (
+        node for node in nodes if any(isinstance(of, nn.Parameter) and of.dim() > 1 for of in leaves(node.args))
+    )
     names = (next((name for name in parents(node) if 2 * sizes[name] <= len(nodes)), "") for node in weighted)
     return [name for name in dict.fromkeys(names) if name]
 
@@ -41,7 +43,9 @@ def cut_points(nodes: list[Node], names: list[str]) -> dict[str, Node]:
     for name in names:
         start = next((at for at, node in enumerate(nodes) if f"{node.module}.".startswith(f"{name}.")), 0)
         earlier = varying.intersection(nodes[:start])
-        live = {of for node in nodes[start:] for of in leaves(node.args) if isinstance(of, Result) and of.node in earlier}
+        live = {
+            of for node in nodes[start:] for of in leaves(node.args) if isinstance(of, Result) and of.node in earlier
+        }
         if len(live) == 1 and not (cut := live.pop()).item and cut.node.shape[:1] == [Batch(1)]:
             before, after = needed(nodes, nodes[0], cut.node), needed(nodes, cut.node, nodes[-1])[1:]
             if parameters(before) and parameters(before).isdisjoint(parameters(after)):
@@ -133,7 +137,9 @@ class Writer:
         # The name of the classifier's parameter group is taken.
         first, *names = [name for name in blocks(train) if name != classifier.partition(".")[0]] or ["stem"]
         own, other = cut_points(train, names), cut_points(evaluate, names)
-        cuts = list({own[name]: name for name in own if name in other and own[name].shape == other[name].shape}.values())
+        cuts = list(
+            {own[name]: name for name in own if name in other and own[name].shape == other[name].shape}.values()
+        )
         cuts = cuts[:: len(cuts) // (MAX_STAGES - 1) + 1]
         bounds = [(train[0], evaluate[0]), *((own[name], other[name]) for name in cuts), (train[-1], evaluate[-1])]
         stages = []

@@ -16,9 +16,13 @@ from .interpreter import ATTENTION, DROPOUT, OPERATORS, RANDOM
 IDENTITIES = {"alias.default", "clone.default", "lift_fresh_copy.default"}
 # Replacements that accept any strides, and that never return uninitialized memory.
 EQUIVALENTS = {
-    "view.default": "reshape.default", "_unsafe_view.default": "reshape.default",
-    "view_as.default": "reshape_as.default", "bernoulli.float": "bernoulli.p", "zero.default": "zeros_like.default",
-    "empty.memory_format": "zeros.default", "empty_like.default": "zeros_like.default",
+    "view.default": "reshape.default",
+    "_unsafe_view.default": "reshape.default",
+    "view_as.default": "reshape_as.default",
+    "bernoulli.float": "bernoulli.p",
+    "zero.default": "zeros_like.default",
+    "empty.memory_format": "zeros.default",
+    "empty_like.default": "zeros_like.default",
     "new_empty.default": "new_zeros.default",
 }
 SCATTERS = {"aten.slice.Tensor": "slice_scatter.default", "aten.select.int": "select_scatter.default"}
@@ -125,7 +129,7 @@ class Lowering:
             return Result(of.node, item) if isinstance(of, Result) else of[item]
         if name in ("wrap_with_set_grad_enabled", "wrap_with_autocast"):
             self.has_autocast |= "autocast" in name
-            body, *inputs = self.lowered(node.args[4 if "autocast" in name else 1:])
+            body, *inputs = self.lowered(node.args[4 if "autocast" in name else 1 :])
             outputs = self.graph(body, inputs)
             return [self.add("detach.default", [out], node) if node.args[0] is False else out for out in outputs]
         if not hasattr(node.target, "_schema"):
@@ -177,9 +181,13 @@ def trace(backbone: Backbone, images: Tensor) -> list[Node]:
 
 def untraceable(error: Exception) -> ExportError:
     if "DataDependent" in type(error).__name__:
-        return ExportError("the model has data-dependent control flow, which torch.export cannot trace; use torch.where")
+        return ExportError(
+            "the model has data-dependent control flow, which torch.export cannot trace; use torch.where"
+        )
     if "Constraints violated" in str(error) or "specialized" in str(error):
-        return ExportError("the model's code depends on the batch size, as in a loop over the images or len(x); use x.shape[0]")
+        return ExportError(
+            "the model's code depends on the batch size, as in a loop over the images or len(x); use x.shape[0]"
+        )
     return ExportError(f"torch.export cannot trace the model: {[*str(error).strip().splitlines(), repr(error)][0]}")
 
 

@@ -51,7 +51,9 @@ class Reference:
         state = random.getstate()
         self.output, self.gradients = self.train(lambda: pooled(backbone.train()(self.images.clone())))
         if random.getstate() != state:
-            raise ExportError("the model draws from Python's `random`, which tracing turns into a constant; use torch.rand")
+            raise ExportError(
+                "the model draws from Python's `random`, which tracing turns into a constant; use torch.rand"
+            )
 
     def train(self, forward: Callable[[], Tensor]) -> tuple[Tensor, dict[str, Tensor]]:
         """Returns the output and the gradients of a random projection of it, which stands for any classifier and loss."""
@@ -66,7 +68,9 @@ class Reference:
     def check_training(self, architecture: dict[str, Any]) -> None:
         output, gradients = self.train(lambda: features(architecture, self.tensors, self.images, True))
         if not agree(output, self.output):
-            raise ExportError("the traced model computes other outputs in train mode, as with state that is kept in Python")
+            raise ExportError(
+                "the traced model computes other outputs in train mode, as with state that is kept in Python"
+            )
         # Gradients that are zero in exact arithmetic consist of rounding errors.
         floor = 1e-3 * max((float(gradient.norm()) for gradient in self.gradients.values()), default=0)
         for name, expected in reversed(self.gradients.items()):

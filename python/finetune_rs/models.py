@@ -25,15 +25,21 @@ def export_model(
     mean: Sequence[float] | None = None,
     std: Sequence[float] | None = None,
     pretrained: bool | None = None,
+    classifier: str | None = None,
 ) -> None:
     """Writes `module` to a `.safetensors` file that `coordinator --model FILE` trains, or raises `ExportError`.
 
-    `image_size`, `mean` and `std` default to those of a timm model, and otherwise to 224 and ImageNet's. `pretrained`
-    says whether the weights have been trained, which is otherwise inferred from their values.
+    Args:
+        image_size: The height and width of the input. The default is that of a timm model, or else 224.
+        mean, std: The normalization of the input. The default is that of a timm model in `module`, none if `module`
+            normalizes the images itself, or else ImageNet's.
+        pretrained: Whether the weights have been trained. By default, this is inferred from their values.
+        classifier: The name of the submodule that the new head replaces, together with all that follows it. By
+            default, this is inferred from a forward pass.
     """
     from . import exporter
 
-    exporter.save(module, path, image_size=image_size, mean=mean, std=std, pretrained=pretrained)
+    exporter.save(module, path, image_size=image_size, mean=mean, std=std, pretrained=pretrained, classifier=classifier)
 
 
 def metadata(path: StrPath) -> dict[str, str]:
@@ -49,9 +55,9 @@ def metadata(path: StrPath) -> dict[str, str]:
 def load(weights: Path, module: Module | None) -> Module:
     """Returns the model of a run's `best.safetensors` in eval mode."""
     if "architecture" in metadata(weights):
-        from . import exporter
+        from .exporter import restore
 
-        return exporter.load(weights, module)
+        return restore.load(weights, module)
     if module is not None:
         raise ExportError(f"the run in {weights.parent} trained a built-in model; call torch_model() without a module")
     file = weights.with_name("config.json")

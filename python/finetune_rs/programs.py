@@ -33,7 +33,7 @@ def environment() -> dict[str, str]:
 def flags(options: Mapping[str, object]) -> list[str]:
     """Converts keywords to flags without validating them. `None` leaves a flag out."""
     given = {f"--{key.replace('_', '-')}": value for key, value in options.items() if value is not None}
-    return [flag if value is True else f"{flag}={_text(value)}" for flag, value in given.items()]
+    return [flag if value is True else f"{flag}={flag_value(value)}" for flag, value in given.items()]
 
 
 def switches(options: Mapping[str, object]) -> list[str]:
@@ -41,15 +41,16 @@ def switches(options: Mapping[str, object]) -> list[str]:
     return flags({key: value for key, value in options.items() if value is not False})
 
 
-def _text(value: object) -> str:
+def flag_value(value: object) -> str:
+    """Returns the value of a keyword as the command line spells it."""
     if hasattr(value, "tolist"):
         value = value.tolist()
     if isinstance(value, str | os.PathLike):
         return os.fsdecode(value)
     if isinstance(value, Mapping):
-        return ",".join(f"{key}={_text(item)}" for key, item in value.items())
+        return ",".join(f"{key}={flag_value(item)}" for key, item in value.items())
     if isinstance(value, Iterable):
-        return ",".join(map(_text, value))
+        return ",".join(map(flag_value, value))
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 

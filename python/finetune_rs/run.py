@@ -112,7 +112,8 @@ class Run:
         """Returns the best model in eval mode. It takes normalized images.
 
         A built-in model comes from timm. Any other is a copy of `module`, by default the one that `train` was given.
-        Without either, it is rebuilt from the weights file. Only the copy keeps what follows the head.
+        Without either, it is rebuilt from the weights file. The output is that of the head: logits, or the values of
+        a regression. Only a copy that ends in the task's own softmax or sigmoid returns probabilities instead.
         """
         return models.load(self._weights(), self._module if module is None else module)
 

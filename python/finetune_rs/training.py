@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
 import time
@@ -11,8 +12,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from . import history, inputs, models
+from .console import Console
 from .history import Callback
-from .programs import StrPath
+from .programs import StrPath, flag_value
 from .run import INPUTS, Run
 
 if TYPE_CHECKING:
@@ -43,11 +45,9 @@ def train(
     try:
         settings = inputs.with_data_files(settings, directory.parent / INPUTS, _given(settings, "task"))
         if module is not None:
-            # For a module, these values describe its own weights instead of naming others.
-            pretrained = (
-                settings.pop("pretrained") is True if settings.get("pretrained") in (True, False, "none") else None
-            )
-            settings["model"] = _model_file(module, pretrained, settings, directory.parent / INPUTS)
+            settings = _with_model_file(module, settings, directory.parent / INPUTS, Console(verbose))
+        elif settings.get("pretrained") in (True, False):
+            settings["pretrained"] = "auto" if settings["pretrained"] else "none"
         history.follow(directory, {**_defaults(settings), **settings, "run_dir": directory}, on_epoch, verbose)
     finally:
         if not named:
@@ -80,7 +80,7 @@ def _given(settings: dict[str, Any], key: str) -> str:
         pattern = rf"""^\s*["']?{key.replace("_", "[-_]")}["']?\s*=\s*(?:"(.*?)"|'(.*?)'|([^\s#]+))"""
         found = re.search(pattern, Path(file).read_text(encoding="utf-8-sig", errors="replace"), re.MULTILINE)
         return "".join(found.groups("")) if found else ""
-    return os.fsdecode(value) if isinstance(value, os.PathLike) else str(value)
+    return flag_value(value)
 
 
 def _is_on(settings: dict[str, Any], key: str) -> bool:
@@ -101,11 +101,36 @@ def _reserve_directory(is_lr_finder: bool) -> Path:
         directory = parent / f"{name}-{number}"
 
 
-def _model_file(module: Module, pretrained: bool | None, settings: dict[str, Any], folder: Path) -> Path:
+def _with_model_file(module: Module, settings: dict[str, Any], folder: Path, console: Console) -> dict[str, Any]:
+    """Returns the settings with an export of `module` in its place."""
     if not hasattr(module, "state_dict") or isinstance(module, type):
         raise TypeError(f"model must be a name, a path or a torch.nn.Module, not {type(module).__name__}")
-    given = _given(settings, "image_size")
-    size = int(given) if given.isdecimal() else None
-    return inputs.store(
-        folder, "model.safetensors", partial(models.export_model, module, image_size=size, pretrained=pretrained)
-    )
+    settings, size = dict(settings), _given(settings, "image_size")
+    options: dict[str, Any] = {key: _channels(settings, key) for key in ("mean", "std")}
+    options["image_size"] = int(size) if size.isdecimal() else None
+    if settings.get("pretrained") in (True, False, "none"):
+        # For a module, these values describe its own weights instead of naming others.
+        options["pretrained"] = settings.pop("pretrained") not in (False, "none")
+    elif (weights := _given(settings, "pretrained")) not in ("", "auto"):
+        # Other weights will fill all layers, so the module's own values must not decide which of them are kept.
+        options |= {"pretrained": False, "classifier": _classifier_in(weights, module)}
+    file = inputs.store(folder, "model.safetensors", partial(models.export_model, module, **options))
+    if _given(settings, "pretrained") in ("", "auto") and (source := models.metadata(file).get("normalization_source")):
+        console.line(f"mean and std: from {source}")
+    return settings | {"model": file}
+
+
+def _channels(settings: dict[str, Any], key: str) -> list[float] | None:
+    try:
+        return [float(value) for value in _given(settings, key).strip("[]").split(",")]
+    except ValueError:
+        return None  # The coordinator reports an invalid value.
+
+
+def _classifier_in(weights: str, module: Module) -> str | None:
+    """Returns the layer of `module` at which an earlier run put its head, if `weights` are those of such a run."""
+    path = Run(weights).path if weights == "latest" else Path(weights)
+    metadata = models.metadata(path / "best.safetensors" if path.is_dir() else path)
+    architecture = json.loads(metadata.get("architecture", "{}"))
+    name = architecture.get("cut", {}).get("layer") or architecture.get("classifier")
+    return name if name in dict(module.named_modules()) else None

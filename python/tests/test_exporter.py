@@ -93,7 +93,7 @@ def test_the_classifier_is_found_behind_the_usual_endings(ending, classes, name)
         def forward(self, x):
             return ending(self.fc, x.mean((2, 3)))
 
-    assert Backbone(Model({"fc": torch.nn.Linear(3, classes)}), torch.randn(2, 3, 1, 1)).classifier == name
+    assert Backbone(Model({"fc": torch.nn.Linear(3, classes)}), torch.randn(2, 3, 1, 1)).cut.layer == name
 
 
 def test_an_autocast_region_is_dropped_with_a_warning():

@@ -2,8 +2,10 @@
 
 import numpy
 import onnxruntime
+import pandas
 import pytest
 import torch
+import wrappers
 import zoo
 from PIL import Image
 from safetensors.torch import load_file
@@ -57,3 +59,31 @@ def test_a_name_of_timm_is_exported_once(photos, tmp_path, monkeypatch):
         files |= {file.stat().st_ino for file in tmp_path.glob("finetune/weights/*")}
     assert len(files) == 1
     assert "layer4.0.conv1.weight" in run.torch_model().state_dict()
+
+
+@pytest.mark.filterwarnings("ignore:the module's code changes the output", "ignore:the layers from")
+def test_a_wrapped_model_with_new_layers_and_a_range_agrees_everywhere(photos, capsys):
+    torch.manual_seed(0)
+    net = wrappers.Net(1, lambda logits: 5 + 55 * logits.sigmoid())
+    net.body, net.pretrained_cfg = wrappers.pretrained(net.body), {key: SETTINGS[key] for key in ("mean", "std")}
+    net.fc = torch.nn.Sequential(torch.nn.Linear(wrappers.FEATURES, 16), torch.nn.ReLU(), torch.nn.Linear(16, 1))
+    frame = pandas.DataFrame({"path": sorted(photos.glob("*/*")), "age": numpy.linspace(20, 40, 36)})
+    settings = SETTINGS | {"mean": None, "std": None, "workers": 1, "recipe": "probe", "task": "regression"}
+    with ft.train(frame, model=wrappers.Wrapper(net), **settings) as run:
+        printed, value = capsys.readouterr().out, pytest.approx(run.predict(PIXELS).values["age"], abs=1e-3)
+        assert "mean and std: from the timm model `net`" in printed
+        assert f"the head `net.fc.0` on {wrappers.FEATURES} features" in printed
+        assert run.torch_model()(INPUT).item() == value
+        session = onnxruntime.InferenceSession(run.export("model.onnx"))
+        assert session.run(["values"], {"images": PIXELS[None]})[0].item() == value
+    again = ft.train(frame, model=wrappers.Wrapper(net), pretrained=run, **settings)
+    assert again.torch_model().net.fc[0].out_features == 1
+
+
+def test_a_channels_last_map_agrees_with_predict(photos):
+    torch.manual_seed(0)
+    module = torch.nn.Sequential(torch.nn.Conv2d(3, 16, 12, 12), zoo.Apply(lambda x: [x.tanh().permute(0, 2, 3, 1)]))
+    with ft.train(photos, model=module, **SETTINGS | {"workers": 1}) as run:
+        model = run.torch_model()
+        assert model.head.in_features == 16
+        assert model(INPUT).softmax(1)[0].tolist() == probabilities(run, uncalibrated=True)

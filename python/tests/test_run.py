@@ -32,7 +32,7 @@ def test_an_export_predicts_alike_and_is_not_overwritten(run):
 
 
 def test_a_built_in_model_loads_in_timm(photos):
-    with ft.train(photos, **TINY | {"model": "resnet18", "batch_size": 16, "lr": 1e-5}) as run:
+    with ft.train(photos, **TINY | {"model": "resnet18", "pretrained": False, "batch_size": 16, "lr": 1e-5}) as run:
         assert_predicts(run, run.torch_model()(torch.from_numpy(NORMALIZED)))
 
 

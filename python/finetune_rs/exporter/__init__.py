@@ -1,6 +1,6 @@
-"""Converts a PyTorch module to a model file for `coordinator --model FILE`, and trained weights back to a module.
+"""Converts a PyTorch module to a model file for `coordinator --model FILE`.
 
-    module ─▶ backbone ─▶ trace ─▶ stages ─▶ verify ─▶ model file
+    module ─▶ cut ─▶ backbone ─▶ trace ─▶ stages ─▶ verify ─▶ model file
 
 A model file is a `.safetensors` file with the state dict of the backbone. Its metadata holds the architecture as JSON.
 """
@@ -22,8 +22,9 @@ from torch import nn
 from torch.utils.flop_counter import FlopCounterMode
 
 from ..errors import ExportError
-from .backbone import Backbone, pooled
-from .interpreter import Rebuilt
+from .backbone import Backbone, plain_copy
+from .cut import Findings, examine
+from .normalization import Normalization, find_normalization
 from .stages import Writer, stored
 from .trace import Node, as_evaluated, trace
 from .verify import Reference
@@ -41,6 +42,7 @@ def save(
     mean: Sequence[float] | None = None,
     std: Sequence[float] | None = None,
     pretrained: bool | None = None,
+    classifier: str | None = None,
     name: str | None = None,
 ) -> None:
     """Implements `export_model`. The module is not changed."""
@@ -49,32 +51,46 @@ def save(
     size = image_size or (own_size if isinstance(own_size, tuple) else defaults.get("input_size", [224]))[-1]
     with torch.random.fork_rng(devices=[]), torch.enable_grad(), quiet():
         torch.default_generator.manual_seed(0)
-        try:
-            backbone = Backbone(module, torch.randn(2, 3, size, size))
-        except Exception as error:
-            cause = str(error).strip().partition("\n")[0]
-            raise ExportError(f"the model fails on RGB images with image_size {size}: {cause}") from error
+        images = torch.randn(2, 3, size, size)
+        findings, normalization = observe(module, images, classifier, pretrained)
+        backbone = Backbone(module, images, findings.cut)
         tensors = {key: stored(tensor) for key, tensor in backbone.tensors().items()}
-        is_pretrained = backbone.looks_trained() if pretrained is None else pretrained
-        architecture = describe(backbone, size)
+        architecture = describe(backbone, size) | findings.cut.entries()
+    doubts = [*findings.warnings, normalization.warning if mean is None or std is None else None]
     if backbone.has_autocast:
-        warnings.warn(
-            "the model's torch.autocast regions are ignored: pass --precision fp32 if a part needs float32",
-            stacklevel=3,
-        )
+        doubts.append("the model's torch.autocast regions are ignored: pass --precision fp32 if a part needs float32")
+    for doubt in filter(None, doubts):
+        warnings.warn(doubt, stacklevel=3)
     name = name or defaults.get("architecture") or type(module).__name__
     architecture["name"] = re.sub(r"[^A-Za-z0-9_.-]", "_", name)[:100]
     metadata = {
         "architecture": json.dumps(architecture, separators=(",", ":")),
-        "pretrained": json.dumps(is_pretrained),
+        "pretrained": json.dumps(findings.is_pretrained),
     }
-    for key, given in {"mean": mean, "std": std}.items():
-        if (values := defaults.get(key) if given is None else given) is not None:
+    for key, given, found in (("mean", mean, normalization.mean), ("std", std, normalization.std)):
+        if (values := found if given is None else given) is not None:
             metadata[key] = json.dumps([float(value) for value in values])
+    if mean is None and std is None:
+        metadata["normalization_source"] = normalization.source
     # The rename keeps an interrupted export from leaving a truncated file.
     partial = Path(f"{os.fspath(path)}.{os.getpid()}.part")
     partial.write_bytes(safetensors.torch.save(tensors, metadata))
     partial.replace(path)
+
+
+def observe(
+    module: nn.Module, images: torch.Tensor, classifier: str | None, pretrained: bool | None
+) -> tuple[Findings, Normalization]:
+    """Runs a copy of the module, to learn where its features are and which input it expects."""
+    size = images.shape[-1]
+    try:
+        module = plain_copy(module)
+        return examine(module, images, classifier, pretrained), find_normalization(module, size)
+    except ExportError:
+        raise
+    except Exception as error:
+        cause = str(error).strip().partition("\n")[0]
+        raise ExportError(f"the model fails on RGB images with image_size {size}: {cause}") from error
 
 
 @contextlib.contextmanager
@@ -131,39 +147,3 @@ def describe(backbone: Backbone, size: int) -> dict[str, Any]:
     reference.check_training(architecture)
     resizable = all(reference.evaluates_alike(architecture, other) for other in (48, 77, size + 32))
     return {**architecture, "resizable": resizable}
-
-
-def read(path: File) -> tuple[dict[str, str], dict[str, torch.Tensor]]:
-    with safetensors.safe_open(path, "pt") as file:  # type: ignore[no-untyped-call, unused-ignore]
-        return file.metadata(), safetensors.torch.load_file(path)
-
-
-class Classifier(nn.Module):
-    """A trained head above a module that has no classifier of its own."""
-
-    def __init__(self, backbone: Backbone, head: nn.Linear) -> None:
-        super().__init__()
-        self.backbone, self.head = backbone, head
-
-    def forward(self, images: torch.Tensor) -> Any:
-        return self.head(pooled(self.backbone(images)))
-
-
-def load(weights_path: File, module: nn.Module | None = None) -> nn.Module:
-    """Returns a run's best model in eval mode: as a copy of the exported `module`, or else rebuilt from the file."""
-    metadata, tensors = read(weights_path)
-    architecture, size = json.loads(metadata["architecture"]), int(metadata["image_size"])
-    if module is None:
-        return Rebuilt(architecture, tensors).eval()
-    backbone = Backbone(module, torch.linspace(-2, 2, 6 * size * size).view(2, 3, size, size))
-    state = {part: tensors.pop(f"{architecture['classifier']}.{part}") for part in ("weight", "bias")}
-    if differing := tensors.keys() ^ backbone.tensors().keys():
-        raise ExportError(f"the run has trained another module: only one of the two has `{min(differing)}`")
-    # Only the classifier and the second names of tied weights are missing.
-    backbone.module.load_state_dict(tensors, strict=False)
-    head = nn.Linear(architecture["features"], len(state["bias"]))
-    head.load_state_dict(state)
-    if backbone.classifier is None:
-        return Classifier(backbone, head).eval()
-    backbone.module.set_submodule(backbone.classifier, head)
-    return backbone.module.eval()

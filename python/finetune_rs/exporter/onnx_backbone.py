@@ -6,8 +6,9 @@ import onnx
 import torch
 
 from ..errors import ExportError
-from . import quiet, read
+from . import quiet
 from .interpreter import Rebuilt
+from .restore import read
 
 
 class FeatureMap(Rebuilt):

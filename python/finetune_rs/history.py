@@ -3,6 +3,7 @@
 import json
 import math
 import sys
+import warnings
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -38,6 +39,17 @@ def follow(directory: Path, settings: Mapping[str, object], on_epoch: Callback |
         if (directory / "config.toml").is_file():
             print(f"To continue in Python, call Run({str(directory)!r}).resume().", file=sys.stderr)
         raise
+    _warn_about_skipped_images(directory / "bad-files.jsonl")
+
+
+def _warn_about_skipped_images(file: Path) -> None:
+    if file.is_file() and (lines := file.read_bytes().splitlines()):
+        first = json.loads(lines[0])
+        warnings.warn(
+            f"the run skipped {len(lines)} of its images as missing or unreadable, such as {first['path']} "
+            f"({first['reason']}); {file} lists them",
+            stacklevel=4,
+        )
 
 
 def _lines(directory: Path) -> list[bytes]:

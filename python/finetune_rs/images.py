@@ -9,8 +9,6 @@ from .errors import DataError
 
 def is_single(images: Any) -> bool:
     """Returns whether this is one image, as opposed to a collection or a batch of them."""
-    if hasattr(images, "columns"):
-        raise TypeError("predict takes the column of a DataFrame that holds the paths, not the whole DataFrame")
     return isinstance(images, str | os.PathLike) or hasattr(images, "getexif") or getattr(images, "ndim", 0) in (2, 3)
 
 

@@ -1,16 +1,20 @@
 """Writes data sets and modules that are in memory to files, which the programs can read."""
 
+import contextlib
 import csv
 import hashlib
-import json
 import os
 import tempfile
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from .errors import DataError
+from . import shards, tables
 from .images import as_file, is_single
+from .tables import Usage
+
+# The extensions of lists, archives and shards.
+_COLLECTIONS = {".csv", ".tsv", ".txt", ".lst", ".jsonl", ".json", ".parquet", ".zip", ".tar"}
 
 
 def store(folder: Path, name: str, write: Callable[[Path], object]) -> Path:
@@ -34,70 +38,57 @@ def store(folder: Path, name: str, write: Callable[[Path], object]) -> Path:
     return target / name
 
 
-def with_data_files(settings: Mapping[str, Any], folder: Path, task: str) -> dict[str, Any]:
+def with_data_files(settings: Mapping[str, Any], folder: Path, usage: Usage) -> dict[str, Any]:
     """Returns the settings with paths in place of a `data` or `validation` that is in memory."""
     keys = [key for key in ("data", "validation") if settings.get(key) is not None]
-    return {**settings, **{key: _data_file(settings[key], folder, task) for key in keys}}
+    return {**settings, **{key: _data_file(settings[key], folder, usage) for key in keys}}
 
 
-def image_source(images: Any, folder: Path) -> str:
-    """Returns one absolute path that stands for a data set, or for the images that `predict` takes."""
-    if isinstance(images, str | os.PathLike | Mapping) or hasattr(images, "columns") or hasattr(images, "num_rows"):
-        return os.path.abspath(_data_file(images, folder))
-    rows = [[as_file(image, folder / str(at))] for at, image in enumerate([images] if is_single(images) else images)]
-    with open(folder / "list.csv", "w", encoding="utf-8", errors="surrogateescape", newline="") as file:
+def is_data_set(images: Any) -> bool:
+    """Returns whether the coordinator has to list these images, as opposed to one image or an iterable of them."""
+    if not isinstance(images, str | os.PathLike):
+        return isinstance(images, Mapping) or tables.is_table(images) or shards.is_dataset(images)
+    path = Path(images)
+    # A path that passes through a file names a folder in an archive.
+    return os.path.isdir(images) or path.suffix.lower() in _COLLECTIONS or any(map(Path.is_file, path.parents))
+
+
+@contextlib.contextmanager
+def image_source(images: Any, path_column: object) -> Iterator[tuple[str, dict[str, str]]]:
+    """Yields one absolute path that stands for a data set or for images, and the variables with which to read it."""
+    if isinstance(images, str | os.PathLike):
+        yield os.path.abspath(images), {}
+        return
+    with tempfile.TemporaryDirectory(prefix="finetune-") as folder:
+        path = Path(folder, "data.parquet" if shards.is_dataset(images) else "list.csv")
+        if shards.is_dataset(images):
+            shards.write_in_order(images, path)
+        elif tables.is_table(images):
+            tables.write_list(images, path, Usage(named_columns=[str(path_column)]))
+        elif isinstance(images, Mapping):
+            raise _unknown_type(images)
+        else:
+            _write_images([images] if is_single(images) else images, path)
+        # The coordinator's copy of a temporary parquet file must not outlive that file.
+        yield str(path), {"FINETUNE_CACHE_DIR": folder}
+
+
+def _write_images(images: Iterable[Any], path: Path) -> None:
+    rows = [[as_file(image, path.with_name(str(at)))] for at, image in enumerate(images)]
+    with path.open("w", encoding="utf-8", errors="surrogateescape", newline="") as file:
         csv.writer(file, quoting=csv.QUOTE_ALL).writerows([["path"], *rows])
-    return file.name
 
 
-def _data_file(data: Any, folder: Path, task: str = "") -> str | os.PathLike[str]:
+def _data_file(data: Any, folder: Path, usage: Usage) -> str | os.PathLike[str]:
     if isinstance(data, str | os.PathLike):
         return data
-    if hasattr(data, "iloc") and hasattr(data, "columns"):
-        return store(folder, "list.csv", lambda path: _write_list(data, path, task))
-    splits = data if isinstance(data, Mapping) else {"data": data}
-    if splits and all(hasattr(split, "with_format") and hasattr(split, "num_rows") for split in splits.values()):
-        return store(folder, "shards", lambda path: _write_shards(splits, path))
-    raise TypeError(f"data must be a path, a pandas DataFrame or a Hugging Face Dataset, not {type(data).__name__}")
+    if tables.is_table(data):
+        return store(folder, "list.csv", lambda path: tables.write_list(data, path, usage))
+    if shards.is_dataset(data):
+        return store(folder, "shards", lambda path: shards.write_shards(data, path))
+    raise _unknown_type(data)
 
 
-def _write_list(frame: Any, path: Path, task: str) -> None:
-    """Makes the paths absolute, because those in a list would be relative to the list, not to the working directory."""
-
-    def is_file(cell: object) -> bool:
-        return isinstance(cell, str | os.PathLike) and os.path.isfile(cell)
-
-    sample = frame.iloc[:: len(frame) // 1000 + 1]
-    columns = [name for name in frame.columns if any(map(is_file, sample[name]))]
-    if not columns:
-        raise DataError(f"no column of the DataFrame names existing files; relative paths start from {Path.cwd()}")
-    frame = frame.copy()
-    for name in columns:
-        frame[name] = frame[name].map(lambda cell: os.path.abspath(str(cell)), na_action="ignore")
-    for name in frame.columns if task == "multi-label" else ():
-        if frame[name].dtype.kind == "O" and any(map(_is_list, frame[name])):
-            # An empty cell would mean that the image has no label.
-            frame[name] = frame[name].astype(object).map(_json_list, na_action="ignore").fillna("NA")
-    frame.to_csv(path, index=False, header=any(isinstance(name, str) for name in frame.columns))
-
-
-def _is_list(cell: object) -> bool:
-    return isinstance(cell, Collection) and not isinstance(cell, str | Mapping)
-
-
-def _json_list(cell: Any) -> Any:
-    """Converts a collection to JSON, because pandas would write its `repr`."""
-    items = cell.tolist() if hasattr(cell, "tolist") else sorted(cell) if isinstance(cell, set | frozenset) else cell
-    return json.dumps(items, default=str) if _is_list(cell) else cell
-
-
-def _write_shards(splits: Mapping[str, Any], folder: Path) -> None:
-    """Writes one parquet file per split, and embeds the images that the data set holds only by their paths."""
-    from datasets.table import embed_table_storage
-    from pyarrow.parquet import ParquetWriter
-
-    folder.mkdir()
-    for name, split in splits.items():
-        with ParquetWriter(folder / f"{name}.parquet", split.features.arrow_schema) as writer:
-            for batch in split.with_format("arrow").iter(batch_size=100):
-                writer.write_table(embed_table_storage(batch))
+def _unknown_type(data: Any) -> TypeError:
+    kinds = "a path, a pandas or Polars DataFrame, an ImageFolder or a Hugging Face Dataset"
+    return TypeError(f"data must be {kinds}, not {type(data).__name__}")

@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 import weakref
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +21,13 @@ _BATCH_SIZE = 32
 
 
 @dataclass(frozen=True)
-class Prediction:
+class _OfImage:
+    path: str | None = field(default=None, kw_only=True, compare=False, repr=False)
+    """The file of the image, or `None` if it was in memory."""
+
+
+@dataclass(frozen=True)
+class Prediction(_OfImage):
     """The result of a single-label model for one image."""
 
     label: str
@@ -33,7 +39,7 @@ class Prediction:
 
 
 @dataclass(frozen=True)
-class MultiLabelPrediction:
+class MultiLabelPrediction(_OfImage):
     """The labels that reach their thresholds, the most probable first, and the probabilities of all labels."""
 
     labels: list[str]
@@ -41,21 +47,25 @@ class MultiLabelPrediction:
 
 
 @dataclass(frozen=True)
-class RegressionPrediction:
+class RegressionPrediction(_OfImage):
     """The value of each target, and its 90 % prediction interval if the run has one."""
 
     values: dict[str, float]
     intervals: dict[str, tuple[float, float] | None]
 
 
-def _prediction(answer: dict[str, Any]) -> object:
+def prediction(answer: dict[str, Any], number: int, temporary: str | None) -> object:
+    """Converts the answer for image `number`. Images from memory were written to the folder `temporary`."""
+    if "error" in answer:
+        raise DataError(f"image {number} ({answer['path']}): {answer['error']}")
+    path = None if temporary and answer["path"].startswith(temporary + os.sep) else answer["path"]
     if "labels" in answer:
-        return MultiLabelPrediction(answer["labels"], answer["probabilities"])
+        return MultiLabelPrediction(answer["labels"], answer["probabilities"], path=path)
     if "values" in answer:
         intervals = {name: bounds and tuple(bounds) for name, bounds in answer["intervals"].items()}
-        return RegressionPrediction(answer["values"], intervals)
+        return RegressionPrediction(answer["values"], intervals, path=path)
     probabilities = dict(zip(answer["classes"], answer["probabilities"], strict=True))
-    return Prediction(answer["classes"][0], probabilities, answer.get("unknown"))
+    return Prediction(answer["classes"][0], probabilities, answer.get("unknown"), path=path)
 
 
 class Predictor:
@@ -87,9 +97,7 @@ class Predictor:
                 if not (paths := [as_file(image, Path(folder, str(at))) for at, image in batch]):
                     return predictions
                 for answer in self._ask(paths):
-                    if "error" in answer:
-                        raise DataError(f"image {len(predictions)} ({answer['path']}): {answer['error']}")
-                    predictions.append(_prediction(answer))
+                    predictions.append(prediction(answer, len(predictions), folder))
 
     def _ask(self, paths: list[str]) -> list[dict[str, Any]]:
         requests, answers = self._process.stdin, self._process.stdout

@@ -11,7 +11,7 @@ import struct
 import subprocess
 import sys
 import termios
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from . import programs
 from .console import Console
@@ -26,7 +26,7 @@ _LAUNCHER = "import ctypes, os, sys; ctypes.CDLL(None).prctl(1, 15); os.execv(sy
 class Command:
     """A running command. `wait` must follow, after which `stdout` and `stderr` have the lines that it printed."""
 
-    def __init__(self, arguments: Sequence[str], *, verbose: bool = False) -> None:
+    def __init__(self, arguments: Sequence[str], *, verbose: bool = False, variables: Mapping[str, str] = {}) -> None:
         command = [sys.executable, "-ISc", _LAUNCHER, programs.find("coordinator"), *arguments]
         self.stdout: list[str] = []
         self.stderr: list[str] = []
@@ -44,7 +44,7 @@ class Command:
             stdout=output[1],
             stderr=errors[1],
             start_new_session=True,
-            env={**programs.environment(), "TERM": "xterm"},
+            env={**programs.environment(), **variables, "TERM": "xterm"},
         )
         os.close(output[1])
         os.close(errors[1])

@@ -6,20 +6,22 @@ import csv
 import html
 import json
 import os
+import re
 import tempfile
 import threading
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
 
 from . import history, inputs, models
-from .errors import FinetuneError
+from .errors import DataError, FinetuneError
 from .history import Callback, Metrics
 from .images import is_single
-from .predictor import Prediction, Predictor
+from .predictor import Prediction, Predictor, prediction
 from .process import Command
 from .programs import StrPath, switches
+from .tables import Usage
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
@@ -28,6 +30,7 @@ if TYPE_CHECKING:
 
 # The folder beside a run that holds its inputs, because a new run directory has to be empty.
 INPUTS = ".inputs"
+_COMMAND_OPTIONS = ("path_column", "workers", "worker_binary")
 
 
 class Run:
@@ -65,11 +68,11 @@ class Run:
     def evaluate(self, data: Any = None, **options: Any) -> dict[str, Any]:
         """Returns the metrics on the validation set or on `data`. `options` are those of `coordinator evaluate`."""
         options = self._with_files({"data": data, **options, "json": True})
-        return dict(json.loads(self._command("evaluate", options)))
+        return dict(json.loads("\n".join(_output(self._command("evaluate", options)))))
 
     def export(self, output: StrPath, **options: Any) -> Path:
         """Writes the model to an `.onnx`, `.safetensors` or `.html` file, with the options of `coordinator export`."""
-        self._command("export", {"output": output, **options})
+        _output(self._command("export", {"output": output, **options}))
         return Path(output)
 
     # `Any` stands for the predictions of the other tasks, so that single-label code needs no `isinstance`.
@@ -83,11 +86,14 @@ class Run:
     def predict(self, images: object, **options: Any) -> Any: ...
 
     def predict(self, images: Any, **options: Any) -> Any:
-        """Returns the prediction for a path, PIL image, array or tensor, and a list of them for several.
+        """Returns the prediction for a path, PIL image, array or tensor, and a list of them for several or a data set.
 
-        The options are `top`, `uncalibrated`, `device` and `threads`. The worker process is kept until they or the
-        weights change.
+        For images, a worker process is kept until the options or the weights change. A data set, and the options that
+        only `coordinator predict` has, go to that command.
         """
+        if inputs.is_data_set(images) or any(options.get(key) is not None for key in _COMMAND_OPTIONS):
+            predictions = self._predict_with_command(images, options)
+            return predictions[0] if is_single(images) and not inputs.is_data_set(images) else predictions
         weights, is_one = self._weights(), is_single(images)
         arguments = switches({"weights": weights, "threads": len(os.sched_getaffinity(0)), **options})
         status = weights.stat()
@@ -104,7 +110,8 @@ class Run:
 
         with tempfile.TemporaryDirectory(prefix="finetune-") as folder:
             array = Path(output or f"{folder}/features.npy")
-            self._command("embed", {"output": array, **options}, inputs.image_source(images, Path(folder)))
+            with inputs.image_source(images, options.get("path_column")) as (source, variables):
+                _output(self._command("embed", {"output": array, **options}, source, variables=variables))
             with array.with_suffix(".csv").open(encoding="utf-8", newline="") as file:
                 return numpy.load(array), [row["path"] for row in csv.DictReader(file)]
 
@@ -129,16 +136,30 @@ class Run:
             raise FinetuneError(f"the run in {self.path} has no weights yet; resume it to finish an epoch")
         return weights
 
-    def _with_files(self, settings: dict[str, Any]) -> dict[str, Any]:
-        task = models.metadata(self.path / "best.safetensors").get("task", "")
-        return inputs.with_data_files(settings, self.path.parent / INPUTS, task)
+    def _with_files(self, settings: Mapping[str, Any]) -> dict[str, Any]:
+        task = models.metadata(self.path / "best.safetensors").get("task", "single-label")
+        labels = self.path / "labels.txt"
+        has_decimals = labels.is_file() and re.search(rb"^-?\d+\.0$", labels.read_bytes(), re.MULTILINE) is not None
+        return inputs.with_data_files(
+            settings, self.path.parent / INPUTS, Usage(task, has_decimal_classes=has_decimals)
+        )
 
-    def _command(self, name: str, options: dict[str, Any], *paths: str) -> str:
-        command = Command([name, str(self.path), *paths, *switches(options)])
-        output = command.wait()
-        if command.stderr:
-            warnings.warn("\n".join(command.stderr), stacklevel=3)
-        return "\n".join(output)
+    def _predict_with_command(self, images: Any, options: Mapping[str, Any]) -> list[object]:
+        with inputs.image_source(images, options.get("path_column")) as (source, variables):
+            command = self._command("predict", {**options, "json": True}, source, variables=variables)
+            try:
+                _output(command, stacklevel=4)
+            except DataError:
+                # An unreadable image has an answer, which names it better than the exit code.
+                if not any("error" in json.loads(line) for line in command.stdout):
+                    raise
+        temporary = os.path.dirname(source) if variables else None
+        return [prediction(json.loads(line), number, temporary) for number, line in enumerate(command.stdout)]
+
+    def _command(
+        self, name: str, options: Mapping[str, Any], *paths: str, variables: Mapping[str, str] = {}
+    ) -> Command:
+        return Command([name, str(self.path), *paths, *switches(options)], variables=variables)
 
     def __enter__(self) -> Self:
         return self
@@ -162,3 +183,11 @@ class Run:
             return None
         page = html.escape(report.read_text(encoding="utf-8"))
         return f'<iframe title="Report" sandbox="allow-scripts" width="100%" height="700" srcdoc="{page}"></iframe>'
+
+
+def _output(command: Command, stacklevel: int = 3) -> list[str]:
+    """Waits for a command, and turns its notes into a warning."""
+    output = command.wait()
+    if command.stderr:
+        warnings.warn("\n".join(command.stderr), stacklevel=stacklevel)
+    return output

@@ -16,6 +16,7 @@ from .console import Console
 from .history import Callback
 from .programs import StrPath, flag_value
 from .run import INPUTS, Run
+from .tables import Usage
 
 if TYPE_CHECKING:
     from torch.nn import Module
@@ -32,7 +33,8 @@ def train(
     """Trains an image model, by default with `recipe="auto"` on all GPUs, and returns the run.
 
     Args:
-        data: A path as for `--data`, a pandas DataFrame of paths and labels, or a Hugging Face Dataset or DatasetDict.
+        data: A path as for `--data`, a pandas or Polars DataFrame of paths and labels, torchvision's ImageFolder, or a
+            Hugging Face Dataset or DatasetDict.
         model: A name or a file as for `--model`, or a `torch.nn.Module`, which is not changed.
         on_epoch: A function that receives the metrics of each epoch. It may raise `StopTraining`.
         verbose: Whether to print the progress and the summary.
@@ -43,7 +45,7 @@ def train(
     named = _given(settings, "run_dir")
     directory = Path(named).absolute() if named else _reserve_directory(_is_on(settings, "lr_finder"))
     try:
-        settings = inputs.with_data_files(settings, directory.parent / INPUTS, _given(settings, "task"))
+        settings = inputs.with_data_files(settings, directory.parent / INPUTS, _usage(settings))
         if module is not None:
             settings = _with_model_file(module, settings, directory.parent / INPUTS, Console(verbose))
         elif settings.get("pretrained") in (True, False):
@@ -56,6 +58,11 @@ def train(
     run = Run(directory)
     run._module = module
     return run
+
+
+def _usage(settings: dict[str, Any]) -> Usage:
+    named = ",".join(_given(settings, f"{role}_column") for role in ("path", "label", "group"))
+    return Usage(_given(settings, "task") or "single-label", named.split(","))
 
 
 def _defaults(settings: dict[str, Any]) -> dict[str, str]:

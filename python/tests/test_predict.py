@@ -8,7 +8,10 @@ import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
+import datasets
 import numpy as np
+import pandas as pd
+import polars as pl
 import pytest
 import torch
 from PIL import Image
@@ -101,3 +104,36 @@ def test_threads_get_their_own_answers(run, photos):
     paths = sorted(photos.glob("*/*"))
     with ThreadPoolExecutor(4) as pool:
         assert list(pool.map(run.predict, paths)) == list(map(run.predict, paths))
+
+
+def data_sets(paths):
+    """Returns these images in each kind of data set. The names of the splits are not in alphabetical order."""
+    table = datasets.Dataset.from_dict({"image": paths, "label": [0] * len(paths)})
+    splits = [
+        datasets.DatasetDict(train=whole.take(2), test=whole.skip(2).remove_columns("label"))
+        for whole in (table, table.cast_column("image", datasets.Image()))
+    ]
+    return [pd.DataFrame({"file": paths}), pl.DataFrame({"file": paths}), *splits]
+
+
+def test_predict_and_embed_take_every_data_set_in_its_order_and_leave_no_copy(run, photos):
+    paths = [os.path.relpath(photos / name) for name in ("red/0.png", "blue/0.png", "green/0.png")]
+    expected, (features, _) = run.predict(paths, top=2), run.embed(paths)
+    for at, data in enumerate(data_sets(paths)):
+        predictions = run.predict(data, top=2)
+        for prediction, other in zip(predictions, expected, strict=True):
+            assert prediction.probabilities == pytest.approx(other.probabilities, abs=1e-4)
+            assert prediction.path == (other.path if at < 3 else None)
+        if at >= 2:
+            np.testing.assert_allclose(run.embed(data)[0], features, atol=1e-4)
+    assert not os.listdir()
+
+
+def test_predict_takes_a_folder_an_archive_and_the_options_of_the_command(run, photos, photo):
+    paths = sorted(map(str, (photos / "red").iterdir()))
+    assert [prediction.path for prediction in run.predict(photos / "red")] == paths
+    assert len(run.predict(shutil.make_archive("photos", "zip", photos) + "/red")) == 12
+    prediction = run.predict(Image.open(photo), workers=1)
+    assert (prediction.label, prediction.path) == (run.predict(photo).label, None)
+    with pytest.raises(ft.DataError, match="image 1 .*missing.png"):
+        run.predict(pd.DataFrame({"path": [photo, "missing.png"]}))

@@ -18,15 +18,17 @@ from . import history, inputs, models
 from .errors import DataError, FinetuneError
 from .history import Callback, Metrics
 from .images import is_single
+from .keywords import EmbedOptions, EvaluateOptions, ExportOptions, PredictOptions, ResumeSettings
 from .predictor import Prediction, Predictor, prediction
 from .process import Command
 from .programs import StrPath, switches
+from .signatures import with_keywords
 from .tables import Usage
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
     from torch.nn import Module
-    from typing_extensions import Self
+    from typing_extensions import Self, Unpack
 
 # The folder beside a run that holds its inputs, because a new run directory has to be empty.
 INPUTS = ".inputs"
@@ -59,33 +61,39 @@ class Run:
         """The names of the classes, labels or targets, in the order of the model's outputs."""
         return list(json.loads(models.metadata(self._weights())["classes"]))
 
-    def resume(self, *, on_epoch: Callback | None = None, verbose: bool = True, **settings: Any) -> Self:
+    @with_keywords(ResumeSettings)
+    def resume(
+        self, *, on_epoch: Callback | None = None, verbose: bool = True, **settings: Unpack[ResumeSettings]
+    ) -> Self:
         """Continues from the last checkpoint, and returns this run. A larger `epochs` continues a finished run."""
         self.close()
         history.follow(self.path, {**self._with_files(settings), "resume": self.path}, on_epoch, verbose)
         return self
 
-    def evaluate(self, data: Any = None, **options: Any) -> dict[str, Any]:
+    @with_keywords(EvaluateOptions)
+    def evaluate(self, data: Any = None, **options: Unpack[EvaluateOptions]) -> dict[str, Any]:
         """Returns the metrics on the validation set or on `data`. `options` are those of `coordinator evaluate`."""
-        options = self._with_files({"data": data, **options, "json": True})
-        return dict(json.loads("\n".join(_output(self._command("evaluate", options)))))
+        given = self._with_files({"data": data, **options, "json": True})
+        return dict(json.loads("\n".join(_output(self._command("evaluate", given)))))
 
-    def export(self, output: StrPath, **options: Any) -> Path:
+    @with_keywords(ExportOptions)
+    def export(self, output: StrPath, **options: Unpack[ExportOptions]) -> Path:
         """Writes the model to an `.onnx`, `.safetensors` or `.html` file, with the options of `coordinator export`."""
         _output(self._command("export", {"output": output, **options}))
         return Path(output)
 
     # `Any` stands for the predictions of the other tasks, so that single-label code needs no `isinstance`.
     @overload
-    def predict(self, images: StrPath, **options: Any) -> Prediction | Any: ...
+    def predict(self, images: StrPath, **options: Unpack[PredictOptions]) -> Prediction | Any: ...
     @overload
     def predict(
-        self, images: list[Any] | tuple[Any, ...] | Iterator[Any], **options: Any
+        self, images: list[Any] | tuple[Any, ...] | Iterator[Any], **options: Unpack[PredictOptions]
     ) -> list[Prediction | Any]: ...
     @overload
-    def predict(self, images: object, **options: Any) -> Any: ...
+    def predict(self, images: object, **options: Unpack[PredictOptions]) -> Any: ...
 
-    def predict(self, images: Any, **options: Any) -> Any:
+    @with_keywords(PredictOptions)
+    def predict(self, images: Any, **options: Unpack[PredictOptions]) -> Any:
         """Returns the prediction for a path, PIL image, array or tensor, and a list of them for several or a data set.
 
         For images, a worker process is kept until the options or the weights change. A data set, and the options that
@@ -104,7 +112,10 @@ class Run:
                 self._predictor, self._loaded = Predictor(arguments), wanted
             return self._predictor.predict([images])[0] if is_one else self._predictor.predict(images)
 
-    def embed(self, images: Any, output: StrPath | None = None, **options: Any) -> tuple[NDArray[Any], list[str]]:
+    @with_keywords(EmbedOptions)
+    def embed(
+        self, images: Any, output: StrPath | None = None, **options: Unpack[EmbedOptions]
+    ) -> tuple[NDArray[Any], list[str]]:
         """Returns the pooled features of a data set or of images, and the path of each row. See `coordinator embed`."""
         import numpy
 

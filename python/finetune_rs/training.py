@@ -14,21 +14,25 @@ from typing import TYPE_CHECKING, Any
 from . import history, inputs, models
 from .console import Console
 from .history import Callback
+from .keywords import TrainSettings
 from .programs import StrPath, flag_value
 from .run import INPUTS, Run
+from .signatures import with_keywords
 from .tables import Usage
 
 if TYPE_CHECKING:
     from torch.nn import Module
+    from typing_extensions import Unpack
 
 
+@with_keywords(TrainSettings)
 def train(
     data: Any = None,
     *,
     model: StrPath | Module | None = None,
     on_epoch: Callback | None = None,
     verbose: bool = True,
-    **settings: Any,
+    **settings: Unpack[TrainSettings],
 ) -> Run:
     """Trains an image model, by default with `recipe="auto"` on all GPUs, and returns the run.
 
@@ -40,17 +44,19 @@ def train(
         verbose: Whether to print the progress and the summary.
         settings: The flags of `coordinator train` with underscores, such as `epochs=5` or `task="regression"`.
     """
-    settings = {key: value for key, value in {"data": data, "model": model, **settings}.items() if value is not None}
+    given: dict[str, Any] = {
+        key: value for key, value in {"data": data, "model": model, **settings}.items() if value is not None
+    }
     module = None if isinstance(model, str | os.PathLike) else model
-    named = _given(settings, "run_dir")
-    directory = Path(named).absolute() if named else _reserve_directory(_is_on(settings, "lr_finder"))
+    named = _given(given, "run_dir")
+    directory = Path(named).absolute() if named else _reserve_directory(_is_on(given, "lr_finder"))
     try:
-        settings = inputs.with_data_files(settings, directory.parent / INPUTS, _usage(settings))
+        given = inputs.with_data_files(given, directory.parent / INPUTS, _usage(given))
         if module is not None:
-            settings = _with_model_file(module, settings, directory.parent / INPUTS, Console(verbose))
-        elif settings.get("pretrained") in (True, False):
-            settings["pretrained"] = "auto" if settings["pretrained"] else "none"
-        history.follow(directory, {**_defaults(settings), **settings, "run_dir": directory}, on_epoch, verbose)
+            given = _with_model_file(module, given, directory.parent / INPUTS, Console(verbose))
+        elif given.get("pretrained") in (True, False):
+            given["pretrained"] = "auto" if given["pretrained"] else "none"
+        history.follow(directory, {**_defaults(given), **given, "run_dir": directory}, on_epoch, verbose)
     finally:
         if not named:
             with contextlib.suppress(OSError):

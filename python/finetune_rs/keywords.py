@@ -1,0 +1,347 @@
+# python/tools/generate_keywords.py generates this file. Do not edit it.
+"""The keywords that stand for the flags of the programs. `None` leaves any of them at its default."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Literal, TypedDict
+
+from .programs import StrPath
+
+
+class Settings(TypedDict, total=False):
+    """The settings of a run."""
+
+    workers: int | Literal["auto"] | None
+    """Number of worker processes, or `auto`. Command-line default: `1`."""
+    no_spawn: bool | None
+    """Start no local workers; wait for --workers workers that you start with `worker --coordinator URL`. Command-line
+    default: `false`."""
+    run_dir: StrPath | None
+    """Run directory to create, for weights, checkpoints, metrics and reports. Command-line default: `runs/TIME`."""
+    seed: int | None
+    """Random seed of the split, the shuffling, the augmentation and the weight initialization. Command-line default:
+    `42`."""
+    validation: Any | None
+    """Validation set: a folder, archive, shards or list of the same kind and with the same classes as --data.
+    Command-line default: a fraction of --data."""
+    task: Literal["single-label", "multi-label", "regression"] | None
+    """What the model predicts for an image: one class, any number of labels, or numbers. Command-line default:
+    single-label."""
+    classes_from: Literal["folders", "leaf-folders", "leaf-paths", "list"] | None
+    """Where the classes come from. Command-line default: detected."""
+    path_column: str | int | None
+    """Column of the list that holds the image paths, by name or by number from 1. Command-line default: detected."""
+    label_column: str | int | Sequence[str | int] | None
+    """Column of the list that holds the labels, by name or by number from 1. Command-line default: detected."""
+    group_column: str | int | None
+    """Column of the list that names each image's group, such as a patient or a video. Command-line default: the column
+    `group`, if there is one."""
+    group_pattern: str | None
+    """Regular expression that finds each image's group in its file name or path, such as '^(patient\\d+)_'.
+    Command-line default: none."""
+    exclude: str | Sequence[str] | None
+    """Leave out the files, folders and labels that match one of these comma-separated patterns, such as
+    '*_mask.png,thumbnails'. Command-line default: none."""
+    image_size: int | None
+    """Input height and width. Command-line default: 224; demo: 64."""
+    resize: Literal["squash", "crop", "letterbox"] | None
+    """How an image is resized to a square of --image-size. Command-line default: `squash`."""
+    exif_orientation: Literal["ignore", "apply"] | None
+    """Whether to apply the EXIF orientation of JPEG, PNG and WebP files. Command-line default: `apply`."""
+    transparency: Literal["auto", "white", "black", "ignore"] | None
+    """The background on which transparent images are composited. Command-line default: `auto`."""
+    bit_depth: Literal["auto", 8, 10, 12, 14, 16] | None
+    """How many bits of the values in a 16-bit image are in use. Command-line default: `auto`."""
+    jpeg_draft: int | None
+    """Decode a large JPEG at 1/2, 1/4 or 1/8 of its size, as long as both sides keep this many pixels, like Pillow's
+    Image.draft. Command-line default: `0`."""
+    mean: str | Sequence[float] | None
+    """Mean that is subtracted from pixels on a scale of 0 to 1, as in torchvision's Normalize. Command-line default:
+    `0.485,0.456,0.406`."""
+    std: str | Sequence[float] | None
+    """Standard deviation by which pixels are then divided. Command-line default: `0.229,0.224,0.225`."""
+    validation_fraction: float | None
+    """Fraction of the images held out for validation, between 0 and 1. Command-line default: `0.2`."""
+    test_fraction: float | None
+    """Fraction of the images held out as a test set, on which the best weights are evaluated once, at the end of the
+    run. Command-line default: `0`."""
+    split: Literal["stratified", "random"] | None
+    """How the validation and test sets are sampled. Command-line default: `stratified`."""
+    limit_per_class: int | None
+    """Use at most K images per class; in data that is already split, K per class and split. Command-line default:
+    all."""
+    strict_data: bool | None
+    """Fail on an image that cannot be decoded, instead of skipping and counting it. Command-line default: `false`."""
+    streaming: Literal["auto", "on", "off"] | None
+    """Whether training starts before the images are decoded. Command-line default: `auto`."""
+    cache_size: int | None
+    """Memory for the decoded images of the local workers, in MiB. Command-line default: half of the free memory."""
+    data_bandwidth: int | None
+    """Total bandwidth for sending images to workers that use `--data coordinator`, in MiB/s. Command-line default:
+    `100`."""
+    recipe: Literal["auto", "probe", "finetune", "transfer", "notebook", "strong", "quick"] | None
+    """A preset of hyperparameters for a new run. Command-line default: transfer for a pretrained ResNet, finetune for
+    other pretrained models, else notebook."""
+    pretrained: StrPath | bool | None
+    """Initial weights: a file, a run, or `none`. Command-line default: auto."""
+    epochs: int | None
+    """Train at most N epochs. Command-line default: 15; recipe transfer: 3; finetune: by model; demo: 5."""
+    max_time: str | Literal["none"] | None
+    """Time limit, such as `90s`, `10m` or `1h30m`. Command-line default: `none`."""
+    patience: int | None
+    """Early stopping: stop after N epochs in a row without a lower validation loss. Command-line default: `3`."""
+    min_delta: float | None
+    """Early stopping: the validation loss counts as improved only if it drops by more than this. Command-line default:
+    `0`."""
+    early_stopping_start: int | None
+    """Early stopping: compare validation losses from epoch N on. Command-line default: `1`."""
+    global_batch: int | None
+    """Batch size summed over workers. Command-line default: 128, or less for few images; most recipes and demo: 32."""
+    batch_size: int | None
+    """Another name for `global_batch`. Batch size summed over workers. Command-line default: 128, or less for few
+    images; most recipes and demo: 32."""
+    layer_lr: float | str | Mapping[str, float] | None
+    """Learning rate, such as 1e-4, or one per parameter group. Command-line default: auto."""
+    lr: float | str | Mapping[str, float] | None
+    """Another name for `layer_lr`. Learning rate, such as 1e-4, or one per parameter group. Command-line default:
+    auto."""
+    layer_decay: float | None
+    """Layer-wise learning rate decay, as timm's --layer-decay: each parameter group's rate is multiplied by this factor
+    once for every group between it and the output; 1 disables it. Command-line default: `1`."""
+    lr_finder: bool | None
+    """Run a learning rate range test instead of training. Command-line default: `false`."""
+    lr_schedule: Literal["constant", "step", "cosine"] | None
+    """Learning rate schedule, as timm's --sched. Command-line default: constant; most recipes and demo: cosine."""
+    lr_interval: Literal["epoch", "step"] | None
+    """How often the warmup and the cosine schedule update the learning rates. Command-line default: `epoch`."""
+    lr_step_epochs: int | None
+    """Epochs between two decays of --lr-schedule step, as StepLR's step_size. Command-line default: `5`."""
+    lr_gamma: float | None
+    """Decay factor of --lr-schedule step, as StepLR's gamma; above 0 and at most 1. Command-line default: `0.1`."""
+    warmup_epochs: int | None
+    """Linear learning rate warmup over the first N epochs. Command-line default: `0`."""
+    head: Literal["random", "fitted", "soft", "probe"] | None
+    """How the classification head is initialized. Command-line default: `random`; `soft` with `transfer`."""
+    refit: bool | None
+    """Fit the linear probe of --head probe once more on the training and the validation images, and save that one, as
+    refit does in scikit-learn's searches. Command-line default: `false`."""
+    augment: Literal["none", "flip", "standard", "randaugment"] | None
+    """Data augmentation of the training images; each level includes the previous ones. Command-line default: `none`."""
+    crop_scale: float | None
+    """Smallest area of a random crop as a fraction of the image, as the lower end of RandomResizedCrop's scale.
+    Command-line default: `0.08`."""
+    affine_degrees: float | None
+    """Largest rotation of a random affine transform, as torchvision's RandomAffine. Command-line default: `0`."""
+    hflip: float | None
+    """Probability of a horizontal flip, as timm's --hflip. Command-line default: `0.5`."""
+    vflip: float | None
+    """Probability of a vertical flip, as timm's --vflip. Command-line default: `0`."""
+    image_size_schedule: str | Sequence[str] | None
+    """Progressive resizing: train the first epochs on smaller images, which is faster. Command-line default: `none`."""
+    random_erasing: float | None
+    """Probability of erasing a random rectangle of a training image, as torchvision's RandomErasing and timm's
+    --reprob. Command-line default: `0`."""
+    mixup: float | None
+    """Mixup alpha, such as 0.2, as timm's --mixup; 0 disables it. Command-line default: `0`."""
+    cutmix: float | None
+    """CutMix alpha, usually 1, as timm's --cutmix; 0 disables it. Command-line default: `0`."""
+    optimizer: Literal["adam", "adamw", "sgd"] | None
+    """The optimizer, as in torch.optim with fused=True. Command-line default: `adam`."""
+    weight_decay: float | None
+    """Weight decay, as in torch.optim: an L2 penalty for adam and sgd, and decoupled weight decay for adamw.
+    Command-line default: `0`."""
+    filter_bias_and_norm: bool | None
+    """Exempt biases, normalization layers, layer scales and embeddings from weight decay, as timm does by default.
+    Command-line default: `false`."""
+    momentum: float | None
+    """Momentum of --optimizer sgd, as in torch.optim.SGD. Command-line default: `0.9`."""
+    nesterov: bool | None
+    """Use Nesterov momentum with --optimizer sgd. Command-line default: `false`."""
+    clip_grad_norm: float | None
+    """Clip the gradients to this global L2 norm, as torch.nn.utils.clip_grad_norm_ and timm's --clip-grad; 0 disables
+    clipping. Command-line default: `0`."""
+    label_smoothing: float | None
+    """Label smoothing of the training loss, as in torch.nn.CrossEntropyLoss. Command-line default: `0`."""
+    class_weights: Literal["none", "balanced"] | None
+    """Class weights of the training loss and of linear probes, as the weight argument of torch.nn.CrossEntropyLoss.
+    Command-line default: `none`."""
+    freeze: str | Sequence[str] | None
+    """Parameter groups to freeze until --unfreeze-epoch, such as `stem,layer1`, as with requires_grad_(False);
+    docs/models.md lists the groups of each model. Command-line default: `none`; `stem,layer1,layer2` with
+    `transfer`."""
+    freeze_batch_norm: bool | None
+    """Also freeze BatchNorm's running statistics, as in eval() mode, in the frozen groups at the start of the network.
+    Command-line default: `false`; `true` with `transfer`."""
+    unfreeze_epoch: int | None
+    """First epoch in which the groups of --freeze are trained; 0 keeps them frozen. Command-line default: `0`."""
+    ema: float | None
+    """Decay of an exponential moving average (EMA) of the weights, such as 0.98, as timm's --model-ema-decay; 0
+    disables it. Command-line default: `0`."""
+    batch_norm: Literal["per-rank", "ghost", "sync", "frozen"] | None
+    """The statistics that BatchNorm uses in training. Command-line default: `per-rank`; `ghost` with `transfer`."""
+    convolution: Literal["auto", "direct", "fused"] | None
+    """The algorithms for convolutions and for inference in fp32 on a CPU. Command-line default: `auto`."""
+    balance: Literal["auto", "off"] | None
+    """Load balancing: how the global batch is divided among the workers. Command-line default: `off`."""
+    micro_batch: int | Literal["auto"] | None
+    """Gradient accumulation: the number of samples per forward and backward pass of a worker. Command-line default:
+    `auto`."""
+    device: Literal["auto", "cpu", "cuda"] | None
+    """Device that the workers compute on; auto uses GPUs if there is one for each worker. Command-line default:
+    `auto`."""
+    precision: Literal["auto", "fp32", "bf16", "fp16"] | None
+    """Precision of the forward and backward passes; auto uses mixed precision where the hardware is faster with it.
+    Command-line default: `auto`."""
+    threads_per_worker: int | None
+    """CPU threads per worker, as in torch.set_num_threads; at most the CPU count of its machine. Command-line default:
+    the workers of a machine share its processors."""
+    worker_binary: StrPath | None
+    """Path of the worker executable. Command-line default: `worker` beside this executable."""
+    collective_timeout: int | None
+    """Timeout of one collective operation such as all-reduce, in seconds, as init_process_group's timeout; must be
+    shorter than --stall-timeout. Command-line default: `20`."""
+    verify_every: int | None
+    """Compare the checksums of all ranks' states every N steps, and replace a rank that differs; 0 compares them only
+    at the end of each epoch. Command-line default: `0`."""
+    min_workers: int | None
+    """Elastic training: end the run if fewer than N workers remain and no replacement joins. Command-line default:
+    `1`."""
+    max_workers: int | None
+    """Elastic training: let workers join a running job, up to N in total. Command-line default: the value of
+    --workers."""
+    spares: int | None
+    """Number of standby workers in addition to --workers. Command-line default: `0`."""
+    start_timeout: int | None
+    """With --no-spawn: seconds to wait for missing workers before training starts. Command-line default: no limit."""
+    rejoin_timeout: int | None
+    """Seconds to wait for the replacement of a lost worker before training continues with fewer workers. Command-line
+    default: `30`."""
+    quarantine: str | None
+    """Refuse workers from a host that lost LOSSES workers within the last SECONDS; `off` disables this. Command-line
+    default: `5:600`."""
+    max_restarts: int | None
+    """Restart a failed local worker at most N times without a completed step in between. Command-line default: `3`."""
+    stall_timeout: int | None
+    """Seconds without progress after which a worker is replaced. Command-line default: `60`."""
+    checkpoint_every: int | str | Literal["epoch"] | None
+    """Extra checkpoints besides the one after each epoch: every N steps (`50`), every N seconds (`30s`), or none
+    (`epoch`). Command-line default: `epoch`."""
+    hold_timeout: int | None
+    """Seconds for which workers keep their state and try to reconnect after losing the coordinator. Command-line
+    default: `60`."""
+    grace: int | None
+    """Grace period: seconds to wait for the final checkpoint after Ctrl-C or SIGTERM. Command-line default: `20`."""
+    listen: str | None
+    """Address on which the coordinator accepts remote workers, as torchrun's --rdzv-endpoint; port 0 picks a free port.
+    Command-line default: `127.0.0.1:0`."""
+    tls_cert: StrPath | None
+    """The coordinator's certificate for mutual TLS, in PEM. Command-line default: none."""
+    tls_key: StrPath | None
+    """Private key of --tls-cert, in PEM. Command-line default: none."""
+    tls_ca: StrPath | None
+    """CA certificates that verify the workers' certificates, in PEM. Command-line default: none."""
+    token_file: StrPath | None
+    """File with a join token of at least 16 bytes that remote workers must send; local workers need none. Command-line
+    default: none."""
+    insecure: bool | None
+    """Let any process that can reach --listen join, without TLS or a token. Command-line default: `false`."""
+    metrics_listen: str | None
+    """Address of the live page, /metrics, /status, /healthz and /readyz. Command-line default: 127.0.0.1:9095, or a
+    free port if that one is taken."""
+    metrics_linger: int | None
+    """Seconds to keep serving the live page and /metrics after the run, so that Prometheus scrapes the final values; at
+    most 15 if the run did not complete. Command-line default: 15 if /metrics was ever read, else 0."""
+    no_tensorboard: bool | None
+    """Do not write TensorBoard event files to the run directory's tensorboard/ folder. Command-line default:
+    `false`."""
+    otlp_endpoint: str | None
+    """OpenTelemetry collector that receives the traces of the coordinator and the workers by OTLP over gRPC, such as
+    http://HOST:4317. Command-line default: none."""
+    log_format: Literal["text", "json"] | None
+    """Format of the logs on stderr; RUST_LOG sets their level. Command-line default: `text`."""
+
+
+class TrainSettings(Settings, total=False):
+    """The keywords of `train`."""
+
+    config: StrPath | None
+    """TOML file with settings."""
+    resume_if_exists: bool | None
+    """Resume the run in --run-dir if it exists, otherwise start it there."""
+
+
+class ResumeSettings(Settings, total=False):
+    """The keywords of `Run.resume`."""
+
+    data: Any | None
+    """Folder with one sub-folder per class, a list, an archive, or shards. Command-line default: data/caltech101 if it
+    exists, else demo."""
+    model: StrPath | None
+    """The architecture, by its name in timm: resnet18, resnet34, resnet50, convnext_tiny, convnext_small,
+    convnext_base, mobilenetv3_large_100, efficientnet_b0, vit_small_patch14_dinov2, vit_base_patch14_dinov2.
+    Command-line default: `resnet18`."""
+
+
+class EvaluateOptions(TypedDict, total=False):
+    """The keywords of `Run.evaluate`."""
+
+    part: Literal["train", "validation", "test", "all"] | None
+    """Split to evaluate, for the run's own data or data with predefined splits. Command-line default: validation; with
+    --data, all images except the training images and copies of them."""
+    report: StrPath | None
+    """Also write an HTML report with per-class metrics, the confusion matrix and the worst mistakes."""
+    force: bool | None
+    """Overwrite the --report file if it exists."""
+    workers: int | None
+    """Number of worker processes to divide the images among. Command-line default: `1`."""
+    device: Literal["auto", "cpu", "cuda"] | None
+    """Device on which the workers run the model. Command-line default: `auto`."""
+    worker_binary: StrPath | None
+    """Path of the worker program. Command-line default: `worker` next to this program."""
+
+
+class ExportOptions(TypedDict, total=False):
+    """The keywords of `Run.export`."""
+
+    format: Literal["onnx", "safetensors", "html"] | None
+    """Output format. Command-line default: from the extension of --output, otherwise onnx."""
+    half: bool | None
+    """Store the weights in fp16, which halves the file size."""
+    raw: bool | None
+    """Export the ONNX model without preprocessing: it takes normalised tensors and returns logits."""
+    force: bool | None
+    """Overwrite the output file if it exists."""
+
+
+class PredictOptions(TypedDict, total=False):
+    """The keywords of `Run.predict`."""
+
+    path_column: str | int | None
+    """Column of a list that holds the image paths, by name or by number from 1. Command-line default: detected."""
+    top: int | None
+    """Number of classes to print per image, most probable first. Command-line default: 5."""
+    uncalibrated: bool | None
+    """Print the plain softmax probabilities, without temperature scaling, and do not mark out-of-distribution images as
+    unknown."""
+    workers: int | None
+    """Number of worker processes to divide the images among. Command-line default: `1`."""
+    device: Literal["auto", "cpu", "cuda"] | None
+    """Device on which the workers run the model. Command-line default: `auto`."""
+    worker_binary: StrPath | None
+    """Path of the worker program. Command-line default: `worker` next to this program."""
+    threads: int | None
+    """Number of CPU threads, for images but not for a data set. Default: all."""
+
+
+class EmbedOptions(TypedDict, total=False):
+    """The keywords of `Run.embed`."""
+
+    path_column: str | int | None
+    """Column of a list that holds the image paths, by name or by number from 1. Command-line default: detected."""
+    force: bool | None
+    """Overwrite the array and its list of paths if they exist."""
+    workers: int | None
+    """Number of worker processes to divide the images among. Command-line default: one per GPU, or 1."""
+    device: Literal["auto", "cpu", "cuda"] | None
+    """Device on which the workers run the model. Command-line default: `auto`."""
+    worker_binary: StrPath | None
+    """Path of the worker program. Command-line default: `worker` next to this program."""

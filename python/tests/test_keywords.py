@@ -1,0 +1,43 @@
+"""The typed keywords follow the flags, and complete in a notebook."""
+
+import runpy
+from pathlib import Path
+
+import jedi
+
+import finetune_rs as ft
+
+GENERATOR = runpy.run_path(str(Path(__file__).parents[1] / "tools/generate_keywords.py"))
+
+
+def test_the_generated_file_is_current():
+    is_current = GENERATOR["TARGET"].read_text(encoding="utf-8") == GENERATOR["generate"]()
+    assert is_current, "run python/tools/generate_keywords.py"
+
+
+def test_a_flag_gets_the_type_of_its_values():
+    page = r"""
+| `--global-batch N`, `--batch-size` | `8` | Batch size. It is global. |
+| `--depth BITS` | | Bits.<br>`auto`: Any.<br>`8`: One byte. |
+| `--micro-batch auto\|N` | | Samples. |
+| `--refit[=BOOL]` | | Refit. |
+| `--half` | | Halve. |
+| `--new THING` | | New. |
+"""
+    keywords = GENERATOR["keywords"](page)
+    assert keywords[0].description == "Batch size. Command-line default: `8`."
+    assert {keyword.name: keyword.annotation for keyword in keywords} == {
+        "global_batch": "int",
+        "batch_size": "int",
+        "depth": 'Literal["auto", 8]',
+        "micro_batch": 'int | Literal["auto"]',
+        "refit": "bool",
+        "half": "bool",
+        "new": "str | float",
+    }
+
+
+def test_a_notebook_completes_the_keywords(run, monkeypatch, tmp_path):
+    monkeypatch.setattr(jedi.settings, "cache_directory", tmp_path)
+    for code, keyword in [("ft.train(batch_s", "batch_size="), ("run.export('model.onnx', hal", "half=")]:
+        assert keyword in [found.name for found in jedi.Interpreter(code, [{"ft": ft, "run": run}]).complete()]

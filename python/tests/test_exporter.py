@@ -2,6 +2,7 @@
 
 import copy
 import json
+import math
 import shutil
 import sys
 from pathlib import Path
@@ -10,6 +11,7 @@ import pytest
 import timm
 import torch
 import zoo
+from support import TINY
 
 import finetune_rs as ft
 from finetune_rs.exporter.backbone import Backbone
@@ -65,6 +67,7 @@ def test_stages_follow_the_modules_and_keep_tied_weights_together():
     assert (architecture["classifier"], architecture["resizable"]) == ("out", False)
 
 
+@pytest.mark.filterwarnings("ignore:the pretrained model has layers")
 def test_one_step_of_training_makes_weights_count_as_pretrained():
     module = zoo.Residual()
     torch.nn.init.normal_(module.stem[1].weight, 1, 0.02)
@@ -99,6 +102,33 @@ def test_the_classifier_is_found_behind_the_usual_endings(ending, classes, name)
 def test_an_autocast_region_is_dropped_with_a_warning():
     with pytest.warns(UserWarning, match="torch.autocast regions are ignored.*--precision fp32"):
         ft.export_model(zoo.around(torch.autocast("cuda", enabled=False)(torch.tanh)), FILE, image_size=zoo.SIZE)
+
+
+def assigned(x):
+    x = x * 2
+    x[x < 0] = 0
+    x[x.mean((2, 3)) > 0.3] = 2.5
+    x[:, 0][x[:, 1] > 1] = -1
+    return x
+
+
+def with_dtypes(x):
+    lowest, (values, indices) = torch.finfo(x.dtype).min, x.topk(2, 3)
+    masked = [x.masked_fill(x > 1, lowest), torch.where(x > 1, lowest, x), x.clamp(min=lowest)]
+    masked.append(x.where(x < 1, torch.full_like(x, lowest)))
+    return sum(of.softmax(3) for of in masked) * x + torch.zeros(x.shape, dtype=x.dtype).scatter(3, indices, values)
+
+
+def test_a_number_that_is_assigned_through_a_mask_needs_no_index():
+    ft.export_model(zoo.around(assigned), FILE, image_size=8)
+    assert "index_put" not in metadata(FILE)["architecture"]
+
+
+@pytest.mark.parametrize("precision", ["bf16", "fp16"])
+def test_code_that_reads_a_dtype_trains_in_mixed_precision(photos, precision):
+    module = zoo.around(lambda x: assigned(with_dtypes(x)))
+    run = ft.train(photos, **TINY | {"model": module, "precision": precision, "batch_size": 16})
+    assert math.isfinite(run.history[0]["train_loss"])
 
 
 def test_an_infinite_buffer_is_refused_because_no_worker_would_load_it():

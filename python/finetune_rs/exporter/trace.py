@@ -1,5 +1,6 @@
 """Traces a backbone with `torch.export`, and lowers the result to operators without side effects."""
 
+import math
 import operator
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -26,6 +27,11 @@ EQUIVALENTS = {
     "new_empty.default": "new_zeros.default",
 }
 SCATTERS = {"aten.slice.Tensor": "slice_scatter.default", "aten.select.int": "select_scatter.default"}
+# The operators that convert a number to the dtype of a tensor, and fail if it does not fit.
+FILLS = ("clamp", "clip", "constant_pad_nd", "fill", "full_like", "masked_fill", "new_full", "pad", "scatter", "where")
+FP16_MAX = torch.finfo(torch.float16).max
+# The position of the values that an operator writes into its first argument, which must have the same dtype.
+SOURCES = {"scatter.src": 3, "index_put.default": 2}
 
 
 @dataclass(frozen=True)
@@ -143,10 +149,35 @@ class Lowering:
             name = "instance_norm.default"
         if name == "copy.default":
             name, args = "expand_as.default", [self.add("type_as.default", [args[1], args[0]], node), args[0]]
-        result = self.add(name, args, node)
+        if name == "index_put.default" and (fill := self.as_masked_fill(args, node)):
+            name, args = "masked_fill.Scalar", fill
+        result = self.add(name, self.for_mixed_precision(name, args, node), node)
         if mutates:
             self.overwrite(node.args[0], result)
         return result
+
+    def as_masked_fill(self, args: list[Any], node: Any) -> list[Any] | None:
+        """Returns the arguments of `masked_fill` for `x[mask] = number`, which on a GPU would wait for the host."""
+        target, (mask, *others), value, accumulates = args
+        index, is_literal = node.args[1][0], "lift_fresh_copy" in str(node.args[2].target)
+        if others or accumulates or index.meta["val"].dtype != torch.bool:
+            return None
+        if not is_literal or value.dim() or value.isnan():
+            return None
+        # An index selects along the first dimensions, whereas a mask is aligned with the last ones.
+        for _ in range(len(shape(node)) - len(shape(index))):
+            mask = self.add("unsqueeze.default", [mask, -1], index)
+        return [target, mask, value.item()]
+
+    def for_mixed_precision(self, name: str, args: list[Any], node: Any) -> list[Any]:
+        """Adds the casts that an operator needs under autocast, as tracing has fixed each `x.dtype` to float32."""
+        if at := SOURCES.get(name):
+            return [*args[:at], self.add("type_as.default", [args[at], args[0]], node), *args[at + 1 :]]
+        is_large = any(isinstance(of, (int, float)) and FP16_MAX < abs(of) < math.inf for of in args)
+        at = {"where.ScalarSelf": 2, "where.ScalarOther": 1}.get(name, 0)
+        if is_large and name.startswith(FILLS) and name != "where.Scalar" and node.meta["val"].dtype == torch.float32:
+            return [*args[:at], self.add("to.dtype", [args[at], torch.float32, False, False], node), *args[at + 1 :]]
+        return args
 
     def overwrite(self, target: Any, value: Result) -> None:
         """Makes `value` the new value of `target`, and updates the tensors of which `target` is a slice."""

@@ -2,6 +2,7 @@
 
 import json
 
+import numpy as np
 import pytest
 import timm
 import torch
@@ -14,6 +15,7 @@ from wrappers import Wrapper
 import finetune_rs as ft
 from finetune_rs.exporter.backbone import plain_copy
 from finetune_rs.exporter.normalization import IMAGENET_MEAN, IMAGENET_STD, find_normalization
+from finetune_rs.exporter.processor import follow_processor
 from finetune_rs.models import metadata
 
 HALF, UNIT, BYTES, DEFAULT = ((0.5,) * 3, (0.5,) * 3), ((0,) * 3, (1,) * 3), ((0,) * 3, (1 / 255,) * 3), (None, None)
@@ -79,3 +81,29 @@ def test_an_unclear_input_gets_a_warning_until_the_values_are_given():
     assert "mean" not in metadata("model.safetensors")
     ft.export_model(module, "model.safetensors", image_size=8, mean=[0.25] * 3, std=[1] * 3)
     assert json.loads(metadata("model.safetensors")["mean"]) == [0.25] * 3
+
+
+def processor_of(transform):
+    """Returns a function that is called like an image processor of transformers."""
+
+    def process(images, return_tensors):
+        return {"pixel_values": transform(torch.tensor(np.stack(images)).permute(0, 3, 1, 2) / 255)}
+
+    return process
+
+
+@pytest.mark.parametrize(
+    "transform",
+    [IMAGENET, lambda x: x * 255, lambda x: Normalize(0, IMAGENET_STD)(IMAGENET(x)), lambda x: IMAGENET(x.flip(1))],
+)
+def test_a_model_of_transformers_gets_the_pixels_of_its_processor(transform):
+    module, pixels = nn.Identity(), torch.rand(2, 3, 4, 4)
+    mean, std = follow_processor(module, processor_of(transform))
+    torch.testing.assert_close(module(Normalize(mean, std)(pixels)), transform(pixels), rtol=1e-3, atol=1e-3)
+    assert transform is not IMAGENET or (mean, std) == (list(IMAGENET_MEAN), list(IMAGENET_STD))
+
+
+@pytest.mark.parametrize("transform", [torch.sqrt, lambda x: x.mean(1, keepdim=True).expand_as(x)])
+def test_a_processor_that_does_more_than_normalize_is_refused(transform):
+    with pytest.raises(ft.ExportError, match="image processor"):
+        follow_processor(nn.Identity(), processor_of(transform))

@@ -9,6 +9,7 @@ import sys
 from typing import Any
 
 from . import save
+from .processor import follow_processor
 
 # A module, and the keywords for `save`.
 Created = tuple[Any, dict[str, Any]]
@@ -46,7 +47,7 @@ def from_hub(name: str, size: int | None, pretrained: bool) -> Created:
     module = kind.from_pretrained(name, **safe) if pretrained else kind.from_config(config, **safe)
     processor = library.AutoImageProcessor.from_pretrained(name, **safe)
     sizes = dict(processor.crop_size if getattr(processor, "do_center_crop", False) else processor.size)
-    mean, std = (processor.image_mean, processor.image_std) if processor.do_normalize else ([0] * 3, [1] * 3)
+    mean, std = follow_processor(module, processor)
     return module, {"image_size": size or sizes.get("height") or sizes.get("shortest_edge"), "mean": mean, "std": std}
 
 

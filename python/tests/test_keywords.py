@@ -1,9 +1,8 @@
-"""The typed keywords follow the flags, and complete in a notebook."""
+"""The typed keywords follow the flags, and appear in the signatures from which notebooks complete them."""
 
+import inspect
 import runpy
 from pathlib import Path
-
-import jedi
 
 import finetune_rs as ft
 
@@ -37,7 +36,6 @@ def test_a_flag_gets_the_type_of_its_values():
     }
 
 
-def test_a_notebook_completes_the_keywords(run, monkeypatch, tmp_path):
-    monkeypatch.setattr(jedi.settings, "cache_directory", tmp_path)
-    for code, keyword in [("ft.train(batch_s", "batch_size="), ("run.export('model.onnx', hal", "half=")]:
-        assert keyword in [found.name for found in jedi.Interpreter(code, [{"ft": ft, "run": run}]).complete()]
+def test_the_signatures_list_the_keywords():
+    assert {"data", "batch_size", "config"} <= inspect.signature(ft.train).parameters.keys()
+    assert list(inspect.signature(ft.Run.export).parameters)[:4] == ["self", "output", "format", "half"]

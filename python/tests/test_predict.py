@@ -116,6 +116,7 @@ def data_sets(paths):
     return [pd.DataFrame({"file": paths}), pl.DataFrame({"file": paths}), *splits]
 
 
+@pytest.mark.filterwarnings("ignore:converting parquet")
 def test_predict_and_embed_take_every_data_set_in_its_order_and_leave_no_copy(run, photos):
     paths = [os.path.relpath(photos / name) for name in ("red/0.png", "blue/0.png", "green/0.png")]
     expected, (features, _) = run.predict(paths, top=2), run.embed(paths)

@@ -85,6 +85,24 @@ def test_a_copy_that_skips_code_warns_and_can_be_saved_and_trained_again(images)
     torch.testing.assert_close(again(images), second(model.body(images)))
 
 
+@pytest.mark.filterwarnings("ignore:Using `torch.compile", "ignore:Dynamo does not know")
+def test_a_compiled_module_is_observed_without_compiling_it(images):
+    graphs, net, head = [], Net(1, lambda logits: logits.exp()).eval(), nn.Linear(FEATURES, 1)
+    module = torch.compile(net, backend=lambda graph, _: graphs.append(graph) or graph)
+    ft.export_model(module, "model.safetensors", image_size=SIZE)
+    metadata, tensors = restore.read("model.safetensors")
+    model = restored(module, json.loads(metadata["architecture"]), tensors, head, "regression")
+    assert not graphs
+    torch.testing.assert_close(model(images), head(net.body(images)))
+
+
+def test_a_module_that_standardizes_each_image_keeps_its_layers(images):
+    net, head = Net(1, nn.Sigmoid()).eval(), nn.Linear(FEATURES, 1)
+    module = wrappers.Wrapper(net, zoo.Apply(lambda x: x / x.std((1, 2, 3), keepdim=True)))
+    model = restored(module, *without_tracing(module, images), head, "regression")
+    torch.testing.assert_close(model.net(images), head(net.body(images)))
+
+
 def test_a_run_that_put_its_head_above_an_ending_keeps_it_there(images):
     module, head = Net(2, nn.Softplus()).eval(), nn.Linear(2, 3)
     model = restored(module, {"classifier": "head", "features": 2}, module.state_dict(), head, "single-label")

@@ -85,6 +85,12 @@ def test_the_convolutional_classifier_of_timm_is_found_in_a_wrapper(images):
     assert_finds(Wrapper(net), images, net.forward_head(net.forward_features(images), pre_logits=True))
 
 
+def test_a_timm_model_without_its_head_gives_its_feature_map(images):
+    net = timm.create_model("test_convnext").eval()
+    net.head = nn.Identity()
+    assert_finds(Wrapper(net), images, pooled(net(images)))
+
+
 def test_a_head_on_predictions_gets_a_warning_that_names_the_remedy(images):
     net = Net(1, nn.Identity())
     net.fc = Heads(nn.Sequential(nn.Linear(FEATURES, 12), nn.Tanh(), nn.Linear(12, 1)) for _ in range(2))

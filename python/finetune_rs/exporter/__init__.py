@@ -23,6 +23,7 @@ from torch.utils.flop_counter import FlopCounterMode
 
 from ..errors import ExportError
 from .backbone import Backbone, plain_copy
+from .calls import eagerly
 from .cut import Findings, examine
 from .normalization import Normalization, find_normalization
 from .stages import Writer, stored
@@ -49,7 +50,7 @@ def save(
     defaults = getattr(module, "pretrained_cfg", {})
     own_size = getattr(getattr(module, "patch_embed", None), "img_size", None)
     size = image_size or (own_size if isinstance(own_size, tuple) else defaults.get("input_size", [224]))[-1]
-    with torch.random.fork_rng(devices=[]), torch.enable_grad(), quiet():
+    with torch.random.fork_rng(devices=[]), torch.enable_grad(), eagerly(), quiet():
         torch.default_generator.manual_seed(0)
         images = torch.randn(2, 3, size, size)
         findings, normalization = observe(module, images, classifier, pretrained)

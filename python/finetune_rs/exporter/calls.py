@@ -1,6 +1,7 @@
 """Observes a module's forward pass: which layers it calls, and what it returns."""
 
 import contextlib
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -29,6 +30,12 @@ class Call:
     def is_within(self, name: str) -> bool:
         """Returns whether the layer is the submodule `name`, or a part of it."""
         return not name or f"{self.name}.".startswith(f"{name}.")
+
+
+def eagerly() -> contextlib.AbstractContextManager[object]:
+    """Suspends `torch.compile`, whose code ignores hooks that are added later."""
+    # Nothing is compiled before this import, which takes seconds.
+    return torch.compiler.set_stance("force_eager") if "torch._dynamo" in sys.modules else contextlib.nullcontext()
 
 
 @torch.no_grad()

@@ -149,10 +149,16 @@ def before_other_classifier(module: nn.Module, images: Tensor, calls: list[Call]
 
 def timm_classifiers(module: nn.Module) -> set[nn.Module]:
     """Returns the layers of the classifiers of all timm models in `module`."""
+    layers: set[nn.Module] = set()
     models: list[Any] = [model for model in module.modules() if hasattr(model, "pretrained_cfg")]
-    declared = [model.get_classifier() for model in models if hasattr(model, "get_classifier")]
-    heads = [head for found in declared for head in (found if isinstance(found, tuple) else [found])]
-    return {layer for head in heads if isinstance(head, nn.Module) for layer in head.modules()}
+    for model in models:
+        # The method is missing with `features_only`, and fails if the whole head has been replaced.
+        with contextlib.suppress(AttributeError):
+            found = model.get_classifier()
+            layers.update(
+                layer for head in (found if isinstance(found, tuple) else [found]) for layer in head.modules()
+            )
+    return layers
 
 
 def at_output(module: nn.Module, calls: list[Call], output: Any) -> Cut:

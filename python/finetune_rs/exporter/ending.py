@@ -53,7 +53,7 @@ class Bypass:
 @torch.no_grad()
 def with_head(module: nn.Module, name: str, head: nn.Linear, task: str, size: int) -> nn.Module | None:
     """Returns a copy of `module` with `head` as its layer `name`, or `None` if its code needs the old layer."""
-    module, images = plain_copy(module), torch.zeros(len(SCALES), 3, size, size)
+    module, images = plain_copy(module), torch.rand(len(SCALES), 3, size, size, generator=torch.Generator())
     old = module.get_submodule(name)
     key, followers = dependents(module, old, images)
     replace(module, old, head)
@@ -71,7 +71,7 @@ def with_head(module: nn.Module, name: str, head: nn.Linear, task: str, size: in
     warnings.warn(
         f"the module's code changes the output of `{name}`, which was trained without that; the copy skips it with "
         "forward hooks, so use the copy itself rather than its state dict",
-        stacklevel=5,
+        stacklevel=6,
     )
     return module
 

@@ -11,6 +11,7 @@ from torch import Tensor, nn
 
 from ..errors import ExportError
 from .backbone import Backbone, pooled
+from .calls import eagerly
 from .cut import Cut
 from .ending import with_head
 from .interpreter import Rebuilt
@@ -48,5 +49,6 @@ def load(weights_path: str | os.PathLike[str], module: nn.Module | None = None) 
     head = nn.Linear(architecture["features"], len(state["bias"]))
     head.load_state_dict(state)
     task = metadata.get("task", "single-label")
-    trained = with_head(backbone.module, name, copy.deepcopy(head), task, size) if cut.is_replaced else None
+    with eagerly():
+        trained = with_head(backbone.module, name, copy.deepcopy(head), task, size) if cut.is_replaced else None
     return (Classifier(backbone, head) if trained is None else trained).eval()

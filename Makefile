@@ -99,7 +99,7 @@ DOCS_STAMP := $(DOCS)/installed.stamp
 
 .PHONY: docs
 docs: $(DOCS_STAMP) ## Build the manual as a site in target/site; a broken link is an error
-	$(DOCS)/bin/mkdocs build --strict -f docs/mkdocs.yml -d $(abspath $(TARGET))/site
+	$(DOCS)/bin/python docs/build.py $(TARGET)/site
 
 # A retry can hide a race, and the release profile lets integers wrap around. NEXTEST_RETRIES takes precedence over
 # .config/nextest.toml.

@@ -35,5 +35,5 @@ dist-test: ## Install target/dist in bare Debian systems and by pip, and train (
 
 # WAYS="wheel" etc. selects some; source and cargo compile everything.
 .PHONY: install-test
-install-test: ## Install in each way that docs/installation.md names, without a checkout, and train (WAYS=)
+install-test: ## Install in each way that docs/getting-started/installation.md names, without a checkout, and train (WAYS=)
 	deploy/dist/install-test $(DIST) $(or $(WAYS),script wheel source cargo)

@@ -17,7 +17,7 @@ import finetune_rs as ft
 from finetune_rs.exporter.backbone import Backbone
 from finetune_rs.models import metadata
 
-sys.path.append(str(Path(__file__).parents[2] / "tests/own-models"))
+sys.path.append(str(Path(__file__).parents[2] / "benchmarks/own-models"))
 from parity import compare
 
 FILE = Path("model.safetensors")

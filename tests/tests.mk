@@ -39,11 +39,12 @@ cargo-deny: ## Install cargo-deny below target/, unless it is installed already
 	    micromamba create --yes --quiet --prefix $(TARGET)/tools --channel conda-forge cargo-deny=$(CARGO_DENY); \
 	else cargo install --debug --locked --root $(TARGET)/tools cargo-deny@$(CARGO_DENY); fi
 
-PYTHON_TYPED := python/finetune_rs benchmarks/own-models benchmarks/speed/predict.py
+PYTHON_TYPED := python/finetune_rs python/tools benchmarks/own-models benchmarks/speed/predict.py
 
 .PHONY: python-lint
 python-lint: $(if $(PYTHON),,$(PYTHON_STAMP)) ## Lint and type-check the Python package (PYTHON=)
 	$(WITH_PACKAGE) -m ruff check --no-cache $(PYTHON_TYPED) python/tests
+	$(WITH_PACKAGE) -m ruff format --no-cache --check python
 	MYPYPATH=tests $(WITH_PACKAGE) -m mypy --config-file python/pyproject.toml --cache-dir $(PYTHON_TEST)/mypy $(PYTHON_TYPED)
 
 ##@ Tests of results

@@ -37,6 +37,15 @@ class Residual(nn.Module):
         return features + self.branch(features)
 
 
+class Scale(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.weight = nn.Parameter(torch.tensor(1.0))
+
+    def forward(self, features):
+        return features * self.weight
+
+
 def channels_last(x):
     return x.permute(0, 2, 3, 1)
 
@@ -57,6 +66,8 @@ def assert_finds(module, images, expected):
         lambda: [Apply(lambda x: {"map": channels_last(x)})],
         lambda: [Apply(lambda x: channels_last(x).flatten(1, 2))],
         lambda: [nn.Flatten(2)],
+        lambda: [nn.Flatten(2), Scale()],
+        lambda: [Apply(pooled), Scale(), nn.Linear(FEATURES, 2)],
         lambda: [nn.Conv2d(FEATURES, 2, 1), nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Softmax(1)],
         lambda: [Apply(channels_last), nn.Linear(FEATURES, 2), Apply(lambda x: x.mean((1, 2)))],
         lambda: [Apply(pooled), Heads([nn.Linear(FEATURES, 1), nn.Linear(FEATURES, 2)])],

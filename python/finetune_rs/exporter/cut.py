@@ -166,7 +166,7 @@ def at_output(module: nn.Module, calls: list[Call], output: Any) -> Cut:
     shape = main_output(output).shape
     if len(shape) < 3:
         return Cut()
-    width = len(weight_of(calls[-1])) if calls else 0
+    width = next(reversed(widths(calls)), 0)
     if len(shape) == 4 and (shape[1] == shape[2]) != (shape[2] == shape[3]):
         # The images are square, and so is their map.
         are_channels_last = shape[1] == shape[2]
@@ -213,6 +213,11 @@ def weight_of(call: Call) -> Tensor:
     return call.layer.weight
 
 
+def widths(calls: list[Call]) -> list[int]:
+    """Returns the number of output channels of each layer, except of those whose weight is a scalar."""
+    return [len(weight) for weight in map(weight_of, calls) if weight.dim()]
+
+
 def about_new_layers(calls: list[Call]) -> list[str]:
     """Warns about untrained layers among pretrained ones."""
     new = [
@@ -230,7 +235,7 @@ def about_new_layers(calls: list[Call]) -> list[str]:
 
 
 def about_few_features(calls: list[Call], features: int) -> list[str]:
-    widest = max((len(weight_of(call)) for call in calls), default=0)
+    widest = max(widths(calls), default=0)
     if features >= FEW_FEATURES or widest <= 2 * features:
         return []
     warning = (

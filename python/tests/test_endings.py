@@ -63,7 +63,7 @@ def test_every_ending_in_every_wrapper_gives_the_output_of_the_head(images, endi
 
 
 @pytest.mark.parametrize(("ending", "wrapper"), list(zip(list(ENDINGS)[5::2], WRAPPERS)))
-def test_the_exported_graph_agrees_with_the_copy(images, ending, wrapper):
+def test_the_exported_graph_leaves_out_the_ending(images, ending, wrapper):
     net = Net(*copy.deepcopy(ENDINGS[ending])).eval()
     module, head = WRAPPERS[wrapper][0](net), nn.Linear(FEATURES, 2)
     ft.export_model(module, "model.safetensors", image_size=SIZE)
@@ -107,6 +107,16 @@ def test_a_run_that_put_its_head_above_an_ending_keeps_it_there(images):
     module, head = Net(2, nn.Softplus()).eval(), nn.Linear(2, 3)
     model = restored(module, {"classifier": "head", "features": 2}, module.state_dict(), head, "single-label")
     torch.testing.assert_close(model(images), head(module(images)))
+
+
+def test_a_wrapper_loads_from_a_pickle_without_a_cut(images):
+    module = wrappers.body().eval()
+    model = restored(module, *without_tracing(module, images), nn.Linear(FEATURES, 2), "single-label")
+    expected = model(images)
+    del model.backbone.cut
+    stored = pickle.dumps(model, protocol=2).replace(b"exporter.restore\nClassifier", b"exporter\nClassifier")
+    assert b"finetune_rs.exporter\nClassifier" in stored
+    torch.testing.assert_close(pickle.loads(stored)(images), expected)
 
 
 @pytest.mark.filterwarnings("ignore:the layers from")

@@ -26,9 +26,13 @@ from .backbone import Backbone, plain_copy
 from .calls import eagerly
 from .cut import Findings, examine
 from .normalization import Normalization, find_normalization
+from .restore import Classifier, load, read
 from .stages import Writer, stored
 from .trace import Node, as_evaluated, trace
 from .verify import Reference
+
+# Pickles of `torch_model()` may name `Classifier` as a member of this package.
+__all__ = ["Classifier", "load", "quiet", "read", "save"]
 
 File = str | os.PathLike[str]
 # The coordinator reads files of up to 1 GiB.

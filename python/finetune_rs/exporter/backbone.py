@@ -10,6 +10,9 @@ from .cut import Cut, examine, remove_classifier
 class Backbone(nn.Module):
     """A copy of a module that returns the features at `cut`. Without one, `images` serve to find them."""
 
+    # A pickle that has no cut is that of a module whose output is the features.
+    cut = Cut()
+
     def __init__(self, module: nn.Module, images: Tensor, cut: Cut | None = None) -> None:
         super().__init__()
         self.module = plain_copy(module)

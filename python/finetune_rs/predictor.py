@@ -21,13 +21,7 @@ _BATCH_SIZE = 32
 
 
 @dataclass(frozen=True)
-class _OfImage:
-    path: str | None = field(default=None, kw_only=True, compare=False, repr=False)
-    """The file of the image, or `None` if it was in memory."""
-
-
-@dataclass(frozen=True)
-class Prediction(_OfImage):
+class Prediction:
     """The result of a single-label model for one image."""
 
     label: str
@@ -36,22 +30,28 @@ class Prediction(_OfImage):
     """The probabilities of the top classes, in descending order."""
     unknown: bool | None
     """Whether the image is out-of-distribution, or `None` if that was not checked."""
+    path: str | None = field(default=None, kw_only=True, compare=False, repr=False)
+    """The file of the image, or `None` if it was in memory."""
 
 
 @dataclass(frozen=True)
-class MultiLabelPrediction(_OfImage):
+class MultiLabelPrediction:
     """The labels that reach their thresholds, the most probable first, and the probabilities of all labels."""
 
     labels: list[str]
     probabilities: dict[str, float]
+    path: str | None = field(default=None, kw_only=True, compare=False, repr=False)
+    """The file of the image, or `None` if it was in memory."""
 
 
 @dataclass(frozen=True)
-class RegressionPrediction(_OfImage):
+class RegressionPrediction:
     """The value of each target, and its 90 % prediction interval if the run has one."""
 
     values: dict[str, float]
     intervals: dict[str, tuple[float, float] | None]
+    path: str | None = field(default=None, kw_only=True, compare=False, repr=False)
+    """The file of the image, or `None` if it was in memory."""
 
 
 def prediction(answer: dict[str, Any], number: int, temporary: str | None) -> object:

@@ -1,5 +1,6 @@
 """Predictions, and the worker process that makes them."""
 
+import dataclasses
 import json
 import os
 import pickle
@@ -138,3 +139,15 @@ def test_predict_takes_a_folder_an_archive_and_the_options_of_the_command(run, p
     assert (prediction.label, prediction.path) == (run.predict(photo).label, None)
     with pytest.raises(ft.DataError, match="image 1 .*missing.png"):
         run.predict(pd.DataFrame({"path": [photo, "missing.png"]}))
+
+
+@pytest.mark.parametrize(
+    ("kind", "fields"),
+    [
+        (ft.Prediction, ("red", {"red": 1.0}, False)),
+        (ft.MultiLabelPrediction, (["red"], {"red": 1.0})),
+        (ft.RegressionPrediction, ({"age": 3.0}, {"age": None})),
+    ],
+)
+def test_the_path_is_the_last_field_of_a_prediction(kind, fields):
+    assert dataclasses.astuple(kind(*fields, path="1.png")) == (*fields, "1.png")

@@ -21,9 +21,9 @@ from .images import is_single
 from .keywords import EmbedOptions, EvaluateOptions, ExportOptions, PredictOptions, ResumeSettings
 from .predictor import Prediction, Predictor, prediction
 from .process import Command
-from .programs import StrPath, switches
+from .programs import StrPath, configured, switches
 from .signatures import with_keywords
-from .tables import Usage
+from .tables import COLUMN_SETTINGS, Usage
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
@@ -151,9 +151,8 @@ class Run:
         task = models.metadata(self.path / "best.safetensors").get("task", "single-label")
         labels = self.path / "labels.txt"
         has_decimals = labels.is_file() and re.search(rb"^-?\d+\.0$", labels.read_bytes(), re.MULTILINE) is not None
-        return inputs.with_data_files(
-            settings, self.path.parent / INPUTS, Usage(task, has_decimal_classes=has_decimals)
-        )
+        named = ",".join(configured(self.path / "config.toml", key) for key in COLUMN_SETTINGS)
+        return inputs.with_data_files(settings, self.path.parent / INPUTS, Usage(task, named.split(","), has_decimals))
 
     def _predict_with_command(self, images: Any, options: Mapping[str, Any]) -> list[object]:
         with inputs.image_source(images, options.get("path_column")) as (source, variables):

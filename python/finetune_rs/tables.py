@@ -17,6 +17,7 @@ from .errors import DataError
 Column = tuple[Any, Sequence[Any]]
 # A column holds paths if one of about this many cells names a file.
 SAMPLE_SIZE = 1000
+COLUMN_SETTINGS = ("path_column", "label_column", "group_column")
 
 
 @dataclass(frozen=True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import re
 import time
 from functools import partial
 from pathlib import Path
@@ -15,10 +14,10 @@ from . import history, inputs, models
 from .console import Console
 from .history import Callback
 from .keywords import TrainSettings
-from .programs import StrPath, flag_value
+from .programs import StrPath, configured, flag_value
 from .run import INPUTS, Run
 from .signatures import with_keywords
-from .tables import Usage
+from .tables import COLUMN_SETTINGS, Usage
 
 if TYPE_CHECKING:
     from torch.nn import Module
@@ -67,7 +66,7 @@ def train(
 
 
 def _usage(settings: dict[str, Any]) -> Usage:
-    named = ",".join(_given(settings, f"{role}_column") for role in ("path", "label", "group"))
+    named = ",".join(_given(settings, key) for key in COLUMN_SETTINGS)
     return Usage(_given(settings, "task") or "single-label", named.split(","))
 
 
@@ -89,10 +88,7 @@ def _given(settings: dict[str, Any], key: str) -> str:
     """Returns a setting from the keywords, the environment or the configuration file, or an empty string."""
     value = settings.get(key, os.environ.get(f"FINETUNE_{key.upper()}", ""))
     if value == "" and key != "config" and os.path.isfile(file := _given(settings, "config")):
-        # Python 3.10 has no TOML parser, and the file is flat.
-        pattern = rf"""^\s*["']?{key.replace("_", "[-_]")}["']?\s*=\s*(?:"(.*?)"|'(.*?)'|([^\s#]+))"""
-        found = re.search(pattern, Path(file).read_text(encoding="utf-8-sig", errors="replace"), re.MULTILINE)
-        return "".join(found.groups("")) if found else ""
+        return configured(file, key)
     return flag_value(value)
 
 

@@ -98,6 +98,15 @@ def test_an_index_of_ids_is_a_column_only_if_it_is_needed(files):
     assert written(frame[["path"]])[0] == ["path", "age"]
 
 
+@pytest.mark.filterwarnings("ignore:ignored columns")
+def test_a_run_finds_its_target_in_an_index_again(photos):
+    ages = pd.Index(np.linspace(20, 40, 36), name="age")
+    frame = pd.DataFrame({"path": sorted(photos.glob("*/*")), "size": range(36)}, ages)
+    run = ft.train(frame, task="regression", label_column="age", **TINY)
+    assert len(run.resume(data=frame, epochs=2).history) == 2
+    assert run.evaluate(frame, part="all") == run.evaluate(part="all")
+
+
 @pytest.mark.parametrize("dtype", ["float64", "float32", "Float64", "Int64", "double[pyarrow]", "category", "object"])
 def test_a_missing_value_does_not_rename_integer_classes(files, dtype):
     frame = pd.DataFrame({"path": files, "label": [0, None, 10], "size": [1, 1.5, None]}).astype({"label": dtype})

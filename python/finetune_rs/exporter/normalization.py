@@ -34,7 +34,7 @@ def find_normalization(module: nn.Module, size: int) -> Normalization:
         if (config := timm_config(model)) and (first := next((of for of in calls if of.is_within(name)), None)):
             found[name] = for_timm_model(name, config, first)
     if not found:
-        return own_normalization(calls[0]) or Normalization() if calls else Normalization()
+        return (own_normalization(calls[0]) if calls else None) or Normalization()
     first_found = next(iter(found.values()))
     if all((other.mean, other.std) == (first_found.mean, first_found.std) for other in found.values()):
         return first_found

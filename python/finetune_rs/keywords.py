@@ -166,7 +166,7 @@ class Settings(TypedDict, total=False):
     Command-line default: `none`."""
     freeze: str | Sequence[str] | None
     """Parameter groups to freeze until --unfreeze-epoch, such as `stem,layer1`, as with requires_grad_(False);
-    docs/models.md lists the groups of each model. Command-line default: `none`; `stem,layer1,layer2` with
+    docs/reference/models.md lists the groups of each model. Command-line default: `none`; `stem,layer1,layer2` with
     `transfer`."""
     freeze_batch_norm: bool | None
     """Also freeze BatchNorm's running statistics, as in eval() mode, in the frozen groups at the start of the network.

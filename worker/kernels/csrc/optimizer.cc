@@ -45,6 +45,12 @@ void check_memory_order(size_t i, const at::Tensor& param, const at::Tensor& sta
       state.strides());
 }
 
+// Returns a contiguous view of a dense CPU tensor, in the order of its memory. libtorch's fused CPU kernels copy each
+// gradient that is not contiguous, although they never read the copy.
+at::Tensor flat(const at::Tensor& tensor) {
+  return tensor.is_cpu() && !tensor.is_contiguous() ? tensor.as_strided({tensor.numel()}, {1}) : tensor;
+}
+
 std::vector<at::Tensor> grads_of(at::Tensor** tensors, size_t count) {
   std::vector<at::Tensor> grads;
   grads.reserve(count);
@@ -155,10 +161,10 @@ Status kernels_adam_step(
       TORCH_CHECK(
           steps[i]->numel() == 1 && steps[i]->scalar_type() == at::kFloat,
           "the step count of parameter ", i, " must be one float");
-      p.push_back(*params[i]);
-      g.push_back(grad);
-      m.push_back(*exp_avgs[i]);
-      v.push_back(*exp_avg_sqs[i]);
+      p.push_back(flat(*params[i]));
+      g.push_back(flat(grad));
+      m.push_back(flat(*exp_avgs[i]));
+      v.push_back(flat(*exp_avg_sqs[i]));
       t.push_back(*steps[i]);
     }
     if (p.empty()) {
@@ -192,11 +198,11 @@ Status kernels_sgd_step(
         continue;
       }
       check_memory_order(i, *params[i], *buffers[i]);
-      p.push_back(*params[i]);
-      g.push_back(grad);
+      p.push_back(flat(*params[i]));
+      g.push_back(flat(grad));
       // The kernel rejects momentum buffers when the momentum is 0.
       if (options->momentum != 0) {
-        b.push_back(*buffers[i]);
+        b.push_back(flat(*buffers[i]));
       }
     }
     if (p.empty()) {

@@ -3,7 +3,9 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use kernels::{AdamOptions, adam_step, autocast_bf16, clear_grads, zero_grads};
+use kernels::{
+    AdamOptions, SgdOptions, adam_step, autocast_bf16, clear_grads, sgd_step, zero_grads,
+};
 use tch::{Device, Kind, Tensor};
 
 const FLOAT: (Kind, Device) = (Kind::Float, Device::Cpu);
@@ -77,4 +79,30 @@ fn adam_refuses_what_the_fused_kernel_would_garble() {
         refusal(&[]),
         "the Adam step: 1 parameters, but 0 step counts"
     );
+}
+
+#[test]
+fn the_steps_do_not_depend_on_the_memory_format() {
+    let (size, rate) = ([16, 32, 3, 3], Tensor::from(0.1));
+    let [weight, grad] = [(); 2].map(|()| Tensor::randn(size, FLOAT));
+    let sgd = SgdOptions {
+        momentum: 0.9,
+        weight_decay: 0.01,
+        nesterov: true,
+    };
+    let stepped = |strides: [i64; 4]| {
+        let zeros = || [Tensor::empty_strided(size, strides, FLOAT).zero_()];
+        let (first, second, buffers) = (zeros(), zeros(), zeros());
+        let leaves = zeros().map(|mut leaf| leaf.g_add_(&weight).set_requires_grad(true));
+        (&leaves[0] * &grad).sum(Kind::Float).backward();
+        let (steps, adam) = ([Tensor::zeros([], FLOAT)], AdamOptions::default());
+        adam_step(&leaves, &first, &second, &steps, &rate, None, &adam).unwrap();
+        sgd_step(&leaves, &buffers, &rate, None, &sgd).unwrap();
+        [leaves, first, second, buffers]
+    };
+    let (plain, last) = (stepped([288, 9, 3, 1]), stepped([288, 1, 96, 32]));
+    assert!(plain == last && last[0][0] != weight);
+    // Packed weights are cached by this counter.
+    let version = kernels::fused::version;
+    assert_eq!(version(&plain[0][0]), version(&last[0][0]));
 }

@@ -42,15 +42,17 @@ struct Output {
   Activation activation;
 };
 
-// A dense matrix whose rows are contiguous, or whose columns are if it is `transposed`.
+// A matrix whose rows are contiguous, or whose columns are if it is `transposed`.
 struct Matrix {
   const float* data;
   int64_t rows;
   int64_t columns;
   bool transposed = false;
+  // The floats from one contiguous row or column to the next.
+  int64_t stride = transposed ? rows : columns;
 
   Matrix t() const {
-    return {data, columns, rows, !transposed};
+    return {data, columns, rows, !transposed, stride};
   }
 };
 
@@ -63,6 +65,8 @@ struct Result {
   const float* factors = nullptr;
   // If it is not null, GELU is applied to the result, and this matrix receives its derivative.
   float* gelu_derivative = nullptr;
+  // The floats from one row to the next in all three matrices, or 0 if they are dense.
+  int64_t stride = 0;
 };
 
 // BatchNorm as x * scale + shift, with one value of each array per channel, followed by SiLU or Hardswish.

@@ -5,37 +5,94 @@
 // result does not depend on how rows and columns are divided among the threads.
 #pragma once
 
-#include "product.h"
+#include "activation.h"
 #include "tasks.h"
 
 namespace conv {
 namespace {
 
+// The rows and vectors of C that are summed in registers. With AVX-512, 8 by 3 reads less of B from the L2 cache than
+// 6 by 4, and divides the widths of ConvNeXt and ViT.
+constexpr int64_t kGroupRows = kLanes == 16 ? 8 : 6;
+constexpr int64_t kStripVectors = kLanes == 16 ? 3 : 2;
 // The columns of one strip of packed B, which is [depth, kStrip].
-constexpr int64_t kStrip = kVectors * kLanes;
+constexpr int64_t kStrip = kStripVectors * kLanes;
 // The most floats in a block of B, the most rows of that block, and the most rows of A that pass it.
-constexpr int64_t kBlockFloats = 48 * 1024;
+constexpr int64_t kBlockFloats = (kLanes == 16 ? 72 : 48) * 1024;
 constexpr int64_t kBlockDepth = 256;
 constexpr int64_t kBlockRows = 768;
-// A transposed A is copied this many rows at a time, a multiple of kRows and kLanes. Each group of kRows rows becomes
+// A transposed A is copied this many rows at a time, a multiple of kGroupRows and kLanes. Each group of rows becomes
 // [kBlockDepth, kGroupStep], which stays in the L1 cache. An extra cache line spreads the groups over the cache's sets.
 constexpr int64_t kBand = 48;
 constexpr int64_t kGroupStep = 8;
 constexpr int64_t kGroupFloats = kBlockDepth * kGroupStep + kLineFloats;
 
-// Prefetches a rectangle of memory into the L2 cache, a few cache lines at a time.
+// Lists of addresses are written a vector at a time.
+using Addresses = uint64_t __attribute__((vector_size(kLanes * 4)));
+constexpr int64_t kAddresses = kLanes / 2;
+constexpr int64_t kLineBytes = kLineFloats * sizeof(float);
+
+// The distances in bytes from the corner of one product's result to its cache lines.
+struct TileLines {
+  static constexpr int64_t kAcross = kStrip / kLineFloats, kCount = kGroupRows * kAcross;
+  Addresses offsets[ceil_div(kCount, kAddresses)] = {};
+
+  explicit TileLines(int64_t stride) {
+    for (int64_t i = 0; i < kCount; ++i) {
+      offsets[i / kAddresses][i % kAddresses] = i / kAcross * stride * sizeof(float) + i % kAcross * kLineBytes;
+    }
+  }
+};
+
+// The cache lines that one product prefetches into the L2 cache between its multiplications. A burst of prefetches
+// would instead stall the processor until most of them have arrived.
+struct Prefetches {
+  static constexpr int64_t kMost = kBlockDepth;
+  int64_t count = 0;
+  const float* lines[kMost + kAddresses];
+
+  INLINED void add_tile(const float* corner, const TileLines& tile) {
+    const int64_t first = count;
+    UNROLLED for (int64_t i = 0; i < tile.kCount; i += kAddresses) {
+      write(first + i, reinterpret_cast<uint64_t>(corner) + tile.offsets[i / kAddresses]);
+    }
+    count = first + tile.kCount;
+  }
+
+  // Adds `length` consecutive lines.
+  INLINED void add_run(const float* from, int64_t length) {
+    Addresses next;
+    UNROLLED for (int64_t i = 0; i < kAddresses; ++i) {
+      next[i] = i * kLineBytes;
+    }
+    next += reinterpret_cast<uint64_t>(from);
+    const int64_t end = count + length;
+    for (int64_t at = count; at < end; at += kAddresses, next += kAddresses * kLineBytes) {
+      write(at, next);
+    }
+    count = end;
+  }
+
+  INLINED void write(int64_t at, Addresses addresses) {
+    __builtin_memcpy(lines + at, &addresses, sizeof(addresses));
+  }
+};
+
+// Divides the cache lines of a rectangle of memory among `calls` products.
 class Prefetcher {
  public:
   Prefetcher() = default;
   Prefetcher(const float* corner, int64_t stride, int64_t rows, int64_t columns, int64_t calls)
-      : row_(corner), stride_(stride), rows_(rows), columns_(columns),
-        lines_(ceil_div(rows * ceil_div(columns, kLineFloats), calls)) {}
+      : row_(corner), stride_(stride), rows_(rows), width_(ceil_div(columns, kLineFloats)),
+        share_(ceil_div(rows * width_, calls)) {}
 
-  INLINED void advance() {
-    for (int64_t line = 0; line < lines_ && rows_ > 0; ++line) {
-      __builtin_prefetch(row_ + column_, 0, 2);
-      if ((column_ += kLineFloats) >= columns_) {
-        column_ = 0;
+  INLINED void advance(Prefetches& list) {
+    for (int64_t left = least(share_, list.kMost - list.count); left > 0 && rows_ > 0;) {
+      const int64_t run = least(left, width_ - line_);
+      list.add_run(row_ + line_ * kLineFloats, run);
+      left -= run;
+      if ((line_ += run) == width_) {
+        line_ = 0;
         row_ += stride_;
         --rows_;
       }
@@ -44,13 +101,13 @@ class Prefetcher {
 
  private:
   const float* row_ = nullptr;
-  int64_t stride_ = 0, rows_ = 0, columns_ = 0, lines_ = 0, column_ = 0;
+  int64_t stride_ = 0, rows_ = 0, width_ = 0, share_ = 0, line_ = 0;
 };
 
-// C = (A B + addend) * factors, for up to kRows rows of A and one piece of the depth.
+// C = (A B + addend) * factors, for up to kGroupRows rows of A and one piece of the depth.
 struct RowGroup {
-  // Rows beyond `rows` repeat a valid one.
-  const float* a[kRows];
+  // Rows beyond `rows` repeat a valid one. In a band, the rows follow the first, and only that pointer is used.
+  const float* a[kGroupRows];
   int64_t rows;
   int64_t depth;
   float* c;
@@ -60,7 +117,33 @@ struct RowGroup {
   int64_t addend_stride;
   // Null, or a matrix with the stride of C.
   const float* factors;
+  Prefetches prefetches;
 };
+
+// Adds the product of the column of A at `at` and the row of B at `b`.
+template <int Vectors>
+INLINED void add_term(Floats (&sums)[kGroupRows][Vectors], const float* (&a)[kGroupRows], int64_t at, const float* b) {
+  Floats row[Vectors];
+  UNROLLED for (int v = 0; v < Vectors; ++v) {
+    row[v] = load(b + v * kLanes);
+  }
+  UNROLLED for (int r = 0; r < kGroupRows; ++r) {
+    const Floats factor = splat(a[r][at]);
+    UNROLLED for (int v = 0; v < Vectors; ++v) {
+      sums[r][v] = multiply_add(factor, row[v], sums[r][v]);
+    }
+  }
+}
+
+// Calls body(sum, address) for each sum and its place in a matrix.
+template <int Vectors, typename Float, typename Body>
+INLINED void each_sum(Floats (&sums)[kGroupRows][Vectors], Float* matrix, int64_t stride, Body body) {
+  UNROLLED for (int r = 0; r < kGroupRows; ++r) {
+    UNROLLED for (int v = 0; v < Vectors; ++v) {
+      body(sums[r][v], matrix + r * stride + v * kLanes);
+    }
+  }
+}
 
 // Computes `columns` columns from `first` on. The values of a row of A are `Step` floats apart.
 template <int Vectors, int Step>
@@ -68,31 +151,49 @@ __attribute__((noinline)) void multiply_strip(const RowGroup& group, const float
   const int64_t stride = group.stride, rows = group.rows;
   float* const c = group.c + first;
   const float* const factors = group.factors;
-  Floats sums[kRows][Vectors];
-  const float* a[kRows];
-  UNROLLED for (int r = 0; r < kRows; ++r) {
-    a[r] = group.a[r];
+  Floats sums[kGroupRows][Vectors];
+  const float* a[kGroupRows];
+  UNROLLED for (int r = 0; r < kGroupRows; ++r) {
+    a[r] = Step == 1 ? group.a[r] : group.a[0] + r;
     UNROLLED for (int v = 0; v < Vectors; ++v) {
       sums[r][v] = Floats{};
-      __builtin_prefetch(c + r * stride + v * kLanes, 1);
     }
   }
-  _Pragma("GCC unroll 4") for (int64_t at = 0, end = group.depth * Step; at != end; at += Step, b += kStrip) {
-    Floats row[Vectors];
-    UNROLLED for (int v = 0; v < Vectors; ++v) {
-      row[v] = load(b + v * kLanes);
-    }
-    UNROLLED for (int r = 0; r < kRows; ++r) {
-      const Floats factor = splat(a[r][at]);
-      UNROLLED for (int v = 0; v < Vectors; ++v) {
-        sums[r][v] = multiply_add(factor, row[v], sums[r][v]);
-      }
-    }
+  // The prefetches are spread over pairs of terms: first two in each pair if there are many, then one, then none.
+  const float* const* line = group.prefetches.lines;
+  const int64_t end = group.depth * Step, count = group.prefetches.count, pairs = group.depth / 2;
+  const int64_t dense = least(greatest(0, count - pairs), pairs), sparse = least(count, pairs);
+  int64_t at = 0;
+  for (; at != dense * 2 * Step; at += 2 * Step, b += 2 * kStrip, line += 2) {
+    __builtin_prefetch(line[0], 0, 2);
+    add_term(sums, a, at, b);
+    __builtin_prefetch(line[1], 0, 2);
+    add_term(sums, a, at + Step, b + kStrip);
   }
-  const Lanes last(columns - (Vectors - 1) * kLanes);
+  for (; at != sparse * 2 * Step; at += 2 * Step, b += 2 * kStrip, ++line) {
+    __builtin_prefetch(line[0], 0, 2);
+    add_term(sums, a, at, b);
+    add_term(sums, a, at + Step, b + kStrip);
+  }
+  _Pragma("GCC unroll 4") for (; at != end; at += Step, b += kStrip) {
+    add_term(sums, a, at, b);
+  }
+  for (; line != group.prefetches.lines + count; ++line) {
+    __builtin_prefetch(*line, 0, 2);
+  }
   const float* const addend = group.addend;
   const int64_t addend_stride = group.addend_stride;
-  UNROLLED for (int r = 0; r < kRows; ++r) {
+  if (rows == kGroupRows && columns >= Vectors * kLanes) {
+    if (addend) {
+      each_sum(sums, addend + first, addend_stride, [](Floats& sum, const float* at) { sum += load(at); });
+    }
+    if (factors) {
+      each_sum(sums, factors + first, stride, [](Floats& sum, const float* at) { sum *= load(at); });
+    }
+    return each_sum(sums, c, stride, [](Floats& sum, float* at) { store(at, sum); });
+  }
+  const Lanes last(columns - (Vectors - 1) * kLanes);
+  UNROLLED for (int r = 0; r < kGroupRows; ++r) {
     UNROLLED for (int v = 0; v < Vectors; ++v) {
       if (r < rows) {
         const auto read = [&](const float* row) {
@@ -107,7 +208,7 @@ __attribute__((noinline)) void multiply_strip(const RowGroup& group, const float
   }
 }
 
-template <int Step, int Vectors = kVectors>
+template <int Step, int Vectors = kStripVectors>
 INLINED void multiply_any_strip(const RowGroup& group, const float* b, int64_t first, int64_t columns) {
   if constexpr (Vectors > 1) {
     if (columns <= (Vectors - 1) * kLanes) {
@@ -135,22 +236,22 @@ void pack_strips(Matrix b, Area area, float* to) {
     for (int64_t top = 0; top < area.rows; top += 8) {
       for (int64_t column = 0; column < area.columns; column += kLanes) {
         const Lanes lanes(area.columns - column);
-        const float* from = b.data + (area.top + top) * b.columns + area.left + column;
+        const float* from = b.data + (area.top + top) * b.stride + area.left + column;
         float* out = place(top, column);
         for (int64_t row = 0; row < least(8, area.rows - top); ++row) {
-          store(out + row * kStrip, lanes.load(from + row * b.columns));
+          store(out + row * kStrip, lanes.load(from + row * b.stride));
         }
       }
     }
     return;
   }
   for (int64_t column = 0; column < area.columns; column += kLanes) {
-    const float* from = b.data + (area.left + column) * b.rows + area.top;
+    const float* from = b.data + (area.left + column) * b.stride + area.top;
     for (int64_t row = 0; row < area.rows; row += kLanes) {
       const Lanes lanes(area.rows - row);
       Floats square[kLanes];
       UNROLLED for (int64_t i = 0; i < kLanes; ++i) {
-        square[i] = column + i < area.columns ? lanes.load(from + i * b.rows + row) : Floats{};
+        square[i] = column + i < area.columns ? lanes.load(from + i * b.stride + row) : Floats{};
       }
       transpose(square);
       float* out = place(row, column);
@@ -165,14 +266,14 @@ void pack_strips(Matrix b, Area area, float* to) {
 
 // Copies an area of a transposed A, of at most kBand rows.
 void pack_band(Matrix a, Area area, float* to) {
-  const float* from = a.data + area.left * a.rows + area.top;
-  for (int64_t column = 0; column < area.columns; ++column, from += a.rows, to += kGroupStep) {
-    UNROLLED for (int64_t row = 0; row < kBand; row += kRows) {
-      float* out = to + row / kRows * kGroupFloats;
+  const float* from = a.data + area.left * a.stride + area.top;
+  for (int64_t column = 0; column < area.columns; ++column, from += a.stride, to += kGroupStep) {
+    UNROLLED for (int64_t row = 0; row < kBand; row += kGroupRows) {
+      float* out = to + row / kGroupRows * kGroupFloats;
       if (row + kGroupStep <= area.rows) {
         __builtin_memcpy(out, from + row, sizeof(float) * kGroupStep);
       } else if (row < area.rows) {
-        UNROLLED for (int64_t r = 0; r < kRows; ++r) {
+        UNROLLED for (int64_t r = 0; r < kGroupRows; ++r) {
           out[r] = from[least(row + r, area.rows - 1)];
         }
       }
@@ -182,9 +283,9 @@ void pack_band(Matrix a, Area area, float* to) {
 
 // Writes the sum of each row of such an area to `sums`, or adds it if it `continues`.
 void sum_band(Matrix a, Area area, float* sums, bool continues) {
-  const float* from = a.data + area.left * a.rows + area.top;
+  const float* from = a.data + area.left * a.stride + area.top;
   Floats totals[kBand / kLanes] = {};
-  for (int64_t column = 0; column < area.columns; ++column, from += a.rows) {
+  for (int64_t column = 0; column < area.columns; ++column, from += a.stride) {
     UNROLLED for (int64_t row = 0; row < kBand; row += kLanes) {
       if (row + kLanes <= area.rows) {
         totals[row / kLanes] += load(from + row);
@@ -206,8 +307,8 @@ Prefetcher prefetcher(Matrix of, Area area, int64_t calls) {
     return {};
   }
   return of.transposed
-      ? Prefetcher(of.data + area.left * of.rows + area.top, of.rows, area.columns, area.rows, calls)
-      : Prefetcher(of.data + area.top * of.columns + area.left, of.columns, area.rows, area.columns, calls);
+      ? Prefetcher(of.data + area.left * of.stride + area.top, of.stride, area.columns, area.rows, calls)
+      : Prefetcher(of.data + area.top * of.stride + area.left, of.stride, area.rows, area.columns, calls);
 }
 
 void apply_gelu(float* values, float* slopes, int64_t rows, int64_t columns, int64_t stride) {
@@ -237,14 +338,18 @@ struct MatmulTask {
   Range depth;
   float* strips;
   float* band;
+  // The first block of B of the task that this thread probably takes next.
+  Area successor;
+  TileLines tile{c.stride};
 
   void run() const {
     const int64_t piece = piece_depth(depth.end - depth.begin);
-    const int64_t calls = ceil_div(area.rows, kRows) * ceil_div(area.columns, kStrip);
+    const int64_t calls = ceil_div(area.rows, kGroupRows) * ceil_div(area.columns, kStrip);
     for (int64_t first = depth.begin; first < depth.end; first += piece) {
       const int64_t length = least(piece, depth.end - first), next = least(piece, depth.end - first - length);
       pack_strips(b, {first, length, area.left, area.columns}, strips);
-      Prefetcher next_b = prefetcher(b, {first + length, next, area.left, area.columns}, calls);
+      const Area block = next > 0 ? Area{first + length, next, area.left, area.columns} : successor;
+      Prefetcher next_b = prefetcher(b, block, calls);
       for (int64_t top = area.top, end = top + area.rows; top < end; top += kBand) {
         const Area own{top, least(kBand, end - top), first, length};
         const Area following = top + kBand < end ? Area{top + kBand, least(kBand, end - top - kBand), first, length}
@@ -264,37 +369,38 @@ struct MatmulTask {
       sum_band(a, own, row_sums + own.top, !begins);
     }
     const int64_t count = ceil_div(area.columns, kStrip);
-    Prefetcher next_a = prefetcher(a, following, ceil_div(own.rows, kRows) * count);
+    Prefetcher next_a = prefetcher(a, following, ceil_div(own.rows, kGroupRows) * count);
     RowGroup group;
     group.depth = own.columns;
-    group.stride = b.columns;
-    group.addend_stride = begins ? 0 : b.columns;
-    for (int64_t row = 0; row < own.rows; row += kRows) {
-      group.rows = least(kRows, own.rows - row);
-      UNROLLED for (int64_t r = 0; r < kRows; ++r) {
+    group.stride = c.stride;
+    group.addend_stride = begins ? 0 : c.stride;
+    for (int64_t row = 0; row < own.rows; row += kGroupRows) {
+      group.rows = least(kGroupRows, own.rows - row);
+      UNROLLED for (int64_t r = 0; r < kGroupRows; ++r) {
         const int64_t valid = least(r, group.rows - 1);
-        group.a[r] = a.transposed ? band + row / kRows * kGroupFloats + valid
-                                  : a.data + (own.top + row + valid) * a.columns + own.left;
+        group.a[r] = a.transposed ? band + row / kGroupRows * kGroupFloats
+                                  : a.data + (own.top + row + valid) * a.stride + own.left;
       }
-      const int64_t corner = (own.top + row) * b.columns + area.left;
+      const int64_t corner = (own.top + row) * c.stride + area.left;
       group.c = c.data + corner;
       group.addend = !begins ? group.c : c.bias ? c.bias + area.left : nullptr;
       group.factors = completes && c.factors ? c.factors + corner : nullptr;
       const float* const beside = !completes ? nullptr : c.factors ? c.factors : c.gelu_derivative;
       for (int64_t first = 0; first < area.columns; first += kStrip) {
-        next_a.advance();
-        next_b.advance();
-        for (int64_t line = 0; beside && line < kStrip; line += kLineFloats) {
-          UNROLLED for (int64_t r = 0; r < kRows; ++r) {
-            __builtin_prefetch(beside + corner + r * b.columns + first + line);
-          }
+        const int64_t next_tile = corner + (first + kStrip < area.columns ? first + kStrip : kGroupRows * c.stride);
+        group.prefetches.count = 0;
+        group.prefetches.add_tile(c.data + next_tile, tile);
+        if (beside) {
+          group.prefetches.add_tile(beside + next_tile, tile);
         }
+        next_a.advance(group.prefetches);
+        next_b.advance(group.prefetches);
         const float* strip = strips + first * own.columns;
         a.transposed ? multiply_any_strip<kGroupStep>(group, strip, first, area.columns - first)
                      : multiply_any_strip<1>(group, strip, first, area.columns - first);
       }
       if (completes && c.gelu_derivative) {
-        apply_gelu(group.c, c.gelu_derivative + corner, group.rows, area.columns, b.columns);
+        apply_gelu(group.c, c.gelu_derivative + corner, group.rows, area.columns, c.stride);
       }
     }
   }
@@ -302,7 +408,7 @@ struct MatmulTask {
 
 // Computes one product for each of `parts` ranges of the depth. Their results and row sums are `stride` floats apart.
 void multiply_parts(Matrix a, Matrix b, Result c, float* row_sums, int64_t parts, int64_t stride, int threads) {
-  const int64_t groups = ceil_div(a.rows, kRows), strips = ceil_div(b.columns, kStrip);
+  const int64_t groups = ceil_div(a.rows, kGroupRows), strips = ceil_div(b.columns, kStrip);
   const int64_t piece = parts > 1 ? kBlockDepth : piece_depth(a.columns);
   int64_t down = ceil_div(a.rows, kBlockRows), across = ceil_div(strips, kBlockFloats / (piece * kStrip));
   // Divide the longer side of the blocks further, until the threads have about equal shares.
@@ -314,16 +420,23 @@ void multiply_parts(Matrix a, Matrix b, Result c, float* row_sums, int64_t parts
     ++(rows > columns ? down : across);
   }
   const Scratch packed(piece * ceil_div(strips, across) * kStrip, threads);
-  const Scratch bands(a.transposed ? kBand / kRows * kGroupFloats : 0, threads);
-  each_task(parts * down * across, threads, [&](int64_t task, int thread) {
-    const int64_t part = task / (down * across);
+  const Scratch bands(a.transposed ? kBand / kGroupRows * kGroupFloats : 0, threads);
+  const auto area_of = [&](int64_t task) {
     const Range rows(groups, down, task / across % down), columns(strips, across, task % across);
-    const int64_t top = rows.begin * kRows, left = columns.begin * kStrip;
-    const Area area{top, least(rows.end * kRows, a.rows) - top, left, least(columns.end * kStrip, b.columns) - left};
+    const int64_t top = rows.begin * kGroupRows, left = columns.begin * kStrip;
+    return Area{top, least(rows.end * kGroupRows, a.rows) - top, left, least(columns.end * kStrip, b.columns) - left};
+  };
+  c.stride = c.stride ? c.stride : b.columns;
+  const int64_t tasks = parts * down * across;
+  each_task(tasks, threads, [&](int64_t task, int thread) {
+    const int64_t part = task / (down * across);
+    const Area area = area_of(task), next = area_of(task + 1);
+    const int64_t next_top = Range(a.columns, parts, (task + 1) / (down * across)).begin;
+    const Area successor{next_top, least(piece, a.columns - next_top), next.left, next.columns};
     Result own = c;
     own.data += part * stride;
-    float* const sums = row_sums && left == 0 ? row_sums + part * stride : nullptr;
-    MatmulTask{a, b, own, sums, area, {a.columns, parts, part}, packed[thread], bands[thread]}.run();
+    float* const sums = row_sums && area.left == 0 ? row_sums + part * stride : nullptr;
+    MatmulTask{a, b, own, sums, area, {a.columns, parts, part}, packed[thread], bands[thread], successor}.run();
   });
 }
 

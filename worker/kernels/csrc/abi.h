@@ -130,6 +130,7 @@ int32_t kernels_suits_training(at::Tensor* x);
 Status kernels_linear(at::Tensor* x, at::Tensor* weight, at::Tensor* bias, at::Tensor** out);
 Status kernels_depthwise(at::Tensor* x, at::Tensor* weight, at::Tensor* bias, int64_t stride, at::Tensor** out);
 Status kernels_scale(at::Tensor* x, at::Tensor* factors, at::Tensor* residual, at::Tensor** out);
+Status kernels_by_taps(at::Tensor* x, at::Tensor* weight, int64_t stride, int64_t padding, at::Tensor** out);
 // `parameters` are the weight and bias of the first layer, and those of the second.
 Status kernels_mlp(at::Tensor* x, at::Tensor** parameters, at::Tensor** out);
 

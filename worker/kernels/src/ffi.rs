@@ -189,6 +189,13 @@ unsafe extern "C" {
         stride: i64,
         out: *mut *mut C_tensor,
     ) -> Status;
+    pub(crate) fn kernels_by_taps(
+        x: *mut C_tensor,
+        weight: *mut C_tensor,
+        stride: i64,
+        padding: i64,
+        out: *mut *mut C_tensor,
+    ) -> Status;
     pub(crate) fn kernels_scale(
         x: *mut C_tensor,
         factors: *mut C_tensor,

@@ -48,6 +48,21 @@ pub fn depthwise(
     })
 }
 
+/// Applies a convolution with `weight` `[K, C, S, S]` as one matrix product for each tap, without the positions at which
+/// that tap reads padding. This is faster than libtorch on small maps with many channels.
+pub fn by_taps(
+    input: &Tensor,
+    weight: &Tensor,
+    stride: usize,
+    padding: usize,
+) -> Result<Tensor, Error> {
+    let (stride, padding) = (stride as i64, padding as i64);
+    // SAFETY: the tensors are alive for the call, and `out` is writable. The shim checks them.
+    ffi::new_tensor("the convolution by taps", |out| unsafe {
+        ffi::kernels_by_taps(pointer(input), pointer(weight), stride, padding, out)
+    })
+}
+
 /// Returns `input * factors + residual`. The factors are `[C]` for all images, or `[N, C, 1, 1]`.
 pub fn scale(input: &Tensor, factors: &Tensor, residual: Option<&Tensor>) -> Result<Tensor, Error> {
     // SAFETY: the tensors are alive for the call, and `out` is writable. The shim checks them.

@@ -59,7 +59,8 @@ impl<'a> Forward<'a> {
         }
     }
 
-    /// Applies a depthwise convolution, or one whose windows tile the input. Returns `None` for any other.
+    /// Applies a depthwise convolution, one whose windows tile the input, or one with a small output. Returns `None` for
+    /// any other.
     pub(super) fn fused_conv(
         self,
         conv: &Conv,
@@ -78,6 +79,9 @@ impl<'a> Forward<'a> {
             }
             (kernel, stride, 0) if kernel == stride && conv.groups == 1 && fits => {
                 training::linear(&patches(x, kernel as i64), weight, bias).map(Some)
+            }
+            (3, 1 | 2, 1) | (1, 2, 0) if bias.is_none() && suits_taps(conv, x) => {
+                training::by_taps(x, weight, conv.stride, conv.padding).map(Some)
             }
             _ => Ok(None),
         }
@@ -109,6 +113,13 @@ impl<'a> Forward<'a> {
     fn parameters(self, name: &str) -> [&'a Tensor; 2] {
         ["weight", "bias"].map(|part| self.get(name, part))
     }
+}
+
+/// Returns whether [`training::by_taps`] is faster than libtorch. With fewer channels or larger maps, copying the
+/// positions of each tap costs more than it saves.
+fn suits_taps(conv: &Conv, x: &Tensor) -> bool {
+    let is_small = |side: &i64| *side <= 4 * conv.stride as i64;
+    conv.groups == 1 && conv.input.min(conv.output) >= 64 && x.size()[2..].iter().all(is_small)
 }
 
 /// Moves each patch of `size` pixels a side into the channels of one position, in the order `[height, width, channel]`.

@@ -10,6 +10,7 @@
 #include "matmul.h"
 #include "normalized.h"
 #include "scale.h"
+#include "taps.h"
 #include "winograd.h"
 
 namespace conv::KERNEL_ISA {
@@ -17,6 +18,6 @@ namespace conv::KERNEL_ISA {
 extern const Kernels kKernels{
     pack, direct, winograd, winograd_input_gradient, winograd_weight_gradient, depthwise, layer_norm, mean,
     matmul, linear_gradients, depthwise_input_gradient, depthwise_weight_gradient, scale, scale_gradients,
-    activate_normalized, normalized_gradient};
+    activate_normalized, normalized_gradient, by_taps, by_taps_gradients};
 
 } // namespace conv::KERNEL_ISA

@@ -27,6 +27,11 @@ struct Window {
   int64_t kernel;
   int64_t stride;
   int64_t padding;
+
+  // Returns the outputs along a side of `inputs` positions.
+  __attribute__((always_inline)) int64_t outputs(int64_t inputs) const {
+    return (inputs + 2 * padding - kernel) / stride + 1;
+  }
 };
 
 // The activation functions of torch.nn with these names. src/fused.rs has the same values.
@@ -121,6 +126,12 @@ struct Kernels {
   void (*activate_normalized)(Matrix x, Normalization norm, float* y);
   // Writes g, the gradient before the activation, to `out`, and sums g and g * (x - mean) over the rows.
   void (*normalized_gradient)(Matrix x, Normalization norm, const float* grad, float* out, float* sums, float* products);
+
+  // A convolution of any geometry that skips the padding, with weights [outputs, kernel, kernel, inputs].
+  void (*by_taps)(Map x, Window window, const float* weight, int64_t outputs, float* y, int threads);
+  // Its gradients, either of which may be null.
+  void (*by_taps_gradients)(
+      Map x, Map grad, Window window, const float* weight, float* x_grad, float* weight_grad, int threads);
 };
 
 // Returns the kernels for the instruction set that BatchNorm uses, or null if that is older than AVX2.

@@ -187,6 +187,40 @@ struct DepthwiseNode : torch::autograd::Function<DepthwiseNode> {
   }
 };
 
+struct ByTapsNode : torch::autograd::Function<ByTapsNode> {
+  static at::Tensor forward(
+      AutogradContext* ctx, const at::Tensor& input, const at::Tensor& of, int64_t stride, int64_t padding) {
+    const Dense x = input_of(input), weight(of);
+    const Window window{of.size(2), stride, padding};
+    TORCH_CHECK(
+        of.size(0) > 0 && of.size(1) == input.size(1) && of.size(3) == window.kernel, "the weight must be [K, ",
+        input.size(1), ", S, S], got ", of.sizes());
+    TORCH_CHECK(
+        stride > 0 && padding >= 0 && std::min(input.size(2), input.size(3)) + 2 * padding >= window.kernel,
+        "a window of ", window.kernel, " with stride ", stride, " and padding ", padding, " does not fit ",
+        input.sizes());
+    const auto y = new_map({input.size(0), of.size(0), window.outputs(input.size(2)), window.outputs(input.size(3))});
+    kernels()->by_taps(x.map(), window, weight.data(), of.size(0), memory(y), at::get_num_threads());
+    ctx->save_for_backward({x.tensor, weight.tensor});
+    ctx->saved_data["stride"] = stride;
+    ctx->saved_data["padding"] = padding;
+    return y;
+  }
+
+  static variable_list backward(AutogradContext* ctx, const variable_list& grads) {
+    const auto saved = ctx->get_saved_variables();
+    const Dense x(saved[0]), weight(saved[1]), grad = gradient_of(grads);
+    const Window window{saved[1].size(2), ctx->saved_data["stride"].toInt(), ctx->saved_data["padding"].toInt()};
+    variable_list result(4);
+    const auto wanted = [&](size_t input) {
+      return ctx->needs_input_grad(input) ? memory(result[input] = at::empty_like(saved[input])) : nullptr;
+    };
+    kernels()->by_taps_gradients(
+        x.map(), grad.map(), window, weight.data(), wanted(0), wanted(1), at::get_num_threads());
+    return result;
+  }
+};
+
 struct ScaleNode : torch::autograd::Function<ScaleNode> {
   // Factors that all images share see the batch as one tall image.
   static Map images(const Dense& x, const at::Tensor& factors) {
@@ -241,6 +275,10 @@ Status kernels_depthwise(at::Tensor* x, at::Tensor* weight, at::Tensor* bias, in
   return shim::guarded([&] {
     *out = new at::Tensor(conv::DepthwiseNode::apply(*x, *weight, conv::optional(bias), stride));
   });
+}
+
+Status kernels_by_taps(at::Tensor* x, at::Tensor* weight, int64_t stride, int64_t padding, at::Tensor** out) {
+  return shim::guarded([&] { *out = new at::Tensor(conv::ByTapsNode::apply(*x, *weight, stride, padding)); });
 }
 
 Status kernels_scale(at::Tensor* x, at::Tensor* factors, at::Tensor* residual, at::Tensor** out) {

@@ -92,6 +92,22 @@ fn check_depthwise(input: [i64; 4], kernel: i64, stride: i64, biased: bool, froz
     );
 }
 
+fn check_by_taps(input: [i64; 4], outputs: i64, [kernel, stride, padding]: [i64; 3], frozen: u8) {
+    let tensors = [random(&input), random(&[outputs, input[1], kernel, kernel])];
+    let ours = |of: &[Tensor]| {
+        training::by_taps(&of[0], &of[1], stride as usize, padding as usize).unwrap()
+    };
+    check(&tensors, frozen, &ours, &|of| {
+        of[0].conv2d(&of[1], None::<Tensor>, stride, padding, 1, 1)
+    });
+    let last = |batch: &Tensor| batch.narrow(0, input[0] - 1, 1);
+    let alone = ours(&[last(&tensors[0]), tensors[1].shallow_clone()]);
+    assert!(
+        alone.equal(&last(&ours(&tensors))),
+        "the bits depend on the batch"
+    );
+}
+
 /// The bits of the frozen tensors. In half of the cases there are none.
 fn frozen() -> impl Strategy<Value = u8> {
     prop_oneof![Just(0), 0..32_u8]
@@ -124,6 +140,14 @@ proptest! {
     }
 
     #[test]
+    fn property_a_convolution_by_taps_is_conv2d(
+        input in (1..4_i64, channels(), 1..9_i64, 1..9_i64), outputs in channels(), padding in 0..3_i64,
+        stride in 1..4_i64, frozen in frozen(),
+    ) {
+        check_by_taps(input.into(), outputs, [2 * padding + 1, stride, padding], frozen);
+    }
+
+    #[test]
     fn property_scale_multiplies_and_adds(
         input in (1..4_i64, 1..40_i64, 1..20_i64, 1..20_i64), shared: bool, adds: bool, frozen in frozen(),
     ) {
@@ -143,6 +167,8 @@ proptest! {
 fn property_large_layers_add_up() {
     check_linear([3, 21, 33, 35], 50, true, 0);
     check_mlp([2, 270, 20, 21], 530, 260, 0);
+    check_by_taps([19, 270, 4, 4], 290, [3, 1, 1], 0);
+    check_by_taps([2, 17, 5, 6], 33, [2, 1, 0], 0);
     for kernel in [3, 5, 7] {
         check_depthwise([3, 19, 27, 41], kernel, 1, true, 0);
         check_depthwise([3, 19, 42, 53], kernel, 2, true, 0);
@@ -167,7 +193,7 @@ fn property_gelu_and_its_derivative_are_accurate_and_keep_nan() {
 #[test]
 fn the_avx2_kernels_have_the_same_properties() {
     let tests = ["training::property_", "norm::gated", "--test-threads=1"];
-    crate::rerun("avx2", &tests, 7);
+    crate::rerun("avx2", &tests, 8);
 }
 
 /// Adam would turn a rounding error in place of these zeros into a step.
@@ -178,6 +204,11 @@ fn taps_that_see_only_padding_have_no_gradient() {
         training::depthwise(&of[0], &of[1], None, 1).unwrap()
     });
     assert_eq!(found[1].count_nonzero(None).int64_value(&[]), 24 * 9);
+    let tensors = [random(&[3, 24, 1, 2]), random(&[5, 24, 3, 3])];
+    let found = results(&tensors, 1, &|of| {
+        training::by_taps(&of[0], &of[1], 1, 1).unwrap()
+    });
+    assert_eq!(found[1].count_nonzero(None).int64_value(&[]), 5 * 24 * 3);
 }
 
 #[test]
@@ -199,6 +230,10 @@ fn tensors_that_do_not_fit_are_refused() {
     assert!(training::depthwise(&x, &random(&[4, 1, 4, 4]), None, 1).is_err());
     assert!(training::depthwise(&x, &random(&[5, 1, 3, 3]), None, 1).is_err());
     assert!(training::depthwise(&x, &random(&[4, 1, 3, 3]), None, 3).is_err());
+    assert!(training::by_taps(&x, &random(&[4, 5, 3, 3]), 1, 1).is_err());
+    assert!(training::by_taps(&x, &random(&[4, 4, 3, 1]), 1, 1).is_err());
+    assert!(training::by_taps(&x, &random(&[4, 4, 7, 7]), 1, 0).is_err());
+    assert!(training::by_taps(&x, &random(&[4, 4, 3, 3]), 0, 1).is_err());
     assert!(training::scale(&x, &random(&[1, 4, 1, 1]), None).is_err());
     assert!(training::scale(&x, &bias, Some(&x.narrow(0, 0, 1))).is_err());
 }

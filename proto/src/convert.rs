@@ -68,7 +68,7 @@ same! {
     StepReport as StepReport {
         generation, epoch, completed, loss_sum, samples, micro_batch, seconds; phases
     }
-    EpochReport as EpochReport { generation, epoch, loss_sum, samples; phases; validation }
+    EpochReport as EpochReport { generation, epoch, loss_sum, samples, skipped_steps; phases; validation }
 }
 
 impl From<v1::FileEntry> for DataFile {

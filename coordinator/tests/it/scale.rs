@@ -64,6 +64,7 @@ fn epoch(images: u32, classes: u32) -> f64 {
         ..ValidationSum::default()
     });
     let report = EpochReport {
+        skipped_steps: 0,
         generation: 1,
         epoch: 1,
         loss_sum: 1.0,

@@ -135,6 +135,7 @@ fn valid_messages() -> Vec<Up> {
                 ..v1::ValidationSum::default()
             }],
             phases: None,
+            skipped_steps: 1,
         }),
         Up::StateChecksum(v1::StateChecksum {
             generation: 1,

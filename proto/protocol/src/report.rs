@@ -307,4 +307,6 @@ pub struct EpochReport {
     /// The results of each validation chunk that the rank evaluated.
     pub validation: Vec<ValidationSum>,
     pub phases: Phases,
+    /// The number of steps since the rank's last epoch report that were skipped because fp16 gradients overflowed.
+    pub skipped_steps: u32,
 }

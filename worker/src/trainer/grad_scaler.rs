@@ -16,6 +16,8 @@ pub(super) struct GradScaler {
     growth_tracker: Tensor,
     /// 1 if the last gradients were not finite, and otherwise 0.
     found_inf: Tensor,
+    /// The sum of `found_inf` over the steps since it was last read.
+    skipped: Tensor,
 }
 
 impl GradScaler {
@@ -25,6 +27,7 @@ impl GradScaler {
             scale: Tensor::from(INITIAL_SCALE).to_device(device),
             growth_tracker: Tensor::from(0_i32).to_device(device),
             found_inf: Tensor::from(0_f32).to_device(device),
+            skipped: Tensor::from(0_f32).to_device(device),
         }
     }
 
@@ -58,7 +61,19 @@ impl GradScaler {
             0.5,
             GROWTH_INTERVAL,
         );
+        self.skipped += &self.found_inf;
         Ok(Some(&self.found_inf))
+    }
+
+    /// Returns the number of steps that were skipped since the last call. With scaling, it waits for a GPU.
+    pub(super) fn take_skipped_steps(&mut self) -> u32 {
+        if !self.is_enabled {
+            return 0;
+        }
+        // A GPU that has failed is reported by the next step.
+        let skipped = self.skipped.f_double_value(&[]).unwrap_or(0.0);
+        let _ = self.skipped.f_zero_();
+        skipped as u32
     }
 
     /// Returns the state, sharing its memory. It is empty while scaling is disabled.

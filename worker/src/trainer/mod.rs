@@ -312,9 +312,14 @@ impl Worker<'_> {
         self.best.insert(best).test(&self.context, chunk)
     }
 
-    fn report(&mut self, report: Report) {
-        match &report {
-            Report::EpochDone(report) => self.end_epoch(Ok(report)),
+    fn report(&mut self, mut report: Report) {
+        match &mut report {
+            Report::EpochDone(report) => {
+                if let Some(replica) = self.control.state_mut() {
+                    report.skipped_steps = replica.optimizer.scaler.take_skipped_steps();
+                }
+                self.end_epoch(Ok(report));
+            }
             Report::Finished { .. } => {
                 self.end_epoch(Err("stopped"));
                 self.best = None;

@@ -333,6 +333,10 @@ mod tests {
             );
             // The scale doubles in the 2000th step after the last skipped one.
             assert_eq!((3..3000).find(|_| step(0.0) == 8192), Some(2000));
+            assert_eq!(
+                [(); 2].map(|()| optimizer.scaler.take_skipped_steps()),
+                [4, 0]
+            );
         }
     }
 

@@ -345,6 +345,11 @@ pub enum Fact {
         /// The time window in which the losses occurred. Each loss counts for this long.
         within: Duration,
     },
+    /// The optimizer has skipped steps of an epoch, because their gradients overflowed in fp16.
+    StepsSkipped {
+        epoch: u32,
+        steps: u32,
+    },
     /// An epoch has been trained and validated.
     EpochEnded {
         /// The epoch's record for the run directory.

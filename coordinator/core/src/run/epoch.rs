@@ -100,6 +100,7 @@ impl Run {
             improved = true;
         }
         let result = self.result(&finished, &breakdown, improved, &reports);
+        self.notify_all(skipped_steps(epoch, &reports));
         self.notify(Fact::EpochEnded {
             epoch: finished,
             breakdown,
@@ -183,6 +184,12 @@ impl Run {
             self.start_epoch();
         }
     }
+}
+
+/// Returns the fact that steps of `epoch` were skipped, if any were. All ranks skip the same steps.
+fn skipped_steps(epoch: u32, reports: &[EpochReport]) -> Option<Fact> {
+    let steps = reports.iter().map(|report| report.skipped_steps).max()?;
+    (steps > 0).then_some(Fact::StepsSkipped { epoch, steps })
 }
 
 /// Returns whether the report covers exactly the training samples and validation chunks assigned to the rank.

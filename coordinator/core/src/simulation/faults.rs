@@ -316,6 +316,7 @@ impl Cluster {
                 phases: Phases::default(),
             }),
             5 => Report::EpochDone(EpochReport {
+                skipped_steps: 0,
                 generation,
                 epoch,
                 loss_sum: 0.0,

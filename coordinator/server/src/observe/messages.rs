@@ -62,6 +62,11 @@ pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
                 console.warn(warning);
             }
         }
+        Fact::StepsSkipped { epoch, steps } => console.say(&format!(
+            "epoch {epoch} skipped {} whose gradients overflowed in fp16; a few are normal, and --precision fp32 \
+             avoids them",
+            count(*steps as usize, "step")
+        )),
         Fact::Warned { host, warning } => console.warn(format!("on {host}: {warning}")),
         Fact::TooManyThreads {
             host,

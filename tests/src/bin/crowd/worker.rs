@@ -238,6 +238,7 @@ fn epoch(plan: &v1::EpochPlan) -> Up {
         samples: plan.local_counts.iter().sum(),
         validation: plan.validation.iter().map(sum).collect(),
         phases: Some(v1::PhaseSeconds::default()),
+        skipped_steps: 0,
     })
 }
 

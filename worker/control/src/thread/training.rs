@@ -125,6 +125,8 @@ impl<S: State> Control<S> {
             samples: plan.local_counts.iter().sum(),
             validation: progress.sums,
             phases: progress.phases,
+            // Only the training thread sees the gradients, so it adds this number.
+            skipped_steps: 0,
         };
         Some(Task::Report(Report::EpochDone(report)))
     }

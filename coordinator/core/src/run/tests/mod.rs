@@ -275,6 +275,7 @@ impl Bench {
             samples: 2 * (3 - done),
             validation: vec![correct_chunk(0, 2, loss)],
             phases: Phases::default(),
+            skipped_steps: 0,
         };
         self.report(0, Report::EpochDone(report))
     }

@@ -46,6 +46,7 @@ pub use values::{
     Balance, DataSource, Device, LogFormat, LrInterval, LrSchedule, OrNone, Precision, Preset,
     SplitMethod, Streaming,
 };
+pub use workers::SAMPLES_PER_GPU;
 
 /// The directory of the default data set, which `coordinator fetch caltech101` downloads.
 pub const DEFAULT_DATA: &str = "data/caltech101";
@@ -82,24 +83,39 @@ impl RunConfig {
 
     /// Merges the sources, resolves the automatic values, and validates the result.
     pub fn load(sources: &Sources) -> Result<Loaded, ConfigError> {
-        let (mut given, mut origins, notes) = sources::merge(sources)?;
+        let (mut given, mut origins, mut notes) = sources::merge(sources)?;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        workers::resolve(&mut given, || processes::gpus::detect().len(), cores)?;
+        let gpus = workers::resolve(&mut given, || processes::gpus::detect().len(), cores)?;
         model_file::resolve(&mut given, sources.file.as_deref())?;
         if let Some(choice) = &sources.choice {
             auto_recipe::apply(choice, &mut given, &mut origins);
         }
-        let load = |given| Self::resolve(given, origins.clone(), sources);
-        let mut loaded = if sources.choice.is_none() && auto_recipe::is_open(&given) {
-            auto_recipe::load(given, load)?
-        } else if given.is("model", Model::AUTO) {
-            selection::refuse_without_model(&given, selection::MODEL_AUTO)?;
-            selection::load_candidates(given, Model::CANDIDATES, selection::MODEL_AUTO, load)?
-        } else {
-            load(given)?
-        };
+        let mut loaded = Self::resolve_all(given.clone(), &origins, sources)?;
+        // The batch size never depends on the number of workers, so it stays the same.
+        if let Some((busy, note)) = gpus.and_then(|gpus| workers::busy(&loaded.config, gpus)) {
+            given.set("workers", &busy.to_string());
+            loaded = Self::resolve_all(given, &origins, sources)?;
+            notes.push(note);
+        }
         loaded.notes.splice(0..0, notes);
         Ok(loaded)
+    }
+
+    /// Resolves the settings for their model, or for each candidate if they leave a choice.
+    fn resolve_all(
+        given: Given,
+        origins: &Origins,
+        sources: &Sources,
+    ) -> Result<Loaded, ConfigError> {
+        let load = |given| Self::resolve(given, origins.clone(), sources);
+        if sources.choice.is_none() && auto_recipe::is_open(&given) {
+            auto_recipe::load(given, load)
+        } else if given.is("model", Model::AUTO) {
+            selection::refuse_without_model(&given, selection::MODEL_AUTO)?;
+            selection::load_candidates(given, Model::CANDIDATES, selection::MODEL_AUTO, load)
+        } else {
+            load(given)
+        }
     }
 
     fn resolve(

@@ -51,7 +51,7 @@ const DAY: u64 = 24 * 60 * 60;
 pub struct RunConfig {
     /// Number of worker processes, or `auto`
     ///
-    /// `auto` starts one worker for each visible GPU, or two on CPUs
+    /// `auto` starts one worker for each visible GPU that the batch size keeps busy, or two on CPUs
     #[arg(long, value_name = "N", default_value = "1", value_parser = whole::<usize>(1..), help_heading = RUN)]
     pub workers: usize,
 

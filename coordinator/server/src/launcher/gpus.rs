@@ -22,7 +22,7 @@ fn unused(gpus: usize, workers: usize) -> Option<String> {
     let unused = gpus.checked_sub(workers).unwrap_or(gpus);
     let visible = count(gpus, "visible GPU");
     (unused > 0)
-        .then(|| format!("{unused} of {visible} (--workers auto starts one worker per GPU)"))
+        .then(|| format!("{unused} of {visible} (--workers {gpus} uses all, if the batch is large enough to keep them busy)"))
 }
 
 fn place(

@@ -1,5 +1,6 @@
 //! Messages for the user about facts that the journal does not record, such as warnings and the size of the data set.
 
+use coordinator_config::SAMPLES_PER_GPU;
 use coordinator_core::Fact;
 use coordinator_core::event::{Backend, Obstacle, Precision, TestFigures, Untrained, WaitReason};
 use coordinator_core::run::AllLimits;
@@ -11,10 +12,6 @@ use scoring::{Metric, Objective};
 use super::console::{Progress, headline};
 use super::skipped;
 use super::view::RunView;
-
-/// The number of samples per step below which a GPU is assumed to spend more time on launches and the
-/// all-reduce than another GPU saves. It is an estimate, not a measurement.
-const SAMPLES_PER_GPU: usize = 32;
 
 /// Prints the messages about `fact`, which `view` has already applied.
 pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {

@@ -56,10 +56,18 @@ pub(crate) fn uploads(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
 }
 
 pub(crate) fn all_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
-    let flags = "--limit-per-class=40 --global-batch=32 --test-fraction=0.4";
-    let ended = compare(setting, seen, flags, "--workers=auto", 1e-3)?;
-    let gpus = setting.pick(setting.gpus, 2) as f64;
-    assert_eq!(ended.column("world_size")[0], gpus, "the number of workers");
+    let gpus = setting.pick(setting.gpus, 2);
+    // `--workers auto` takes only the GPUs that get 32 images of a batch.
+    let flags = format!(
+        "--limit-per-class=40 --global-batch={} --test-fraction=0.4",
+        32 * gpus
+    );
+    let ended = compare(setting, seen, &flags, "--workers=auto", 1e-3)?;
+    assert_eq!(
+        ended.column("world_size")[0],
+        gpus as f64,
+        "the number of workers"
+    );
     ended.assert_said(0, &["160 test images"]);
     Ok(())
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use protocol::duplicates::Signature;
 use protocol::{
-    Activity, Assignment, Backend, Checksum, Chunk, DataFile, Decoded, EpochPlan, EpochReport,
-    EpochResult, FailureKind, Finish, Locality, Origin, OutputStats, Part, Phases, Position,
-    Precision, Prepared, ProbeModel, ProbeScore, Processors, Report, SaveState, StateChecksum,
-    StepGrant, StepReport, TrialEpoch, TrialPlan, TrialScore, ValidationSum,
+    Ablation, Activity, Assignment, Backend, Checksum, Chunk, DataFile, Decoded, EpochPlan,
+    EpochReport, EpochResult, FailureKind, Finish, Locality, Origin, OutputStats, Part, Phases,
+    Position, Precision, Prepared, ProbePlan, Processors, Report, SaveState, StateChecksum,
+    StepGrant, StepReport, TrialEpoch, TrialPlan, TrialScore, TrialSetup, ValidationSum,
 };
 use v1::worker_message::Message as Up;
 
@@ -54,11 +54,11 @@ same! {
         epoch, improved, validation_loss, temperature, known, unknown_below; ; output_stats
     }
     OutputStats as OutputStats { mean, std, threshold, margin }
-    ProbeModel as ProbeModel { generation, model, weights, samples }
+    Ablation as Ablation { last_stage, hflip, vflip, affine }
+    ProbePlan as ProbePlan { generation, all_stages, caches; setup }
     TrialEpoch as TrialEpoch { samples, lrs, lr_factors }
-    TrialPlan as TrialPlan {
-        generation, weights, image_size, train, validation, tests_flips, batch_size; ; epochs; training
-    }
+    TrialPlan as TrialPlan { generation, batch_size; setup; epochs }
+    TrialSetup as TrialSetup { weights, image_size, validation; ; train; training }
     Finish as Finish { generation, predict; ; test }
     StateChecksum as StateChecksum { generation, epoch, completed, checksum }
     ValidationSum as ValidationSum {
@@ -142,17 +142,13 @@ impl From<Report> for Up {
                 generation,
                 retained: retained.map(Into::into),
             }),
-            Report::Probed { generation, score } => Self::Probed(v1::Probed {
-                generation,
-                loss: score.loss,
-                metric: score.metric,
-                seconds: score.seconds,
-            }),
             Report::TrialEnded { generation, score } => Self::TrialEnded(v1::TrialEnded {
                 generation,
                 loss: score.loss,
                 metric: score.metric,
-                flipped_losses: score.flipped_losses.map_or_else(Vec::new, Vec::from),
+                baseline_loss: score.baseline_loss,
+                ablation: score.ablation.map(Into::into),
+                file_side: score.file_side,
                 images_per_second: score.images_per_second,
             }),
             Report::Tested { generation, sum } => Self::Tested(v1::Tested {
@@ -195,20 +191,14 @@ impl TryFrom<Up> for Report {
                 generation: m.generation,
                 retained: m.retained.map(Into::into),
             },
-            Up::Probed(m) => Self::Probed {
-                generation: m.generation,
-                score: ProbeScore {
-                    loss: m.loss,
-                    metric: m.metric,
-                    seconds: m.seconds,
-                },
-            },
             Up::TrialEnded(m) => Self::TrialEnded {
                 generation: m.generation,
                 score: TrialScore {
                     loss: m.loss,
                     metric: m.metric,
-                    flipped_losses: m.flipped_losses.try_into().ok(),
+                    baseline_loss: m.baseline_loss,
+                    ablation: m.ablation.map(Into::into),
+                    file_side: m.file_side,
                     images_per_second: m.images_per_second,
                 },
             },

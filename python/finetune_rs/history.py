@@ -22,14 +22,18 @@ def read(directory: Path) -> list[Metrics]:
 
 def follow(directory: Path, settings: Mapping[str, object], on_epoch: Callback | None, verbose: bool) -> None:
     """Trains the run in `directory`, and passes each new epoch to `on_epoch`."""
-    seen = len(_lines(directory))
+    seen = _lines(directory)
 
     def poll() -> None:
-        nonlocal seen
-        if on_epoch is not None:
-            for line in _lines(directory)[seen:]:
-                seen += 1
-                on_epoch(_flatten(json.loads(line)))
+        if on_epoch is None:
+            return
+        lines = _lines(directory)
+        if seen and lines and _learning_rates(lines[0]) != _learning_rates(seen[0]):
+            # The auto recipe has replaced its fine-tuning with a linear probe, whose epochs count from 1 again.
+            seen.clear()
+        for line in lines[len(seen) :]:
+            seen.append(line)
+            on_epoch(_flatten(json.loads(line)))
 
     try:
         Command(["train", *flags(settings)], verbose=verbose).wait(poll)
@@ -56,6 +60,10 @@ def _lines(directory: Path) -> list[bytes]:
     # The coordinator replaces the file atomically, so every line is complete.
     file = directory / "metrics.jsonl"
     return file.read_bytes().splitlines() if file.is_file() else []
+
+
+def _learning_rates(line: bytes) -> object:
+    return json.loads(line)["learning_rates"]
 
 
 def _flatten(record: dict[str, Any], prefix: str = "") -> Metrics:

@@ -81,6 +81,8 @@ class Settings(TypedDict, total=False):
     recipe: Literal["auto", "probe", "finetune", "transfer", "notebook", "strong", "quick"] | None
     """A preset of hyperparameters for a new run. Command-line default: transfer for a pretrained ResNet, finetune for
     other pretrained models, else notebook."""
+    effort: Literal["quick", "normal", "thorough"] | None
+    """How much work --recipe auto spends. Command-line default: normal."""
     pretrained: StrPath | bool | None
     """Initial weights: a file, a run, or `none`. Command-line default: auto."""
     epochs: int | None

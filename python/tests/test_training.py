@@ -11,6 +11,7 @@ from safetensors.numpy import save_file
 from support import COLOURS, TINY, programs
 
 import finetune_rs as ft
+from finetune_rs import history
 from finetune_rs.programs import flags
 from finetune_rs.training import _defaults, _reserve_directory
 
@@ -27,6 +28,20 @@ def test_the_callback_receives_each_epoch_once_across_a_resume(photos, capsys):
     assert seen[0]["learning_rates/fc"] > 0
     assert run.classes == COLOURS
     assert not programs()
+
+
+def test_the_callback_receives_the_probe_that_replaces_fine_tuning(tmp_path, monkeypatch):
+    def wait(_command, poll):
+        for epochs, rate in [(1, 0.1), (2, 0.1), (0, 0), (1, 0), (1, 0)]:
+            lines = [json.dumps({"epoch": 1 + n, "learning_rates": {"stem": rate}}) + "\n" for n in range(epochs)]
+            (tmp_path / "metrics.jsonl").write_text("".join(lines))
+            poll()
+
+    monkeypatch.setattr(history.Command, "__init__", lambda *_, **__: None)
+    monkeypatch.setattr(history.Command, "wait", wait)
+    seen = []
+    history.follow(tmp_path, {}, seen.append, verbose=False)
+    assert [(metrics["epoch"], metrics["learning_rates/stem"]) for metrics in seen] == [(1, 0.1), (2, 0.1), (1, 0)]
 
 
 def test_folders_need_only_the_standard_library(photos):

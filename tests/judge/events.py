@@ -81,6 +81,9 @@ def positions(run: Run) -> Iterator[Finding]:
     checkpoints follow each other."""
     newest = START
     for at, line in enumerate(run.events):
+        if line["event"] == "recipe_chosen" and line["choice"]["fine_tuning"] is None:
+            # A linear probe starts anew, also after fine-tuning.
+            newest = START
         if line["event"] not in ("checkpoint", "recovered", "resumed"):
             continue
         if line["completed"] > run.steps:

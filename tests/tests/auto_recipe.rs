@@ -60,21 +60,29 @@ impl Folder {
     }
 }
 
-/// Returns the choice, and the trials without their throughput, in a fixed order.
+/// Returns the final choice, and the trials before training without their throughput, in a fixed order.
 fn findings(ended: &Ended) -> (Value, Vec<String>) {
-    let chosen = ended.events("recipe_chosen").pop().unwrap();
+    let decisions = ended.events("recipe_chosen");
+    let (first, last) = (&decisions[0], &decisions[decisions.len() - 1]);
     let trial = |of: &Value| format!("{} {} {}", of["choice"], of["loss"], of["flipped_losses"]);
-    let mut trials = Vec::from_iter(chosen["trials"].as_array().unwrap().iter().map(trial));
+    let mut trials = Vec::from_iter(first["trials"].as_array().unwrap().iter().map(trial));
     trials.sort();
-    (chosen["choice"].clone(), trials)
+    (last["choice"].clone(), trials)
 }
 
+/// A time limit that the start of a run uses up, whatever the speed of the machine.
+const ONLY_PROBES: &str = "--max-time=1s";
 const FINE_TUNES: &[&str] = &["--limit-per-class=16", "--epochs=4", "--freeze=none"];
 
 #[test]
 fn kills_during_the_trials_and_during_training_change_no_bit() {
     let folder = Folder::new("tiny");
-    let own = ["--workers=2", "--hold-timeout=0", "--lr=auto"];
+    let own = [
+        "--workers=2",
+        "--hold-timeout=0",
+        "--lr=auto",
+        "--effort=thorough",
+    ];
     let flags = [FINE_TUNES, &own].concat();
     let undisturbed = folder.start(&flags).finish();
     let (choice, trials) = findings(&undisturbed);
@@ -99,6 +107,77 @@ fn kills_during_the_trials_and_during_training_change_no_bit() {
     );
     assert_eq!(findings(&resumed), (choice, trials));
     Baseline::from(&undisturbed).assert_within(&resumed, EXACT);
+}
+
+/// A learning rate this high ruins the backbone, so the linear probe wins.
+const FALLS_BACK: &[&str] = &[
+    "--limit-per-class=16",
+    "--epochs=3",
+    "--lr=0.5",
+    "--test-fraction=0.2",
+];
+
+#[test]
+fn a_run_that_falls_back_to_its_probe_equals_one_that_trains_only_that_probe_despite_kills() {
+    let folder = Folder::new("tiny");
+    let flags = [FALLS_BACK, &["--workers=2", "--hold-timeout=0"]].concat();
+    let undisturbed = folder.start(&flags).finish();
+    let reasons = Vec::from_iter(
+        undisturbed
+            .events("recipe_chosen")
+            .iter()
+            .map(|event| event["reason"].clone()),
+    );
+    assert_eq!(reasons, ["provisional", "finished_models"]);
+    undisturbed.assert_said(
+        0,
+        &[
+            "plan: compare",
+            "chose fine-tuning",
+            "chose a linear probe",
+            "Both were trained",
+        ],
+    );
+    assert_contains(
+        &undisturbed.text("report.html"),
+        &["chose a linear probe", "chosen"],
+    );
+    assert_eq!(
+        undisturbed.said().matches("test: loss").count(),
+        1,
+        "only the winner sees the test set"
+    );
+    assert!(!undisturbed.path().join("fallback.toml").exists());
+    let baseline = Baseline::from(&undisturbed);
+
+    // This run computes the features that the other has from its trials.
+    let config = flag("config", undisturbed.path().join("config.toml"));
+    let repeated = Run::start_in(&folder.folder, &[&config]).finish();
+    assert_eq!(repeated.events("trial").len(), 0);
+    baseline.assert_within(&repeated, EXACT);
+
+    let mut run = folder.start(&flags);
+    run.until("a step of fine-tuning", |run| run.steps() >= 2);
+    let mut run = folder.resume(run.kill(), &flags);
+    run.until("the final decision", |run| {
+        run.events("recipe_chosen").len() == 2
+    });
+    let resumed = folder.resume(run.kill(), &flags).finish().left_no_process();
+    assert_eq!(findings(&resumed), findings(&undisturbed));
+    baseline.assert_within(&resumed, EXACT);
+}
+
+#[test]
+fn remote_workers_follow_the_run_back_to_its_probe() {
+    let folder = Folder::new("tiny");
+    let mut run = folder.start(&[FALLS_BACK, &["--workers=2", "--no-spawn"]].concat());
+    let workers = [(); 2].map(|()| run.join_in(&folder.folder));
+    let ended = run.finish();
+    assert_succeeded(workers);
+    ended.assert_said(
+        0,
+        &["chose fine-tuning", "chose a linear probe", "  refit  "],
+    );
 }
 
 #[test]
@@ -131,11 +210,19 @@ fn one_local_and_two_remote_workers_make_the_same_choice() {
 }
 
 #[test]
-fn ten_images_per_class_get_a_probe_of_a_backbone_whose_weights_are_here() {
+fn a_time_limit_too_short_for_fine_tuning_gets_a_probe_of_a_backbone_whose_weights_are_here() {
     let folder = Folder::new("efficientnet_b0");
-    let ended = folder.start(&["--limit-per-class=10"]).wait();
+    let ended = folder.start(&["--limit-per-class=10", ONLY_PROBES]).wait();
     let chosen = "chose a linear probe of efficientnet_b0";
-    ended.assert_said(0, &["convnext_tiny is left out", chosen, "  refit  "]);
+    ended.assert_said(
+        0,
+        &[
+            "convnext_tiny is left out",
+            chosen,
+            "too short",
+            "  refit  ",
+        ],
+    );
     assert_eq!(ended.epochs().len(), 1);
     let settings = ["convolution = \"fused\"", "exif-orientation = \"apply\""];
     assert_contains(&ended.text("config.toml"), &settings);
@@ -144,7 +231,9 @@ fn ten_images_per_class_get_a_probe_of_a_backbone_whose_weights_are_here() {
 #[test]
 fn a_refit_changes_only_the_saved_head_and_no_figure_uses_it_on_validation_images() {
     let folder = Folder::new("tiny");
-    let flags = words("--limit-per-class=10 --validation-fraction=0.5 --workers=2");
+    let flags = words(
+        "--limit-per-class=10 --validation-fraction=0.5 --workers=2 --freeze=stem,layer1,layer2,layer3,layer4",
+    );
     let train = |more: &[&str]| folder.start(&[&flags, more].concat()).finish();
     let (plain, refitted) = (train(&["--refit=false"]), train(&[]));
     let losses = plain.column("validation_loss");
@@ -177,7 +266,8 @@ fn trials_and_training_run_on_two_fake_gpus() {
     let folder = Folder::new("tiny");
     for (flags, chosen) in [
         (FINE_TUNES, "fine-tuning"),
-        (&["--limit-per-class=10"], "a linear probe"),
+        (&FINE_TUNES[..2], "fine-tuning"),
+        (&["--limit-per-class=10", ONLY_PROBES], "a linear probe"),
     ] {
         let flags = [flags, &["--workers=2", "--device=cuda", "--precision=bf16"]].concat();
         let run = Run::start_with(&folder.with(&flags), |command| {

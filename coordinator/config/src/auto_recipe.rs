@@ -1,7 +1,8 @@
 //! `--recipe auto`: what the user's settings leave open to the search, and the settings that its choice stands for.
 //! The values that the recipe does not search are in `preset`.
 
-use coordinator_core::search::{Choice, Constraints, MAX_EPOCHS};
+use clap::ValueEnum;
+use coordinator_core::search::{Augmentations, Choice, Constraints, Effort, MAX_EPOCHS};
 use models::Model;
 use settings::augment::Augment;
 use settings::training::Head;
@@ -32,7 +33,7 @@ pub(super) fn is_open(given: &Given) -> bool {
 
 /// Resolves the settings that would fine-tune each backbone. `load` resolves and validates them for one model.
 pub(super) fn load(
-    given: Given,
+    mut given: Given,
     load: impl Fn(Given) -> Result<Loaded, ConfigError>,
 ) -> Result<Loaded, ConfigError> {
     let refuse = |key, why: &str| {
@@ -47,12 +48,24 @@ pub(super) fn load(
         let why = "needs pretrained weights: leave out pretrained none";
         return refuse("pretrained", why);
     }
+    given.or("effort", "normal");
+    let effort = effort_of(&given);
+    let backbones = match effort {
+        Effort::Thorough => Model::BACKBONES,
+        Effort::Quick | Effort::Normal => &Model::BACKBONES[..Model::SMALL_BACKBONES],
+    };
     let models = match is_set(&given, "model") {
         true => vec![given.read()?.training.model],
-        false => refuse_without_model(&given, RECIPE_AUTO).map(|()| Model::BACKBONES.to_vec())?,
+        false => refuse_without_model(&given, RECIPE_AUTO).map(|()| backbones.to_vec())?,
     };
     let longest = |mut given: Given| {
         given.or("epochs", &MAX_EPOCHS.to_string());
+        if given
+            .text("image-size-schedule")
+            .is_none_or(|schedule| schedule == "none")
+        {
+            given.or("image-size", &effort.max_image_size().to_string());
+        }
         given.or("image-size", "224");
         load(given)
     };
@@ -66,6 +79,12 @@ pub(super) fn load(
         selection.constraints = Some(constraints);
     }
     Ok(loaded)
+}
+
+/// Returns the value of `--effort`. An invalid one is reported when all settings are parsed.
+fn effort_of(given: &Given) -> Effort {
+    let effort = (given.text("effort")).and_then(|name| super::Effort::from_str(&name, false).ok());
+    effort.map(Into::into).unwrap_or_default()
 }
 
 /// Returns what `given` leaves open. `config` would fine-tune the first backbone, and `suits_probe` says whether the
@@ -84,14 +103,20 @@ fn constraints(given: &Given, config: &RunConfig, suits_probe: bool) -> Constrai
     };
     let has_size = !is_open("image-size") || training.image_size_schedule.last.is_some();
     Constraints {
+        effort: effort_of(given),
         image_size: has_size.then_some(config.image_size),
         epochs: (!is_open("epochs")).then_some(config.epochs),
         min_epochs: (1..config.epochs).find(is_enough).unwrap_or(config.epochs),
         may_probe: may_probe || only_probes,
         may_fine_tune: !only_probes,
         tunes_lr: is_open("layer-lr"),
-        tunes_hflip: is_open("hflip") && training.augment >= Augment::Flip,
-        tunes_vflip: is_open("vflip") && training.augment >= Augment::Flip,
+        tunes: Augmentations {
+            hflip: is_open("hflip") && training.augment >= Augment::Flip,
+            vflip: is_open("vflip") && training.augment >= Augment::Flip,
+            affine: is_open("affine-degrees")
+                && training.augment >= Augment::Standard
+                && training.affine_degrees > 0.0,
+        },
     }
 }
 
@@ -126,8 +151,8 @@ pub(super) fn apply(choice: &Choice, given: &mut Given, origins: &mut Origins) {
                 let start = tuning.epochs - tuning.epochs / 5;
                 chosen.push(("early-stopping-start", start.to_string()));
             }
-            let flips = tuning.flip_settings();
-            chosen.extend(flips.map(|(key, value)| (key, value.to_owned())));
+            let augmentations = tuning.augmentations.settings(Augmentations::ALL);
+            chosen.extend(augmentations.map(|(key, value)| (key, value.to_owned())));
         }
         None => chosen
             .extend(Model::named(&choice.model).map(|model| ("freeze", backbone_groups(model)))),

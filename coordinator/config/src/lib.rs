@@ -21,6 +21,7 @@ mod selection;
 mod sources;
 mod train_args;
 mod validate;
+mod validation_size;
 mod values;
 mod workers;
 
@@ -43,8 +44,8 @@ use sources::Origins;
 pub use sources::{OTHER_VARIABLES, Sources};
 pub use train_args::TrainArgs;
 pub use values::{
-    Balance, DataSource, Device, LogFormat, LrInterval, LrSchedule, OrNone, Precision, Preset,
-    SplitMethod, Streaming,
+    Balance, DataSource, Device, Effort, LogFormat, LrInterval, LrSchedule, OrNone, Precision,
+    Preset, SplitMethod, Streaming,
 };
 pub use workers::SAMPLES_PER_GPU;
 

@@ -49,6 +49,7 @@ const TABLE: &[(&str, OnResume)] = &[
     ("test-fraction", Fixed(SAMPLES)),
     ("limit-per-class", Fixed(SAMPLES)),
     ("recipe", Fixed("it only supplies defaults for a new run")),
+    ("effort", Fixed("the trials were planned with it")),
     ("epochs", Limit),
     ("max-time", Limit),
     ("patience", Limit),

@@ -23,8 +23,8 @@ const PROBE: &[(&str, &str)] = &[
     ("epochs", "1"),
 ];
 
-/// The values of `--recipe auto` that do not depend on its trials. The validation set can be small, because the trials
-/// hold out additional training images.
+/// The values of `--recipe auto` that do not depend on its trials. A small data set gets a larger validation
+/// fraction; see `validation_size`.
 const AUTO: &[(&str, &str)] = &[
     ("validation-fraction", "0.1"),
     ("global-batch", "32"),
@@ -203,7 +203,7 @@ pub(super) fn help() -> String {
     format!(
         "A preset of hyperparameters for a new run [default: transfer for a pretrained ResNet, finetune for other \
          pretrained models, else notebook]\n\n\
-         auto chooses whatever you do not set by short trials. For ResNet18, {}. `coordinator check` shows the values for other models. A ResNet defaults to notebook for \
+         auto chooses whatever you do not set by trials. For ResNet18, {}. `coordinator check` shows the values for other models. A ResNet defaults to notebook for \
          the demo set, for very large batches, and with any of --{}",
         presets.join("; "),
         SWITCHES.replace(' ', ", --")

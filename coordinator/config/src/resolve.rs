@@ -13,6 +13,7 @@ use settings::training::{Head, Optimizer, Training};
 use super::{
     AutoWeights, Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Origins,
     Preset, RunConfig, Sources, auto_weights, batch, layer_lr, model_file, normalization, preset,
+    validation_size,
 };
 
 /// The defaults for the demo set, with which it exceeds 98 % accuracy within 20 seconds on two CPUs.
@@ -63,6 +64,14 @@ pub(super) fn resolve(
     {
         given.set("recipe", &settings::word(&recipe));
         adapts_batch = true;
+    }
+    // The settings that older versions stored have no effort, and keep their fraction.
+    if draft.recipe == Preset::Auto
+        && draft.effort.is_some()
+        && !asked.has("validation-fraction")
+        && let Some(fraction) = validation_size::enlarged(&draft, root)
+    {
+        given.set("validation-fraction", &fraction.to_string());
     }
     let mut lr_factor = 1.0;
     if adapts_batch && !asked.has("global-batch") {

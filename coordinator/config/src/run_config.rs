@@ -23,9 +23,9 @@ use settings::training::Training;
 use settings::{above_zero, below_one, between, not_negative, whole};
 
 use super::values::{
-    Balance, DataSource, Device, LogFormat, LrInterval, LrSchedule, OrNone, Precision, Preset,
-    SplitMethod, Streaming, address, cadence, mebibytes, quarantine, samples, seconds, time,
-    weights,
+    Balance, DataSource, Device, Effort, LogFormat, LrInterval, LrSchedule, OrNone, Precision,
+    Preset, SplitMethod, Streaming, address, cadence, mebibytes, quarantine, samples, seconds,
+    time, weights,
 };
 use super::{AutoWeights, Given, Selection, batch, layer_lr, preset};
 
@@ -142,6 +142,13 @@ pub struct RunConfig {
     #[arg(long, value_name = "NAME", long_help = preset::help(), default_value = "notebook",
         hide_default_value = true, help_heading = RECIPE)]
     pub recipe: Preset,
+
+    /// How much work --recipe auto spends [default: normal]
+    ///
+    /// The budget follows the number of images and never the measured speed, so the choices are reproducible.
+    /// With --max-time, that time is the budget, and the effort only sets which backbones and image sizes are tried
+    #[arg(long, value_name = "LEVEL", help_heading = RECIPE)]
+    pub effort: Option<Effort>,
 
     /// Initial weights: a file, a run, or `none` [default: auto]
     ///

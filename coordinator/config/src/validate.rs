@@ -212,7 +212,8 @@ impl RunConfig {
 
 /// The settings that take effect only if another setting has certain values, each with that setting and its
 /// values.
-const NEEDS: [(&str, (&str, &[&str])); 11] = [
+const NEEDS: [(&str, (&str, &[&str])); 12] = [
+    ("effort", ("recipe", &["auto"])),
     ("refit", ("head", &["probe"])),
     ("lr-gamma", ("lr-schedule", &["step"])),
     ("lr-step-epochs", ("lr-schedule", &["step"])),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use coordinator_core::run::{Cadence, Quarantine};
+use coordinator_core::search;
 use jiff::SignedDuration;
 use settings::whole;
 
@@ -36,7 +37,7 @@ impl From<&str> for DataSource {
 /// A preset of hyperparameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Preset {
-    /// Choose the backbone, the image size, a linear probe or fine-tuning, and the hyperparameters by short trials.
+    /// Choose the backbone, the image size, a linear probe or fine-tuning, and the hyperparameters by trials.
     /// Whatever you set stays as you set it
     Auto,
     /// Fit a linear probe on the frozen backbone, with a cross-validated L2 penalty
@@ -54,6 +55,27 @@ pub enum Preset {
     Strong,
     /// Initialize the head with a linear probe, then fine-tune all layers for four epochs
     Quick,
+}
+
+/// How much work `--recipe auto` spends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Effort {
+    /// Fine-tune for fewer epochs, in about 0.7 times the time of normal
+    Quick,
+    /// Train a linear probe and a fine-tuned model, unless one is clearly ahead, and keep the better
+    Normal,
+    /// Also try more backbones, learning rates, and images of up to 448 px, in about five times the time
+    Thorough,
+}
+
+impl From<Effort> for search::Effort {
+    fn from(effort: Effort) -> Self {
+        match effort {
+            Effort::Quick => Self::Quick,
+            Effort::Normal => Self::Normal,
+            Effort::Thorough => Self::Thorough,
+        }
+    }
 }
 
 /// How the validation and test sets are sampled.

@@ -20,6 +20,10 @@ pub struct Budget {
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct ValidatedEpoch {
     pub validation_loss: f64,
+    /// The validation loss after temperature scaling, where that applies.
+    pub scaled_loss: f64,
+    /// The objective's headline metric on the validation set.
+    pub headline: f64,
     /// The training and validation time in seconds. `None` if the epoch spanned several generations, because
     /// only the last generation is timed.
     pub seconds: Option<f64>,
@@ -29,8 +33,13 @@ pub struct ValidatedEpoch {
 
 impl From<&FinishedEpoch> for ValidatedEpoch {
     fn from(epoch: &FinishedEpoch) -> Self {
+        let scaled_loss = epoch
+            .calibration
+            .and_then(|calibration| calibration.lowest_loss);
         Self {
             validation_loss: epoch.validation_loss,
+            scaled_loss: scaled_loss.unwrap_or(epoch.validation_loss),
+            headline: epoch.scores.headline().unwrap_or(f64::NAN),
             seconds: (epoch.ledger.len() == 1).then_some(epoch.seconds),
             run_seconds: epoch.run_seconds,
         }
@@ -71,6 +80,7 @@ mod tests {
                 validation_loss: 1.0,
                 seconds: Some(*seconds),
                 run_seconds,
+                ..ValidatedEpoch::default()
             }
         };
         seconds.iter().map(epoch).collect()

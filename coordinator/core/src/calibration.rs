@@ -19,6 +19,8 @@ pub struct Calibration {
     pub error_before: f64,
     /// The expected calibration error (ECE) after scaling by `temperature`.
     pub error: f64,
+    /// The mean loss at the temperature that makes it lowest. `None` in records of older versions.
+    pub lowest_loss: Option<f64>,
 }
 
 impl Calibration {
@@ -47,6 +49,9 @@ impl Calibration {
             temperature: *temperature,
             error_before: error(unchanged),
             error: error(best),
+            lowest_loss: of_temperature()
+                .map(|(_, sums)| sums[0] / images)
+                .reduce(f64::min),
         })
     }
 }
@@ -78,7 +83,7 @@ mod tests {
     fn the_temperature_has_the_least_loss() {
         let chunks = [chunk(), chunk()];
         let found = Calibration::of(chunks.iter()).unwrap();
-        assert_eq!(found.temperature, 2.0);
+        assert_eq!((found.temperature, found.lowest_loss), (2.0, Some(0.7)));
         assert!((found.error_before - 0.4).abs() < 1e-9, "{found:?}");
         assert!((found.error - 0.05).abs() < 1e-9, "{found:?}");
     }

@@ -15,7 +15,6 @@ pub mod early_stopping;
 pub mod known;
 pub mod schedule;
 pub mod search;
-pub mod selection;
 pub mod shard;
 pub mod split;
 pub mod threads;

@@ -24,6 +24,34 @@ pub fn percent(share: f64) -> String {
     }
 }
 
+/// Formats a loss with about four significant digits.
+pub fn loss(value: f64) -> String {
+    let decimals = match value {
+        10.0.. => 2,
+        1.0.. => 3,
+        _ => 4,
+    };
+    number(value, decimals)
+}
+
+/// Formats a duration as `8.3 s`, `41 s`, `6 min 10 s` or `1 h 02 min`. A negative or non-finite value gives
+/// a dash.
+pub fn duration(seconds: f64) -> String {
+    if !seconds.is_finite() || seconds < 0.0 {
+        return DASH.to_owned();
+    }
+    if seconds < 9.95 {
+        return format!("{seconds:.1} s");
+    }
+    // Displayed durations are far below 2^64 seconds, and the cast saturates.
+    let whole = seconds.round() as u64;
+    match whole {
+        0..60 => format!("{whole} s"),
+        60..3600 => format!("{} min {:02} s", whole / 60, whole % 60),
+        _ => format!("{} h {:02} min", whole / 3600, whole / 60 % 60),
+    }
+}
+
 pub fn capitalized(text: &str) -> String {
     let mut characters = text.chars();
     let first = characters.next().into_iter().flat_map(char::to_uppercase);

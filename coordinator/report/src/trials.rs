@@ -1,58 +1,278 @@
-//! Describes the trials of `--recipe auto`, for the console and the report.
+//! Describes the trials and the decision of `--recipe auto`, for the console and the report.
 
-use coordinator_core::search::{FineTuning, Trial, TrialResult};
+use coordinator_core::search::{
+    Choice, Decision, FineTuning, Overview, Reason, Trial, TrialKind, TrialResult,
+};
 use coordinator_core::words::count;
 use scoring::Metric;
 
-use crate::scores::{format_value, heading};
-use crate::words::{DASH, loss};
+use crate::scores::{DASH, duration, format_value, heading, loss};
 
-/// Returns the headings of the table of trials. The first two columns hold text, and the others numbers.
-pub fn columns(metric: Metric) -> [String; 6] {
+/// A row of the table of trials, in the order of [`columns`].
+pub type Row = [String; 7];
+
+/// Returns the headings of the table of trials. The first two columns and the last hold text, and the others numbers.
+pub fn columns(metric: Metric) -> Row {
     let metric = heading(metric);
-    ["Model", "Method", "Size", "Images", &metric, "Loss"].map(str::to_owned)
+    [
+        "Model", "Method", "Size", "Images", &metric, "Loss", "Result",
+    ]
+    .map(str::to_owned)
 }
 
 /// What the figures in the table of trials describe.
-pub const NOTE: &str =
-    "Each trial trained its own model and validated it on other images, none from the test set.";
+pub const NOTE: &str = "One number of images means cross-validation, and two are the training and validation images. \
+    No trial saw a test image.";
 
 /// Describes a trial that is running.
 pub fn trial(trial: &Trial) -> String {
-    let choice = &trial.choice;
-    let verb = choice.fine_tuning.map_or("probing", |_| "fine-tuning");
-    format!("trial: {verb} {} at {} px", choice.model, choice.image_size)
+    let (model, size) = (name(&trial.choice), trial.choice.image_size);
+    let images = count(trial.images.iter().sum(), "image");
+    match (trial.kind, trial.choice.fine_tuning) {
+        (TrialKind::Pilot, _) => format!("trial: measuring the speed of {model}"),
+        (TrialKind::AllStages, _) => {
+            format!("trial: probing all stages of {model} at {size} px on {images}")
+        }
+        (TrialKind::Finished, _) => {
+            format!("trial: fitting the probe of {model} at {size} px to all training images")
+        }
+        (_, None) => format!("trial: probing {model} at {size} px on {images}"),
+        (_, Some(tuning)) => format!(
+            "trial: fine-tuning {model} at {size} px with lr {:e}",
+            tuning.lr
+        ),
+    }
 }
 
-/// Returns one table row per hyperparameter trial, sorted independently of the order in which the trials finished.
-pub fn rows(results: &[TrialResult], metric: Metric) -> Vec<[String; 6]> {
-    let mut results = Vec::from_iter(results);
+/// Describes what the search is going to compare, and how long that takes.
+pub fn overview(overview: &Overview) -> String {
+    let candidates = Vec::from_iter(overview.candidates.iter().map(method));
+    let task = match &candidates[..] {
+        [probe, tuning] => format!("compare {probe} with {tuning}"),
+        only => only.concat(),
+    };
+    format!("plan: {task}; about {}", duration(overview.seconds.round()))
+}
+
+/// Describes a choice, such as `a linear probe of convnext_tiny at 224 px`.
+pub fn choice(choice: &Choice) -> String {
+    let Some(tuning) = choice.fine_tuning else {
+        return method(choice);
+    };
+    let flips = match (tuning.augmentations.hflip, tuning.augmentations.vflip) {
+        (true, true) => ", with horizontal and vertical flips",
+        (true, false) => ", with horizontal flips",
+        (false, true) => ", with vertical flips",
+        (false, false) => "",
+    };
+    let epochs = count(tuning.epochs as usize, "epoch");
+    format!(
+        "{} for {epochs}, at a learning rate of {:e}{flips}",
+        method(choice),
+        tuning.lr
+    )
+}
+
+/// Says why the search chose a linear probe or fine-tuning, as a sentence.
+pub fn reason(decision: &Decision) -> String {
+    let (chosen, other) = match decision.choice.fine_tuning {
+        Some(_) => ("fine-tuning", "a linear probe"),
+        None => ("a linear probe", "fine-tuning"),
+    };
+    match decision.reason {
+        Reason::Settings => format!("Your settings rule out {other}."),
+        Reason::Time => "--max-time is too short for fine-tuning.".to_owned(),
+        Reason::Trials => {
+            format!("The trials favour {chosen}, so {other} was not trained to the end.")
+        }
+        Reason::Provisional => format!(
+            "The trials do not decide, so the run keeps this model only if it ends below the probe's validation loss of {}.",
+            loss(
+                decision
+                    .fallback()
+                    .map_or(f64::NAN, |probe| probe.score.loss)
+            )
+        ),
+        Reason::FinishedModels => {
+            let finished = decision
+                .trials
+                .iter()
+                .filter(|result| result.trial.kind == TrialKind::Finished);
+            let (own, others): (Vec<_>, Vec<_>) =
+                finished.partition(|result| result.trial.choice == decision.choice);
+            let [own, others] = [own, others]
+                .map(|results| results.last().map_or(f64::NAN, |result| result.score.loss));
+            match others.is_nan() {
+                true => format!("Both were trained, and {other} diverged."),
+                false => format!(
+                    "Both were trained to the end, and its validation loss is {}, against {} for {other}.",
+                    loss(own),
+                    loss(others)
+                ),
+            }
+        }
+    }
+}
+
+/// Returns the rows of the table of trials, with the chosen one marked. The pilot has none, as it decides nothing.
+pub fn rows(decision: &Decision, metric: Metric) -> Vec<Row> {
+    let results = decision.trials.iter();
+    let mut results =
+        Vec::from_iter(results.filter(|result| result.trial.kind != TrialKind::Pilot));
+    // Trials that ran side by side may have ended in any order.
     results.sort_by_key(|TrialResult { trial, .. }| {
-        let (choice, model) = (&trial.choice, &trial.choice.model);
-        let key = |tuning: FineTuning| (tuning.epochs, model, tuning.lr.to_bits());
-        let tuning = choice.fine_tuning.map(key);
-        (trial.images, tuning, choice.image_size, model)
+        let key = |tuning: FineTuning| (tuning.epochs, &trial.choice.model, tuning.lr.to_bits());
+        (trial.kind, trial.choice.fine_tuning.map(key))
     });
+    let winner = results
+        .iter()
+        .rposition(|result| is_trial_of(&result.trial, &decision.choice));
     let mut rows = Vec::new();
-    for TrialResult { trial, score } in results {
-        let row = |method: String, value: String, of: f64| {
-            let [train, validation] = trial.images;
-            let model = trial.choice.model.split('@').take(1).collect();
-            let size = trial.choice.image_size.to_string();
-            let images = format!("{train} + {validation}");
-            [model, method, size, images, value, loss(of)]
+    for (index, TrialResult { trial, score }) in results.into_iter().enumerate() {
+        let images = match (trial.kind, trial.images) {
+            (TrialKind::Short | TrialKind::Finished, [train, validation]) => {
+                format!("{train} + {validation}")
+            }
+            (_, [train, validation]) => (train + validation).to_string(),
         };
-        let method = match trial.choice.fine_tuning {
-            Some(FineTuning { epochs, lr, .. }) => {
+        let method = match (trial.kind, trial.choice.fine_tuning) {
+            (_, Some(FineTuning { epochs, lr, .. })) => {
                 format!("{}, lr {lr:e}", count(epochs as usize, "epoch"))
             }
-            None => "linear probe".to_owned(),
+            (TrialKind::AllStages, None) => "probe on all stages".to_owned(),
+            (_, None) => "linear probe".to_owned(),
         };
-        rows.push(row(method, format_value(metric, score.metric), score.loss));
-        let flipped = score.flipped_losses.into_iter().flatten();
-        for (of, flip) in flipped.zip(["hflip", "vflip"]) {
-            rows.push(row(format!("probe after {flip}"), DASH.to_owned(), of));
+        let (model, size) = (
+            name(&trial.choice).to_owned(),
+            trial.choice.image_size.to_string(),
+        );
+        let result = if winner == Some(index) { "chosen" } else { "" };
+        rows.push([
+            model,
+            method,
+            size,
+            images,
+            format_value(metric, score.metric),
+            loss(score.loss),
+            result.to_owned(),
+        ]);
+        let variants = score.ablation.into_iter().flat_map(|losses| {
+            [
+                ("on the last stage", losses.last_stage),
+                ("after hflip", losses.hflip),
+                ("after vflip", losses.vflip),
+                ("after affine", losses.affine),
+            ]
+        });
+        for (variant, value) in variants.filter(|(_, value)| !value.is_nan()) {
+            rows.push(
+                [
+                    "",
+                    &format!("probe {variant}"),
+                    "",
+                    "",
+                    DASH,
+                    &loss(value),
+                    "",
+                ]
+                .map(str::to_owned),
+            );
         }
     }
     rows
+}
+
+/// Returns whether `trial` has scored `choice`, if only for fewer epochs.
+fn is_trial_of(trial: &Trial, choice: &Choice) -> bool {
+    let key = |choice: &Choice| {
+        (
+            choice.image_size,
+            choice.fine_tuning.map(|tuning| tuning.lr),
+        )
+    };
+    trial.kind != TrialKind::AllStages
+        && trial.choice.model == choice.model
+        && key(&trial.choice) == key(choice)
+}
+
+fn method(choice: &Choice) -> String {
+    let method = choice
+        .fine_tuning
+        .map_or("a linear probe of", |_| "fine-tuning");
+    format!("{method} {} at {} px", name(choice), choice.image_size)
+}
+
+/// Returns the model's name without the hash that identifies an exported model.
+fn name(choice: &Choice) -> &str {
+    choice.model.split('@').next().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinator_core::search::{Augmentations, TrialScore};
+
+    use super::*;
+
+    #[test]
+    fn the_table_marks_the_finished_model_that_has_won_and_the_reason_has_both_losses() {
+        let choice = |fine_tuning| Choice {
+            model: "net".to_owned(),
+            image_size: 64,
+            fine_tuning,
+        };
+        let score = |loss| TrialScore {
+            loss,
+            ..TrialScore::default()
+        };
+        let probe = |kind| TrialResult {
+            trial: Trial {
+                choice: choice(None),
+                kind,
+                images: [80, 20],
+            },
+            score: score(0.5),
+        };
+        let provisional = Decision {
+            choice: choice(Some(FineTuning {
+                epochs: 3,
+                lr: 1e-4,
+                augmentations: Augmentations::ALL,
+            })),
+            reason: Reason::Provisional,
+            fallback_seconds: 0,
+            trials: [
+                TrialKind::Pilot,
+                TrialKind::CrossValidated,
+                TrialKind::Finished,
+            ]
+            .map(probe)
+            .into(),
+        };
+        let marks = |decision: &Decision| {
+            Vec::from_iter(
+                rows(decision, Metric::Accuracy)
+                    .into_iter()
+                    .map(|[.., mark]| mark),
+            )
+        };
+        assert_eq!(marks(&provisional), ["", ""]);
+        assert!(reason(&provisional).ends_with("validation loss of 0.5000."));
+        for (loss, expected, words) in [
+            (
+                0.25,
+                ["", "", "chosen"],
+                "is 0.2500, against 0.5000 for a linear probe.",
+            ),
+            (
+                0.75,
+                ["", "chosen", ""],
+                "is 0.5000, against 0.7500 for fine-tuning.",
+            ),
+            (f64::NAN, ["", "chosen", ""], "fine-tuning diverged."),
+        ] {
+            let decision = provisional.clone().conclude(score(loss), [80, 20]);
+            assert_eq!(marks(&decision), expected);
+            assert!(reason(&decision).ends_with(words), "{}", reason(&decision));
+        }
+    }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use coordinator_core::event::{FinishedEpoch, Position, StopReason};
-use coordinator_core::search::{Choice, TrialResult};
+use coordinator_core::search::{Decision, TrialKind, TrialResult};
 use coordinator_core::words::{count, few};
 use input::text::quoted;
 use rundir::record::{CandidateScore, JournalEntry};
@@ -13,18 +13,9 @@ use scoring::{Metric, Objective};
 use serde::Serialize;
 
 use crate::accuracy::Accuracy;
-pub use crate::scores::{DASH, capitalized, number, percent};
+pub use crate::scores::{DASH, capitalized, duration, loss, number, percent};
 use crate::scores::{format_score, format_value};
-
-/// Formats a loss with about four significant digits.
-pub fn loss(value: f64) -> String {
-    let decimals = match value {
-        10.0.. => 2,
-        1.0.. => 3,
-        _ => 4,
-    };
-    number(value, decimals)
-}
+use crate::trials;
 
 /// Formats an accuracy as `91.98 % of 162 images (95 % CI 86.8 to 95.3 %)`. `image` is the singular noun.
 pub fn measured(accuracy: &Accuracy, image: &str) -> String {
@@ -57,24 +48,6 @@ pub fn lr(value: f64) -> String {
     match value {
         0.0 => "frozen".to_owned(),
         _ => format!("{value:.2e}"),
-    }
-}
-
-/// Formats a duration as `8.3 s`, `41 s`, `6 min 10 s` or `1 h 02 min`. A negative or non-finite value gives
-/// a dash.
-pub fn duration(seconds: f64) -> String {
-    if !seconds.is_finite() || seconds < 0.0 {
-        return DASH.to_owned();
-    }
-    if seconds < 9.95 {
-        return format!("{seconds:.1} s");
-    }
-    // Displayed durations are far below 2^64 seconds, and the cast saturates.
-    let whole = seconds.round() as u64;
-    match whole {
-        0..60 => format!("{whole} s"),
-        60..3600 => format!("{} min {:02} s", whole / 60, whole % 60),
-        _ => format!("{} h {:02} min", whole / 3600, whole / 60 % 60),
     }
 }
 
@@ -152,34 +125,32 @@ fn selected(model: &str, samples: usize, candidates: &[CandidateScore], metric: 
     format!("{model}, by linear probes on {images}: {scores}")
 }
 
-/// Describes a choice, such as `a linear probe of convnext_tiny at 224 px`.
-pub fn choice(choice: &Choice) -> String {
-    let (model, image_size) = (&choice.model, choice.image_size);
-    let Some(tuning) = choice.fine_tuning else {
-        return format!("a linear probe of {model} at {image_size} px");
-    };
-    let flips = match (tuning.hflip, tuning.vflip) {
-        (true, true) => ", with horizontal and vertical flips",
-        (true, false) => ", with horizontal flips",
-        (false, true) => ", with vertical flips",
-        (false, false) => "",
-    };
-    let epochs = count(tuning.epochs as usize, "epoch");
-    format!(
-        "fine-tuning {model} at {image_size} px for {epochs}, at a learning rate of {:e}{flips}",
-        tuning.lr
-    )
-}
-
 /// Describes a trial and its score.
 fn trial(TrialResult { trial, score }: &TrialResult, metric: Metric) -> String {
-    let images = count(trial.images[1], "image");
+    let scored = match trial.kind {
+        TrialKind::Short | TrialKind::Finished => trial.images[1],
+        _ => trial.images.iter().sum(),
+    };
+    let stages = if trial.kind == TrialKind::AllStages {
+        ", on all stages"
+    } else {
+        ""
+    };
+    let images = count(scored, "image");
     format!(
-        "{}: {} {} and loss {} on {images}",
-        choice(&trial.choice),
+        "{}{stages}: {} {} and loss {} on {images}",
+        trials::choice(&trial.choice),
         metric.title(),
         format_value(metric, score.metric),
         loss(score.loss)
+    )
+}
+
+fn decision(decision: &Decision) -> String {
+    format!(
+        "{}. {}",
+        trials::choice(&decision.choice),
+        trials::reason(decision)
     )
 }
 
@@ -258,7 +229,7 @@ fn details(entry: &JournalEntry, metric: Metric) -> String {
         } => selected(model, *samples, candidates, metric),
         JournalEntry::TrialSample { train, validation } => sample(train, validation),
         JournalEntry::Trial(result) => trial(&result.into(), metric),
-        JournalEntry::RecipeChosen { choice: chosen, .. } => choice(&chosen.into()),
+        JournalEntry::RecipeChosen(record) => decision(&record.into()),
         JournalEntry::Rebalanced {
             epoch,
             samples,

@@ -58,6 +58,8 @@ struct CalibrationFields {
     temperature: f64,
     error_before: f64,
     error: f64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lowest_loss: Option<f64>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -12,6 +12,7 @@ pub mod checkpoints;
 mod epochs;
 mod error;
 pub mod exports;
+mod fallback;
 mod files;
 mod header;
 mod history;
@@ -39,6 +40,7 @@ use coordinator_core::event::{BadFile, Breakdown, FinishedEpoch, ListedFile, Pos
 use coordinator_core::split::Set;
 use dataset::manifest::{DataFile, Part};
 pub use error::StoreError;
+pub use fallback::FALLBACK;
 pub use history::RunHistory;
 pub use images::Render;
 use input::text::printable;
@@ -311,8 +313,8 @@ fn parse_if_there<T, E: ToString>(
     parsed.map_err(|what| StoreError::damaged(path, what))
 }
 
-/// Removes a run's checkpoints, best weights and the files derived from them. Used after `--lr-finder`, whose
-/// sweep ruins the weights.
+/// Removes a run's checkpoints, best weights and the files derived from them. The sweep of `--lr-finder` ruins
+/// the weights, and `--recipe auto` may reject them.
 pub fn remove_weights(root: &Path) -> Result<(), StoreError> {
     Checkpoints::open(root).discard_after(Position::start_of(0))?;
     for name in [BEST_WEIGHTS, MODEL_CARD, HUB_CONFIG, PREDICTIONS, MISTAKES] {

@@ -53,9 +53,15 @@ impl MachineCache {
 
     /// Frees the contents, and keeps the size limit.
     pub fn clear(&self) -> io::Result<()> {
-        let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        fallocate(&self.images, hole, 0, self.images.metadata()?.len())?;
+        self.clear_images()?;
         self.features.set_len(0)
+    }
+
+    /// Frees the decoded images, and keeps the cached features.
+    pub fn clear_images(&self) -> io::Result<()> {
+        let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        let length = self.images.metadata()?.len();
+        Ok(fallocate(&self.images, hole, 0, length)?)
     }
 
     /// Returns the name and the value of the environment variable that leads a worker to this cache.

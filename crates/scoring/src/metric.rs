@@ -104,6 +104,12 @@ impl Scores {
         self.0.get(&metric).copied()
     }
 
+    /// Returns the value of the headline metric of the objective that these scores belong to.
+    pub fn headline(&self) -> Option<f64> {
+        let mut headlines = Objective::ALL.into_iter().map(Metric::headline);
+        headlines.find_map(|metric| self.get(metric))
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = (Metric, f64)> + '_ {
         self.0.iter().map(|(metric, value)| (*metric, *value))
     }

@@ -20,15 +20,15 @@ pub use grouping::Grouping;
 pub use learning_rates::GroupLrs;
 pub use objective::{Objective, OutputStats, Targets};
 pub use order::{
-    Assignment, Backend, Chunk, EpochPlan, EpochResult, Finish, Origin, Precision, ProbeModel,
-    SaveState, StepGrant,
+    Assignment, Backend, Chunk, EpochPlan, EpochResult, Finish, Origin, Precision, SaveState,
+    StepGrant,
 };
 pub use random::SplitMix64;
 pub use report::{
-    Activity, Checksum, Decoded, EpochReport, FailureKind, Locality, Phases, Prepared, ProbeScore,
-    Processors, Report, RetainedState, StateChecksum, StepReport, ValidationSum,
+    Activity, Checksum, Decoded, EpochReport, FailureKind, Locality, Phases, Prepared, Processors,
+    Report, RetainedState, StateChecksum, StepReport, ValidationSum,
 };
-pub use trial::{TrialEpoch, TrialPlan, TrialScore};
+pub use trial::{Ablation, ProbePlan, TrialEpoch, TrialPlan, TrialScore, TrialSetup};
 
 /// Returns how many of an epoch's first batches are used to fit the head, given `steps` batches of `batch`
 /// images. The cap of about 50,000 images bounds the memory and the time.

@@ -138,19 +138,6 @@ pub struct EpochPlan {
     pub granted: u32,
 }
 
-/// A command to cross-validate a linear probe of one candidate of `--model auto`. All ranks get the same
-/// command, and share the forward pass.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ProbeModel {
-    pub generation: u64,
-    /// The name of the model.
-    pub model: String,
-    /// The path of the model's pretrained weights.
-    pub weights: String,
-    /// The training samples on which the probe is cross-validated.
-    pub samples: Vec<u32>,
-}
-
 /// Permission for the ranks to run an epoch up to a given step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StepGrant {

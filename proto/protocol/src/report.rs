@@ -22,9 +22,7 @@ pub enum Report {
     Decoded(Decoded),
     /// The rank has joined the process group, and has the source rank's state.
     GroupReady { generation: u64 },
-    /// Rank 0 has cross-validated the linear probe of the requested candidate.
-    Probed { generation: u64, score: ProbeScore },
-    /// The worker has finished its trial of `--recipe auto`.
+    /// The worker has finished a trial. For a linear probe, only rank 0 reports.
     TrialEnded { generation: u64, score: TrialScore },
     /// The rank has completed a training step.
     Step(StepReport),
@@ -54,17 +52,6 @@ pub enum Report {
     /// The worker cannot continue. After [`FailureKind::Collective`], it has left its process group and waits
     /// for a command.
     Failed { kind: FailureKind, message: String },
-}
-
-/// The cross-validated result of a linear probe.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct ProbeScore {
-    /// The mean loss of held-out samples.
-    pub loss: f64,
-    /// The objective's headline metric, such as the accuracy.
-    pub metric: f64,
-    /// The wall time of the forward pass over all samples.
-    pub seconds: f64,
 }
 
 /// The result of decoding a worker's images.

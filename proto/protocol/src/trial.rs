@@ -1,10 +1,9 @@
-//! The trials of `--recipe auto`: short runs on a sample of the images, each on one worker.
+//! The trials of `--recipe auto` and `--model auto`. A trial trains a model of its own, and leaves the workers'
+//! training state as it is.
 
-/// A command to run one trial. The worker fits a linear probe to `train`, fine-tunes for the given `epochs`, and
-/// scores the result on `validation`. It needs no collective, and leaves the worker's training state as it is.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub struct TrialPlan {
-    pub generation: u64,
+/// The model and the images of a trial.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct TrialSetup {
     /// The training hyperparameters, including the model, keyed by flag name.
     pub training: Vec<(String, String)>,
     /// The path of the model's pretrained weights.
@@ -12,11 +11,27 @@ pub struct TrialPlan {
     /// The side length of the images in pixels, at most that of the run's settings.
     pub image_size: u32,
     pub train: Vec<u32>,
+    /// The images that score the model. If there are none, a linear probe is cross-validated on `train`.
     pub validation: Vec<u32>,
-    /// Whether flipped validation images are scored too.
-    pub tests_flips: bool,
+}
+
+/// A command to score a linear probe. All ranks get the same command and share the forward pass, and rank 0 answers.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ProbePlan {
+    pub generation: u64,
+    pub setup: TrialSetup,
+    /// Whether the probe reads all stages of the backbone, and its score has an [`Ablation`].
+    pub all_stages: bool,
+    /// Whether the features may go into the feature cache, from which later trials and the chosen probe read them.
+    pub caches: bool,
+}
+
+/// A command to fine-tune for a few epochs. One worker runs the trial by itself, without a collective.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct TrialPlan {
+    pub generation: u64,
+    pub setup: TrialSetup,
     pub batch_size: u32,
-    /// The epochs of fine-tuning; none for a linear probe.
     pub epochs: Vec<TrialEpoch>,
 }
 
@@ -34,13 +49,29 @@ pub struct TrialEpoch {
 /// The result of a trial.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct TrialScore {
-    /// The validation loss after temperature scaling, which makes it comparable between a linear probe and a model
-    /// that was trained with label smoothing.
+    /// The loss on held-out images. Cross-entropy on validation images is measured after temperature scaling, which
+    /// makes it comparable between a linear probe and a model that was trained with label smoothing.
     pub loss: f64,
     /// The objective's headline metric, such as the accuracy.
     pub metric: f64,
-    /// The same loss on horizontally and on vertically flipped images, if the trial tests flips.
-    pub flipped_losses: Option<[f64; 2]>,
-    /// The throughput of the training steps, or else of the forward pass.
+    /// The loss of a model that ignores the images. Only cross-validation measures it; otherwise it is 0.
+    pub baseline_loss: f64,
+    pub ablation: Option<Ablation>,
+    /// The throughput of the training steps, or else of the forward pass over all ranks.
     pub images_per_second: f64,
+    /// The side length in pixels of a square with the median area of some image files. Only a linear probe measures
+    /// it; otherwise it is 0.
+    pub file_side: u32,
+}
+
+/// The cross-validated losses of variants of a linear probe on all stages. NaN stands for one that was not measured.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+pub struct Ablation {
+    /// The loss without the earlier stages, which is that of an ordinary probe.
+    pub last_stage: f64,
+    /// The loss on held-out images that are flipped horizontally. The others are the same for a vertical flip, and for
+    /// a random affine transform.
+    pub hflip: f64,
+    pub vflip: f64,
+    pub affine: f64,
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use protocol::{Assignment, EpochPlan, EpochResult, Finish, ProbeModel, SaveState, TrialPlan};
+use protocol::{Assignment, EpochPlan, EpochResult, Finish, ProbePlan, SaveState, TrialPlan};
 
 /// An order for the training thread, which executes orders sequentially.
 #[derive(Debug, Clone, PartialEq)]
@@ -13,9 +13,9 @@ pub enum Order {
     Prepare(Prepare),
     /// Join the process group of a generation.
     Assign(Assignment),
-    /// Score a candidate of `--model auto`.
-    Probe(ProbeModel),
-    /// Run a trial of `--recipe auto`.
+    /// Score a linear probe together with the other ranks.
+    Probe(ProbePlan),
+    /// Run a fine-tuning trial.
     Trial(TrialPlan),
     Plan(Arc<EpochPlan>),
     /// Apply the coordinator's validation result for the epoch.

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use protocol::{
-    Assignment, Chunk, EpochPlan, EpochResult, Phases, Position, Prepared, ProbeModel, ProbeScore,
-    Report, RetainedState, SaveState, TrialPlan, TrialScore, ValidationSum,
+    Assignment, Chunk, EpochPlan, EpochResult, Phases, Position, Prepared, ProbePlan, Report,
+    RetainedState, SaveState, TrialPlan, TrialScore, ValidationSum,
 };
 
 use crate::orders::{Prepare, TrainError};
@@ -57,9 +57,9 @@ pub enum Task {
     /// Broadcast the source rank's training state to all ranks. A retained state stays valid until the new
     /// one has arrived completely.
     Broadcast(Assignment),
-    /// Score a candidate of `--model auto`. Returns [`Done::Probed`] on rank 0.
-    Probe(ProbeModel),
-    /// Run a trial of `--recipe auto`, unless an order cancels it. Returns [`Done::TrialEnded`].
+    /// Score a linear probe together with the other ranks. Returns [`Done::TrialEnded`] on rank 0.
+    Probe(ProbePlan),
+    /// Run a fine-tuning trial, unless an order cancels it. Returns [`Done::TrialEnded`].
     Trial(TrialPlan),
     /// Run one training step. Returns [`Done::Stepped`], possibly before the GPU has finished the step.
     Step {
@@ -117,8 +117,7 @@ pub enum Done<S: State> {
     Plain,
     /// The images have been decoded.
     Prepared(Prepared),
-    /// The score of a `--model auto` candidate.
-    Probed(ProbeScore),
+    /// The score of a trial.
     TrialEnded(TrialScore),
     /// A new training state, which a checkpoint or a broadcast still has to complete.
     Created(S),

@@ -35,7 +35,7 @@ enum Activity {
     Loading(Assignment),
     Rendezvous(Assignment),
     Broadcasting(Assignment),
-    /// Scoring a candidate of `--model auto` or a trial of `--recipe auto` in the given generation.
+    /// Running a trial in the given generation.
     Scoring(u64),
     Training(Progress),
     Averaging(Progress),
@@ -198,9 +198,6 @@ impl<S: State> Control<S> {
             (Activity::Loading(assignment), _) => self.loaded(assignment),
             (Activity::Rendezvous(assignment), _) => self.joined(assignment),
             (Activity::Broadcasting(assignment), _) => self.received(&assignment),
-            (Activity::Scoring(generation), Done::Probed(score)) => {
-                self.report(Report::Probed { generation, score });
-            }
             (Activity::Scoring(generation), Done::TrialEnded(score)) => {
                 self.report(Report::TrialEnded { generation, score });
             }

@@ -149,6 +149,11 @@ impl Cache {
         self.shared.bad().contains(&sample)
     }
 
+    /// Records that another worker has found that `sample` cannot be decoded.
+    pub fn mark_bad(&self, sample: u32) {
+        self.shared.bad().insert(sample);
+    }
+
     /// Makes batches report the checksums of cached images again, for a coordinator that may have lost them.
     pub fn report_again(&self) {
         for reported in &self.shared.reported {
@@ -173,6 +178,22 @@ impl Cache {
             Ok(true)
         })?;
         Ok(all)
+    }
+
+    /// Returns the side length of a square with the median area of the files of `samples`, before they are resized.
+    /// It is 0 if none can be decoded.
+    pub fn median_file_side(&self, samples: &[u32]) -> Result<u32, DataError> {
+        let shared = &self.shared;
+        in_range(samples, self.images())?;
+        shared.on_demand.fetch(samples)?;
+        let area = |sample: &u32| {
+            let bytes = shared.manifest.read(*sample).ok()?;
+            decode::area(&bytes, shared.transform.preprocessing).ok()
+        };
+        let mut areas = Vec::from_iter(samples.iter().filter_map(area));
+        areas.sort_unstable();
+        let median = areas.get(areas.len() / 2);
+        Ok(median.map_or(0, |area| area.isqrt() as u32))
     }
 
     /// Returns the images of `samples`, in order, as uint8 `[B, S, S, 3]` on the CPU.

@@ -27,13 +27,26 @@ pub struct Records {
     file: File,
     /// A hash of the records' owner, which is part of every key.
     owner: u64,
+    /// The position of the first image's record in the file.
+    start: u64,
 }
 
 impl Records {
     /// Uses `file` for the records of `owner`, such as a run. Those of other owners count as missing.
     pub fn new(file: File, owner: &str) -> Self {
         let owner = checksum::of(owner.as_bytes()).get();
-        Self { file, owner }
+        Self {
+            file,
+            owner,
+            start: 0,
+        }
+    }
+
+    /// Leaves room at the start of the file for `records` records of others, of at most `length` bytes each.
+    #[must_use]
+    pub fn after(self, records: usize, length: usize) -> Self {
+        let start = records as u64 * Self::size(length);
+        Self { start, ..self }
     }
 
     /// Returns the bytes that a record of `length` bytes takes in the file.
@@ -44,7 +57,7 @@ impl Records {
     /// Returns the record of an image, if a complete one with this length and key exists.
     pub fn get(&self, key: u64, image: u32, length: usize) -> Option<Vec<u8>> {
         let mut bytes = vec![0; length + CHECKSUM_BYTES];
-        let at = u64::from(image) * Self::size(length);
+        let at = self.start + u64::from(image) * Self::size(length);
         self.file.read_exact_at(&mut bytes, at).ok()?;
         let found = bytes.split_off(length);
         (found == keyed_checksum(key ^ self.owner, &bytes)).then_some(bytes)
@@ -52,7 +65,7 @@ impl Records {
 
     /// Writes the record of an image.
     pub fn put(&self, key: u64, image: u32, mut bytes: Vec<u8>) -> io::Result<()> {
-        let at = u64::from(image) * Self::size(bytes.len());
+        let at = self.start + u64::from(image) * Self::size(bytes.len());
         bytes.extend(keyed_checksum(key ^ self.owner, &bytes));
         self.file.write_all_at(&bytes, at)
     }
@@ -106,6 +119,17 @@ mod tests {
         assert_eq!((other.get(8, 1, 3), stranger.get(7, 1, 3)), (None, None));
         other.clear().unwrap();
         assert_eq!(file.metadata().unwrap().len(), 0);
+    }
+
+    #[test]
+    fn records_after_those_of_another_owner_do_not_overwrite_them() {
+        let file = tempfile::tempfile().unwrap();
+        let open = |owner| Records::new(file.try_clone().unwrap(), owner);
+        let (first, second) = (open("first"), open("second").after(2, 3));
+        first.put(7, 1, b"ant".into()).unwrap();
+        second.put(7, 0, b"wasp".into()).unwrap();
+        assert_eq!(first.get(7, 1, 3).unwrap(), b"ant");
+        assert_eq!(second.get(7, 0, 4).unwrap(), b"wasp");
     }
 
     #[test]

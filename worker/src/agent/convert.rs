@@ -34,7 +34,7 @@ pub(super) fn message(down: Down) -> Result<Option<Message>, String> {
             has_peers: order.has_peers,
         }),
         Down::Assignment(order) => Order::Assign(order.try_into()?),
-        Down::ProbeModel(order) => Order::Probe(order.into()),
+        Down::ProbePlan(plan) => Order::Probe(plan.into()),
         Down::TrialPlan(plan) => Order::Trial(plan.into()),
         Down::EpochPlan(order) => Order::Plan(Arc::new(order.try_into()?)),
         Down::EpochResult(result) => Order::EpochResult(result.into()),

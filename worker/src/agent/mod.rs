@@ -110,8 +110,9 @@ async fn join(
             spans.finish().await;
         }
         // Clear the image cache, which the launcher keeps after the run. If the run failed because a file had
-        // changed, a resume must not find that file's pixels there.
+        // changed, a resume must not find that file's pixels there. A coordinator's cache ends with its run instead.
         if let Ok(Left::Ended(Ended::ByCoordinator)) | Err(AgentError::RunLost(_)) = left
+            && !launched
             && let Err(error) = cache.clear()
         {
             tracing::warn!(%error, "cannot free the image cache");
@@ -130,8 +131,13 @@ enum Left {
     ModelSelected(Box<Session>),
 }
 
-fn selects_model(registered: &v1::Registered) -> bool {
-    (registered.settings.as_ref()).is_some_and(|settings| settings.selects_model)
+/// Returns whether `--model auto` or `--recipe auto` has made a choice between two sessions of a run.
+fn has_chosen(before: &v1::Registered, now: &v1::Registered) -> bool {
+    let (Some(before), Some(now)) = (&before.settings, &now.settings) else {
+        return false;
+    };
+    let fell_back = before.has_fallback && !now.has_fallback && before.training != now.training;
+    before.selects_model && !now.selects_model || fell_back
 }
 
 /// Parses the local rank that the coordinator gave this process. Returns `None` if a user started the worker.
@@ -202,7 +208,7 @@ impl JoinedRun<'_> {
                 let refusal = AgentError::Refused(message.to_owned());
                 return Err(AgentError::RunLost(refusal.to_string()));
             }
-            if selects_model(&self.joined) && !selects_model(&session.registered) {
+            if has_chosen(&self.joined, &session.registered) {
                 tracing::info!("the coordinator has selected a model");
                 self.trainer.stop().await;
                 return Ok(Left::ModelSelected(Box::new(session)));

@@ -18,6 +18,9 @@ use super::random::Generator;
 use super::state::{LoadError, overwrite};
 use super::{exported, init, no_grad, pretrained};
 
+/// The most stages that [`Network::stage_features`] reads.
+const POOLED_STAGES: usize = 4;
+
 /// Predictions with their class activation maps, as float32 on the host.
 #[derive(Debug)]
 pub struct Explained {
@@ -158,6 +161,27 @@ impl Network {
         let stages = frozen..self.architecture.stages.len();
         let features = self.backbone(stages, inputs, self.pass(mode))?;
         Ok(features.flatten(1, -1))
+    }
+
+    /// Returns float32 `[B, n]`: the classifier's input, followed by the mean and the maximum of each channel of some
+    /// stages, which are evenly spaced and end with the last. One forward pass yields all of them.
+    pub fn stage_features(&self, images: &Tensor) -> Result<Tensor, Error> {
+        let (count, pass) = (
+            self.architecture.stages.len(),
+            self.pass(Statistics::Running),
+        );
+        let ends = (1..=POOLED_STAGES).map(|part| (part * count).div_ceil(POOLED_STAGES));
+        let (mut maps, mut first, mut pooled) = (images.shallow_clone(), 0, Vec::new());
+        for end in ends {
+            if first < end {
+                maps = self.stages(first..end, &maps, pass)?;
+                pooled.extend(mean_and_maximum(&maps));
+                first = end;
+            }
+        }
+        let features = self.pre_logits(&self.pool(&maps)?, pass)?.flatten(1, -1);
+        pooled.insert(0, features.to_kind(Kind::Float));
+        Ok(Tensor::cat(&pooled, 1))
     }
 
     /// Applies the classifier to `features` and returns float32 logits.
@@ -352,4 +376,19 @@ impl Network {
         let [_, bias] = self.head();
         pretrained::load(self.model, bias.numel(), &self.state(), entries)
     }
+}
+
+/// Pools a stage's output over its positions, to two float32 `[B, channels]`. The output is a feature map
+/// `[B, C, h, w]`, but that of an exported model may be tokens `[B, tokens, C]` or have no positions.
+fn mean_and_maximum(output: &Tensor) -> [Tensor; 2] {
+    let output = output.to_kind(Kind::Float);
+    let by_position = match output.dim() {
+        3 => output.transpose(1, 2),
+        4.. => output.flatten(2, -1),
+        _ => output.reshape([output.size()[0], -1, 1]),
+    };
+    [
+        by_position.mean_dim(2, false, Kind::Float),
+        by_position.amax(2, false),
+    ]
 }

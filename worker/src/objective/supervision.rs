@@ -148,7 +148,7 @@ impl Supervision {
     }
 }
 
-/// The supervision of a trial or of a candidate's probe, still indexed by sample.
+/// The supervision of a trial, still indexed by sample.
 pub(crate) struct Subset {
     pub(crate) labels: Labels,
     pub(crate) strata: Arc<[u32]>,

@@ -1,4 +1,4 @@
-//! The folds with which a linear probe chooses its L2 penalty, and `--model auto` its backbone.
+//! The folds with which a linear probe chooses its L2 penalty, and with which trials compare probes.
 
 use std::collections::{HashMap, HashSet};
 

@@ -161,6 +161,37 @@ impl<'a> LinearProbe<'a> {
         Ok(best)
     }
 
+    /// Returns the out-of-fold loss of `search` if the samples have these other `features`, such as those of their
+    /// augmented images.
+    pub(crate) fn held_out_loss(
+        &mut self,
+        search: &Search,
+        features: &Tensor,
+    ) -> Result<f64, TrainError> {
+        let intercept = self.inputs.narrow(1, features.size()[1], 1);
+        let other = Tensor::cat(&[(features - &self.mean) / &self.deviation, intercept], 1);
+        let own = std::mem::replace(&mut self.inputs, other);
+        let held_out = self.held_out(&search.weights);
+        self.inputs = own;
+        Ok(held_out?.0)
+    }
+
+    /// Returns the mean loss of the best constant prediction: the class or label frequencies, or the mean.
+    pub(crate) fn baseline_loss(&self) -> Result<f64, TrainError> {
+        let (labels, weights) = (&self.samples.labels, &self.samples.weights);
+        let Some(loss) = &self.samples.elementwise else {
+            let mut shares = self.offset.zeros_like().index_add(0, labels, weights) / self.total;
+            (self.all_reduce)(&mut shares)?;
+            return Ok(-shares.xlogy(&shares).sum(Kind::Float).double_value(&[]));
+        };
+        let mut sum = loss
+            .losses(&self.offset.expand_as(labels), labels)
+            .sum(Kind::Float)
+            .view([1]);
+        (self.all_reduce)(&mut sum)?;
+        Ok(sum.double_value(&[0]) / (self.total * self.classes as f64))
+    }
+
     /// Fits all samples with the best penalty. Returns the weight `[classes, features]` and the bias of a linear layer
     /// for the original features.
     pub(crate) fn fit(&self, search: &Search) -> Result<[Tensor; 2], TrainError> {
@@ -395,6 +426,43 @@ pub(super) mod tests {
         ];
         let logits = unbalanced().features.linear(&weight, Some(&bias));
         assert_probabilities(&logits, expected);
+    }
+
+    #[test]
+    fn the_baseline_is_the_loss_of_the_frequencies_or_of_the_mean() {
+        let baseline = |samples| {
+            LinearProbe::new(samples, 3, ALONE)
+                .unwrap()
+                .baseline_loss()
+                .unwrap()
+        };
+        assert!((baseline(unbalanced()) - 3_f64.ln()).abs() < 1e-5);
+        let binary_entropy = 3_f64.ln() - 2.0 / 3.0 * 2_f64.ln();
+        for (objective, expected) in [
+            (Objective::MultiLabel, binary_entropy),
+            (Objective::Regression, 2.0 / 9.0),
+        ] {
+            let classes = samples(0.0);
+            let targets = classes.labels.one_hot(3).to_kind(Kind::Float);
+            let found = baseline(Samples::new(
+                objective,
+                classes.features,
+                &targets,
+                &[0; 120],
+                &[],
+            ));
+            assert!((found - expected).abs() < 1e-4, "{objective}: {found}");
+        }
+    }
+
+    #[test]
+    fn other_features_are_scored_by_the_classifiers_of_the_folds() {
+        let (mut probe, search, _) = fitted(samples(1.0));
+        let own = probe.samples.features.shallow_clone();
+        // Neighbouring samples have different classes.
+        let of_others = probe.held_out_loss(&search, &own.roll(1, 0)).unwrap();
+        assert!(of_others > 3_f64.ln(), "{of_others}");
+        assert_eq!(probe.held_out_loss(&search, &own).unwrap(), search.loss);
     }
 
     #[test]

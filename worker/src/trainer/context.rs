@@ -1,5 +1,7 @@
 //! What all jobs of the training thread read: the settings, the device, the data set and the channels to the agent.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use models::Model;
@@ -24,6 +26,8 @@ pub(super) struct Context<'a> {
     pub(super) activity: &'a ActivityTracker,
     pub(super) compute: Compute,
     pub(super) data: Data,
+    /// The files of pretrained weights that were downloaded for the trials of a search, by path.
+    downloads: RefCell<HashMap<String, Vec<u8>>>,
 }
 
 impl<'a> Context<'a> {
@@ -43,6 +47,7 @@ impl<'a> Context<'a> {
             activity,
             compute,
             data: Data::open(setup, link)?,
+            downloads: RefCell::default(),
         })
     }
 
@@ -81,8 +86,32 @@ impl<'a> Context<'a> {
         if has_own || !self.settings.offered_weights.contains(path) {
             return Pretrained::read(path).map_err(weights_failure);
         }
-        tracing::info!("downloading {path} from the coordinator");
-        let bytes = self.link.fetch(Download::Pretrained(path.clone()))?;
-        Pretrained::parse(path, &bytes).map_err(weights_failure)
+        self.download(path)?;
+        let mut downloads = self.downloads.borrow_mut();
+        let parsed = Pretrained::parse(path, &downloads[path]);
+        if !self.settings.selects_model {
+            downloads.clear();
+        }
+        parsed.map_err(weights_failure)
+    }
+
+    /// Downloads the weights of all backbones of a search that this machine lacks. In a trial, the other ranks would
+    /// wait for the download in a collective, and time out. After an error, that trial tries again.
+    pub(super) fn download_backbones(&self) {
+        let offered = self.settings.offered_weights.iter();
+        for path in offered.filter(|path| !Pretrained::exists(path)) {
+            if let Err(error) = self.download(path) {
+                return tracing::warn!(%error, "cannot download {path}");
+            }
+        }
+    }
+
+    fn download(&self, path: &String) -> Result<(), TrainError> {
+        if !self.downloads.borrow().contains_key(path) {
+            tracing::info!("downloading {path} from the coordinator");
+            let bytes = self.link.fetch(Download::Pretrained(path.clone()))?;
+            self.downloads.borrow_mut().insert(path.clone(), bytes);
+        }
+        Ok(())
     }
 }

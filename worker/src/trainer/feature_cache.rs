@@ -4,8 +4,16 @@
 use std::collections::HashMap;
 use std::error::Error;
 
+use models::Model;
 use tch::{Kind, Tensor};
+use worker_control::TrainError;
 use worker_data::Records;
+
+use super::context::Context;
+use super::failure::environment;
+
+/// An upper bound on the bytes of the classifier's input for one image, among the backbones of `--recipe auto`.
+const POOLED_BYTES: usize = 8 << 10;
 
 /// The cached output of the frozen stages for each image. All outputs have the same shape and dtype.
 #[derive(Debug, Default)]
@@ -34,6 +42,18 @@ impl FeatureCache {
             place: gpu.map_or(Place::File(records), |gpu| Place::Gpu(gpu, HashMap::new())),
             ..Self::default()
         }
+    }
+
+    /// Opens the worker's feature cache for `model`. Each backbone of `--recipe auto` has its own part of the file, so
+    /// that the features of its trial are still there if it is chosen.
+    pub(super) fn of_model(context: &Context<'_>, model: Model) -> Result<Self, TrainError> {
+        let setup = context.setup;
+        let file = setup.cache.features.try_clone().map_err(environment)?;
+        let owner = format!("{} {:?}", setup.run_id, setup.settings.transform);
+        let earlier = Model::BACKBONES.iter().position(|other| *other == model);
+        let skipped = earlier.unwrap_or(0) * context.data.cache.images();
+        let records = Records::new(file, &owner).after(skipped, POOLED_BYTES);
+        Ok(Self::open(context.compute.gpu(), records))
     }
 
     /// Selects the frozen weights by their `key`. Outputs stored under another key are no longer returned.

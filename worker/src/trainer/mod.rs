@@ -10,7 +10,6 @@ pub mod setup;
 
 mod best;
 mod calibration;
-mod candidate;
 mod checkpoint;
 mod context;
 mod data;
@@ -54,7 +53,9 @@ use feature_cache::FeatureCache;
 use finish::BestModel;
 use group::RankHandle;
 use link::{Download, LazyFile, Link, Outgoing, SharedInbox, Upload};
-use protocol::{Activity, Chunk, EpochPlan, EpochReport, Report, SaveState, ValidationSum};
+use protocol::{
+    Activity, Chunk, EpochPlan, EpochReport, ProbePlan, Report, SaveState, ValidationSum,
+};
 use replica::Replica;
 use setup::{BatchNorm, DeviceChoice, Setup};
 use snapshot::Snapshot;
@@ -204,13 +205,11 @@ impl Worker<'_> {
                 let rank = form::broadcast(context, &order, group, state, retains, micro_batches)?;
                 self.rank = Some(rank);
             }
-            Task::Probe(order) => {
-                let (rank, precision) = (rank(&mut self.rank)?, state(control)?.precision());
-                return no_grad(|| candidate::probe(context, rank, precision, &order));
-            }
+            Task::Probe(plan) => return self.probe(&plan),
             Task::Trial(plan) => {
-                let trial = Trial::new(context, self.inbox, state(control)?.precision(), &plan)?;
-                return trial.run().map(Done::TrialEnded);
+                let precision = state(control)?.precision();
+                let trial = Trial::new(context, self.inbox, precision, &plan.setup)?;
+                return trial.fine_tune(&plan).map(Done::TrialEnded);
             }
             Task::Step { plan, index } => return self.step(&plan, index),
             Task::Checksum { statistics } => {
@@ -244,6 +243,13 @@ impl Worker<'_> {
             Task::Report(report) => self.report(report),
         }
         Ok(Done::Plain)
+    }
+
+    fn probe(&mut self, plan: &ProbePlan) -> Result<Done<Replica>, TrainError> {
+        let precision = state(&mut self.control)?.precision();
+        let trial = Trial::new(&self.context, self.inbox, precision, &plan.setup)?;
+        let score = no_grad(|| trial.probe(rank(&mut self.rank)?, plan))?;
+        Ok(score.map_or(Done::Plain, Done::TrialEnded))
     }
 
     /// Starts the epoch of `plan`, unless an earlier task has already started it.

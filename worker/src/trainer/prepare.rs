@@ -7,10 +7,10 @@ use std::time::Duration;
 use protocol::duplicates::Signature;
 use protocol::{Activity, Decoded, Prepared};
 use worker_control::{Prepare, TrainError};
-use worker_data::{Cache, DataError, Records};
+use worker_data::{Cache, DataError};
 
 use super::context::Context;
-use super::failure::{environment, loading};
+use super::failure::loading;
 use super::feature_cache::FeatureCache;
 use super::link::Outgoing;
 use super::setup::Images;
@@ -54,6 +54,9 @@ pub(super) fn prepare(
     context.compute.use_threads(order.threads);
     let setup = context.setup;
     check_exported(&setup.settings)?;
+    if setup.settings.selects_model && setup.settings.pretrained.is_none() {
+        context.download_backbones();
+    }
     let (activity, link, total) = (context.activity, context.link, order.samples.len());
     let progress = |done: usize| {
         activity.renew();
@@ -70,9 +73,7 @@ pub(super) fn prepare(
     };
     context.data.reset_location(order.streams);
     if setup.settings.training.frozen_stages(1) > 0 {
-        let file = setup.cache.features.try_clone().map_err(environment)?;
-        let owner = format!("{} {:?}", setup.run_id, setup.settings.transform);
-        *feature_cache = FeatureCache::open(context.compute.gpu(), Records::new(file, &owner));
+        *feature_cache = FeatureCache::of_model(context, setup.settings.training.model)?;
     }
     context.activity.renew();
     Ok(Prepared {

@@ -114,6 +114,13 @@ impl Replica {
         if is_frozen { self.frozen_at_first } else { 0 }
     }
 
+    /// Freezes all stages, as the settings of a linear probe do.
+    pub(super) fn freeze_backbone(&mut self) {
+        let classifier = self.model.parameters().last();
+        self.frozen_at_first = classifier.map_or(0, |parameter| parameter.group);
+        self.unfreeze_epoch = 0;
+    }
+
     /// Returns the output of the frozen stages for images `[B, 3, S, S]`.
     pub(super) fn forward_frozen(&self, images: &Tensor) -> Result<Tensor, TrainError> {
         self.compute(Statistics::Running, || {
@@ -275,6 +282,11 @@ impl Replica {
         let (frozen, mode) = (self.frozen_stages(), Statistics::Running);
         let features = self.compute(mode, || self.model.features(frozen, inputs, mode))?;
         Ok(features.to_kind(Kind::Float))
+    }
+
+    /// Returns the result of [`Network::stage_features`] in float32.
+    pub(super) fn stage_features(&self, images: &Tensor) -> Result<Tensor, TrainError> {
+        self.compute(Statistics::Running, || self.model.stage_features(images))
     }
 
     fn compute<T>(

@@ -33,8 +33,10 @@ fn choice(epochs: Option<u32>) -> Option<Choice> {
     let tuning = |epochs| FineTuning {
         epochs,
         lr: 2e-4,
-        hflip: false,
-        vflip: true,
+        augmentations: Augmentations {
+            hflip: false,
+            ..Augmentations::ALL
+        },
     };
     Some(Choice {
         model: "resnet18".to_owned(),
@@ -46,9 +48,7 @@ fn choice(epochs: Option<u32>) -> Option<Choice> {
 #[test]
 fn a_flag_closes_only_its_own_part_of_the_search() {
     let all = constraints("");
-    assert!(
-        all.may_probe && all.may_fine_tune && all.tunes_lr && all.tunes_hflip && all.tunes_vflip
-    );
+    assert!(all.may_probe && all.may_fine_tune && all.tunes_lr && all.tunes == Augmentations::ALL);
     assert_eq!(
         (all.image_size, all.epochs, all.min_epochs),
         (None, None, 1)
@@ -63,9 +63,11 @@ fn a_flag_closes_only_its_own_part_of_the_search() {
     check("image-size = 112", |open| open.image_size = Some(112));
     check("epochs = 4", |open| open.epochs = Some(4));
     check("layer-lr = 1e-4", |open| open.tunes_lr = false);
-    check("vflip = 0", |open| open.tunes_vflip = false);
+    check("vflip = 0", |open| open.tunes.vflip = false);
+    check("affine-degrees = 5", |open| open.tunes.affine = false);
+    check("effort = 'quick'", |open| open.effort = Effort::Quick);
     check("augment = 'none'", |open| {
-        (open.tunes_hflip, open.tunes_vflip) = (false, false);
+        open.tunes = Augmentations::default();
     });
     check("warmup-epochs = 4", |open| open.min_epochs = 5);
     check("freeze = 'none'", |open| open.may_probe = false);
@@ -121,12 +123,60 @@ fn a_stored_choice_repeats_without_trials() {
 }
 
 #[test]
+fn a_thorough_search_has_more_backbones_and_caches_larger_images() {
+    for (settings, backbones, size) in [("", 3, 224), ("effort = 'thorough'", 4, 448)] {
+        let config = config(settings, None);
+        assert!(
+            config.to_toml().contains("effort = "),
+            "a resume must plan with the same effort"
+        );
+        assert_eq!(
+            (
+                config.selection.unwrap().candidates.len(),
+                config.image_size
+            ),
+            (backbones, size)
+        );
+    }
+}
+
+#[test]
+fn a_small_data_set_gets_more_validation_images_unless_an_older_version_stored_the_settings() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path();
+    for file in 0..2000 {
+        let class = data.join(["ant", "bee"][file % 2]);
+        std::fs::create_dir_all(&class).unwrap();
+        std::fs::write(class.join(format!("{file}.jpg")), "").unwrap();
+    }
+    for (images, settings, fraction) in [
+        (100, "effort = 'normal'", 0.2),
+        (800, "effort = 'normal'", 0.13),
+        (2000, "effort = 'normal'", 0.1),
+        (100, "effort = 'normal'\nvalidation-fraction = 0.05", 0.05),
+        (100, "", 0.1),
+    ] {
+        let images = format!("data = {data:?}\nlimit-per-class = {}", images / 2);
+        let stored = "recipe = 'auto'\nmodel = 'resnet18'\npretrained = 'a.pth'\nimage-size = 64\nfreeze = 'none'\n\
+            epochs = 3\nlayer-lr = 1e-4\nhflip = 0\nvflip = 0";
+        let config = crate::tests::config(&format!("{images}\n{stored}\n{settings}"));
+        assert_eq!(
+            assert_repeats(&config).validation_fraction,
+            fraction,
+            "{images} {settings}"
+        );
+    }
+}
+
+#[test]
 fn every_choice_that_the_search_may_make_is_valid() {
     for settings in [
         "epochs = 1",
         "warmup-epochs = 3",
         "micro-batch = 5",
         "image-size = 32",
+        "effort = 'thorough'",
+        "effort = 'thorough'\nimage-size-schedule = '128:3,224'",
         "optimizer = 'sgd'",
         "balance = 'auto'",
         "image-size-schedule = '128:3,224'",

@@ -14,8 +14,7 @@ use crate::calibration::Calibration;
 use crate::early_stopping::EarlyStoppingState;
 use crate::run::AllLimits;
 use crate::schedule::GroupLrs;
-use crate::search::{Choice, Trial, TrialResult};
-use crate::selection::Scored;
+use crate::search::{Decision, Overview, Trial, TrialResult};
 use crate::split::{Pair, Split};
 
 /// An image file that cannot be decoded.
@@ -230,26 +229,20 @@ pub enum Fact {
         done: usize,
         total: usize,
     },
-    /// A candidate of `--model auto` is being scored with a linear probe on `samples` images.
-    Probing {
-        model: String,
-        samples: usize,
-    },
     /// `--model auto` has chosen among the candidates that were probed.
     ModelSelected {
         model: String,
         samples: usize,
-        candidates: Vec<Scored>,
+        candidates: Vec<TrialResult>,
     },
-    /// The images of the trials of `--recipe auto` have been drawn.
+    /// The images of the trials have been drawn.
     TrialSample(Split),
     TrialStarted(Trial),
     TrialEnded(TrialResult),
-    /// `--recipe auto` has chosen, after these trials.
-    RecipeChosen {
-        choice: Choice,
-        trials: Vec<TrialResult>,
-    },
+    /// `--recipe auto` has measured the workers' speed, and knows what it will compare.
+    SearchPlanned(Overview),
+    /// `--recipe auto` has chosen. A provisional decision is followed by a final one when its fine-tuning ends.
+    RecipeChosen(Decision),
     /// The split left these classes without any training image.
     NothingToTrainOn(Vec<Untrained>),
     /// Some validation or test images are exact duplicates of training images (data leakage).

@@ -22,8 +22,8 @@ pub use member::{
 pub use protocol::{
     Activity, Assignment, Backend, Checksum, DataFile, Decoded, EpochPlan, EpochReport,
     EpochResult, FailureKind, Finish, Locality, Objective, Origin, Part, Phases, Position,
-    Precision, Prepared, ProbeModel, ProbeScore, Processors, Report, RetainedState, SaveState,
-    StateChecksum, StepGrant, StepReport, TrialPlan, ValidationSum,
+    Precision, Prepared, ProbePlan, Processors, Report, RetainedState, SaveState, StateChecksum,
+    StepGrant, StepReport, TrialPlan, ValidationSum,
 };
 pub use reason::{
     DataError, DataFolder, EnvironmentError, RefusalReason, ShutdownReason, StopReason, Untrained,
@@ -148,9 +148,9 @@ pub enum Command {
     AbortGeneration { generation: u64 },
     /// Upload the best weights or a checkpoint to the run directory.
     SaveState(SaveState),
-    /// Score a candidate of `--model auto` with a linear probe.
-    Probe(ProbeModel),
-    /// Run a trial of `--recipe auto`.
+    /// Score a linear probe together with the other ranks.
+    Probe(ProbePlan),
+    /// Run a fine-tuning trial.
     Trial(TrialPlan),
     /// Announces the end of training, and may request predictions and a test evaluation.
     Finish(Finish),

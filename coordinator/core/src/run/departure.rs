@@ -222,7 +222,7 @@ impl Run {
     /// Returns whether `worker` holds a state that would be lost with it, and if so requests its upload.
     fn is_needed(&mut self, worker: WorkerId) -> bool {
         // Until a model is selected, workers hold a placeholder with random weights, which must never be saved.
-        if self.recipe.only_chooses() {
+        if self.recipe.search.is_some() {
             return false;
         }
         if self.must_upload_best(worker) {

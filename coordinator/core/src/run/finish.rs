@@ -39,6 +39,9 @@ impl Run {
     }
 
     pub(super) fn become_finishing(&mut self, reason: StopReason) {
+        let Some(reason) = self.conclude_search(reason) else {
+            return;
+        };
         let limit = match reason {
             StopReason::Interrupted => self.recipe.grace,
             _ => self.upload_limit(),

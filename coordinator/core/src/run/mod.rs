@@ -8,8 +8,7 @@
 //!     └─── failure, interrupt ─┴─────────────────────▶ Closed ◀───────── Finishing ◀── the rule ┘
 //! ```
 //!
-//! With `--model auto`, `Selecting` takes the place of `Training` until a model is chosen, and with
-//! `--recipe auto`, `Searching` does.
+//! With `--model auto` or `--recipe auto`, `Searching` takes the place of `Training` until the search has chosen.
 //!
 //! A generation is one process group with a fixed membership. When a member is lost, the others leave the
 //! group and retain their state. The next generation continues from the most advanced retained state. That is
@@ -34,7 +33,6 @@ mod regroup;
 mod rendezvous;
 mod resume;
 mod searching;
-mod selecting;
 mod stall;
 mod streaming;
 mod threads;
@@ -64,7 +62,6 @@ use crate::event::{
 };
 use crate::schedule::{Decay, SWEEP_STEPS};
 use crate::search::SearchState;
-use crate::selection::Selection;
 
 /// The time since the coordinator started, excluding periods in which its process was suspended.
 pub type Now = Duration;
@@ -77,7 +74,6 @@ pub struct Run {
     members: Members,
     local_workers: LocalWorkers,
     dataset: Dataset,
-    selection: Selection,
     search_state: SearchState,
     history: History,
     /// The samples with the worst validation mistakes, by epoch. An epoch's entry is replaced when the epoch
@@ -128,7 +124,6 @@ impl Run {
             local_workers: LocalWorkers::new(recipe.local_ranks, recipe.max_restarts, false),
             dataset: Dataset::default(),
             history: History::new(recipe.stopping, recipe.budget, &[]),
-            selection: Selection::new(recipe.candidates.clone()),
             search_state: SearchState::default(),
             mistakes: BTreeMap::new(),
             ledger: Ledger::default(),
@@ -190,7 +185,6 @@ impl Run {
                 (Phase::Preparing, _) => self.prepare(),
                 (Phase::Assembling(_), _) => self.assemble(),
                 (Phase::Forming(_), _) => self.form(),
-                (Phase::Selecting { .. }, _) => _ = self.interrupt_selection(),
                 (Phase::Searching(_), _) => self.search(),
                 (Phase::Training(_), _) => self.train(),
                 (Phase::Finishing(_), _) => self.finish(),
@@ -254,7 +248,6 @@ impl Run {
             Report::Prepared(prepared) => self.on_prepared(worker, prepared),
             Report::Decoded(decoded) => self.on_decoded(worker, decoded),
             Report::GroupReady { generation } => self.on_group_ready(worker, generation),
-            Report::Probed { generation, score } => self.on_probed(worker, generation, score),
             Report::TrialEnded { generation, score } => {
                 self.on_trial_ended(worker, generation, score)
             }

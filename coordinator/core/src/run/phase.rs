@@ -20,11 +20,7 @@ pub(super) enum Phase {
     Assembling(Assembling),
     /// The members of a generation form its process group.
     Forming(Forming),
-    /// A generation scores a candidate of `--model auto` with a linear probe on `samples` images.
-    Selecting {
-        samples: usize,
-    },
-    /// The ranks of a generation run trials of `--recipe auto`. The map has the trial of each busy rank.
+    /// The ranks of a generation run trials. The map has each running trial under the worker that will report it.
     Searching(BTreeMap<WorkerId, Trial>),
     /// A generation trains and validates an epoch.
     Training(Training),
@@ -37,7 +33,7 @@ impl Phase {
     pub(super) fn has_generation(&self) -> bool {
         matches!(
             self,
-            Self::Forming(_) | Self::Selecting { .. } | Self::Searching(_) | Self::Training(_)
+            Self::Forming(_) | Self::Searching(_) | Self::Training(_)
         )
     }
 }

@@ -7,7 +7,6 @@ use crate::early_stopping::Rule;
 use crate::event::{Objective, Precision};
 use crate::schedule::Schedule;
 use crate::search::Space;
-use crate::selection::Candidate;
 use crate::split::{Division, MAX_SEARCHED, Method, UsedImages};
 
 /// The interval between checkpoints, in addition to the checkpoint after each epoch.
@@ -92,9 +91,8 @@ pub struct Recipe {
     pub validation_chunk: usize,
     /// The seed of the split, the shuffling and the weight initialization.
     pub seed: u64,
-    /// The models to choose from. Unless it is empty, the run ends with that choice and trains nothing.
-    pub candidates: Vec<Candidate>,
-    /// The search space of `--recipe auto`. If there is one, the run ends with a choice from it, and trains nothing.
+    /// The search space of `--recipe auto` or `--model auto`. If there is one, the run ends with a choice from it, and
+    /// trains nothing.
     pub search: Option<Space>,
     pub schedule: Schedule,
     /// The maximum number of epochs, and the time limit.
@@ -117,11 +115,6 @@ impl Recipe {
         self.division.method == Method::Stratified
             && images < self.streams_from
             && images <= MAX_SEARCHED
-    }
-
-    /// Returns whether the run only chooses settings, with which another run then trains.
-    pub(super) fn only_chooses(&self) -> bool {
-        !self.candidates.is_empty() || self.search.is_some()
     }
 
     /// Returns the total number of workers that the run expects, including the spares.

@@ -135,10 +135,8 @@ impl Run {
             self.report_group();
             if self.recipe.search.is_some() {
                 self.become_searching();
-            } else if self.recipe.candidates.is_empty() {
-                self.start_epoch();
             } else {
-                self.probe_next();
+                self.start_epoch();
             }
         }
     }

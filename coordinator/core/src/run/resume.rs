@@ -61,7 +61,14 @@ impl Run {
     }
 
     /// Creates a run that continues from `resumed`, or from a later state if reconnecting workers retain one.
-    pub fn resume(recipe: Recipe, resumed: Resumed) -> Self {
+    pub fn resume(mut recipe: Recipe, resumed: Resumed) -> Self {
+        if let (Some(time), Some(decision), None) = (
+            &mut recipe.budget.time,
+            &resumed.search_state.provisional,
+            &recipe.search,
+        ) {
+            *time = time.saturating_sub(Duration::from_secs(decision.fallback_seconds));
+        }
         let mut history = History::new(recipe.stopping, recipe.budget, &resumed.epochs);
         let best = history.best().map(|best| best.epoch);
         if let Some(stored) = resumed.best_epoch

@@ -1,42 +1,52 @@
-//! The hyperparameter search of `--recipe auto`, which chooses the backbone, the image size, and either a linear probe
-//! or fine-tuning with its learning rate, flips and length.
+//! The search of `--recipe auto` and `--model auto`, which choose by trials what a run trains.
 //!
 //! The search has no state but the results of its trials. [`next`] is a pure function of those, so a run that
 //! replays its recorded results after a failure asks for the same further trials, and makes the same choice.
 //!
-//! `planner` decides, `budget` says how much work it may plan, and `sample` draws the images of the trials.
+//! `recipe` and `model` are the two strategies. `budget` says how much work the recipe may plan, and `plan` fits
+//! image sizes and epochs to that. `sample` draws the images of the trials, `trial` turns a trial into a command for
+//! the workers, and `decision` compares the finished models.
 
 mod budget;
-mod planner;
+mod decision;
+mod model;
+mod plan;
+mod recipe;
 pub(crate) mod sample;
 #[cfg(test)]
 pub(crate) mod tests;
+mod trial;
 
 use std::time::Duration;
 
-pub use planner::{MAX_EPOCHS, next};
-pub use protocol::TrialScore;
-use protocol::{Objective, TrialEpoch, TrialPlan};
+pub use decision::{Decision, Reason};
+pub use plan::{MAX_EPOCHS, Overview, overview};
+pub use protocol::{Ablation, TrialScore};
+pub use trial::{Trial, TrialKind, TrialResult};
 
-use crate::schedule::{Epoch, Schedule};
-use crate::shard::epoch_order;
+use crate::schedule::Schedule;
 use crate::split::Split;
-
-/// The largest batch size of a trial, whose small sample would otherwise give too few steps. A trial for a larger
-/// batch scales its learning rates down by the square root rule.
-const MAX_TRIAL_BATCH: usize = 128;
 
 /// The search space.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Space {
     /// The backbones in order of preference. There is at least one.
     pub backbones: Vec<Backbone>,
-    pub constraints: Constraints,
+    pub strategy: Strategy,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Strategy {
+    /// `--model auto` chooses only the backbone, by linear probes at the run's image size.
+    Model { image_size: u32 },
+    /// `--recipe auto` chooses all that these constraints leave open.
+    Recipe(Constraints),
 }
 
 /// What the user's settings fix, and what they leave open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Constraints {
+    pub effort: Effort,
     /// The image size, if the settings fix it.
     pub image_size: Option<u32>,
     /// The number of epochs of fine-tuning, if the settings fix it.
@@ -46,9 +56,17 @@ pub struct Constraints {
     pub may_probe: bool,
     pub may_fine_tune: bool,
     pub tunes_lr: bool,
-    /// Whether horizontal flips are open. `tunes_vflip` is the same for vertical ones.
-    pub tunes_hflip: bool,
-    pub tunes_vflip: bool,
+    /// The augmentations that the search turns on or off.
+    pub tunes: Augmentations,
+}
+
+/// `--effort`: how much work `--recipe auto` spends without a time limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Effort {
+    Quick,
+    #[default]
+    Normal,
+    Thorough,
 }
 
 /// A model, with the settings that would fine-tune it.
@@ -75,9 +93,7 @@ pub struct Job {
     pub train: usize,
     pub validation: usize,
     pub test: usize,
-    pub classes: usize,
-    pub objective: Objective,
-    /// The numbers of training and validation images that a trial may use.
+    /// The numbers of training and validation images in the sample of the trials.
     pub sample: [usize; 2],
     pub on_gpu: bool,
     pub time: Option<TimeLimit>,
@@ -105,25 +121,15 @@ pub struct FineTuning {
     pub epochs: u32,
     /// The learning rate of the classifier, from which layer-wise decay starts.
     pub lr: f64,
-    /// Whether the search adds horizontal flips. `vflip` is the same for vertical ones.
+    pub augmentations: Augmentations,
+}
+
+/// A flag for each augmentation that may change what an image shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Augmentations {
     pub hflip: bool,
     pub vflip: bool,
-}
-
-/// A short run that scores a choice.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Trial {
-    pub choice: Choice,
-    /// The numbers of training and validation images, which are the first ones of the sample.
-    pub images: [usize; 2],
-    /// Whether flipped validation images are scored too.
-    pub tests_flips: bool,
-}
-
-#[derive(Debug, Clone, PartialEq)]
-pub struct TrialResult {
-    pub trial: Trial,
-    pub score: TrialScore,
+    pub affine: bool,
 }
 
 /// What a search has found so far. A resumed run reads it from the journal.
@@ -132,87 +138,61 @@ pub struct SearchState {
     /// The images of the trials, in random order and without a test set.
     pub sample: Option<Split>,
     pub results: Vec<TrialResult>,
+    /// The decision of `--recipe auto`, while it depends on how the chosen fine-tuning ends.
+    pub provisional: Option<Decision>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Step {
-    /// The search needs the results of these trials, which may run at the same time.
+    /// The search needs the results of these trials, none of which depends on another.
     Run(Vec<Trial>),
-    Choose(Choice),
+    /// `--model auto` has chosen this model.
+    Select(String),
+    /// `--recipe auto` has chosen.
+    Choose(Decision),
+}
+
+/// Returns the trials that the search needs next, or its choice.
+pub fn next(space: &Space, job: &Job, results: &[TrialResult]) -> Step {
+    match space.strategy {
+        Strategy::Model { image_size } => model::next(&space.backbones, image_size, job, results),
+        Strategy::Recipe(constraints) => recipe::next(space, constraints, job, results),
+    }
 }
 
 impl Space {
     fn backbone(&self, choice: &Choice) -> &Backbone {
-        let named = self.backbones.iter().find(|it| it.model == choice.model);
+        let named = (self.backbones.iter()).find(|backbone| backbone.model == choice.model);
         named.unwrap_or(&self.backbones[0])
     }
+}
 
-    /// Returns the work of `trial` for a worker, including the order of its samples and its learning rates.
-    pub(crate) fn plan(
-        &self,
-        trial: &Trial,
-        sample: &Split,
-        seed: u64,
-        generation: u64,
-    ) -> TrialPlan {
-        let backbone = self.backbone(&trial.choice);
-        let train = sample.train[..trial.images[0]].to_vec();
-        let batch_size = backbone.batch_size.min(MAX_TRIAL_BATCH);
-        let lr_factor = (batch_size as f64 / backbone.batch_size as f64).sqrt();
-        let (mut training, mut epochs) = (backbone.training.clone(), Vec::new());
-        if let Some(tuning) = trial.choice.fine_tuning {
-            let open = [self.constraints.tunes_hflip, self.constraints.tunes_vflip];
-            let flips = tuning.flip_settings().into_iter().zip(open);
-            for ((key, probability), _) in flips.filter(|(_, is_open)| *is_open) {
-                training.retain(|(other, _)| other != key);
-                training.push((key.to_owned(), probability.to_owned()));
-            }
-            let tuned = self.constraints.tunes_lr.then_some(tuning.lr);
-            let scaled = |lr| tuned.unwrap_or(lr) * lr_factor;
-            let schedule = Schedule {
-                base: backbone.schedule.base.map(scaled),
-                // The worker fits the head before the first epoch, and most of a trial follows the warmup.
-                probes_first: false,
-                warmup_epochs: backbone.schedule.warmup_epochs.min(tuning.epochs / 2),
-                ..backbone.schedule.clone()
-            };
-            let steps = train.len().div_ceil(batch_size) as u32;
-            epochs.extend((1..=tuning.epochs).map(|number| {
-                let epoch = Epoch {
-                    number,
-                    of: tuning.epochs,
-                    steps,
-                };
-                TrialEpoch {
-                    samples: epoch_order(&train, seed, number),
-                    lrs: schedule.lrs(epoch).values().collect(),
-                    lr_factors: (0..steps)
-                        .map(|step| schedule.step_factor(epoch, step))
-                        .collect(),
-                }
-            }));
-        }
-        TrialPlan {
-            generation,
-            training,
-            weights: backbone.weights.clone(),
-            image_size: trial.choice.image_size,
-            train,
-            validation: sample.validation[..trial.images[1]].to_vec(),
-            tests_flips: trial.tests_flips,
-            batch_size: batch_size as u32,
-            epochs,
+impl Backbone {
+    fn probe(&self, image_size: u32) -> Choice {
+        Choice {
+            model: self.model.clone(),
+            image_size,
+            fine_tuning: None,
         }
     }
 }
 
-impl FineTuning {
-    /// Returns the values of `--hflip` and `--vflip`, keyed by flag name.
-    pub fn flip_settings(self) -> [(&'static str, &'static str); 2] {
+impl Augmentations {
+    pub const ALL: Self = Self {
+        hflip: true,
+        vflip: true,
+        affine: true,
+    };
+
+    /// Returns the settings that stand for these flags, keyed by flag name, for the augmentations in `open`. The
+    /// recipe's own values have affine transforms, so only their absence needs a setting.
+    pub fn settings(self, open: Self) -> impl Iterator<Item = (&'static str, &'static str)> {
         let probability = |flips| if flips { "0.5" } else { "0" };
-        [
-            ("hflip", probability(self.hflip)),
-            ("vflip", probability(self.vflip)),
-        ]
+        let settings = [
+            open.hflip.then_some(("hflip", probability(self.hflip))),
+            open.vflip.then_some(("vflip", probability(self.vflip))),
+            (open.affine && !self.affine).then_some(("affine-degrees", "0")),
+        ];
+        settings.into_iter().flatten()
     }
 }

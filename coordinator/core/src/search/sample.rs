@@ -12,7 +12,48 @@ const VALIDATION: f64 = 0.3;
 /// The number of images per class that the sample keeps, where the data set has them, by leaving out classes.
 const PER_CLASS: usize = 24;
 
-/// Returns the trials' training and validation images, each in random order.
+/// The number of training images on which `--model auto` probes each backbone.
+const MODEL_SAMPLE: usize = 192;
+/// The initial limit on the number of classes among them, so that each class has several images.
+const MODEL_CLASSES: usize = 24;
+
+/// Returns the images of `--model auto`, which are all training images.
+pub(crate) fn draw_for_model(split: &Split, label: impl Fn(u32) -> u32, seed: u64) -> Split {
+    let shuffled = epoch_order(&split.train, seed, 0);
+    let wanted = MODEL_SAMPLE.min(shuffled.len());
+    // Small classes may leave the sample short.
+    let mut samples =
+        (MODEL_CLASSES..).map(|classes| of_first_classes(&shuffled, &label, classes).0);
+    let mut train = samples
+        .find(|sample| sample.len() >= wanted)
+        .unwrap_or_default();
+    train.truncate(wanted);
+    Split {
+        train,
+        validation: Vec::new(),
+        test: Vec::new(),
+    }
+}
+
+/// Returns those of `samples` that belong to the first `limit` classes to occur among them, and these classes.
+fn of_first_classes(
+    samples: &[u32],
+    label: impl Fn(u32) -> u32,
+    limit: usize,
+) -> (Vec<u32>, HashSet<u32>) {
+    let (mut kept, mut classes) = (Vec::new(), HashSet::new());
+    for &sample in samples {
+        if classes.len() < limit {
+            classes.insert(label(sample));
+        }
+        if classes.contains(&label(sample)) {
+            kept.push(sample);
+        }
+    }
+    (kept, classes)
+}
+
+/// Returns the training and validation images for the trials of `--recipe auto`, each in random order.
 ///
 /// The trials validate on the run's validation images. If those are few, training images are held out too, and
 /// `regroup` redraws that split so that groups and duplicates stay on one side.
@@ -24,16 +65,13 @@ pub(crate) fn draw(
 ) -> Split {
     let all = split.train.len() + split.validation.len();
     let size = (all / 3).clamp(SIZE.0, SIZE.1).min(all);
-    let mut train = epoch_order(&split.train, seed, 0);
+    let train = epoch_order(&split.train, seed, 0);
     let mut validation = epoch_order(&split.validation, seed, 0);
     let classes = BTreeSet::from_iter(train.iter().map(|sample| label(*sample)))
         .len()
         .max(1);
     let most = (size / (all / classes).clamp(1, PER_CLASS)).max(2);
-    let mut kept = HashSet::new();
-    train.retain(|sample| {
-        kept.contains(&label(*sample)) || kept.len() < most && kept.insert(label(*sample))
-    });
+    let (mut train, kept) = of_first_classes(&train, &label, most);
     // A validation set may have only classes that were left out.
     let is_kept = |sample: &u32| kept.contains(&label(*sample));
     if validation.iter().any(is_kept) {
@@ -105,6 +143,22 @@ mod tests {
             (classes.len(), sample.train.len(), sample.validation.len()),
             (50, 840, 360)
         );
+    }
+
+    #[test]
+    fn the_sample_of_model_auto_has_several_images_of_each_of_its_classes() {
+        let split = |images| Split {
+            train: (0..images).collect(),
+            validation: vec![images],
+            test: Vec::new(),
+        };
+        for (classes, expected) in [(3, 3), (100, MODEL_CLASSES), (1500, MODEL_SAMPLE / 4)] {
+            let sample = draw_for_model(&split(6000), |sample| sample % classes, 1);
+            let found = BTreeSet::from_iter(sample.samples().map(|sample| sample % classes));
+            assert_eq!((sample.train.len(), found.len()), (MODEL_SAMPLE, expected));
+        }
+        let all = BTreeSet::from_iter(draw_for_model(&split(50), |sample| sample, 1).samples());
+        assert_eq!(all, BTreeSet::from_iter(0..50));
     }
 
     #[test]

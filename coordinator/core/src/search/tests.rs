@@ -1,16 +1,16 @@
-//! Tests of the search, against made-up losses.
+//! Tests of `--recipe auto`, against made-up losses.
 
 use proptest::prelude::*;
 
-use super::*;
+use super::{Strategy, *};
 use crate::schedule::{Decay, GroupLrs};
 
-pub(crate) fn space() -> Space {
-    let backbone = |model: &str, cost| Backbone {
+pub(crate) fn backbone(model: &str, cost: f64) -> Backbone {
+    Backbone {
         model: model.to_owned(),
         weights: format!("{model}.safetensors"),
         cost,
-        parameters: 20_000_000,
+        parameters: 28_000_000,
         size_multiple: if model == "vit" { 14 } else { 1 },
         batch_size: 32,
         schedule: Schedule {
@@ -20,303 +20,498 @@ pub(crate) fn space() -> Space {
             ..Schedule::new(GroupLrs::uniform(["body", "head"], 3e-4), Decay::Cosine)
         },
         training: vec![("hflip".to_owned(), "0.25".to_owned())],
-    };
-    Space {
-        backbones: vec![
-            backbone("large", 7.0),
-            backbone("small", 1.5),
-            backbone("vit", 7.0),
-        ],
-        constraints: Constraints {
-            image_size: None,
-            epochs: None,
-            min_epochs: 1,
-            may_probe: true,
-            may_fine_tune: true,
-            tunes_lr: true,
-            tunes_hflip: true,
-            tunes_vflip: true,
-        },
     }
 }
 
-const JOB: Job = Job {
-    train: 3600,
-    validation: 400,
-    test: 1000,
-    classes: 10,
-    objective: Objective::SingleLabel,
-    sample: [840, 360],
+pub(crate) const OPEN: Constraints = Constraints {
+    effort: Effort::Normal,
+    image_size: None,
+    epochs: None,
+    min_epochs: 1,
+    may_probe: true,
+    may_fine_tune: true,
+    tunes_lr: true,
+    tunes: Augmentations::ALL,
+};
+
+pub(crate) fn space(constraints: Constraints) -> Space {
+    let backbones = [("large", 7.0), ("vit", 7.0), ("small", 1.7)];
+    Space {
+        backbones: backbones.map(|(model, cost)| backbone(model, cost)).into(),
+        strategy: Strategy::Recipe(constraints),
+    }
+}
+
+/// A data set that the sample of the trials covers.
+const SMALL: Job = Job {
+    train: 320,
+    validation: 80,
+    test: 300,
+    sample: [280, 120],
     on_gpu: false,
     time: None,
 };
+const LARGE: Job = Job {
+    train: 3600,
+    validation: 400,
+    test: 1000,
+    sample: [840, 360],
+    ..SMALL
+};
 const ON_GPU: Job = Job {
     on_gpu: true,
-    ..JOB
-};
-const FEW_PER_CLASS: Job = Job {
-    classes: 400,
-    ..ON_GPU
+    ..LARGE
 };
 
 fn within(seconds: u64) -> Job {
     let total = Duration::from_secs(seconds);
+    let time = TimeLimit {
+        total,
+        left: total.mul_f64(0.8),
+        workers: 2,
+    };
     Job {
-        time: Some(TimeLimit {
-            total,
-            left: total / 2,
-            workers: 2,
-        }),
-        ..JOB
+        time: Some(time),
+        ..LARGE
     }
 }
 
-/// Runs a search to its end, one trial at a time. `pick` selects among those that may run, `loss` scores a choice,
-/// and a worker does `speed` work per second. A vertical flip doubles the loss.
-fn search(
-    space: &Space,
-    job: &Job,
-    (pick, speed): (usize, f64),
-    loss: impl Fn(&Choice) -> f64,
-) -> (Choice, Vec<Trial>) {
-    let (mut trials, mut results) = (Vec::new(), Vec::new());
-    loop {
-        let trial = match next(space, job, &results) {
-            Step::Choose(choice) => return (choice, trials),
-            Step::Run(mut ready) => ready.swap_remove(pick % ready.len()),
-        };
-        assert!(!trials.contains(&trial), "{trial:?} runs twice");
-        trials.push(trial.clone());
-        let (loss, choice) = (loss(&trial.choice), &trial.choice);
-        let score = TrialScore {
-            loss,
+/// What the trials find on a made-up data set. The losses are shares of the baseline's.
+#[derive(Clone, Copy)]
+struct Data {
+    baseline: f64,
+    /// The loss of an ordinary linear probe, or of a fine-tuning trial.
+    loss: fn(&Choice) -> f64,
+    all_stages: f64,
+    ablation: Ablation,
+    file_side: u32,
+    /// The work that the workers do in a second.
+    speed: f64,
+}
+
+/// A data set on which neither a linear probe nor fine-tuning is clearly ahead.
+const CLOSE: Data = Data {
+    baseline: 2.0,
+    loss: |_| 0.3,
+    all_stages: 0.3,
+    ablation: Ablation {
+        last_stage: 0.35,
+        hflip: 0.3,
+        vflip: 0.6,
+        affine: 0.33,
+    },
+    file_side: 500,
+    speed: 60.0,
+};
+
+impl Data {
+    fn score(&self, space: &Space, trial: &Trial) -> TrialScore {
+        let (choice, has_stages) = (&trial.choice, trial.kind == TrialKind::AllStages);
+        let Ablation {
+            last_stage,
+            hflip,
+            vflip,
+            affine,
+        } = self.ablation;
+        let [last_stage, hflip, vflip, affine] =
+            [last_stage, hflip, vflip, affine].map(|loss| loss * self.baseline);
+        TrialScore {
+            loss: self.baseline
+                * if has_stages {
+                    self.all_stages
+                } else {
+                    (self.loss)(choice)
+                },
             metric: 0.5,
-            flipped_losses: trial.tests_flips.then_some([loss, 2.0 * loss]),
-            images_per_second: speed / space.backbone(choice).forward(choice.image_size),
-        };
-        results.push(TrialResult { trial, score });
+            baseline_loss: self.baseline,
+            ablation: has_stages.then_some(Ablation {
+                last_stage,
+                hflip,
+                vflip,
+                affine,
+            }),
+            images_per_second: self.speed / space.backbone(choice).forward(choice.image_size),
+            file_side: self.file_side,
+        }
+    }
+
+    /// Runs a search to its end, one trial at a time. `pick` selects among those that may run.
+    fn search_in_order(&self, constraints: Constraints, job: &Job, pick: usize) -> Decision {
+        let (space, mut results) = (space(constraints), Vec::<TrialResult>::new());
+        loop {
+            let trial = match next(&space, job, &results) {
+                Step::Choose(decision) => {
+                    assert_eq!(decision.trials.len(), results.len(), "every trial counts");
+                    return decision;
+                }
+                Step::Run(mut ready) => ready.swap_remove(pick % ready.len()),
+                Step::Select(model) => panic!("{model}"),
+            };
+            assert!(
+                results.iter().all(|result| result.trial != trial),
+                "{trial:?} runs twice"
+            );
+            let score = self.score(&space, &trial);
+            results.push(TrialResult { trial, score });
+        }
+    }
+
+    fn search(&self, constraints: Constraints, job: &Job) -> Decision {
+        self.search_in_order(constraints, job, 0)
+    }
+
+    fn fine_tuning(&self, constraints: Constraints, job: &Job) -> (u32, FineTuning) {
+        let choice = self.search(constraints, job).choice;
+        (choice.image_size, choice.fine_tuning.unwrap())
     }
 }
 
-const IN_ORDER: (usize, f64) = (0, 60.0);
-
-/// Returns losses that are `tuned` after fine-tuning, and 1 for a linear probe.
-fn tuning_gives(tuned: f64) -> impl Fn(&Choice) -> f64 {
-    move |choice| choice.fine_tuning.map_or(1.0, |_| tuned)
+fn of_kind(decision: &Decision, kind: TrialKind) -> Vec<&Choice> {
+    let trials = decision.trials.iter().map(|result| &result.trial);
+    trials
+        .filter(|trial| trial.kind == kind)
+        .map(|trial| &trial.choice)
+        .collect()
 }
 
-fn is_probe(trial: &Trial) -> bool {
-    trial.choice.fine_tuning.is_none()
+fn with_effort(effort: Effort) -> Constraints {
+    Constraints { effort, ..OPEN }
 }
 
 #[test]
-fn fine_tuning_is_chosen_only_if_it_beats_the_probe() {
-    let (tuned, _) = search(&space(), &JOB, IN_ORDER, tuning_gives(0.5));
-    assert!(tuned.fine_tuning.is_some());
-    assert_eq!((&*tuned.model, tuned.image_size), ("large", 64));
-    for loss in [3.0, f64::NAN] {
-        let (probe, _) = search(&space(), &JOB, IN_ORDER, tuning_gives(loss));
+fn a_close_call_is_decided_by_the_validation_losses_of_the_finished_models() {
+    let provisional = CLOSE.search(OPEN, &SMALL);
+    let probe = provisional.fallback().unwrap().clone();
+    assert_eq!(
+        (probe.trial.images, probe.trial.choice.image_size),
+        ([320, 80], 224)
+    );
+    assert_eq!(of_kind(&provisional, TrialKind::Short), [] as [&Choice; 0]);
+    for (loss, expected) in [
+        (0.59, &provisional.choice),
+        (0.61, &probe.trial.choice),
+        (f64::NAN, &probe.trial.choice),
+    ] {
+        let score = TrialScore {
+            loss,
+            ..TrialScore::default()
+        };
+        let decision = provisional.clone().conclude(score, [320, 80]);
+        assert_eq!((&decision.choice, decision.fallback()), (expected, None));
+    }
+}
+
+#[test]
+fn a_probe_that_is_clearly_ahead_spends_the_work_of_fine_tuning_on_other_backbones() {
+    let data = Data {
+        loss: |choice| if choice.model == "vit" { 0.05 } else { 0.06 },
+        ..CLOSE
+    };
+    let decision = data.search(OPEN, &SMALL);
+    let Choice {
+        model,
+        image_size,
+        fine_tuning,
+    } = &decision.choice;
+    assert_eq!(
+        (model.as_str(), *image_size, *fine_tuning),
+        ("vit", 224, None)
+    );
+    assert_eq!(decision.reason, Reason::Trials);
+    assert_eq!(
+        of_kind(&CLOSE.search(OPEN, &SMALL), TrialKind::CrossValidated).len(),
+        1
+    );
+}
+
+#[test]
+fn a_large_gain_from_the_earlier_stages_keeps_fine_tuning_in_the_race() {
+    let mut data = Data {
+        loss: |_| 0.06,
+        ..CLOSE
+    };
+    data.ablation.last_stage = 0.6;
+    assert_eq!(data.search(OPEN, &SMALL).reason, Reason::Provisional);
+}
+
+#[test]
+fn fine_tuning_that_is_clearly_ahead_has_a_fallback_only_if_that_is_free() {
+    let data = Data {
+        loss: |_| 0.8,
+        ..CLOSE
+    };
+    for (job, reason) in [(SMALL, Reason::Provisional), (LARGE, Reason::Trials)] {
+        let decision = data.search(OPEN, &job);
+        assert!(decision.choice.fine_tuning.is_some());
+        assert_eq!(decision.reason, reason);
+    }
+}
+
+#[test]
+fn an_augmentation_is_used_only_if_a_probe_that_can_tell_is_indifferent_to_it() {
+    let used = |data: Data| data.fine_tuning(OPEN, &SMALL).1.augmentations;
+    let upright = Augmentations {
+        vflip: false,
+        ..Augmentations::ALL
+    };
+    assert_eq!(used(CLOSE), upright);
+    let mut aligned = CLOSE;
+    aligned.ablation.affine = 0.8;
+    assert_eq!(
+        used(aligned),
+        Augmentations {
+            affine: false,
+            ..upright
+        }
+    );
+    let at_chance = Data {
+        loss: |_| 1.0,
+        all_stages: 1.0,
+        ablation: Ablation {
+            last_stage: 1.0,
+            hflip: 1.0,
+            vflip: 1.0,
+            affine: 1.0,
+        },
+        ..CLOSE
+    };
+    assert_eq!(used(at_chance), Augmentations::default());
+}
+
+#[test]
+fn the_small_losses_of_sparse_labels_lead_to_the_same_choices() {
+    for loss in [|_: &Choice| 0.06, |_: &Choice| 0.3] {
+        let [usual, sparse] = [2.0, 0.01].map(|baseline| {
+            Data {
+                baseline,
+                loss,
+                ..CLOSE
+            }
+            .search(OPEN, &SMALL)
+        });
+        assert_eq!((sparse.choice, sparse.reason), (usual.choice, usual.reason));
+    }
+}
+
+#[test]
+fn the_users_epochs_do_not_shrink_the_images_without_a_time_limit() {
+    for (job, size) in [(ON_GPU, 224), (LARGE, 64)] {
+        for epochs in [2, 15, 100] {
+            let (found, tuning) = CLOSE.fine_tuning(
+                Constraints {
+                    epochs: Some(epochs),
+                    ..OPEN
+                },
+                &job,
+            );
+            assert_eq!((found, tuning.epochs), (size, epochs));
+        }
+    }
+}
+
+#[test]
+fn more_effort_buys_more_epochs_and_then_larger_images() {
+    let efforts = [Effort::Quick, Effort::Normal, Effort::Thorough];
+    let [quick, normal, thorough] =
+        efforts.map(|effort| CLOSE.fine_tuning(with_effort(effort), &SMALL));
+    assert_eq!((quick.0, normal.0), (64, 64));
+    assert!(
+        quick.1.epochs < normal.1.epochs && thorough.0 > 64,
+        "{quick:?} {normal:?} {thorough:?}"
+    );
+}
+
+#[test]
+fn only_a_thorough_search_goes_beyond_224_px_and_only_as_far_as_the_files_do() {
+    for (effort, file_side, size) in [
+        (Effort::Normal, 2000, 224),
+        (Effort::Thorough, 2000, 448),
+        (Effort::Thorough, 400, 320),
+        (Effort::Thorough, 100, 224),
+    ] {
+        let loss = |choice: &Choice| 5.0 / f64::from(choice.image_size / 32 * 32);
+        let decision = Data {
+            loss,
+            file_side,
+            ..CLOSE
+        }
+        .search(with_effort(effort), &SMALL);
         assert_eq!(
-            (&*probe.model, probe.image_size, probe.fine_tuning),
-            ("large", 224, None)
+            (decision.choice.image_size, decision.choice.fine_tuning),
+            (size, None)
         );
     }
 }
 
 #[test]
-fn upright_images_are_flipped_horizontally_only_in_long_runs() {
-    for (job, hflip) in [(JOB, false), (ON_GPU, true)] {
-        let (tuned, _) = search(&space(), &job, IN_ORDER, tuning_gives(0.5));
-        let tuning = tuned.fine_tuning.unwrap();
-        assert_eq!((tuning.hflip, tuning.vflip), (hflip, false));
-    }
-}
-
-#[test]
-fn a_short_run_gets_both_flips_if_neither_does_harm() {
-    // Doubling a loss of zero does not raise it.
-    let loss = |choice: &Choice| f64::from(choice.image_size > 64);
-    let (tuned, _) = search(&space(), &JOB, IN_ORDER, loss);
-    let tuning = tuned.fine_tuning.unwrap();
-    assert!(tuning.epochs < 10 && tuning.hflip && tuning.vflip);
-}
-
-#[test]
-fn regression_fine_tunes_without_a_trial_if_larger_images_do_not_help_the_probe() {
-    for (objective, at_64_px, fine_tunes) in [
-        (Objective::Regression, 0.99, true),
-        (Objective::Regression, 1.01, false),
-        (Objective::MultiLabel, 0.99, false),
-    ] {
-        let job = Job {
-            train: 360,
-            validation: 40,
-            sample: [280, 120],
-            objective,
-            ..JOB
-        };
-        let loss = |choice: &Choice| match (choice.fine_tuning, choice.image_size) {
-            (Some(_), _) => 1.1,
-            (None, 64) => at_64_px,
-            (None, _) => 1.0,
-        };
-        let (choice, trials) = search(&space(), &job, IN_ORDER, loss);
-        assert_eq!(choice.fine_tuning.is_some(), fine_tunes);
-        assert_eq!(trials.iter().all(is_probe), fine_tunes);
-    }
-}
-
-#[test]
-fn ten_images_per_class_get_a_probe_without_a_fine_tuning_trial() {
-    let (choice, trials) = search(&space(), &FEW_PER_CLASS, IN_ORDER, tuning_gives(0.1));
-    assert_eq!(choice.fine_tuning, None);
-    assert!(!trials.is_empty() && trials.iter().all(is_probe));
-}
-
-#[test]
-fn a_later_backbone_has_to_be_clearly_better() {
-    let winner = |of_vit: f64| {
-        let loss = |choice: &Choice| if choice.model == "vit" { of_vit } else { 1.0 };
-        search(&space(), &FEW_PER_CLASS, IN_ORDER, loss).0.model
-    };
-    assert_eq!([0.95, 0.7].map(winner), ["large", "vit"]);
-}
-
-#[test]
-fn cpus_compare_probes_on_small_images_and_train_the_best_on_large_ones() {
-    let loss = |choice: &Choice| if choice.model == "vit" { 0.5 } else { 1.0 };
+fn a_tiny_data_set_gets_enough_steps() {
     let job = Job {
-        train: 360,
-        validation: 40,
-        classes: 40,
-        sample: [280, 120],
-        ..JOB
+        train: 64,
+        validation: 16,
+        sample: [56, 24],
+        ..SMALL
     };
-    let (choice, trials) = search(&space(), &job, IN_ORDER, loss);
-    assert_eq!((&*choice.model, choice.image_size), ("vit", 224));
-    let sizes = Vec::from_iter(trials.iter().map(|trial| trial.choice.image_size));
-    assert_eq!(sizes, [128, 128, 126]);
+    assert_eq!(CLOSE.fine_tuning(OPEN, &job).1.epochs, 30);
 }
 
 #[test]
-fn a_gpu_halves_more_arms_in_longer_rounds_and_finds_the_learning_rate() {
-    let loss = |choice: &Choice| match choice.fine_tuning {
-        Some(tuning) if tuning.lr == 1e-4 => 0.2,
-        Some(_) => 0.5,
-        None => 1.0,
+fn a_gpu_finds_the_learning_rate_in_one_round_of_trials_with_enough_steps() {
+    let loss = |choice: &Choice| {
+        if choice.fine_tuning.is_some_and(|tuning| tuning.lr == 1e-4) {
+            0.1
+        } else {
+            0.3
+        }
     };
-    let (choice, trials) = search(&space(), &ON_GPU, IN_ORDER, loss);
-    assert_eq!((&*choice.model, choice.image_size), ("large", 224));
-    assert_eq!(choice.fine_tuning.unwrap().lr, 1e-4);
-    let tunings = trials.iter().filter_map(|trial| trial.choice.fine_tuning);
-    let epochs = Vec::from_iter(tunings.map(|tuning| tuning.epochs));
-    assert!(
-        epochs.is_sorted() && epochs[0] < epochs[epochs.len() - 1],
-        "{epochs:?}"
+    let decision = Data { loss, ..CLOSE }.search(OPEN, &ON_GPU);
+    assert_eq!(
+        (
+            &*decision.choice.model,
+            decision.choice.fine_tuning.unwrap().lr
+        ),
+        ("large", 1e-4)
     );
-    assert!(search(&space(), &JOB, IN_ORDER, loss).1.len() < trials.len());
+    let trials = of_kind(&decision, TrialKind::Short);
+    assert!(
+        trials.len() > 2
+            && trials
+                .iter()
+                .all(|trial| trial.fine_tuning.unwrap().epochs == 3),
+        "{trials:?}"
+    );
+    let noise = |choice: &Choice| {
+        if choice.fine_tuning.is_some_and(|tuning| tuning.lr == 1e-4) {
+            0.29
+        } else {
+            0.3
+        }
+    };
+    assert_eq!(
+        Data {
+            loss: noise,
+            ..CLOSE
+        }
+        .fine_tuning(OPEN, &ON_GPU)
+        .1
+        .lr,
+        3e-4
+    );
 }
 
 #[test]
 fn a_time_limit_decides_how_much_the_search_spends() {
-    let choice = |seconds| search(&space(), &within(seconds), IN_ORDER, tuning_gives(0.1)).0;
-    let [short, medium, long] = [30, 1200, 36_000].map(choice);
-    assert_eq!((short.fine_tuning, short.image_size), (None, 64));
-    assert!(medium.fine_tuning.is_some() && medium.image_size < 224 && long.image_size == 224);
-}
-
-#[test]
-fn a_few_epochs_that_the_user_has_set_are_tried_within_a_time_limit() {
-    let mut space = space();
-    space.constraints.epochs = Some(2);
-    let (choice, _) = search(&space, &within(600), IN_ORDER, tuning_gives(0.1));
+    let [short, medium, long] =
+        [30, 1800, 36_000].map(|seconds| CLOSE.search(OPEN, &within(seconds)));
     assert_eq!(
-        (&*choice.model, choice.fine_tuning.unwrap().epochs),
-        ("large", 2)
+        (
+            short.reason,
+            short.choice.fine_tuning,
+            short.choice.image_size
+        ),
+        (Reason::Time, None, 64)
+    );
+    assert!(
+        medium.choice.fine_tuning.is_some()
+            && medium.choice.image_size < 224
+            && long.choice.image_size == 224
     );
 }
 
 #[test]
-fn what_the_user_has_set_is_not_searched() {
-    let mut space = space();
-    space.backbones.truncate(1);
-    space.constraints = Constraints {
-        image_size: Some(80),
-        epochs: Some(4),
-        may_probe: false,
-        tunes_lr: false,
-        tunes_hflip: false,
-        ..space.constraints
-    };
-    let (choice, trials) = search(&space, &ON_GPU, IN_ORDER, tuning_gives(9.0));
-    let tuning = FineTuning {
-        epochs: 4,
-        lr: 3e-4,
-        hflip: false,
-        vflip: false,
-    };
-    assert_eq!((choice.image_size, choice.fine_tuning), (80, Some(tuning)));
-    assert!(trials.len() == 1 && trials[0].tests_flips, "{trials:?}");
+fn fine_tuning_and_its_fallback_fit_into_the_time_that_is_left() {
+    for seconds in [1500, 1800, 3600] {
+        let (job, backbone) = (within(seconds), backbone("large", 7.0));
+        let decision = CLOSE.search(OPEN, &job);
+        let (size, epochs) = (
+            decision.choice.image_size,
+            decision.choice.fine_tuning.unwrap().epochs,
+        );
+        let test = job.test as f64
+            * backbone.forward(decision.fallback().unwrap().trial.choice.image_size);
+        let work =
+            backbone.pass(&job, size) + f64::from(epochs) * backbone.epoch(&job, size) + test;
+        assert!(
+            work / CLOSE.speed < job.time.unwrap().left.as_secs_f64(),
+            "{seconds}"
+        );
+    }
 }
 
 #[test]
-fn a_plan_has_the_coordinators_schedule_and_keeps_the_users_flips() {
-    let mut space = space();
-    space.constraints.tunes_hflip = false;
+fn what_the_user_has_set_is_not_searched() {
+    let constraints = Constraints {
+        image_size: Some(84),
+        epochs: Some(4),
+        may_probe: false,
+        tunes_lr: false,
+        tunes: Augmentations::default(),
+        ..OPEN
+    };
+    let decision = CLOSE.search(constraints, &SMALL);
     let tuning = FineTuning {
-        epochs: 2,
-        lr: 1e-3,
-        hflip: false,
-        vflip: true,
+        epochs: 4,
+        lr: 3e-4,
+        augmentations: Augmentations::default(),
     };
-    let choice = Choice {
-        model: "small".to_owned(),
-        image_size: 96,
-        fine_tuning: Some(tuning),
-    };
-    let trial = Trial {
-        choice,
-        images: [96, 10],
-        tests_flips: false,
-    };
-    let sample = Split {
-        train: (0..200).collect(),
-        validation: (200..250).collect(),
-        test: Vec::new(),
-    };
-    let plan = space.plan(&trial, &sample, 1, 1);
-    let setting = |(key, value): &(String, String)| format!("{key}={value}");
-    let settings = Vec::from_iter(plan.training.iter().map(setting));
-    assert_eq!(settings, ["hflip=0.25", "vflip=0.5"]);
-    let [warmup, decay] = &plan.epochs[..] else {
-        panic!("{plan:?}")
-    };
-    assert_eq!(warmup.lr_factors, [1.0, 2.0, 3.0]);
-    assert_eq!(decay.lrs, [5e-4, 1e-3]);
-    assert_ne!(warmup.samples, decay.samples);
-    assert_eq!(decay.samples.iter().max(), Some(&95));
-    assert_eq!(plan.validation.len(), 10);
+    assert_eq!(
+        (decision.choice.image_size, decision.choice.fine_tuning),
+        (84, Some(tuning))
+    );
+    assert_eq!(
+        (decision.reason, decision.trials.len()),
+        (Reason::Settings, 1)
+    );
+    let probes = CLOSE.search(
+        Constraints {
+            may_fine_tune: false,
+            ..OPEN
+        },
+        &SMALL,
+    );
+    assert_eq!(
+        (probes.reason, probes.choice.fine_tuning),
+        (Reason::Settings, None)
+    );
+}
 
-    space.backbones[1].batch_size = 512;
-    let capped = space.plan(&trial, &sample, 1, 1);
-    assert_eq!(capped.batch_size, 128);
-    assert_eq!(capped.epochs[1].lrs, [2.5e-4, 5e-4]);
+#[test]
+fn the_overview_follows_the_pilot_and_its_estimate_the_speed() {
+    let (space, results) = (space(OPEN), CLOSE.search(OPEN, &SMALL).trials);
+    assert_eq!(overview(&space, &SMALL, &results[1]), None);
+    let mut pilot = results[0].clone();
+    let slow = overview(&space, &SMALL, &pilot).unwrap();
+    let candidates = slow
+        .candidates
+        .iter()
+        .map(|choice| (choice.image_size, choice.fine_tuning.is_some()));
+    assert_eq!(Vec::from_iter(candidates), [(224, false), (64, true)]);
+    pilot.score.images_per_second *= 2.0;
+    let fast = overview(&space, &SMALL, &pilot).unwrap();
+    assert_eq!(fast.candidates, slow.candidates);
+    assert!(
+        (0.5..0.6).contains(&(fast.seconds / slow.seconds)),
+        "{fast:?} {slow:?}"
+    );
 }
 
 proptest! {
     /// The number of workers decides only in which order trials end.
     #[test]
     fn without_a_time_limit_neither_the_order_nor_the_speed_of_trials_changes_the_choice(
-        seed: u64, pick in 0_usize..60, speed in 1.0..1e4, on_gpu: bool, train in 2_usize..100_000,
+        all_stages in 0.0..1.0, pick in 0_usize..60, speed in 1.0..1e4, on_gpu: bool, train in 2_usize..100_000,
+        effort in prop::sample::select(vec![Effort::Quick, Effort::Normal, Effort::Thorough]),
     ) {
         let loss = |choice: &Choice| {
-            let key = Vec::from_iter(format!("{seed}{choice:?}").bytes().map(u64::from));
-            (protocol::SplitMix64::keyed(&key).next_u64() % 100) as f64 / 50.0
+            let key = Vec::from_iter(format!("{choice:?}").bytes().map(u64::from));
+            (protocol::SplitMix64::keyed(&key).next_u64() % 100) as f64 / 100.0
         };
-        let job = Job { on_gpu, train, sample: [train.min(840), 360], ..JOB };
-        let (choice, trials) = search(&space(), &job, (pick, speed), loss);
-        prop_assert_eq!(&choice, &search(&space(), &job, IN_ORDER, loss).0);
-        let suits = |choice: &Choice| choice.model != "vit" || choice.image_size.is_multiple_of(14);
-        prop_assert!(suits(&choice) && trials.iter().all(|trial| suits(&trial.choice)));
+        let (data, constraints) = (Data { loss, all_stages, ..CLOSE }, with_effort(effort));
+        let job = Job { on_gpu, train, sample: [train.min(840), 360], ..LARGE };
+        let decision = Data { speed, ..data }.search_in_order(constraints, &job, pick);
+        prop_assert_eq!(&decision.choice, &data.search(constraints, &job).choice);
+        let suits = |choice: &Choice| {
+            choice.image_size <= effort.max_image_size() && (choice.model != "vit" || choice.image_size.is_multiple_of(14))
+        };
+        prop_assert!(suits(&decision.choice) && decision.trials.iter().all(|result| suits(&result.trial.choice)));
     }
 }

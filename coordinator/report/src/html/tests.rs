@@ -41,6 +41,7 @@ fn judged() -> Evaluation {
         figures: ClassificationMetrics::of(&classes, &confusion, 0.5, 1.0).unwrap(),
         worst: vec![worst(Some(image)), worst(None)],
         calibration: Some(Calibration {
+            lowest_loss: None,
             temperature: 1.4,
             error_before: 0.0625,
             error: 0.012,

@@ -6,11 +6,11 @@ use coordinator_core::Fact;
 use coordinator_core::event::{
     Location, LossCause, MemberInfo, Outcome, Position, Ranked, RunError, StopReason, is_retryable,
 };
-use coordinator_core::selection::Scored;
+use coordinator_core::search::TrialResult;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::clock::rfc3339;
-use super::trial::{ChoiceRecord, TrialRecord};
+use super::trial::{DecisionRecord, TrialRecord};
 
 /// A line of `events.jsonl`: an event with its timestamp.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -95,10 +95,7 @@ pub enum JournalEntry {
         validation: Vec<u32>,
     },
     Trial(TrialRecord),
-    RecipeChosen {
-        choice: ChoiceRecord,
-        trials: Vec<TrialRecord>,
-    },
+    RecipeChosen(DecisionRecord),
     Rebalanced {
         epoch: u32,
         samples: Vec<u32>,
@@ -164,13 +161,13 @@ pub struct CandidateScore {
     pub images_per_second: f64,
 }
 
-impl From<&Scored> for CandidateScore {
-    fn from(scored: &Scored) -> Self {
+impl From<&TrialResult> for CandidateScore {
+    fn from(TrialResult { trial, score }: &TrialResult) -> Self {
         Self {
-            model: scored.model.clone(),
-            loss: scored.loss,
-            metric: scored.metric,
-            images_per_second: scored.images_per_second,
+            model: trial.choice.model.clone(),
+            loss: score.loss,
+            metric: score.metric,
+            images_per_second: score.images_per_second,
         }
     }
 }
@@ -263,10 +260,7 @@ impl JournalEntry {
                 validation: sample.validation.clone(),
             },
             Fact::TrialEnded(result) => Self::Trial(result.into()),
-            Fact::RecipeChosen { choice, trials } => Self::RecipeChosen {
-                choice: choice.into(),
-                trials: trials.iter().map(Into::into).collect(),
-            },
+            Fact::RecipeChosen(decision) => Self::RecipeChosen(decision.into()),
             Fact::Rebalanced { epoch, change } => Self::Rebalanced {
                 epoch: *epoch,
                 samples: change.samples.clone(),

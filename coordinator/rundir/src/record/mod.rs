@@ -13,14 +13,14 @@ use coordinator_core::Fact;
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{FinishedEpoch, StopReason};
 use coordinator_core::run::Former;
-use coordinator_core::search::{Choice, SearchState, TrialResult};
+use coordinator_core::search::{Decision, Reason, SearchState};
 use coordinator_core::split::Split;
 pub(crate) use event::number_or_null;
 pub use event::{CandidateScore, JournalEntry, JournalLine};
 use jiff::Timestamp;
 pub(crate) use scores::unprefixed;
 pub use scores::{TestRecord, prefixed};
-pub use trial::{ChoiceRecord, TrialRecord};
+pub use trial::{DecisionRecord, TrialRecord};
 
 #[derive(Debug, Clone, Default)]
 pub struct RunRecord {
@@ -192,18 +192,16 @@ impl RunRecord {
         })
     }
 
-    /// Returns what `--recipe auto` has chosen, and the trials that led to it.
-    pub fn chosen_recipe(&self) -> Option<(Choice, Vec<TrialResult>)> {
+    /// Returns the last decision of `--recipe auto`.
+    pub fn decision(&self) -> Option<Decision> {
         self.entries().rev().find_map(|entry| match entry {
-            JournalEntry::RecipeChosen { choice, trials } => {
-                Some((choice.into(), trials.iter().map(Into::into).collect()))
-            }
+            JournalEntry::RecipeChosen(record) => Some(record.into()),
             _ => None,
         })
     }
 
-    /// Returns what the trials of `--recipe auto` have found. Results that were measured on another sample, or before
-    /// a resume changed the settings, do not count.
+    /// Returns what the trials have found. Results that were measured on another sample, or before a resume changed
+    /// the settings, do not count.
     pub fn search_state(&self) -> SearchState {
         let mut search_state = SearchState::default();
         for entry in self.entries() {
@@ -218,12 +216,14 @@ impl RunRecord {
                     search_state.results.clear();
                 }
                 JournalEntry::Resumed { changed, .. } if !changed.is_empty() => {
-                    search_state.results.clear()
+                    search_state.results.clear();
                 }
                 JournalEntry::Trial(trial) => search_state.results.push(trial.into()),
                 _ => {}
             }
         }
+        search_state.provisional =
+            (self.decision()).filter(|decision| decision.reason == Reason::Provisional);
         search_state
     }
 

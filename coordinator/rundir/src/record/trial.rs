@@ -1,11 +1,36 @@
-//! The journal's records of the trials and the choice of `--recipe auto`.
+//! The journal's records of the trials and the choice of `--recipe auto`. The fields with a default are absent from
+//! the records of older versions.
 
-use coordinator_core::search::{Choice, FineTuning, Trial, TrialResult, TrialScore};
+use coordinator_core::search::{
+    Ablation, Augmentations, Choice, Decision, FineTuning, Reason, Trial, TrialKind, TrialResult,
+    TrialScore,
+};
 use serde::{Deserialize, Serialize};
+
+/// What the search has chosen, and the trials that led to it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct DecisionRecord {
+    choice: ChoiceRecord,
+    #[serde(default = "by_trials", with = "ReasonName")]
+    reason: Reason,
+    trials: Vec<TrialRecord>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fallback_seconds: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Reason", rename_all = "snake_case")]
+enum ReasonName {
+    Settings,
+    Time,
+    Trials,
+    Provisional,
+    FinishedModels,
+}
 
 /// A choice, which a trial scores or a run trains.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ChoiceRecord {
+struct ChoiceRecord {
     model: String,
     image_size: u32,
     /// `null` stands for a linear probe.
@@ -13,21 +38,22 @@ pub struct ChoiceRecord {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-struct FineTuningRecord(#[serde(with = "FineTuningFields")] FineTuning);
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "FineTuning")]
-struct FineTuningFields {
+struct FineTuningRecord {
     epochs: u32,
     lr: f64,
     hflip: bool,
     vflip: bool,
+    /// Whether the search has turned the recipe's affine transforms on. Older versions never turned them off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    affine: Option<bool>,
 }
 
 /// A trial with its score. JSON has no NaN, so the loss of a trial that diverged is `null`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TrialRecord {
     choice: ChoiceRecord,
+    #[serde(default = "short", with = "KindName")]
+    kind: TrialKind,
     train_images: usize,
     validation_images: usize,
     loss: Option<f64>,
@@ -35,26 +61,90 @@ pub struct TrialRecord {
     #[serde(rename = "accuracy")]
     metric: Option<f64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    baseline_loss: Option<f64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_stage_loss: Option<f64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     flipped_losses: Option<[Option<f64>; 2]>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    affine_loss: Option<f64>,
     images_per_second: f64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    file_side: Option<u32>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "TrialKind", rename_all = "snake_case")]
+enum KindName {
+    Pilot,
+    CrossValidated,
+    AllStages,
+    Short,
+    Finished,
+}
+
+const fn by_trials() -> Reason {
+    Reason::Trials
+}
+
+const fn short() -> TrialKind {
+    TrialKind::Short
+}
+
+impl From<&Decision> for DecisionRecord {
+    fn from(decision: &Decision) -> Self {
+        Self {
+            choice: (&decision.choice).into(),
+            reason: decision.reason,
+            trials: decision.trials.iter().map(Into::into).collect(),
+            fallback_seconds: Some(decision.fallback_seconds).filter(|seconds| *seconds > 0),
+        }
+    }
+}
+
+impl From<&DecisionRecord> for Decision {
+    fn from(record: &DecisionRecord) -> Self {
+        Self {
+            choice: (&record.choice).into(),
+            reason: record.reason,
+            trials: record.trials.iter().map(Into::into).collect(),
+            fallback_seconds: record.fallback_seconds.unwrap_or(0),
+        }
+    }
 }
 
 impl From<&Choice> for ChoiceRecord {
     fn from(choice: &Choice) -> Self {
+        let record = |tuning: FineTuning| FineTuningRecord {
+            epochs: tuning.epochs,
+            lr: tuning.lr,
+            hflip: tuning.augmentations.hflip,
+            vflip: tuning.augmentations.vflip,
+            affine: Some(tuning.augmentations.affine),
+        };
         Self {
             model: choice.model.clone(),
             image_size: choice.image_size,
-            fine_tuning: choice.fine_tuning.map(FineTuningRecord),
+            fine_tuning: choice.fine_tuning.map(record),
         }
     }
 }
 
 impl From<&ChoiceRecord> for Choice {
     fn from(record: &ChoiceRecord) -> Self {
+        let tuning = |record: FineTuningRecord| FineTuning {
+            epochs: record.epochs,
+            lr: record.lr,
+            augmentations: Augmentations {
+                hflip: record.hflip,
+                vflip: record.vflip,
+                affine: record.affine.unwrap_or(true),
+            },
+        };
         Self {
             model: record.model.clone(),
             image_size: record.image_size,
-            fine_tuning: record.fine_tuning.map(|tuning| tuning.0),
+            fine_tuning: record.fine_tuning.map(tuning),
         }
     }
 }
@@ -62,14 +152,20 @@ impl From<&ChoiceRecord> for Choice {
 impl From<&TrialResult> for TrialRecord {
     fn from(TrialResult { trial, score }: &TrialResult) -> Self {
         let finite = |number: f64| number.is_finite().then_some(number);
+        let ablation = score.ablation;
         Self {
             choice: (&trial.choice).into(),
+            kind: trial.kind,
             train_images: trial.images[0],
             validation_images: trial.images[1],
             loss: finite(score.loss),
             metric: finite(score.metric),
-            flipped_losses: score.flipped_losses.map(|losses| losses.map(finite)),
+            baseline_loss: finite(score.baseline_loss).filter(|loss| *loss > 0.0),
+            last_stage_loss: ablation.and_then(|losses| finite(losses.last_stage)),
+            flipped_losses: ablation.map(|losses| [losses.hflip, losses.vflip].map(finite)),
+            affine_loss: ablation.and_then(|losses| finite(losses.affine)),
             images_per_second: score.images_per_second,
+            file_side: Some(score.file_side).filter(|side| *side > 0),
         }
     }
 }
@@ -77,18 +173,56 @@ impl From<&TrialResult> for TrialRecord {
 impl From<&TrialRecord> for TrialResult {
     fn from(record: &TrialRecord) -> Self {
         let number = |finite: Option<f64>| finite.unwrap_or(f64::NAN);
+        let ablation = |[hflip, vflip]: [Option<f64>; 2]| Ablation {
+            last_stage: number(record.last_stage_loss),
+            hflip: number(hflip),
+            vflip: number(vflip),
+            affine: number(record.affine_loss),
+        };
         Self {
             trial: Trial {
                 choice: (&record.choice).into(),
+                kind: record.kind,
                 images: [record.train_images, record.validation_images],
-                tests_flips: record.flipped_losses.is_some(),
             },
             score: TrialScore {
                 loss: number(record.loss),
                 metric: number(record.metric),
-                flipped_losses: record.flipped_losses.map(|losses| losses.map(number)),
+                baseline_loss: record.baseline_loss.unwrap_or(0.0),
+                ablation: record.flipped_losses.map(ablation),
                 images_per_second: record.images_per_second,
+                file_side: record.file_side.unwrap_or(0),
             },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_decision_of_an_older_version_keeps_its_meaning_and_survives_a_round_trip() {
+        let choice = r#"{"model":"a","image_size":64,"fine_tuning":{"epochs":7,"lr":0.0003,"hflip":true,"vflip":false}}"#;
+        let trial = r#"{"choice":{"model":"a","image_size":64,"fine_tuning":null},"train_images":280,
+            "validation_images":120,"loss":0.5,"accuracy":0.8,"flipped_losses":[0.6,0.9],"images_per_second":50.0}"#;
+        let record: DecisionRecord =
+            serde_json::from_str(&format!(r#"{{"choice":{choice},"trials":[{trial}]}}"#)).unwrap();
+        let decision = Decision::from(&record);
+        assert_eq!(
+            (decision.reason, decision.fallback()),
+            (Reason::Trials, None)
+        );
+        let augmentations = decision.choice.fine_tuning.unwrap().augmentations;
+        assert!(augmentations.hflip && !augmentations.vflip && augmentations.affine);
+        let TrialResult { trial, score } = &decision.trials[0];
+        assert_eq!(
+            (trial.kind, score.ablation.unwrap().vflip),
+            (TrialKind::Short, 0.9)
+        );
+        let written = DecisionRecord::from(&decision);
+        let read: DecisionRecord =
+            serde_json::from_str(&serde_json::to_string(&written).unwrap()).unwrap();
+        assert_eq!(DecisionRecord::from(&Decision::from(&read)), written);
     }
 }

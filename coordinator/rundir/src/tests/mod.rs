@@ -1,6 +1,7 @@
 //! Tests that writes are atomic, that a run never overwrites another, and that it writes only to its own
 //! directory.
 
+mod fallback;
 mod formats;
 mod resume;
 
@@ -55,6 +56,7 @@ fn record(epoch: u32, validation_loss: f64) -> FinishedEpoch {
         validation_loss,
         scores: [(Metric::Accuracy, 0.75), (Metric::Top5Accuracy, 1.0)].into(),
         calibration: Some(Calibration {
+            lowest_loss: None,
             temperature: 2.0,
             error_before: 0.25,
             error: 0.125,

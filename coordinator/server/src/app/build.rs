@@ -46,8 +46,8 @@ pub(super) struct Services {
     pub(super) server: Server,
     /// The Unix socket for local workers. Dropping it removes the socket file.
     pub(super) socket: Option<WorkerSocket>,
-    /// The image cache of the local workers, which a restarted worker opens through this process.
-    _cache: Option<MachineCache>,
+    /// The caches of the local workers, which a restarted worker opens through this process.
+    pub(super) cache: Option<MachineCache>,
     pub(super) admin: AdminServer,
     pub(super) traces: Option<Spans>,
     pub(super) metrics_linger: Option<Duration>,
@@ -78,14 +78,13 @@ pub(super) async fn build(
     let (registry, metrics) = metrics(config)?;
     let (mailbox, inbox) = channels::mailbox();
     let wire = MessageContext::new(config, opened.run_id.clone(), known_files(&opened));
+    let wire = wire.with_fallback(opened.run.has_fallback());
     let dataset = Dataset::new(config, known_files(&opened), metrics.clone());
     let service = TrainerService::new(mailbox, wire, dataset, &config.run_dir);
     let (socket, unix) = worker_socket(config)?.unzip();
     let incoming = access.accept(listener, unix);
     let server = serve(service, incoming, &access, metrics.clone());
 
-    let cache = (!config.no_spawn).then(|| MachineCache::create(config.cache_size));
-    let cache = cache.transpose().map_err(Failure::internal)?;
     let spec = reserved.worker_program.map(|binary| LaunchSpec {
         binary,
         coordinator_url: socket.as_ref().map_or("", WorkerSocket::url).to_owned(),
@@ -93,7 +92,7 @@ pub(super) async fn build(
         logs: opened.store.root().join(rundir::LOGS),
         placement: reserved.placement,
         log_format: config.log_format,
-        environment: cache.iter().map(MachineCache::variable).collect(),
+        environment: reserved.cache.iter().map(MachineCache::variable).collect(),
     });
     let (launcher, processes) = spec.map(Launcher::new).unzip();
     if launcher.is_none() {
@@ -132,7 +131,7 @@ pub(super) async fn build(
         services: Services {
             server,
             socket,
-            _cache: cache,
+            cache: reserved.cache,
             admin,
             traces,
             metrics_linger: config.metrics_linger,

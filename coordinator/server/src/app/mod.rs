@@ -2,6 +2,7 @@
 //! import every other.
 
 mod build;
+mod chosen;
 mod continuation;
 pub mod exit;
 pub mod exit_code;

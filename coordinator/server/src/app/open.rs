@@ -3,15 +3,14 @@
 
 use std::path::{Path, PathBuf};
 
-use coordinator_config::{
-    Given, Loaded, Preset, RunConfig, Selection, Setting, Sources, TrainArgs,
-};
+use coordinator_config::{Given, Loaded, Preset, RunConfig, Setting, Sources, TrainArgs};
 use coordinator_core::event::{Position, StopReason};
 use coordinator_core::{Recipe, Run};
 use dataset::manifest::exists;
 use rundir::record::{JournalEntry, RunRecord};
 use rundir::{
-    CONFIG, Journal, Lineage, RunHistory, RunState, RunStore, StoreError, StoredRun, claim, exports,
+    CONFIG, FALLBACK, Journal, Lineage, RunHistory, RunState, RunStore, StoreError, StoredRun,
+    claim, exports,
 };
 
 use crate::app::continuation::{Continuation, exports_note};
@@ -47,6 +46,13 @@ pub struct Resume {
     saved: RunConfig,
 }
 
+impl Resume {
+    pub(super) fn unchanged(saved: RunConfig) -> Self {
+        let changed = Vec::new();
+        Self { changed, saved }
+    }
+}
+
 /// The state of a run whose directory is open, before any worker starts.
 #[derive(Debug)]
 pub(super) struct OpenedRun {
@@ -71,6 +77,9 @@ impl Request {
             // Without a configured run directory, the run gets a new name, so there is nothing to resume.
             let run_dir = asked.merged()?.text("run-dir").map(PathBuf::from);
             resume = run_dir.filter(|run| run.join(CONFIG).is_file());
+        }
+        if let Some(directory) = &resume {
+            settle_fallback(directory)?;
         }
         let request = Self::load(cli.config, resume, settings)?;
         if let Some(resume) = &request.resume {
@@ -221,54 +230,17 @@ fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), F
     Ok((load(&now)?, saved))
 }
 
-/// Reopens the run for training after `--model auto` or `--recipe auto` has chosen. Rewrites `config.toml` with
-/// the choice and the settings derived from it. `flags` are the settings from the command line.
-pub(super) fn open_selected(request: &mut Request, mut flags: Given) -> Result<OpenedRun, Failure> {
-    let directory = request.config.run_dir.clone();
-    let store = RunStore::open(&directory)?;
-    let history = RunHistory::read(&store)?;
-    let record = &history.record;
-    let model = record.selected_model();
-    let choice = record.chosen_recipe().map(|(choice, _)| choice);
-    let model = model.or(choice.as_ref().map(|choice| choice.model.as_str()));
-    let (Some(model), Some(run_id), Some(mut resumed)) =
-        (model, record.run_id(), history.resumed.clone())
-    else {
-        return Err(Failure::internal("the selected model is not on record"));
-    };
-    flags.set("model", model);
-    // The stored settings name the initial weights by their path, where a flag or variable may say `latest`.
-    flags.remove("pretrained");
-    let selection = request.config.selection.as_ref();
-    if let Some(weights) = selection.and_then(Selection::asked_weights) {
-        flags.set("pretrained", &weights);
+/// Completes the run directory's change to the fallback of `--recipe auto`, if the journal has decided on that.
+pub(super) fn settle_fallback(directory: &Path) -> Result<(), Failure> {
+    if directory.join(FALLBACK).exists() {
+        let mut store = RunStore::open(directory)?;
+        store.settle_fallback(&StoredRun::read(directory)?.record)?;
     }
-    flags.set("run-dir", &directory.to_string_lossy());
-    let loaded = load(&Sources {
-        choice,
-        ..Sources::of_process(Some(directory.join(CONFIG)), flags)
-    })?;
-    store.write(CONFIG, loaded.config.to_toml().as_bytes())?;
-    (request.config, request.notes) = (loaded.config, loaded.notes);
-    // Keep the previous address, to which remote workers reconnect.
-    request.listen_asked = false;
-    let saved = request.config.clone();
-    request.resume = Some(Resume {
-        changed: Vec::new(),
-        saved,
-    });
-    resumed.former.ended = true;
-    Ok(OpenedRun {
-        run: Run::resume(spec::recipe(&request.config), resumed),
-        run_id: run_id.to_owned(),
-        journal: Journal::open(store.root())?,
-        history: Some(history),
-        store,
-    })
+    Ok(())
 }
 
 /// Loads the settings. If `--pretrained` names a run, resolves it to that run's best weights.
-fn load(sources: &Sources) -> Result<Loaded, Failure> {
+pub(super) fn load(sources: &Sources) -> Result<Loaded, Failure> {
     let mut loaded = RunConfig::load(sources)?;
     let configs = match &mut loaded.config.selection {
         Some(selection) => &mut selection.candidates[..],
@@ -366,7 +338,7 @@ fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
     let run = match history.resumed.clone() {
         Some(mut resumed) => {
             if !from.changed.is_empty() {
-                // The recorded trials of `--recipe auto` ran with the former settings.
+                // The recorded trials ran with the former settings.
                 resumed.search_state.results.clear();
             }
             Run::resume(recipe, resumed)

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use coordinator_core::words::count;
+use dataset::machine_cache::MachineCache;
 use tokio::net::TcpListener;
 
 use crate::app::exit::Failure;
@@ -22,6 +23,8 @@ pub struct Reserved {
     /// yet.
     pub(super) listener: Option<TcpListener>,
     pub(super) metrics: TcpListener,
+    /// The image cache and the feature cache of the local workers, or `None` with `--no-spawn`.
+    pub(super) cache: Option<MachineCache>,
 }
 
 impl Reserved {
@@ -44,7 +47,9 @@ impl Reserved {
         let (address, asked) = (config.metrics_listen, config.metrics_listen_asked);
         let (metrics, note) = bind::bind_or_free(address, "--metrics-listen", asked).await?;
         note.iter().for_each(|note| say(note));
+        let cache = (!config.no_spawn).then(|| MachineCache::create(config.cache_size));
         Ok(Self {
+            cache: cache.transpose().map_err(Failure::internal)?,
             worker_program,
             placement,
             access,

@@ -7,7 +7,8 @@
 //!            devices     directory    driver     the files written
 //! ```
 //!
-//! With `--model auto` or `--recipe auto`, the last three stages happen twice: first to choose, then to train.
+//! With `--model auto` or `--recipe auto`, the last three stages happen twice: first to choose, then to train. They
+//! happen a third time if fine-tuning ends behind the linear probe that the recipe keeps as its fallback.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,9 +17,10 @@ use common::logging::{self, LogTrace, Stderr};
 use common::trace::TraceId;
 use coordinator_config::{LogFormat, TrainArgs};
 use coordinator_core::event::{Outcome, RunError, StopReason, is_retryable};
+use dataset::machine_cache::MachineCache;
 use input::text::printable;
 use report::facts::Report;
-use rundir::{REPORT, StoredRun, write_output};
+use rundir::{FALLBACK, REPORT, StoredRun, write_output};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -27,7 +29,7 @@ use crate::app::exit::{Failure, exit_status};
 use crate::app::exit_code::ExitCode;
 use crate::app::open::{self, Request, Startup};
 use crate::app::reserved::Reserved;
-use crate::app::{foreign_rank, weights};
+use crate::app::{chosen, foreign_rank, weights};
 use crate::launcher::LauncherEvent;
 use crate::observe::Observers;
 use crate::observe::console::Progress;
@@ -90,7 +92,6 @@ async fn perform(
     let trace = TraceId::of_run(&opened.run_id);
     logs.set(trace);
     tracing::info!("run {}, trace {trace}", opened.run_id);
-    let successor = (request.config.selection.is_some()).then(|| progress.successor());
     let mut running = build::build(request, reserved, opened, trace, progress).await?;
     if let Some(head) = head {
         let kind = request.config.training.head;
@@ -99,14 +100,22 @@ async fn perform(
         running.driver.observers().say_with_classes(Box::new(note));
     }
     let mut outcome = running.driver.drive(&mut running.inputs).await;
-    if let (Ok(StopReason::ModelSelected), Some(progress)) = (&outcome, successor) {
-        let mut progress = progress.map_err(Failure::internal)?;
+    while outcome == Ok(StopReason::ModelSelected) {
+        let mut progress = running
+            .driver
+            .observers()
+            .next_console()
+            .map_err(Failure::internal)?;
         let page = running.services.admin.address();
-        let mut interrupts = running.hand_over().await?;
-        let opened = open::open_selected(request, flags)?;
+        let (mut interrupts, cache) = running.hand_over().await?;
+        let opened = chosen::open(request, flags.clone())?;
         request.config.metrics_listen = page;
         request.notes.iter().for_each(|note| progress.say(note));
-        let reserved = Reserved::take(request, &mut |_| {}).await?;
+        let mut reserved = Reserved::take(request, &mut |_| {}).await?;
+        // The features of the trials serve a chosen probe. The images are decoded again, at the chosen size.
+        reserved.cache = cache
+            .filter(|cache| cache.clear_images().is_ok())
+            .or(reserved.cache);
         running = build::build(request, reserved, opened, trace, progress).await?;
         // A signal may have arrived before the training stage installed its handler.
         if interrupts.try_recv().is_ok() {
@@ -119,8 +128,11 @@ async fn perform(
 
 impl Running {
     /// Releases the run directory and the addresses after model selection. Remote workers see this as a
-    /// coordinator restart. Returns the channel that holds any signals received in the meantime.
-    async fn hand_over(self) -> Result<mpsc::UnboundedReceiver<()>, Failure> {
+    /// coordinator restart. Returns the channel that holds any signals received in the meantime, and the
+    /// local workers' caches.
+    async fn hand_over(
+        self,
+    ) -> Result<(mpsc::UnboundedReceiver<()>, Option<MachineCache>), Failure> {
         let Self {
             mut driver,
             mut inputs,
@@ -146,7 +158,7 @@ impl Running {
         if let Some(traces) = services.traces {
             traces.finish().await;
         }
-        Ok(inputs.interrupts)
+        Ok((inputs.interrupts, services.cache))
     }
 
     /// Stops the worker processes, waits until all results are on disk, and shuts down the servers.
@@ -172,6 +184,10 @@ impl Running {
         if observers.finds_lr() && flushed.is_ok() {
             let forgotten = rundir::remove_weights(observers.run_dir());
             flushed = forgotten.map_err(|error| error.to_string());
+        }
+        if outcome.as_ref().is_ok_and(|reason| reason.is_complete()) && flushed.is_ok() {
+            // Fine-tuning has won, if there was a fallback. A resume would remove the file too.
+            let _ = std::fs::remove_file(observers.run_dir().join(FALLBACK));
         }
         if let Err(error) = write_report(observers.run_dir()) {
             let error = printable(&error.to_string());
@@ -236,6 +252,7 @@ impl Services {
     /// Keeps serving the final metrics for Prometheus until the linger time ends or a signal arrives, then
     /// shuts down the servers.
     async fn close(self, completed: bool, inputs: &mut Inputs, observers: &mut Observers) {
+        drop(self.cache);
         if let Some(traces) = self.traces {
             traces.finish().await;
         }

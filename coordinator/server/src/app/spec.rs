@@ -8,8 +8,7 @@ use coordinator_core::budget::Budget;
 use coordinator_core::early_stopping::Rule;
 use coordinator_core::event::Precision;
 use coordinator_core::schedule::{Decay, Schedule};
-use coordinator_core::search::{Backbone, Space};
-use coordinator_core::selection::Candidate;
+use coordinator_core::search::{Backbone, Space, Strategy};
 use coordinator_core::split::{Division, Method, UsedImages};
 use rundir::BEST_WEIGHTS;
 use rundir::tensorboard::{Setting, Settings};
@@ -104,19 +103,6 @@ fn with_weights(selection: &Selection) -> impl Iterator<Item = (&RunConfig, Stri
     })
 }
 
-fn candidates(config: &RunConfig) -> Vec<Candidate> {
-    let candidate = |(config, weights): (&RunConfig, String)| Candidate {
-        model: config.training.model.name().to_owned(),
-        weights,
-        cost: config.training.model.cost(),
-    };
-    let selection = config
-        .selection
-        .iter()
-        .filter(|selection| selection.constraints.is_none());
-    selection.flat_map(with_weights).map(candidate).collect()
-}
-
 fn search(config: &RunConfig) -> Option<Space> {
     let selection = config.selection.as_ref()?;
     let backbone = |(config, weights): (&RunConfig, String)| {
@@ -132,8 +118,11 @@ fn search(config: &RunConfig) -> Option<Space> {
             training: config.values::<Training>(),
         }
     };
+    let only_model = Strategy::Model {
+        image_size: config.image_size,
+    };
     Some(Space {
-        constraints: selection.constraints?,
+        strategy: selection.constraints.map_or(only_model, Strategy::Recipe),
         backbones: with_weights(selection).map(backbone).collect(),
     })
 }
@@ -169,7 +158,6 @@ pub fn recipe(config: &RunConfig) -> Recipe {
         inherited: UsedImages::default(),
         validation_chunk: VALIDATION_CHUNK,
         seed: config.seed,
-        candidates: candidates(config),
         search: search(config),
         schedule: schedule(config),
         budget: Budget {

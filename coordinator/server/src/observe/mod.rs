@@ -229,6 +229,11 @@ impl Observers {
         self.progress.say(line);
     }
 
+    /// Returns the console for the training that follows a choice of `--model auto` or `--recipe auto`.
+    pub fn next_console(&self) -> std::io::Result<Progress> {
+        self.progress.successor()
+    }
+
     /// Prints the line of `note` once the classes are known.
     pub fn say_with_classes(&mut self, note: ClassNote) {
         self.class_note = Some(note);

@@ -125,9 +125,7 @@ impl RunView {
                 self.enter(RunState::Waiting);
                 self.waiting_for = Some(reason.to_string());
             }
-            Fact::Preparing { .. } | Fact::Probing { .. } | Fact::TrialStarted(_) => {
-                self.enter(RunState::Preparing)
-            }
+            Fact::Preparing { .. } | Fact::TrialStarted(_) => self.enter(RunState::Preparing),
             // No step is expected while the head is fitted, and the throughput is measured from the end of
             // the fit.
             Fact::Fitting { .. } => {

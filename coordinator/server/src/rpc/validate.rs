@@ -78,7 +78,6 @@ pub fn message(message: v1::WorkerMessage, objective: Objective) -> Result<Up, S
             predicted("EpochReport.validation.predicted", &m.validation)?;
             phases("EpochReport.phases", m.phases)?;
         }
-        Up::Probed(m) => seconds("Probed.seconds", m.seconds)?,
         Up::TrialEnded(m) => seconds("TrialEnded.images_per_second", m.images_per_second)?,
         Up::Tested(m) => predicted("Tested.sum.predicted", m.sum.as_slice())?,
         Up::Failure(m) => count("Failure.message", m.message.len(), MAX_MESSAGE)?,

@@ -37,9 +37,10 @@ impl Model {
         convnext::TINY,
         vit::SMALL,
     ];
-    /// The backbones of `--recipe auto`, in order of preference. All are [candidates](Self::CANDIDATES) too.
-    /// A later one has to be clearly better than an earlier one to be chosen.
-    pub const BACKBONES: &[Self] = &[convnext::TINY, vit::SMALL, efficientnet::B0];
+    /// The backbones of `--recipe auto`, in order of preference.
+    pub const BACKBONES: &[Self] = &[convnext::TINY, vit::SMALL, efficientnet::B0, vit::BASE];
+    /// The number of backbones that are tried without `--effort thorough`. They are [candidates](Self::CANDIDATES) too.
+    pub const SMALL_BACKBONES: usize = 3;
 
     /// A parser for `--model`, which accepts the name of any model and [`AUTO`](Self::AUTO).
     pub fn names_or_auto() -> PossibleValuesParser {

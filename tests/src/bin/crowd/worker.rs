@@ -128,7 +128,7 @@ async fn session(
                 bail!("the coordinator sent a shutdown: {}", shutdown.reason)
             }
             Down::Registered(_)
-            | Down::ProbeModel(_)
+            | Down::ProbePlan(_)
             | Down::TrialPlan(_)
             | Down::EpochResult(_)
             | Down::SaveState(_) => {}

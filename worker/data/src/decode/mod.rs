@@ -19,7 +19,7 @@ mod transform;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use dataset::image_file::{ImageFile, ReadError};
-use models::preprocessing::{ExifOrientation, Resize};
+use models::preprocessing::{ExifOrientation, Preprocessing, Resize};
 pub use transform::Transform;
 
 /// The maximum number of pixels in an image, since a header can claim any size. It is the limit above which
@@ -85,20 +85,30 @@ pub fn decode_file(file: &ImageFile, transform: Transform) -> Result<Vec<u8>, De
 
 /// Like [`decode_file`], for a file that is already in memory.
 pub fn decode_bytes(bytes: &[u8], transform: Transform) -> Result<Vec<u8>, DecodeError> {
-    if bytes.is_empty() {
-        return Err(DecodeError::Empty);
-    }
     let preprocessing = transform.preprocessing;
-    let image = if bytes.starts_with(&jpeg::START_OF_IMAGE) {
-        jpeg::decode(bytes, preprocessing)?
-    } else {
-        Original::Rgb(catch_panic(|| formats::decode(bytes, preprocessing))?)
-    };
+    let image = original(bytes, preprocessing)?;
     let mut pixels = resize::resize(&image, transform.size, preprocessing.resize);
     if let Some(larger) = transform.larger {
         pixels.extend(resize::resize(&image, larger, preprocessing.resize));
     }
     Ok(pixels)
+}
+
+/// Returns the number of pixels that an image file has before it is resized.
+pub(crate) fn area(bytes: &[u8], preprocessing: Preprocessing) -> Result<u64, DecodeError> {
+    let (Original::Rgb(Image { width, height, .. }) | Original::Planes(_, width, height)) =
+        original(bytes, preprocessing)?;
+    Ok(u64::from(width) * u64::from(height))
+}
+
+fn original(bytes: &[u8], preprocessing: Preprocessing) -> Result<Original, DecodeError> {
+    if bytes.is_empty() {
+        Err(DecodeError::Empty)
+    } else if bytes.starts_with(&jpeg::START_OF_IMAGE) {
+        jpeg::decode(bytes, preprocessing)
+    } else {
+        catch_panic(|| formats::decode(bytes, preprocessing)).map(Original::Rgb)
+    }
 }
 
 /// Runs a decoder, and turns a panic into an error for that file: the decoders contain asserts and unwraps,

@@ -16,7 +16,7 @@ use crate::event::{
     Scan, SplitNote, SplitOrigin,
 };
 use crate::known::ClassCentroids;
-use crate::search::sample;
+use crate::search::{Strategy, sample};
 use crate::split::{Duplicates, Method, Pair, Signature, Split};
 
 #[derive(Debug, Default)]
@@ -383,8 +383,7 @@ impl Dataset {
         self.duplicate_pairs = RelatedImages::new(&self.files, duplicates.as_ref()).pairs();
         // A resumed run cannot draw the sample again, as it does not search for duplicates. So the sample is
         // recorded before the split.
-        let sample =
-            (recipe.search.as_ref()).and_then(|_| self.trial_sample(recipe, duplicates.as_ref()));
+        let sample = self.trial_sample(recipe, duplicates.as_ref());
         self.duplicates()
             .into_iter()
             .chain(self.conflicts(duplicates.as_ref()))
@@ -394,12 +393,16 @@ impl Dataset {
         Ok(sample)
     }
 
-    /// Draws the images of the trials of `--recipe auto`.
+    /// Draws the images of the trials, if the run has a search.
     pub(crate) fn trial_sample(
         &self,
         recipe: &Recipe,
         duplicates: Option<&Duplicates>,
     ) -> Option<Split> {
+        let label = |sample| self.label(sample);
+        if let Strategy::Model { .. } = recipe.search.as_ref()?.strategy {
+            return Some(sample::draw_for_model(self.split()?, label, recipe.seed));
+        }
         let related = RelatedImages::new(&self.files, duplicates);
         let earlier = EarlierSets::new(&self.files, &self.checksums.known, &recipe.inherited);
         let seed = recipe.seed;
@@ -409,12 +412,7 @@ impl Dataset {
             let has_trained = split.validation.iter().any(|at| earlier.has_trained(*at));
             (!has_trained).then_some(split)
         };
-        let label = |sample| self.label(sample);
         Some(sample::draw(self.split()?, label, seed, regroup))
-    }
-
-    pub(crate) fn classes(&self) -> usize {
-        self.classes.len()
     }
 
     pub(crate) fn split(&self) -> Option<&Split> {

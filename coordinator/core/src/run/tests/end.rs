@@ -340,3 +340,16 @@ fn the_test_set_is_missed_only_after_every_rank_has_failed() {
     bench.finished(2, true);
     assert!(tells(&bench.finished(2, true), Fact::TestMissed));
 }
+
+#[test]
+fn a_linear_probe_waits_beyond_the_grace_for_its_large_weights() {
+    for probes_first in [true, false] {
+        let mut recipe = recipe(1, 0);
+        (recipe.schedule.probes_first, recipe.budget.epochs) = (probes_first, 1);
+        let grace = recipe.grace.as_secs();
+        let mut bench = Bench::training(recipe);
+        assert!(asks_for(&bench.epoch(1.0), SaveState::Best(1)));
+        let actions = bench.tick_after(grace + 1);
+        assert_eq!(outcome(&actions).is_none(), probes_first, "{actions:?}");
+    }
+}

@@ -3,7 +3,6 @@
 mod data;
 mod end;
 mod search;
-mod selection;
 mod workers;
 
 use super::*;
@@ -46,7 +45,6 @@ pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
         balance_classes: false,
         validation_chunk: 2,
         seed: 1,
-        candidates: Vec::new(),
         search: None,
         schedule: Schedule::new(GroupLrs::uniform(["stem", "fc"], 1e-3), Decay::Constant),
         budget: Budget {
@@ -92,6 +90,7 @@ fn resumed(losses: &[f64], best_epoch: Option<u32>, checkpoint: Option<Position>
     let paths = |set: std::ops::Range<u32>| set.map(|n| format!("a/{n}.jpg")).collect();
     let epoch = |loss: &f64| ValidatedEpoch {
         validation_loss: *loss,
+        scaled_loss: *loss,
         ..ValidatedEpoch::default()
     };
     Resumed {

@@ -43,7 +43,6 @@ fn recipe() -> Recipe {
         balance_classes: false,
         validation_chunk: 64,
         seed: 42,
-        candidates: Vec::new(),
         search: None,
         schedule: Schedule::new(GroupLrs::uniform(["stem", "fc"], 1e-3), Decay::Constant),
         budget: Budget {

@@ -18,9 +18,8 @@ impl Progress {
             } if !self.sentences => {
                 self.say(&format::candidates(self.objective, model, candidates));
             }
-            JournalEntry::RecipeChosen { choice, trials } if !self.sentences => {
-                let trials = Vec::from_iter(trials.iter().map(Into::into));
-                self.say(&format::trials(self.objective, &choice.into(), &trials));
+            JournalEntry::RecipeChosen(decision) if !self.sentences => {
+                self.say(&format::decision(self.objective, &decision.into()));
             }
             JournalEntry::Trial(_) if !self.sentences => {}
             JournalEntry::ModelSelected { .. }
@@ -54,11 +53,8 @@ impl Progress {
             Fact::Waiting(reason) => self.waiting(&reason.to_string()),
             Fact::Preparing { done, total } => self.counted("decoding images", *done, *total),
             Fact::Fitting { done, total } => self.counted("fitting the head, batch", *done, *total),
-            Fact::Probing { model, samples } => {
-                let images = count(*samples, "training image");
-                self.announce(format!("probing {model} on {images}"));
-            }
             Fact::TrialStarted(trial) => self.announce(trials::trial(trial)),
+            Fact::SearchPlanned(overview) => self.say(&trials::overview(overview)),
             Fact::Testing { samples } => {
                 let images = count(*samples as usize, "test image");
                 self.announce(format!("evaluating the best weights on {images}"));

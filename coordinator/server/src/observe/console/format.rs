@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use coordinator_core::event::{FinishedEpoch, StopReason};
-use coordinator_core::search::{Choice, TrialResult};
+use coordinator_core::search::Decision;
 use coordinator_core::words::{count, few};
 use input::text::{printable, quoted};
 use models::Model;
@@ -239,23 +239,23 @@ pub(super) fn candidates(
 }
 
 /// Formats the table of the trials of `--recipe auto`, and its choice.
-pub(super) fn trials(objective: Objective, choice: &Choice, results: &[TrialResult]) -> String {
-    let mut text = String::new();
-    if !results.is_empty() {
-        let metric = Metric::headline(objective);
+pub(super) fn decision(objective: Objective, decision: &Decision) -> String {
+    let (metric, mut text) = (Metric::headline(objective), String::new());
+    let rows = trials::rows(decision, metric);
+    if !rows.is_empty() {
         let mut heading = trials::columns(metric).map(|column| column.to_lowercase());
-        heading[4] = metric.title().to_owned();
-        for [model, method, size, images, value, loss] in
-            [heading].into_iter().chain(trials::rows(results, metric))
+        (heading[4], heading[6]) = (metric.title().to_owned(), String::new());
+        for [model, method, size, images, value, loss, result] in [heading].into_iter().chain(rows)
         {
-            text += &format!(
-                "\n{model:<24}  {method:<20} {size:>4}  {images:>9}  {value:>8}  {loss:>6}"
+            let line = format!(
+                "\n{model:<24}  {method:<23} {size:>4}  {images:>10}  {value:>8}  {loss:>6}  {result}"
             );
+            text += line.trim_end();
         }
         text += &format!("\n{}\n", trials::NOTE);
     }
-    let choice = report::words::choice(choice);
-    format!("{text}\nrecipe auto chose {choice}\n")
+    let (choice, reason) = (trials::choice(&decision.choice), trials::reason(decision));
+    format!("{text}\nrecipe auto chose {choice}\n{reason}\n")
 }
 
 pub(super) fn summary(summary: &Summary) -> String {

@@ -60,6 +60,7 @@ impl MessageContext {
             .into(),
             known_files,
             selects_model: config.selection.is_some(),
+            has_fallback: false,
             offered_weights: config.available_weights(),
             architecture: config
                 .training
@@ -74,20 +75,27 @@ impl MessageContext {
         }
     }
 
+    /// Tells the workers whether `--recipe auto` may still replace these settings with those of its fallback.
+    #[must_use]
+    pub fn with_fallback(mut self, has_fallback: bool) -> Self {
+        self.settings.has_fallback = has_fallback;
+        self
+    }
+
     pub fn offered_weights(&self) -> &[String] {
         &self.settings.offered_weights
     }
 }
 
-/// Returns the hyperparameters with which workers start. Each trial of `--recipe auto` brings its own, so until
-/// the recipe has chosen, workers hold the smallest model as a placeholder.
+/// Returns the hyperparameters with which workers start. Each trial brings its own, so until the search has chosen,
+/// workers hold the smallest model as a placeholder. They keep `--convolution`, on which their precision depends.
 fn training(config: &RunConfig) -> Vec<(String, String)> {
-    match &config.selection {
-        Some(selection) if selection.constraints.is_some() => {
-            vec![("model".to_owned(), Model::TINY.name().to_owned())]
-        }
-        _ => config.values::<Training>(),
+    let mut values = config.values::<Training>();
+    if config.selection.is_some() {
+        values.retain(|(key, _)| key == "convolution");
+        values.push(("model".to_owned(), Model::TINY.name().to_owned()));
     }
+    values
 }
 
 pub fn message(
@@ -116,7 +124,7 @@ pub fn message(
             has_peers,
         }),
         Command::Assign(assignment) => Down::Assignment(assignment.into()),
-        Command::Probe(order) => Down::ProbeModel(order.into()),
+        Command::Probe(plan) => Down::ProbePlan(plan.into()),
         Command::Trial(plan) => Down::TrialPlan(plan.into()),
         Command::Plan(plan) => Down::EpochPlan(plan.into()),
         Command::Grant(grant) => Down::StepGrant(grant.into()),

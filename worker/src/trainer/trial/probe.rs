@@ -1,0 +1,209 @@
+//! The trial of a linear probe. The ranks share the forward pass and gather all features, and rank 0 fits the probe
+//! alone, so that the score does not depend on the number of ranks.
+
+use std::ops::Range;
+
+use protocol::{Activity, ProbePlan, TrialScore};
+use tch::{Device, Tensor};
+use worker_control::TrainError;
+use worker_data::Augmentation;
+
+use super::throughput::Throughput;
+use super::{Trial, rounded};
+use crate::probe::logistic::LinearProbe;
+use crate::trainer::failure::{internal, loading};
+use crate::trainer::feature_cache::FeatureCache;
+use crate::trainer::frozen;
+use crate::trainer::group::RankHandle;
+
+/// The number of image files whose size is measured.
+const MEASURED_FILES: usize = 7;
+
+/// A function that returns the features of a batch, given its samples and its images.
+pub(super) type Extract<'a> = &'a mut dyn FnMut(&[u32], &Tensor) -> Result<Tensor, TrainError>;
+
+/// The result of a forward pass that the ranks have shared.
+pub(super) struct Gathered {
+    /// One row for each sample, float32.
+    pub(super) features: Tensor,
+    pub(super) images_per_second: f64,
+}
+
+impl Trial<'_> {
+    /// Takes part in the trial of `plan`. Only rank 0 returns the score.
+    pub(in crate::trainer) fn probe(
+        mut self,
+        rank: &RankHandle,
+        plan: &ProbePlan,
+    ) -> Result<Option<TrialScore>, TrainError> {
+        self.replica.freeze_backbone();
+        let score = match plan.all_stages {
+            true => self.probe_all_stages(rank)?,
+            false => self.probe_last_stage(rank, plan.caches)?,
+        };
+        let Some(score) = score else {
+            return Ok(None);
+        };
+        let measured = &self.setup.train[..self.setup.train.len().min(MEASURED_FILES)];
+        let file_side = self.context.data.cache.median_file_side(measured);
+        Ok(Some(TrialScore {
+            file_side: file_side.map_err(loading)?,
+            ..score
+        }))
+    }
+
+    fn probe_last_stage(
+        &self,
+        rank: &RankHandle,
+        caches: bool,
+    ) -> Result<Option<TrialScore>, TrainError> {
+        let (context, setup) = (self.context, self.setup);
+        // Smaller images are scaled down from the cached ones, so their pixels differ from those of a run at their
+        // size. A GPU's feature cache ends with the trial.
+        let is_reusable =
+            setup.image_size == context.settings.transform.size && context.compute.gpu().is_none();
+        let mut cache = FeatureCache::default();
+        if caches && is_reusable {
+            cache = FeatureCache::of_model(context, self.settings.training.model)?;
+            cache.select(self.replica.cache_key()?);
+        }
+        let samples = [&setup.train[..], &setup.validation].concat();
+        let extract = &mut |samples: &[u32], images: &Tensor| {
+            frozen::features(&mut cache, &self.replica, samples, images)
+        };
+        let gathered = self.gather(rank, &samples, Augmentation::NONE, extract)?;
+        if rank.rank > 0 {
+            return Ok(None);
+        }
+        let score = if setup.validation.is_empty() {
+            self.cross_validate(gathered.features, Vec::new())?.0
+        } else {
+            let trained = setup.train.len() as i64;
+            let (_, train) =
+                self.labelled(&setup.train, gathered.features.slice(0, 0, trained, 1))?;
+            let alone = |_: &mut Tensor| self.proceed();
+            let probe = LinearProbe::new(train, self.replica.classes(), &alone)?;
+            self.set_head(probe.fit(&probe.cross_validate()?)?);
+            self.validate(gathered.features.slice(0, trained, None, 1))?
+        };
+        Ok(Some(TrialScore {
+            images_per_second: gathered.images_per_second,
+            ..score
+        }))
+    }
+
+    /// Scores a linear probe on the `features` of the training images by its out-of-fold predictions. Also returns
+    /// the out-of-fold loss on each of `variants`, which are other features of the same images.
+    pub(super) fn cross_validate(
+        &self,
+        features: Tensor,
+        variants: Vec<Tensor>,
+    ) -> Result<(TrialScore, Vec<f64>), TrainError> {
+        let (sound, samples) = self.labelled(&self.setup.train, features)?;
+        let has_accuracy = samples.elementwise.is_none();
+        let alone = |_: &mut Tensor| self.proceed();
+        let mut probe = LinearProbe::new(samples, self.replica.classes(), &alone)?;
+        let search = probe.cross_validate()?;
+        let supervision = &self.context.data.supervision;
+        let metric = match has_accuracy {
+            true => search.accuracy,
+            false => supervision.headline(&sound, &probe.out_of_fold(&search)),
+        };
+        let score = TrialScore {
+            loss: rounded(search.loss),
+            metric: rounded(metric),
+            baseline_loss: rounded(probe.baseline_loss()?),
+            ..TrialScore::default()
+        };
+        let mut losses = Vec::new();
+        for variant in variants {
+            let (_, variant) = self
+                .context
+                .data
+                .without_skipped(&self.setup.train, variant);
+            losses.push(probe.held_out_loss(&search, &variant)?);
+        }
+        Ok((score, losses))
+    }
+
+    /// Returns the features of all `samples` on every rank. In each round, every rank computes one batch into a tensor
+    /// that is zero elsewhere, so an all-reduce acts as an exact all-gather.
+    pub(super) fn gather(
+        &self,
+        rank: &RankHandle,
+        samples: &[u32],
+        augmentation: Augmentation,
+        extract: Extract<'_>,
+    ) -> Result<Gathered, TrainError> {
+        let device = self.replica.device();
+        let batch = if device == Device::Cpu { 16 } else { 32 };
+        let own = |round: &[u32]| -> Range<usize> {
+            let start = |rank: u32| round.len().min(rank as usize * batch);
+            start(rank.rank)..start(rank.rank + 1)
+        };
+        let rounds = samples.chunks(batch * rank.world_size as usize);
+        let mut lists = Vec::from_iter(rounds.clone().map(|round| round[own(round)].to_vec()));
+        lists.retain(|list| !list.is_empty());
+        // A first batch that does not count loads the kernels, and shows every rank the number of features.
+        let warm_up = &samples[..samples.len().min(frozen::fixed_batch_size(device))];
+        lists.insert(0, warm_up.to_vec());
+        let mut batches = self.load(lists.clone(), augmentation)?.zip(&lists);
+        let mut next = || -> Result<Option<Tensor>, TrainError> {
+            self.proceed()?;
+            let features = batches
+                .next()
+                .map(|(batch, samples)| extract(samples, &batch.map_err(loading)?.images));
+            features.transpose()
+        };
+        let mut throughput = Throughput::start();
+        let first = next()?.ok_or_else(|| internal("a trial without images"))?;
+        let all_reduce = rank.all_reduce();
+        all_reduce(&mut first.zeros_like())?;
+        drop(first.to_device(Device::Cpu));
+        throughput.add(warm_up.len());
+        let mut gathered = Vec::new();
+        for round in rounds {
+            let rows = own(round);
+            let mut all = first.new_zeros(
+                [round.len() as i64, first.size()[1]],
+                (first.kind(), device),
+            );
+            if let Some(features) = next()? {
+                all.narrow(0, rows.start as i64, rows.len() as i64)
+                    .copy_(&features);
+            }
+            self.context.activity.enter(Activity::Backward);
+            all_reduce(&mut all)?;
+            gathered.push(all);
+            throughput.add(round.len());
+        }
+        let features = Tensor::f_cat(&gathered, 0).map_err(internal)?;
+        // The copy waits for a GPU, so the throughput is that of the device.
+        drop(features.get(0).to_device(Device::Cpu));
+        let images_per_second = throughput.images_per_second();
+        self.share_bad_images(rank, samples)?;
+        Ok(Gathered {
+            features,
+            images_per_second,
+        })
+    }
+
+    /// Tells every rank which of `samples` any rank has failed to decode, so that rank 0 leaves out their features.
+    fn share_bad_images(&self, rank: &RankHandle, samples: &[u32]) -> Result<(), TrainError> {
+        let cache = &self.context.data.cache;
+        let own = Vec::from_iter(
+            samples
+                .iter()
+                .map(|sample| f32::from(cache.is_bad(*sample))),
+        );
+        let mut counts = Tensor::from_slice(&own).to_device(self.replica.device());
+        rank.all_reduce()(&mut counts)?;
+        let counts = Vec::<f32>::try_from(counts.to_device(Device::Cpu)).map_err(internal)?;
+        for (sample, count) in samples.iter().zip(counts) {
+            if count > 0.0 {
+                cache.mark_bad(*sample);
+            }
+        }
+        Ok(())
+    }
+}

@@ -25,6 +25,8 @@ pub struct Balance {
     pub balanced_accuracy: f64,
     /// The accuracy of always predicting the largest class.
     pub majority_baseline: f64,
+    /// The balanced accuracy of any model that ignores the images: one over the number of classes.
+    pub chance: f64,
     pub is_unbalanced: bool,
 }
 
@@ -39,6 +41,7 @@ impl Accuracy {
         let balance = extremes.map(|(smallest, largest)| Balance {
             balanced_accuracy: recalls.sum::<f64>() / present().count() as f64,
             majority_baseline: largest as f64 / total as f64,
+            chance: 1.0 / present().count() as f64,
             // A split of equal classes can leave a difference of one image.
             is_unbalanced: largest > smallest + 1
                 && largest as f64 >= UNBALANCED_RATIO * smallest as f64,

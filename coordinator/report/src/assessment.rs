@@ -9,7 +9,7 @@ use scoring::{Estimate, Estimates, Metric, Objective};
 
 use crate::accuracy::{Accuracy, Balance};
 use crate::duplicates::{Leaks, RunFiles};
-use crate::figures;
+use crate::{advice, figures};
 
 /// The smallest gap between validation and test accuracy that is pointed out. On large sets, smaller ones are
 /// significant too, but change no decision.
@@ -41,6 +41,8 @@ pub struct Assessment {
     pub detection: Detection,
     /// Whether the best weights were fitted to the validation images after these had been evaluated.
     pub is_refitted: bool,
+    /// What to try next if the accuracy is near chance.
+    pub next_step: &'static str,
 }
 
 /// Whether the best weights can mark images as unknown.
@@ -113,6 +115,7 @@ impl Assessment {
             leaks: RunFiles::read(run, &split)?.leaks,
             detection: Detection::of(run.centroids(), &split.classes, &confusion),
             is_refitted: run.is_refitted(),
+            next_step: advice::next_step(run),
         }))
     }
 
@@ -121,7 +124,7 @@ impl Assessment {
         self.is_refitted.then(|| REFITTED.to_owned())
     }
 
-    /// Returns one line on why the accuracy may look better than it is, if there is a reason.
+    /// Returns one line on why the accuracy may look better than it is, or that it is near chance, if either holds.
     pub fn warning(&self) -> Option<String> {
         let of_test = self.test.map(|test| self.leaks.describe(1, test.total));
         let mut lines = Vec::new();
@@ -134,7 +137,30 @@ impl Assessment {
                 lines.push(format!("the {set} accuracy may look too good: {reasons}"));
             }
         }
+        lines.extend(self.near_chance());
         (!lines.is_empty()).then(|| lines.join("; "))
+    }
+
+    /// Says what to try if chance lies within the confidence interval of the balanced validation accuracy. A high one
+    /// on too few images has its own warning.
+    fn near_chance(&self) -> Option<String> {
+        let balance = self.validation.balance?;
+        let [low, _] =
+            Accuracy::from_fraction(balance.balanced_accuracy, self.validation.total).interval();
+        let name = if balance.is_unbalanced {
+            "balanced accuracy"
+        } else {
+            "accuracy"
+        };
+        (balance.chance < 1.0 && low <= balance.chance && balance.balanced_accuracy < HIGH).then(
+            || {
+                format!(
+                    "the validation {name} is not clearly above chance ({:.1} %): {}",
+                    100.0 * balance.chance,
+                    self.next_step
+                )
+            },
+        )
     }
 
     fn doubts_about_validation(&self) -> Vec<String> {
@@ -226,6 +252,8 @@ mod tests {
             (warning(&[(90, 100)], Some((45, 50)), [0, 1]), "test accuracy may look too good: 1 of its 50 images is a copy"),
             (warning(&[(8, 8)], None, [0, 0]), "only 8 images, so the true accuracy may be as low as 68 %"),
             (warning(&[(90, 90), (0, 10)], None, [0, 0]), "always predicting the largest class"),
+            (warning(&[(28, 50), (27, 50)], None, [0, 0]), "validation accuracy is not clearly above chance (50.0 %)"),
+            (warning(&[(88, 90), (1, 10)], None, [0, 0]), "validation balanced accuracy is not clearly above chance"),
         ];
         for (found, expected) in cases {
             let line = found.expect(expected);
@@ -241,6 +269,7 @@ mod tests {
             (&[(92_000, 100_000)], Some((91_000, 100_000))),
             (&[(2, 8)], None),
             (&[(90, 90), (8, 10)], None),
+            (&[(35, 50), (33, 50)], None),
         ] {
             assert_eq!(warning(validation, test, [0, 0]), None, "{validation:?}");
         }

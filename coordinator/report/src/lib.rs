@@ -2,6 +2,7 @@
 //! share with the console.
 
 pub mod accuracy;
+mod advice;
 pub mod assessment;
 pub mod duplicates;
 pub mod facts;

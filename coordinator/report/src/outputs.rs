@@ -5,6 +5,7 @@ use coordinator_core::words::few;
 use rundir::{MistakeImage, StoreError, StoredRun};
 use scoring::{Estimate, Estimates, Evaluation, Metric, Objective, OutputEvaluation};
 
+use crate::advice;
 use crate::assessment::{REFITTED, objective};
 use crate::duplicates::RunFiles;
 
@@ -54,9 +55,13 @@ impl OutputResults {
                 caveats.push(("Warning", warning));
             }
         }
+        let (objective, (_, validation)) = (objective(run), &sets[0]);
+        if verdict(objective, validation).is_some() {
+            caveats.push(("Next step", advice::next_step(run).to_owned()));
+        }
         sets.reverse();
         Ok(Some(Self {
-            objective: objective(run),
+            objective,
             names: split.classes,
             sets,
             mistakes,
@@ -92,6 +97,24 @@ pub fn misses_baseline(metrics: &Estimates) -> bool {
     })
 }
 
+/// Says what is wrong with the headline metric, unless it is clearly better than its baseline.
+fn verdict(objective: Objective, evaluation: &Evaluation) -> Option<&'static str> {
+    let estimate = |metric| evaluation.metrics.get(&metric);
+    let headline = estimate(Metric::headline(objective));
+    let bounds = headline.and_then(|estimate| estimate.interval.zip(estimate.baseline));
+    // With few positive images, a random ranking has a higher AP than the baseline. AUROC has no such bias.
+    let auroc = estimate(Metric::Auroc).and_then(|auroc| auroc.interval);
+    if misses_baseline(&evaluation.metrics) {
+        Some("does not beat the baseline, which ignores the images")
+    } else if bounds.is_some_and(|([low, high], baseline)| (low..=high).contains(&baseline)) {
+        Some("does not clearly beat the baseline, which lies within its confidence interval")
+    } else if auroc.is_some_and(|[low, _]| low <= 0.5) {
+        Some("may be due to chance: the AUROC is not clearly above 50 %")
+    } else {
+        None
+    }
+}
+
 /// Says where the model does not beat the baseline on the images of `set`, and which outputs have no metrics.
 pub fn remarks(
     objective: Objective,
@@ -106,23 +129,12 @@ pub fn remarks(
         (!names.is_empty()).then(|| few(&names))
     };
     let metric = Metric::headline(objective);
-    let estimate = |metric| evaluation.metrics.get(&metric);
-    let bounds = estimate(metric).and_then(|estimate| estimate.interval.zip(estimate.baseline));
-    // With few positive images, a random ranking has a higher AP than the baseline. AUROC has no such bias.
-    let auroc = estimate(Metric::Auroc).and_then(|auroc| auroc.interval);
-    let verdict = if misses_baseline(&evaluation.metrics) {
-        Some("does not beat the baseline, which ignores the images".to_owned())
-    } else if bounds.is_some_and(|([low, high], baseline)| (low..=high).contains(&baseline)) {
-        Some(
-            "does not clearly beat the baseline, which lies within its confidence interval"
-                .to_owned(),
-        )
-    } else if auroc.is_some_and(|[low, _]| low <= 0.5) {
-        Some("may be due to chance: the AUROC is not clearly above 50 %".to_owned())
-    } else {
-        those(|output| misses_baseline(&output.metrics))
-            .map(|names| format!("does not beat the baseline for {names}"))
-    };
+    let verdict = verdict(objective, evaluation)
+        .map(str::to_owned)
+        .or_else(|| {
+            those(|output| misses_baseline(&output.metrics))
+                .map(|names| format!("does not beat the baseline for {names}"))
+        });
     let verdict =
         verdict.map(|verdict| ("Warning", format!("the {set} {} {verdict}", metric.title())));
     let absent = those(|output| output.positives.unwrap_or(output.known) == 0);

@@ -207,6 +207,7 @@ fn a_model_that_always_predicts_the_largest_class_is_shown_as_such() {
     let assessment = Assessment {
         validation: Accuracy::from_classes(&[(80, 80), (0, 4)]),
         never_predicted: vec!["faulty\n".to_owned()],
+        next_step: "try more",
         ..Assessment::default()
     };
     let text = format::summary(&Summary {
@@ -220,7 +221,8 @@ fn a_model_that_always_predicts_the_largest_class_is_shown_as_such() {
             "  class imbalance  balanced accuracy 50.00 %, majority baseline 95.24 %, on the validation images",
             "  validation loss  0.2080",
             "  never predicted  faulty\\n",
-            "  warning          the validation accuracy may look too good: always predicting the largest class does as well",
+            "  warning          the validation accuracy may look too good: always predicting the largest class does as well; \
+             the validation balanced accuracy is not clearly above chance (50.0 %): try more",
         ]
     );
 }

@@ -22,7 +22,7 @@ pub fn columns(metric: Metric) -> Row {
 
 /// What the figures in the table of trials describe.
 pub const NOTE: &str = "One number of images means cross-validation, and two are the training and validation images. \
-    No trial saw a test image.";
+    A cross-entropy on validation images is after temperature scaling. No trial saw a test image.";
 
 /// Describes a trial that is running.
 pub fn trial(trial: &Trial) -> String {

@@ -70,7 +70,7 @@ fn findings(ended: &Ended) -> (Value, Vec<String>) {
     (last["choice"].clone(), trials)
 }
 
-/// A time limit that the start of a run uses up, whatever the speed of the machine.
+/// A time limit that has expired by the end of start-up on any machine, so the search can choose only a linear probe.
 const ONLY_PROBES: &str = "--max-time=1s";
 const FINE_TUNES: &[&str] = &["--limit-per-class=16", "--epochs=4", "--freeze=none"];
 

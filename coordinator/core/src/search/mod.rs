@@ -144,7 +144,7 @@ pub struct SearchState {
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Step {
-    /// The search needs the results of these trials, none of which depends on another.
+    /// The trials to run before the search can continue. They are independent, so they may run in parallel.
     Run(Vec<Trial>),
     /// `--model auto` has chosen this model.
     Select(String),

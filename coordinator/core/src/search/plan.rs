@@ -62,10 +62,10 @@ pub fn overview(space: &Space, job: &Job, result: &TrialResult) -> Option<Overvi
     let probe = constraints
         .may_probe
         .then(|| backbone.probe(plan.probe_size(backbone)));
-    let of_probe = probe
+    let probe_work = probe
         .as_ref()
         .map_or(0.0, |probe| backbone.pass(job, probe.image_size));
-    let fine_tuning = plan.fine_tuning(backbone, plan.budget.total - of_probe);
+    let fine_tuning = plan.fine_tuning(backbone, plan.budget.total - probe_work);
     let candidates = Vec::from_iter(probe.into_iter().chain(fine_tuning));
     let test =
         job.time.map_or(job.test, |_| 0) as f64 * backbone.forward(candidates.first()?.image_size);
@@ -108,16 +108,17 @@ impl<'a> Plan<'a> {
         preferred: &Backbone,
         constraints: Constraints,
         job: &'a Job,
-        of_pilot: &TrialScore,
+        pilot_score: &TrialScore,
     ) -> Self {
         let size = pilot(preferred, constraints, job).choice.image_size;
-        let speed = of_pilot.images_per_second * preferred.forward(size);
+        let speed = pilot_score.images_per_second * preferred.forward(size);
         Self {
             job,
             constraints,
             budget: Budget::new(job, constraints.effort, speed),
             // Small files are scaled up to the usual size, because the backbones expect it.
-            max_size: (of_pilot.file_side).clamp(USUAL_SIZE, constraints.effort.max_image_size()),
+            max_size: (pilot_score.file_side)
+                .clamp(USUAL_SIZE, constraints.effort.max_image_size()),
         }
     }
 
@@ -189,9 +190,9 @@ impl<'a> Plan<'a> {
     /// `None` if the settings or the time limit leave only a linear probe.
     pub(super) fn fine_tuning(&self, backbone: &Backbone, work: f64) -> Option<Choice> {
         let (job, constraints) = (self.job, self.constraints);
-        let steps_of_an_epoch = job.train.div_ceil(backbone.batch_size).max(1);
+        let steps_per_epoch = job.train.div_ceil(backbone.batch_size).max(1);
         let enough =
-            (ENOUGH_STEPS.div_ceil(steps_of_an_epoch) as u32).clamp(ENOUGH_EPOCHS, MAX_EPOCHS);
+            (ENOUGH_STEPS.div_ceil(steps_per_epoch) as u32).clamp(ENOUGH_EPOCHS, MAX_EPOCHS);
         // The user's epochs change the image size only if they have to fit into a time limit.
         let needed = constraints
             .epochs

@@ -21,9 +21,9 @@ use super::{
 /// compare as equal.
 const LOSS_EPSILON: f64 = 0.02;
 /// The factor by which a loss must be lower than another to be clearly ahead of it.
-const CLEARLY: f64 = 1.5;
+const CLEAR_MARGIN: f64 = 1.5;
 /// The factor by which a loss must be lower than another for the difference not to count as noise.
-const NOTICEABLY: f64 = 1.1;
+const NOISE_MARGIN: f64 = 1.1;
 /// The factor by which affine transforms may raise the loss of a probe. Unlike a flip, they blur an image and repeat its
 /// border, which costs every probe something. Images that are aligned with their axes, such as plots, lose far more.
 const AFFINE_TOLERANCE: f64 = 2.0;
@@ -33,7 +33,8 @@ const PROBES_SHARE: f64 = 0.1;
 const THOROUGH_PROBES_SHARE: f64 = 0.4;
 /// The share of the budget for the fine-tuning trials. It also bounds the trials of step 2 within a time limit.
 const TRIALS_SHARE: f64 = 0.1;
-/// The number of forward passes of a probe on all stages: one on the images, and one for each augmentation.
+/// The forward passes per image of the augmentation ablation: unchanged, flipped horizontally, flipped vertically, and
+/// with an affine transform.
 const ABLATION_PASSES: f64 = 4.0;
 
 /// The factors of a backbone's usual learning rate that are tried besides it.
@@ -110,24 +111,24 @@ impl Search<'_> {
         };
         if !self.constraints.may_probe {
             let best = self.best_fine_tuning(&tuning)?;
-            return Some((self.lengthened(&best), Reason::Settings));
+            return Some((self.with_final_epochs(&best), Reason::Settings));
         }
-        let of_probe = self.score(&probe, TrialKind::CrossValidated)?.loss;
-        let of_stages = self.all_stages(&tuning)?;
-        let of_last_stage = of_stages
+        let probe_loss = self.score(&probe, TrialKind::CrossValidated)?.loss;
+        let all_stages = self.all_stages(&tuning)?;
+        let last_stage_loss = all_stages
             .ablation
             .map_or(f64::NAN, |ablation| ablation.last_stage);
         // Fine-tuning pays where the last stage misses much that the earlier ones have. Otherwise, it cannot make up
         // for images that are too small.
-        let stages_help = self.is_lower_by(of_stages.loss, of_last_stage, CLEARLY);
-        if !stages_help && self.is_lower_by(of_probe, of_stages.loss, CLEARLY) {
+        let stages_help = self.is_lower_by(all_stages.loss, last_stage_loss, CLEAR_MARGIN);
+        if !stages_help && self.is_lower_by(probe_loss, all_stages.loss, CLEAR_MARGIN) {
             return Some((self.only_probe(probe)?, Reason::Trials));
         }
         let best = self.best_fine_tuning(&tuning)?;
         // The probe of a small data set has all its features already, and guards against a run that diverges.
         let has_features = self.sample_size() >= self.job.train + self.job.validation;
-        if !has_features && self.is_lower_by(of_stages.loss, of_probe, CLEARLY) {
-            return Some((self.lengthened(&best), Reason::Trials));
+        if !has_features && self.is_lower_by(all_stages.loss, probe_loss, CLEAR_MARGIN) {
+            return Some((self.with_final_epochs(&best), Reason::Trials));
         }
         let is_thorough = self.constraints.effort == Effort::Thorough;
         let share = if is_thorough {
@@ -140,7 +141,7 @@ impl Search<'_> {
         self.fallback_work = self
             .plan
             .fallback_work(self.space.backbone(&fallback), fallback.image_size);
-        Some((self.lengthened(&best), Reason::Provisional))
+        Some((self.with_final_epochs(&best), Reason::Provisional))
     }
 
     /// Within a time limit, leaves the trials no more images than they have time for.
@@ -275,9 +276,9 @@ impl Search<'_> {
             if self.spent() + sampled * forward(&challenger) + others * extra > limit {
                 break;
             }
-            let of_best = self.score(&best, TrialKind::CrossValidated)?.loss;
-            let of_challenger = self.score(&challenger, TrialKind::CrossValidated)?.loss;
-            if self.is_lower_by(of_challenger, of_best, 1.0) {
+            let best_loss = self.score(&best, TrialKind::CrossValidated)?.loss;
+            let challenger_loss = self.score(&challenger, TrialKind::CrossValidated)?.loss;
+            if self.is_lower_by(challenger_loss, best_loss, 1.0) {
                 best = challenger;
             }
         }
@@ -305,7 +306,7 @@ impl Search<'_> {
         let scores: Vec<TrialScore> = scores.into_iter().collect::<Option<_>>()?;
         let mut best = 0;
         for (index, score) in scores.iter().enumerate() {
-            let margin = if best == 0 { NOTICEABLY } else { 1.0 };
+            let margin = if best == 0 { NOISE_MARGIN } else { 1.0 };
             if self.is_lower_by(score.loss, scores[best].loss, margin) {
                 best = index;
             }
@@ -313,7 +314,7 @@ impl Search<'_> {
         Some(candidates.swap_remove(best))
     }
 
-    /// Returns the open augmentations that have earned their place in the ablation of a probe on all stages.
+    /// Returns the augmentations that the user has not set and that pass the ablation of a probe on all stages.
     fn augmentations(&mut self, tuning: &Choice) -> Option<Augmentations> {
         let open = self.constraints.tunes;
         if open == Augmentations::default() {
@@ -321,14 +322,14 @@ impl Search<'_> {
         }
         let score = self.all_stages(tuning)?;
         // A probe that is no better than the baseline cannot tell whether an augmentation changes the targets.
-        let can_tell = self.is_lower_by(score.loss, score.baseline_loss, NOTICEABLY);
+        let can_tell = self.is_lower_by(score.loss, score.baseline_loss, NOISE_MARGIN);
         let Some(ablation) = score.ablation.filter(|_| can_tell) else {
             return Some(Augmentations::default());
         };
         let is_harmless = |loss, factor| !self.is_lower_by(score.loss, loss, factor);
         Some(Augmentations {
-            hflip: open.hflip && is_harmless(ablation.hflip, NOTICEABLY),
-            vflip: open.vflip && is_harmless(ablation.vflip, NOTICEABLY),
+            hflip: open.hflip && is_harmless(ablation.hflip, NOISE_MARGIN),
+            vflip: open.vflip && is_harmless(ablation.vflip, NOISE_MARGIN),
             affine: open.affine && is_harmless(ablation.affine, AFFINE_TOLERANCE),
         })
     }
@@ -395,7 +396,7 @@ impl Search<'_> {
 
     /// Returns `candidate` with the epochs that the trials have left room for. A time limit also has to leave room for the
     /// fallback.
-    fn lengthened(&self, candidate: &Choice) -> Choice {
+    fn with_final_epochs(&self, candidate: &Choice) -> Choice {
         let budget = self.plan.budget;
         let work = match budget.left {
             None => budget.total - self.spent(),

@@ -21,7 +21,7 @@ const MODEL_CLASSES: usize = 24;
 pub(crate) fn draw_for_model(split: &Split, label: impl Fn(u32) -> u32, seed: u64) -> Split {
     let shuffled = epoch_order(&split.train, seed, 0);
     let wanted = MODEL_SAMPLE.min(shuffled.len());
-    // Small classes may leave the sample short.
+    // If the classes have too few images to fill the sample, one more class is added at a time.
     let mut samples =
         (MODEL_CLASSES..).map(|classes| of_first_classes(&shuffled, &label, classes).0);
     let mut train = samples
@@ -35,7 +35,7 @@ pub(crate) fn draw_for_model(split: &Split, label: impl Fn(u32) -> u32, seed: u6
     }
 }
 
-/// Returns those of `samples` that belong to the first `limit` classes to occur among them, and these classes.
+/// Keeps the samples of the first `limit` distinct classes in `samples`. Returns them and the set of those classes.
 fn of_first_classes(
     samples: &[u32],
     label: impl Fn(u32) -> u32,

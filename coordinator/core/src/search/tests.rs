@@ -42,7 +42,7 @@ pub(crate) fn space(constraints: Constraints) -> Space {
     }
 }
 
-/// A data set that the sample of the trials covers.
+/// A data set so small that the trials use all of its training and validation images.
 const SMALL: Job = Job {
     train: 320,
     validation: 80,

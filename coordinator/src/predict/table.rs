@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use common::inference::Prediction;
+use input::class_name;
 use scoring::Objective;
 
 use crate::answers::Answer;
@@ -64,7 +65,7 @@ impl<'a> Table<'a> {
                 labels,
                 probabilities,
             } => {
-                cells.push(text_cell(&labels.join("|")));
+                cells.push(text_cell(&class_name::join(labels)));
                 let values = self.names.iter().map(|name| probabilities.get(name));
                 cells.extend(values.map(number));
             }
@@ -122,6 +123,12 @@ mod tests {
                 r#""labels":["=1,2","error"],"probabilities":{"=1,2":0.5,"error":1e-9}"#,
                 r#"labels,error_,"'=1,2""#,
                 r#""'=1,2|error",1e-9,0.5,"#,
+            ),
+            (
+                Objective::MultiLabel,
+                r#""labels":["a|b","c"],"probabilities":{}"#,
+                r#"labels,error_,"'=1,2""#,
+                r"a\|b|c,,,",
             ),
             (
                 Objective::MultiLabel,

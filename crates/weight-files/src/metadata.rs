@@ -1,6 +1,5 @@
 //! Reads the metadata in the header of a `.safetensors` file, and matches its class names with those of a data set.
 
-use std::collections::HashMap;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -44,10 +43,9 @@ pub fn class_names_in(file: impl Read) -> Option<Vec<String>> {
     serde_json::from_str(&metadata_in(file, "classes")?).ok()
 }
 
-/// Returns for each of `classes` the position of the same name in `names`, if it has one.
+/// Returns for each of `classes` the position of the same class in `names`, if it has one.
 pub fn matching_rows(names: &[String], classes: &[String]) -> Vec<Option<usize>> {
-    let rows: HashMap<&String, usize> = names.iter().zip(0..).collect();
-    classes.iter().map(|it| rows.get(it).copied()).collect()
+    input::class_name::positions(names, classes)
 }
 
 #[cfg(test)]

@@ -32,6 +32,15 @@ class Settings(TypedDict, total=False):
     """Column of the list that holds the image paths, by name or by number from 1. Command-line default: detected."""
     label_column: str | int | Sequence[str | int] | None
     """Column of the list that holds the labels, by name or by number from 1. Command-line default: detected."""
+    presence_column: str | float | None
+    """Column of the list that says whether the label of its row is present, such as a confidence of 0 or 1.
+    Command-line default: detected."""
+    empty_cells: Literal["unknown", "negative"] | None
+    """What an empty cell means for --task multi-label. Command-line default: negative beside ticks and in a column of
+    names, otherwise unknown."""
+    minus_one: Literal["unknown", "negative", "positive"] | None
+    """What a label's -1 means for --task multi-label. Command-line default: negative if all cells are -1 or 1,
+    otherwise it must be given."""
     group_column: str | int | None
     """Column of the list that names each image's group, such as a patient or a video. Command-line default: the column
     `group`, if there is one."""

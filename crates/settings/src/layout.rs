@@ -26,6 +26,21 @@ pub struct Layout {
     #[arg(long, value_name = "NAME")]
     pub label_column: Option<String>,
 
+    /// Column of the list that says whether the label of its row is present, such as a confidence of 0 or 1. With
+    /// `none`, every row counts as present [default: detected]
+    #[arg(long, value_name = "NAME")]
+    pub presence_column: Option<String>,
+
+    /// What an empty cell means for --task multi-label [default: negative beside ticks and in a column of names,
+    /// otherwise unknown]
+    #[arg(long, value_name = "MEANING")]
+    pub empty_cells: Option<EmptyCells>,
+
+    /// What a label's -1 means for --task multi-label [default: negative if all cells are -1 or 1, otherwise it must
+    /// be given]
+    #[arg(long, value_name = "MEANING")]
+    pub minus_one: Option<MinusOne>,
+
     /// Column of the list that names each image's group, such as a patient or a video. The split keeps a group
     /// in one set [default: the column `group`, if there is one]
     #[arg(long, value_name = "NAME")]
@@ -46,6 +61,24 @@ impl Layout {
     pub fn objective(&self) -> Objective {
         self.task.unwrap_or_default()
     }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum EmptyCells {
+    /// The loss and the metrics leave the cell out
+    Unknown,
+    /// The image does not have the label
+    Negative,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum MinusOne {
+    /// The loss and the metrics leave the cell out
+    Unknown,
+    /// The image does not have the label
+    Negative,
+    /// The image has the label
+    Positive,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

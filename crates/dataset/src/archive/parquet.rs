@@ -16,7 +16,7 @@ use parquet::data_type::{
 };
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{FileMetaData, ParquetMetaData, ParquetMetaDataReader};
-use parquet::schema::types::ColumnDescPtr;
+use parquet::schema::types::{ColumnDescPtr, ColumnDescriptor};
 use serde_json::Value;
 
 use super::{ArchiveError, Result, pages};
@@ -39,6 +39,7 @@ pub(crate) struct Column {
     /// The name, which is `outer.inner` for a field of a struct. A list or an image has that of the whole.
     pub(crate) name: String,
     pub(crate) holds_images: bool,
+    pub(crate) holds_lists: bool,
     /// The name of each class by its number, if the metadata has names.
     pub(crate) classes: Vec<String>,
     /// The average size of a cell in bytes.
@@ -116,6 +117,7 @@ impl Parquet {
             width: bytes as usize / self.rows().max(1000),
             name,
             holds_images,
+            holds_lists: column.max_rep_level() > 0,
             leaf,
         })
     }
@@ -173,12 +175,13 @@ impl Parquet {
         column: usize,
         mut visit: impl FnMut(&[u8]) -> Result<()>,
     ) -> Result<()> {
-        self.each::<ByteArrayType>(column, &mut |it| {
-            visit(it.first().map_or(&[], ByteArray::data))
+        self.each::<ByteArrayType>(column, &mut |images, _| {
+            visit(images.first().map_or(&[], ByteArray::data))
         })
     }
 
     /// Returns what `cell` makes of the values in each row of a column. A null has none, and a list any number.
+    /// A null in a list is empty.
     pub(crate) fn cells(
         &self,
         column: usize,
@@ -205,8 +208,12 @@ impl Parquet {
         cell: &dyn Fn(Vec<String>) -> String,
     ) -> Result<Vec<String>> {
         let mut cells = Vec::new();
-        self.each::<T>(column, &mut |values| {
-            cells.push(cell(values.iter().map(text).collect()));
+        self.each::<T>(column, &mut |values, nulls| {
+            let mut texts = Vec::from_iter(values.iter().map(text));
+            for at in nulls {
+                texts.insert(*at, String::new());
+            }
+            cells.push(cell(texts));
             Ok(())
         })?;
         Ok(cells)
@@ -221,7 +228,7 @@ impl Parquet {
                 check_compression(chunk.compression())?;
                 let pages = pages::of(&self.file, chunk, group.num_rows() as usize)?;
                 let reader = ColumnReaderImpl::<T>::new(chunk.column_descr_ptr(), pages);
-                all += each_row(reader, chunk.column_descr().max_def_level(), visit)?;
+                all += each_row(reader, chunk.column_descr(), visit)?;
             }
             Ok(())
         };
@@ -237,15 +244,18 @@ impl Parquet {
     }
 }
 
-type Visit<'a, V> = dyn FnMut(&[V]) -> Result<()> + 'a;
+/// Takes the values of a row, and the positions of the nulls in its list.
+type Visit<'a, V> = dyn FnMut(&[V], &[usize]) -> Result<()> + 'a;
 
-/// Visits the rows of a column chunk, and returns their number. `defined` is the definition level of a value.
+/// Visits the rows of a column chunk, and returns their number.
 fn each_row<T: DataType>(
     mut reader: ColumnReaderImpl<T>,
-    defined: i16,
+    column: &ColumnDescriptor,
     visit: &mut Visit<'_, T::T>,
 ) -> Result<usize> {
-    let mut all = 0;
+    let (defined, mut all) = (column.max_def_level(), 0);
+    // One level below that of a value, an optional item is null, whereas a list of required items is empty.
+    let has_null_items = column.max_rep_level() > 0 && column.self_type().is_optional();
     loop {
         let (mut depths, mut repeats, mut values) = (Vec::new(), Vec::new(), Vec::new());
         let (rows, _, levels) =
@@ -256,11 +266,15 @@ fn each_row<T: DataType>(
         // A column without nulls or lists does not store these levels.
         depths.resize(levels, defined);
         repeats.resize(levels, 0);
-        let (mut start, mut end) = (0, 0);
+        let (mut start, mut end, mut nulls) = (0, 0, Vec::new());
         for (at, depth) in depths.into_iter().enumerate() {
             end += usize::from(depth == defined);
+            if has_null_items && depth == defined - 1 {
+                nulls.push(end - start + nulls.len());
+            }
             if repeats.get(at + 1).is_none_or(|next| *next == 0) {
-                visit(&values[start..end])?;
+                visit(&values[start..end], &nulls)?;
+                nulls.clear();
                 (start, all) = (end, all + 1);
             }
         }

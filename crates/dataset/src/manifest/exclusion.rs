@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use input::class_name::whole_number;
 use input::file_name::to_text;
 use input::text::{excerpt, printable, quoted};
 use regex_automata::meta::Regex;
@@ -77,7 +78,10 @@ impl Exclusion {
 
     /// Whether an image is left out by its path or its label. If so, it is counted.
     pub(super) fn drops_image(&self, path: &str, label: &str) -> bool {
-        let by_label = (self.patterns.as_ref()).is_some_and(|(_, labels)| labels.is_match(label));
+        let by_label = self.patterns.as_ref().is_some_and(|(_, labels)| {
+            labels.is_match(label)
+                || whole_number(label).is_some_and(|number| labels.is_match(&number))
+        });
         let drops = by_label || self.matches(path);
         if drops {
             self.left_out.borrow_mut().insert(path.into());

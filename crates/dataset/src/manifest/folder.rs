@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
 use input::text::printable;
-use protocol::Objective;
 use unicode_normalization::UnicodeNormalization;
 
 use super::error::{ManifestError, Result, few};
@@ -14,15 +13,16 @@ use super::layout::{self, DATA, SplitDirectory, VALIDATION, part};
 use super::names::{are_storage, folder_and_name, is_for_masks, is_storage, split_in};
 use super::tree::Tree;
 use super::walk::{Class, SkippedFiles, is_system_folder};
-use super::{DataFile, Manifest, Part, Purpose, Source, detection, suspects};
+use super::{DataFile, Manifest, Part, Purpose, Request, Source, detection, suspects};
 
 /// Lists the class folders. Unless they are `trusted` to be the classes, their names and levels are checked.
 pub(super) fn read(
     tree: &Tree,
     source: &Source,
-    purpose: Purpose,
+    request: &Request,
     trusted: bool,
 ) -> Result<Manifest> {
+    let purpose = request.purpose;
     let mut found = SkippedFiles::default();
     let (mut names, mut files, mut trained) = (Vec::new(), Vec::new(), None);
     let (mut places, mut labels) = (Vec::new(), Numbers::default());
@@ -56,7 +56,7 @@ pub(super) fn read(
                 trained = Some(place.folder.clone());
             }
             // Other sets may have values that the training set lacks.
-            Some(_) if source.layout.objective() == Objective::Regression => {}
+            Some(_) if !request.task().sets_share_folders => {}
             Some(trained) => agree(trained, &names, &place.folder, &classes)?,
         }
         for (class, images) in classes {

@@ -25,14 +25,14 @@ pub(super) fn read(
     inner: &Source,
     other: Result<Manifest>,
 ) -> Result<Manifest> {
-    let has_classes = |found: &Manifest| {
+    let is_labelled_otherwise = |found: &Manifest| {
         let statistics = || format!("{}{}", found.classes[0], unpacked::STATISTICS);
         !found.reading.lists.is_empty()
             || !are_storage(&found.classes) && tree.size(&inner.data.join(statistics())).is_none()
     };
-    if !request.is_current()
+    if !request.reads_containers_alike()
         || inner.layout.classes_from.is_some()
-        || other.as_ref().is_ok_and(has_classes)
+        || other.as_ref().is_ok_and(is_labelled_otherwise)
     {
         return other;
     }
@@ -77,9 +77,9 @@ fn as_shard(
         tree.read(&folder.join(to_path(&entry.name)))
             .map_err(io::Error::other)
     };
-    let table = sidecars::read(&entries, Some(layout), content).ok()?;
+    let table = sidecars::read(&entries, Some(request), content).ok()?;
     let (column, absent) = match &layout.label_column {
-        _ if sidecars::has_targets(&table, layout) => (table.names.len() - 1, sidecars::ABSENT),
+        _ if sidecars::has_targets(&table, request) => (table.names.len() - 1, sidecars::ABSENT),
         Some(name) => (table.find(name)?, ""),
         None => (table.labels?, ""),
     };

@@ -27,6 +27,7 @@ mod shards;
 mod suspects;
 mod table;
 mod targets;
+mod task;
 mod tree;
 mod unlabelled;
 mod unpacked;
@@ -40,14 +41,16 @@ use std::path::{Path, PathBuf};
 pub use error::ManifestError;
 use error::Result;
 pub use form::exists;
-use input::file_name;
 use input::text::quoted;
+use input::{class_name, file_name};
 pub use list::is_list;
 use protocol::Objective;
 pub use protocol::{DataFile, Part};
 pub use reading::{ListReading, Reading};
 pub use settings::layout::Layout;
 use sha2::{Digest, Sha256};
+pub use targets::cells::Cells;
+use task::Task;
 use tree::Tree;
 pub use unlabelled::{is_collection, list_images};
 pub use walk::SkippedFiles;
@@ -108,14 +111,21 @@ struct Request<'a> {
 }
 
 /// The rules by which a version lists a data set. A run keeps those with which it started.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rules {
     Current,
-    /// Shards have no columns but their labels, the labels in a tar file override its folders, and a name in a
+    /// A class is named as its cell is written, such as `1.0`, and a tick is a name. Neither a presence column nor
+    /// numbered columns of names are detected.
+    Verbatim,
+    /// In addition, shards have no columns but their labels, the labels in a tar file override its folders, and a name in a
     /// zip file is UTF-8 or code page 437.
     ByContainer,
     /// In addition, lists and their files are not searched for, and labels are not merged.
     WithoutSearch,
+}
+
+impl Rules {
+    const OLDER: [Self; 3] = [Self::Verbatim, Self::ByContainer, Self::WithoutSearch];
 }
 
 impl Request<'_> {
@@ -123,8 +133,16 @@ impl Request<'_> {
         self.source.layout.objective()
     }
 
-    fn is_current(&self) -> bool {
-        self.rules == Rules::Current
+    fn task(&self) -> &'static Task {
+        Task::of(self.objective())
+    }
+
+    fn is_verbatim(&self) -> bool {
+        self.rules >= Rules::Verbatim
+    }
+
+    fn reads_containers_alike(&self) -> bool {
+        self.rules < Rules::ByContainer
     }
 
     /// Whether to read as versions did that neither searched for lists and their files, nor merged labels.
@@ -148,8 +166,8 @@ impl Source {
         };
         let is_known = |it: &Manifest| it.fingerprint() == fingerprint;
         let manifest = match read(Rules::Current) {
-            current if fingerprint.is_empty() || !self.layout.objective().has_classes() => current?,
-            current => first_known(current, read, is_known)?,
+            current if fingerprint.is_empty() => current?,
+            current => first_known(current, &Rules::OLDER, read, is_known)?,
         };
         check(&self.data, &manifest)?;
         Ok(manifest)
@@ -157,7 +175,7 @@ impl Source {
 
     /// Lists the images for evaluating a run with these `classes`. If only the way in which an older version read
     /// the data gives these classes, the data is read in that way. The labels or targets of the other objectives
-    /// start with `classes`, whether or not the data has them all.
+    /// start with `classes`, whether or not the data has them all. A class such as `1` is spelled as in `classes`.
     pub fn read_with_classes(&self, classes: &[String]) -> Result<Manifest> {
         self.read_to_evaluate(classes, |manifest| manifest.classes == classes)
     }
@@ -180,14 +198,17 @@ impl Source {
         known: &[String],
         is_known: impl Fn(&Manifest) -> bool,
     ) -> Result<Manifest> {
-        let has_classes = self.layout.objective().has_classes();
-        let known = if has_classes { &[] } else { known };
-        let read = |rules| self.read_as(Purpose::Evaluation, rules, known);
+        let read = |rules| {
+            let mut manifest = self.read_as(Purpose::Evaluation, rules, known)?;
+            let classes = manifest.class_names().len();
+            class_name::spell_like(known, &mut manifest.classes[..classes]);
+            Ok(manifest)
+        };
+        let older = Task::of(self.layout.objective()).older_rules;
         match read(Rules::Current) {
-            current if !has_classes => current,
             // Older versions would take the training images without a word.
             Err(error) if list::is_of_unknown_split(&error) => Err(error),
-            current => first_known(current, read, is_known),
+            current => first_known(current, older, read, is_known),
         }
     }
 
@@ -241,14 +262,14 @@ impl Source {
 /// Returns `current`, unless only the rules of an older version give a known manifest.
 fn first_known(
     current: Result<Manifest>,
+    older: &[Rules],
     read: impl Fn(Rules) -> Result<Manifest>,
     is_known: impl Fn(&Manifest) -> bool,
 ) -> Result<Manifest> {
     match current {
         Ok(manifest) if is_known(&manifest) => Ok(manifest),
-        current => [Rules::ByContainer, Rules::WithoutSearch]
-            .into_iter()
-            .find_map(|rules| read(rules).ok().filter(&is_known))
+        current => (older.iter())
+            .find_map(|rules| read(*rules).ok().filter(&is_known))
             .map_or(current, Ok),
     }
 }
@@ -440,6 +461,14 @@ impl Manifest {
             }
         }
         self
+    }
+
+    /// Returns the classes by which the images are labelled, of which there are none if they have targets.
+    pub fn class_names(&self) -> &[String] {
+        match has_targets(&self.files) {
+            true => &[],
+            false => &self.classes,
+        }
     }
 
     /// Keeps only the images for which `keep` returns true.

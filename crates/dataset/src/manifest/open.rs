@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use rayon::prelude::*;
-use settings::layout::{ClassesFrom, Layout};
+use settings::layout::ClassesFrom;
 
 use super::error::{ManifestError, Result, failed, in_archive};
 use super::exclusion::Exclusion;
@@ -18,7 +18,7 @@ use super::tree::Tree;
 use super::walk::SkippedFiles;
 use super::{
     Archived, MAX_FILES, Manifest, Request, Source, detection, folder, leaves, list, loose,
-    selection, suspects, targets, unpacked, walk,
+    selection, suspects, unpacked, walk,
 };
 use crate::archive::convert::Conversion;
 use crate::archive::parquet::Parquet;
@@ -58,9 +58,7 @@ pub(super) fn read(request: &Request) -> Result<Manifest> {
         let extents = (0..manifest.files.len() as u32).map(extent).collect();
         manifest.archived = Archived { archives, extents };
     }
-    if !request.objective().has_classes() {
-        targets::finish(&mut manifest, request)?;
-    }
+    (request.task().finish)(&mut manifest, request)?;
     Ok(manifest)
 }
 
@@ -153,7 +151,7 @@ fn of_folders(tree: &Tree, request: &Request, inner: &Source) -> Result<Manifest
     );
     let mut by_folders = match by_leaves {
         true => leaves::read(tree, inner, purpose),
-        false => folder::read(tree, inner, purpose, trusted),
+        false => folder::read(tree, inner, request, trusted),
     };
     if let Ok(manifest) = &mut by_folders {
         let masks = suspects::masks(manifest, &tree.exclusion);
@@ -183,7 +181,7 @@ fn open(path: &Path, flag: &'static str, request: &Request, tree: &mut Tree) -> 
 }
 
 fn names(request: &Request) -> Names {
-    match request.is_current() {
+    match request.reads_containers_alike() {
         true => Names::Careful,
         false => Names::Cp437,
     }
@@ -201,14 +199,14 @@ pub(super) fn list(file: &Path, format: Format, most: usize, names: Names) -> Re
 fn index(files: ShardFiles, request: &Request) -> Result<Shards> {
     let (paths, source) = (files.paths(), request.source);
     let conversion = convert(&files, source)?;
-    let layout = request.is_current().then_some(&source.layout);
+    let for_columns = request.reads_containers_alike().then_some(request);
     let shards = in_parallel(&paths, INDEXED_AT_ONCE, |path| {
         let Some(conversion) = &conversion else {
-            return tar_shard(path, layout);
+            return tar_shard(path, for_columns);
         };
         let (file, images) = with_images(path, source)?;
         let listing = conversion.images(path, &file, images)?;
-        let table = parquet::read(&file, layout, Some((images, &listing.entries)))?;
+        let table = parquet::read(&file, for_columns, Some((images, &listing.entries)))?;
         let named = file.columns.into_iter().filter(|it| !it.classes.is_empty());
         let classes = named.map(|it| (it.name, it.classes)).collect();
         Ok(Shard {
@@ -225,10 +223,10 @@ fn index(files: ShardFiles, request: &Request) -> Result<Shards> {
     })
 }
 
-pub(super) fn tar_shard(path: &Path, layout: Option<&Layout>) -> Result<Shard, ArchiveError> {
+pub(super) fn tar_shard(path: &Path, request: Option<&Request>) -> Result<Shard, ArchiveError> {
     let file = File::open(path)?;
     let mut listing = tar::list(path, usize::MAX)?;
-    let table = sidecars::read(&listing.entries, layout, |entry: &Entry, most| {
+    let table = sidecars::read(&listing.entries, request, |entry: &Entry, most| {
         let mut bytes = vec![0; most.min(entry.extent.length as usize)];
         file.read_exact_at(&mut bytes, entry.extent.offset)
             .map(|()| bytes)

@@ -9,7 +9,7 @@ use super::exclusion::Exclusion;
 use super::form::{self, Form};
 use super::tree::Tree;
 use super::walk::{self, SkippedFiles, is_system_folder};
-use super::{Source, list, open};
+use super::{Purpose, Request, Rules, Source, list, open};
 use crate::archive::zip::Names;
 use crate::archive::{Entry, Listing, tar};
 use crate::extension::is_image;
@@ -35,7 +35,13 @@ pub fn list_images(source: &Source) -> Result<Vec<ImageFile>> {
     let (data, mut tree) = (&source.data, Tree::without(Exclusion::of(source)?));
     if list::is_list(data) {
         open::mount_holder(&mut tree, data, Names::Careful)?;
-        let paths = list::images_in(&tree, data, &source.layout)?;
+        let request = Request {
+            source,
+            purpose: Purpose::Evaluation,
+            rules: Rules::Current,
+            known: &[],
+        };
+        let paths = list::images_in(&tree, &request)?;
         return Ok(paths.iter().map(|path| tree.file(path)).collect());
     }
     let mut images = Vec::new();

@@ -23,12 +23,12 @@ pub(super) fn are_folders(shards: &Shards, request: &Request) -> bool {
     let entries = || all.iter().flat_map(|it| &it.listing.entries);
     let has_folders = entries().any(|it| it.name.contains('/'));
     let is_labelled = all.iter().any(|it| it.table.labels.is_some());
-    if shards.are_parquet || !request.is_current() {
+    if shards.are_parquet || !request.reads_containers_alike() {
         return !shards.are_parquet && all.len() == 1 && has_folders && !is_labelled;
     }
     let has_column = |name: &String| all.iter().any(|it| it.table.names.contains(name));
     if layout.label_column.as_ref().is_some_and(has_column)
-        || all.iter().any(|it| has_targets(&it.table, layout))
+        || all.iter().any(|it| has_targets(&it.table, request))
     {
         return false;
     }

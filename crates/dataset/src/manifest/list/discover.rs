@@ -49,10 +49,10 @@ pub(in crate::manifest) fn read(
     let source = request.source;
     let is_asked = source.layout.classes_from == Some(ClassesFrom::List)
         || column_flags(&source.layout).next().is_some();
-    let has_targets = !request.objective().has_classes();
+    let prefers_lists = request.task().prefers_lists;
     let looks = match &by_folders {
         Ok(found) => {
-            has_targets || are_storage(&found.classes) || found.files.len() <= MOST_COMPARED
+            prefers_lists || are_storage(&found.classes) || found.files.len() <= MOST_COMPARED
         }
         Err(error) => error.is_about_layout(),
     };
@@ -66,7 +66,7 @@ pub(in crate::manifest) fn read(
         return match (by_folders, found.unusable.into_iter().next()) {
             (Ok(folders), Some((_, error)))
                 if is_needed
-                    || has_targets && matches!(error, ManifestError::List { line: 2.., .. })
+                    || prefers_lists && matches!(error, ManifestError::List { line: 2.., .. })
                     || are_storage(&folders.classes) =>
             {
                 Err(error)
@@ -86,7 +86,7 @@ pub(in crate::manifest) fn read(
     }
     if let (Ok(mut folders), false) = (by_folders, is_asked)
         && !found.labelled.iter().any(|(_, list)| {
-            has_targets && !list.columns.is_guessed || overrules(list, &folders.classes)
+            prefers_lists && !list.columns.is_guessed || overrules(list, &folders.classes)
         })
     {
         let names = Vec::from_iter(found.labelled.into_iter().map(|(name, _)| name));
@@ -146,7 +146,7 @@ impl Candidates {
         let (mut parquet, others): (Vec<_>, Vec<_>) = others
             .into_iter()
             .partition(|name| extension(name) == "parquet");
-        parquet.retain(|_| request.is_current());
+        parquet.retain(|_| request.reads_containers_alike());
         for names in [conventional, others, parquet] {
             for name in names {
                 let role = match is_held_out(&name) {

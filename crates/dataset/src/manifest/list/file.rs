@@ -13,10 +13,10 @@ use crate::extension::extension;
 use crate::image_file::{ImageFile, ReadError};
 use crate::manifest::error::{ManifestError, Result, failed, flawed, in_archive};
 use crate::manifest::table::columns::{self, Columns};
-use crate::manifest::table::rows::{self, Row};
+use crate::manifest::table::rows::{self, Format, Row};
 use crate::manifest::table::{Labels, Table, folders, json, labels, parquet, text};
 use crate::manifest::tree::Tree;
-use crate::manifest::{Layout, ListReading, Purpose, Request};
+use crate::manifest::{ListReading, Purpose, Request};
 
 pub(super) struct List {
     pub(super) file: PathBuf,
@@ -36,7 +36,7 @@ impl List {
         role: Role,
         request: &Request,
     ) -> Result<Self> {
-        let table = table(finder.tree, file, &request.source.layout, true)?;
+        let table = table(finder.tree, file, request, true)?;
         let mut layout = request.source.layout.clone();
         // Only the training list is split, so no other needs groups.
         layout
@@ -76,8 +76,10 @@ impl List {
         role: Role,
         request: &Request,
     ) -> Result<Self> {
-        let mut rows = rows::read(table, &columns).map_err(|flaw| flawed(file, flaw))?;
-        let mut notes = columns.notes(table, &request.source.layout);
+        let format = Format::of(table, &columns, &request.source.layout);
+        let mut rows = rows::read(table, &columns, &format).map_err(|flaw| flawed(file, flaw))?;
+        let mut notes = columns.notes(table, &request.source.layout, request);
+        notes.extend(format.note());
         let (root, note) = find(finder, file, &mut rows, role, request.as_before())?;
         notes.extend(note);
         notes.extend(labels::clean_groups(&mut rows));
@@ -113,19 +115,17 @@ impl List {
 
 /// Returns the image paths of a list in row order. Labels are not required. Paths are relative to the list, or
 /// else to the working directory, as `find` prints them.
-pub(in crate::manifest) fn images_in(
-    tree: &Tree,
-    list: &Path,
-    layout: &Layout,
-) -> Result<Vec<PathBuf>> {
-    let (mut finder, table) = (Finder::new(tree), table(tree, list, layout, false)?);
+pub(in crate::manifest) fn images_in(tree: &Tree, request: &Request) -> Result<Vec<PathBuf>> {
+    let (list, layout) = (&request.source.data, &request.source.layout);
+    let (mut finder, table) = (Finder::new(tree), table(tree, list, request, false)?);
     if table.records.is_empty() {
         return Ok(Vec::new());
     }
     let columns = columns::paths(&table, layout);
     let mut first = None;
     for column in columns.map_err(|what| flawed(list, (table.line, what)))? {
-        let mut rows = match rows::read(&table, &Columns::only_paths(column)) {
+        let columns = Columns::only_paths(column);
+        let mut rows = match rows::read(&table, &columns, &Format::of(&table, &columns, layout)) {
             Err(_) if first.is_some() => continue,
             rows => rows.map_err(|flaw| flawed(list, flaw))?,
         };
@@ -174,7 +174,7 @@ fn find(
         .map_err(|flaw| flawed(list, flaw))
 }
 
-fn parquet_table(tree: &Tree, list: &Path, layout: &Layout) -> Result<Table, ArchiveError> {
+fn parquet_table(tree: &Tree, list: &Path, request: &Request) -> Result<Table, ArchiveError> {
     let file = match tree.file(list) {
         ImageFile::Plain(_) => Parquet::open(list)?,
         archived => {
@@ -188,12 +188,12 @@ fn parquet_table(tree: &Tree, list: &Path, layout: &Layout) -> Result<Table, Arc
                     file with --data";
         return Err(ArchiveError::Content(what.to_owned()));
     }
-    parquet::read(&file, Some(layout), None)
+    parquet::read(&file, Some(request), None)
 }
 
-fn table(tree: &Tree, list: &Path, layout: &Layout, labelled: bool) -> Result<Table> {
+fn table(tree: &Tree, list: &Path, request: &Request, labelled: bool) -> Result<Table> {
     if extension(list) == "parquet" {
-        return parquet_table(tree, list, layout).map_err(in_archive(list));
+        return parquet_table(tree, list, request).map_err(in_archive(list));
     }
     let text = tree.read(list).map_err(|error| match error {
         ReadError::Io(error) if error.kind() == ErrorKind::NotFound => ManifestError::NotFound {

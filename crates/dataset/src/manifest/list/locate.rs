@@ -56,7 +56,9 @@ impl<'a> Match<'a> {
     }
 
     fn is_in(&self, folder: &str) -> bool {
-        !folder.is_empty() && self.base.split('/').any(|name| name == folder)
+        let number = input::class_name::whole_number(folder);
+        let is_meant = |name: &str| name == folder || number.as_deref() == Some(name);
+        !folder.is_empty() && self.base.split('/').any(is_meant)
     }
 }
 

@@ -15,6 +15,7 @@ use input::text::{excerpt, printable};
 use locate::{Finder, Role};
 
 use super::error::{ManifestError, Result, counted, flawed};
+use super::exclusion::Exclusion;
 use super::names::{folder_and_name, split_of_list};
 use super::table::labels::ONE_LABEL;
 use super::table::rows::{Row, to_file};
@@ -132,16 +133,8 @@ fn manifest(
     }
     let (mut places, mut rows, mut notes) = (merged.places, merged.rows, merged.notes);
     places.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.len()));
-    let classes = if request.objective().has_classes() {
-        classes(&file, &rows, request, &mut notes)?
-    } else {
-        notes.extend(missing_files(&rows, Purpose::Evaluation).unwrap_or_default());
-        // A spreadsheet's row `Total` names no image, but would distort the standardization.
-        let marks_file = |it: char| it == '.' || it.is_ascii_digit();
-        rows.retain(|row| row.size.is_some() || folder_and_name(&row.path).1.contains(marks_file));
-        targets::merge::rows(&mut rows, request, &tree.exclusion, &mut notes)
-            .map_err(|flaw| flawed(&file, flaw))?
-    };
+    let classes =
+        (request.task().list_outputs)(&file, &mut rows, request, &tree.exclusion, &mut notes)?;
     let files = rows.into_iter().map(to_file(&classes)).collect();
     let mut seen = HashSet::new();
     notes.retain(|note| seen.insert(note.clone()));
@@ -150,11 +143,45 @@ fn manifest(
     Ok(manifest)
 }
 
-/// Returns the sorted classes of the rows of the list `file`, and adds the notes about them.
-fn classes(
+/// Merges the rows of the list `file` into one for each image, and returns the names of their labels or targets.
+pub(super) fn targets(
     file: &Path,
-    rows: &[Row],
+    rows: &mut Vec<Row>,
     request: &Request,
+    exclusion: &Exclusion,
+    notes: &mut Vec<String>,
+) -> Result<Vec<String>> {
+    notes.extend(missing_files(rows, Purpose::Evaluation).unwrap_or_default());
+    // A spreadsheet's row `Total` names no image, but would distort the standardization.
+    let marks_file = |character: char| character == '.' || character.is_ascii_digit();
+    rows.retain(|row| row.size.is_some() || folder_and_name(&row.path).1.contains(marks_file));
+    let place = |row: &Row| format!("in line {} ({})", row.line, excerpt(&row.path));
+    targets::merge::rows(rows, request, exclusion, place, notes).map_err(|flaw| flawed(file, flaw))
+}
+
+/// Removes the rows without a class and those that repeat another. Returns the notes about them.
+pub(super) fn clean_classes(
+    rows: &mut Vec<Row>,
+    request: &Request,
+) -> Result<Vec<String>, LineError> {
+    let mut notes = Vec::from_iter(labels::leave_out_unlabelled(rows));
+    if !request.as_before() {
+        notes.extend(labels::merge_numbers(rows, request.is_verbatim()));
+    }
+    notes.extend(leave_out_repeated(rows)?);
+    Ok(notes)
+}
+
+/// Returns the sorted classes of the rows of the list `file`, and adds the notes about them.
+#[expect(
+    clippy::ptr_arg,
+    reason = "it has the signature of `Task::list_outputs`"
+)]
+pub(super) fn classes(
+    file: &Path,
+    rows: &mut Vec<Row>,
+    request: &Request,
+    _: &Exclusion,
     notes: &mut Vec<String>,
 ) -> Result<Vec<String>> {
     let labels: BTreeSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
@@ -210,14 +237,8 @@ impl Merged {
             let advice = list.notes.iter_mut().filter(|_| own != Part::Any);
             advice.for_each(columns::drop_split_hint);
             notes.append(&mut list.notes);
-            if request.objective().has_classes() {
-                notes.extend(labels::leave_out_unlabelled(rows));
-                if !request.as_before() {
-                    notes.extend(labels::merge_numbers(rows));
-                }
-                let repeated = leave_out_repeated(rows);
-                notes.extend(repeated.map_err(|flaw| flawed(&list.file, flaw))?);
-            }
+            let cleaned = (request.task().clean_list)(rows, request);
+            notes.extend(cleaned.map_err(|flaw| flawed(&list.file, flaw))?);
             self.places.push((place, list.root));
             self.places.push((prefix.to_owned(), lists.folder.clone()));
             self.readings.push(list.reading);

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use input::file_name::to_path;
 use input::text::{excerpt, printable};
+pub(super) use tables::clear_negative;
 
 use super::error::{ManifestError, Result, few, flawed, in_archive};
 use super::exclusion::Exclusion;
@@ -61,7 +62,7 @@ struct Used {
 
 /// The rows of the shards.
 #[derive(Default)]
-struct Found {
+pub(super) struct Found {
     /// The `line` of a row is its position in `extents`.
     rows: Vec<Row>,
     extents: Vec<(u32, Extent)>,
@@ -143,15 +144,7 @@ pub(super) fn read(
         let parts = validation_parts(&other.files);
         tables::add(&mut found, request, path, other.used("validation/", parts))?;
     }
-    let classes = if request.objective().has_classes() {
-        clean_classes(&mut found, request, exclusion)?
-    } else {
-        let Found { rows, notes, .. } = &mut found;
-        rows.retain(|row| !exclusion.drops_image(&row.path, row.class()));
-        notes.extend(labels::clean_groups(rows));
-        let names = targets::merge::rows(rows, request, exclusion, notes);
-        names.map_err(|(_, what)| flawed(&source.data, (0, what)))?
-    };
+    let classes = (request.task().shard_outputs)(&mut found, request, exclusion)?;
     found.notes.dedup();
     let mut samples = samples(&mut found, &classes);
     sort(&source.data, &mut samples, by_row)?;
@@ -173,19 +166,35 @@ pub(super) fn read(
     })
 }
 
+/// Leaves out the rows of which nothing is known, and returns the names of the labels or targets of the others.
+pub(super) fn targets(
+    found: &mut Found,
+    request: &Request,
+    exclusion: &Exclusion,
+) -> Result<Vec<String>> {
+    let Found { rows, notes, .. } = found;
+    rows.retain(|row| !exclusion.drops_image(&row.path, row.class()));
+    notes.extend(labels::clean_groups(rows));
+    let place = |row: &Row| format!("for {}", excerpt(&row.path));
+    let names = targets::merge::rows(rows, request, exclusion, place, notes);
+    names.map_err(|(_, what)| flawed(&request.source.data, (0, what)))
+}
+
 /// Leaves out the rows without a class, and returns the classes of the others.
-fn clean_classes(
+pub(super) fn clean_classes(
     found: &mut Found,
     request: &Request,
     exclusion: &Exclusion,
 ) -> Result<Vec<String>> {
     let source = request.source;
+    // The classes that the metadata names keep their spelling.
+    let is_verbatim = request.is_verbatim() || !found.numbers.is_empty();
     let Found { rows, notes, .. } = found;
     notes.extend(labels::leave_out_unlabelled(rows));
     rows.retain(|row| !exclusion.drops_image(&row.path, &row.label));
     labels::single_labels(rows).map_err(|(_, what)| flawed(&source.data, (0, what)))?;
-    if request.is_current() {
-        notes.extend(labels::merge_numbers(rows));
+    if request.reads_containers_alike() {
+        notes.extend(labels::merge_numbers(rows, is_verbatim));
     }
     notes.extend(labels::clean_groups(rows));
     let classes = classes(&source.data, request.purpose, found)?;

@@ -30,9 +30,9 @@ pub(super) fn add(
     let mut table = joined(&mut used);
     let layout = layout(request, &table, is_validation, &mut found.notes);
     let mut columns = Columns::of(&table, images, &layout, request);
-    let is_alone = used.len() == 1 && request.is_current();
+    let is_alone = used.len() == 1 && request.reads_containers_alike();
     let is_divided = used.iter().any(|it| it.part != Part::Any);
-    for mut note in columns.notes(&table, &layout) {
+    for mut note in columns.notes(&table, &layout, request) {
         if is_divided {
             drop_split_hint(&mut note);
         }
@@ -42,7 +42,8 @@ pub(super) fn add(
     let named = named.flat_map(|(it, count)| std::iter::repeat_n(it.part, *count));
     found.notes.extend(check_split(&table, &mut columns, named));
     let reading = columns.reading(&table, data, table.records.len());
-    let format = rows::Format::of(&table, &columns);
+    let format = rows::Format::of(&table, &columns, &layout);
+    found.notes.extend(format.note());
     let start = found.rows.len();
     let mut records = std::mem::take(&mut table.records).into_iter();
     for (used, count) in used.into_iter().zip(counts) {
@@ -68,9 +69,7 @@ pub(super) fn add(
             .notes
             .push("the folders of the images define the split".to_owned());
     }
-    if request.objective().has_classes() {
-        clear_negative(rows, &found.numbers, request.is_current());
-    }
+    (request.task().clean_shards)(rows, &found.numbers, request);
     Ok(())
 }
 
@@ -81,7 +80,7 @@ fn layout(
     is_validation: bool,
     notes: &mut Vec<String>,
 ) -> Layout {
-    let mut layout = match request.is_current() {
+    let mut layout = match request.reads_containers_alike() {
         true => request.source.layout.clone(),
         false => Layout::default(),
     };
@@ -96,10 +95,14 @@ fn layout(
 }
 
 /// Clears the negative labels with which Hugging Face marks images without one, unless they are the `names` of
-/// classes. If the labels `may_be_binary`, -1 and 1 alone are two classes.
-fn clear_negative(rows: &mut [Row], names: &HashMap<String, i64>, may_be_binary: bool) {
+/// classes. -1 and 1 alone are two classes.
+pub(in crate::manifest) fn clear_negative(
+    rows: &mut [Row],
+    names: &HashMap<String, i64>,
+    request: &Request,
+) {
     let labels: HashSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
-    if may_be_binary && labels == HashSet::from(["-1", "1"]) {
+    if request.reads_containers_alike() && labels == HashSet::from(["-1", "1"]) {
         return;
     }
     for row in rows {
@@ -175,7 +178,11 @@ fn joined(used: &mut [Used]) -> Table {
             records.push((line, if fits { record } else { cells.collect() }));
         }
     }
-    Table::new(names, labels, records)
+    let lists = used.iter().flat_map(|used| &used.shard.table.lists);
+    Table {
+        lists: lists.cloned().collect(),
+        ..Table::new(names, labels, records)
+    }
 }
 
 /// Drops a split column that divides nothing, or that contradicts a shard that is `named` as a validation or test

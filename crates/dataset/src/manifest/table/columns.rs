@@ -8,6 +8,7 @@ use settings::layout::{ClassesFrom, Layout};
 
 use super::headings::{IDS, LABELS, OTHER_LABELS, PATHS, names_labels};
 use super::numbers::{translated_truth, truth};
+use super::presence::{self, Presence};
 use super::{Labels, Table, having, target_columns};
 use crate::extension::is_image;
 use crate::manifest::error::counted;
@@ -28,6 +29,11 @@ pub(crate) struct Columns {
     pub(crate) is_guessed: bool,
     pub(crate) split: Option<usize>,
     pub(crate) group: Option<usize>,
+    pub(crate) presence: Option<Presence>,
+    /// A warning about an ignored column that may deny labels.
+    doubt: Option<String>,
+    /// Whether cells are taken as they are written, as older versions did.
+    pub(super) is_verbatim: bool,
     /// The other non-empty columns, which are ignored.
     others: Vec<usize>,
 }
@@ -77,7 +83,7 @@ pub(crate) fn paths(table: &Table, layout: &Layout) -> Result<Vec<usize>, String
     let named = |names: &[&str]| Vec::from_iter(names.iter().filter_map(|name| table.named(name)));
     let is_for_images = |at: &usize| table.is_for_images(*at);
     // Searching a table with a column for each of many labels takes longer than reading it.
-    let is_settled = !layout.objective().has_classes() && named(&PATHS).iter().any(is_for_images);
+    let is_settled = named(&PATHS).iter().any(is_for_images);
     let mut images = Vec::from_iter(table.all().filter(|at| !is_settled && is_for_images(at)));
     if images.len() > 1 {
         if named(&PATHS).is_empty() && named(&IDS).is_empty() {
@@ -117,6 +123,9 @@ impl Columns {
             is_guessed: false,
             split: None,
             group: None,
+            presence: None,
+            doubt: None,
+            is_verbatim: true,
             others: Vec::new(),
         }
     }
@@ -124,39 +133,39 @@ impl Columns {
     /// Chooses the other columns, given that of the paths.
     pub(crate) fn of(table: &Table, path: usize, layout: &Layout, request: &Request) -> Self {
         let mut columns = Self::only_paths(path);
-        if let Err(what) = columns.choose(table, layout, request) {
+        columns.is_verbatim = request.is_verbatim();
+        let chosen = columns.choose(table, layout, request);
+        if let Err(what) = chosen.and_then(|()| columns.choose_presence(table, layout)) {
             columns.labels = Labels::Unclear(what);
         }
         columns
     }
 
     fn choose(&mut self, table: &Table, layout: &Layout, request: &Request) -> Result<(), String> {
-        let (as_before, objective) = (request.as_before(), request.objective());
+        let (as_before, task) = (request.as_before(), request.task());
         let by_folders = layout
             .classes_from
             .is_some_and(|from| from != ClassesFrom::List);
         let named = match &layout.label_column {
             Some(name) => Some(asked_labels(table, name, request)?),
             None if by_folders => Some(Labels::Folders),
-            None if !objective.has_classes() => None,
-            None => (table.labels)
-                .or_else(|| LABELS.iter().find_map(|name| table.named(name)))
-                .map(Labels::Column),
+            None => (task.usual_column)(table),
         };
+        let presence = (layout.presence_column.as_ref()).and_then(|name| table.find(name.trim()));
         let group = layout.group_column.as_ref();
         self.group = group
             .map(|name| table.require("--group-column", name))
             .transpose()?;
         let is_free = |at: &usize| {
             *at != self.path
-                && Some(*at) != self.group
+                && ![self.group, presence].contains(&Some(*at))
                 && !named.as_ref().is_some_and(|it| it.has(*at))
         };
         let mut others: Vec<usize> = table.all().filter(is_free).collect();
         let split = table.named("split").filter(|at| others.contains(at));
         let may_divide = |at: &usize| match marks_training(&table.names[*at]) {
             // Without a label column, `is_train` may be the label of vehicles.
-            true => !as_before && (named.is_some() || !objective.has_classes()),
+            true => !as_before && (named.is_some() || task.examines_all_columns),
             false => !as_before || !table.any(*at, |cell| translated_truth(cell).is_some()),
         };
         let divides = |at: &usize| table.divides(*at) && may_divide(at);
@@ -170,21 +179,14 @@ impl Columns {
             self.group = table.named("group").filter(|at| others.contains(at));
             others.retain(|at| Some(*at) != self.group);
         }
-        self.labels = match named {
-            Some(labels) => labels,
-            None if !objective.has_classes() => {
-                let labels = target_columns::detect(table, &others, request);
-                self.is_guessed =
-                    matches!(labels, Labels::Delimited(at) if !names_labels(&table.names[at]));
-                labels
-            }
-            None => {
-                let is_named = |at: usize| OTHER_LABELS.contains(&plain(&table.names[at]).as_str());
-                let labels = detected_labels(table, &others, is_named);
-                self.is_guessed = matches!(labels, Labels::Column(at) if !is_named(at));
-                labels
-            }
-        };
+        let is_detected = named.is_none();
+        self.labels = named.unwrap_or_else(|| (task.detect_columns)(table, &others, request));
+        self.is_guessed = is_detected
+            && match self.labels {
+                Labels::Delimited(at) => !names_labels(&table.names[at]),
+                Labels::Column(at) => !has_other_name(table, at),
+                _ => false,
+            };
         others.retain(|at| !self.labels.has(*at));
         if let (None, Some(at), Labels::Column(label)) = (group, self.group, &self.labels) {
             // A column `group` that no class has two values of holds categories of classes.
@@ -194,6 +196,31 @@ impl Columns {
             }
         }
         self.others = others;
+        Ok(())
+    }
+
+    fn choose_presence(&mut self, table: &Table, layout: &Layout) -> Result<(), String> {
+        match (layout.presence_column.as_deref(), &self.labels) {
+            (Some("none"), _) | (_, Labels::Missing(_) | Labels::Unclear(_)) => {}
+            (Some(name), Labels::Column(_) | Labels::Delimited(_)) => {
+                let column = table.require("--presence-column", name)?;
+                self.presence = Some(Presence::of(table, column, layout));
+            }
+            (Some(_), _) => {
+                return Err(
+                    "--presence-column needs one column with the names of labels: name that with \
+                            --label-column, or leave the flag out"
+                        .to_owned(),
+                );
+            }
+            (None, _) if self.is_verbatim => {}
+            (None, labels) => {
+                (self.presence, self.doubt) =
+                    presence::detect(table, (self.path, labels), &self.others, layout);
+            }
+        }
+        let used = self.presence.map(|presence| presence.column);
+        self.others.retain(|at| Some(*at) != used);
         Ok(())
     }
 
@@ -212,9 +239,10 @@ impl Columns {
     }
 
     /// Returns notes about ignored columns, and about a label column that may hold something else.
-    pub(crate) fn notes(&self, table: &Table, layout: &Layout) -> Vec<String> {
-        let mut notes = Vec::new();
-        if !layout.objective().has_classes()
+    pub(crate) fn notes(&self, table: &Table, layout: &Layout, request: &Request) -> Vec<String> {
+        let mut notes = Vec::from_iter(self.presence.map(|presence| presence.note(table)));
+        notes.extend(self.doubt.clone());
+        if request.task().examines_all_columns
             && layout.label_column.is_none()
             && !self.labels.columns().is_empty()
         {
@@ -302,20 +330,38 @@ fn asked_labels(table: &Table, names: &str, request: &Request) -> Result<Labels,
     let column = |name| table.require("--label-column", name);
     let names = names.split(|it| it == ',' && !is_one);
     let columns = names.map(column).collect::<Result<Vec<_>, _>>()?;
-    if !request.objective().has_classes() {
-        return Ok(target_columns::of(table, columns, request));
+    match (request.task().asked_columns)(table, columns, request) {
+        Labels::Unclear(what) => Err(what),
+        labels => Ok(labels),
     }
-    if is_one {
-        return Ok(Labels::Column(columns[0]));
+}
+
+/// Returns the column of classes that the format or a preferred name marks.
+pub(in crate::manifest) fn usual_classes(table: &Table) -> Option<Labels> {
+    let named = || LABELS.iter().find_map(|name| table.named(name));
+    table.labels.or_else(named).map(Labels::Column)
+}
+
+pub(in crate::manifest) fn asked_classes(
+    table: &Table,
+    columns: Vec<usize>,
+    _: &Request,
+) -> Labels {
+    if let [only] = columns[..] {
+        return Labels::Column(only);
     }
     match columns.iter().find(|at| !is_binary(table, **at)) {
-        Some(at) => Err(format!(
+        Some(at) => Labels::Unclear(format!(
             "--label-column names several columns, but {} holds values other than 0 and 1{}",
             table.shown(*at),
             target_columns::task_hint(table, &columns)
         )),
-        None => Ok(Labels::OneHot(columns)),
+        None => Labels::OneHot(columns),
     }
+}
+
+fn has_other_name(table: &Table, at: usize) -> bool {
+    OTHER_LABELS.contains(&plain(&table.names[at]).as_str())
 }
 
 fn is_binary(table: &Table, at: usize) -> bool {
@@ -328,7 +374,8 @@ fn is_flawed(cell: &str) -> bool {
 }
 
 /// Finds the labels among the `free` columns, none of which has a preferred name.
-fn detected_labels(table: &Table, free: &[usize], is_named: impl Fn(usize) -> bool) -> Labels {
+pub(in crate::manifest) fn detect_classes(table: &Table, free: &[usize], _: &Request) -> Labels {
+    let is_named = |at: usize| has_other_name(table, at);
     let free = having(free, |at| !table.has_images(at));
     if free.is_empty() {
         return Labels::Missing(
@@ -341,7 +388,7 @@ fn detected_labels(table: &Table, free: &[usize], is_named: impl Fn(usize) -> bo
     if let Some(what) = flawed_one_hot(table, &free, &binary) {
         return Labels::Unclear(what);
     }
-    let named = having(&free, &is_named);
+    let named = having(&free, is_named);
     let alone = binary.len() == free.len() && table.has_header;
     if binary.len() > 1 && (named.is_empty() || alone) && is_one_hot(table, &binary, alone) {
         return Labels::OneHot(binary);

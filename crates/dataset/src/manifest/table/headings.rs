@@ -2,6 +2,7 @@
 
 use settings::layout::Layout;
 
+use crate::manifest::Request;
 use crate::manifest::names::{plain, words};
 
 /// The names of the path column, as [`plain`] normalises them, in order of preference.
@@ -64,11 +65,13 @@ pub(crate) fn names_labels(name: &str) -> bool {
         "attributes",
     ];
     let is_plural = |word: &String| PLURALS.contains(&word.as_str());
-    is_label(&plain(name)) || words(name).last().is_some_and(is_plural)
+    names_class(name) || words(name).last().is_some_and(is_plural)
 }
 
-fn is_label(plain: &str) -> bool {
-    LABELS.contains(&plain) || OTHER_LABELS.contains(&plain)
+/// Whether a column is named like one that holds a single label, such as `class` or `dx`.
+pub(crate) fn names_class(name: &str) -> bool {
+    let name = plain(name);
+    LABELS.contains(&name.as_str()) || OTHER_LABELS.contains(&name.as_str())
 }
 
 /// Returns the flags that name columns and are set, each with its value.
@@ -76,6 +79,7 @@ pub(crate) fn column_flags(layout: &Layout) -> impl Iterator<Item = (&str, &Stri
     [
         ("--path-column", &layout.path_column),
         ("--label-column", &layout.label_column),
+        ("--presence-column", &layout.presence_column),
         ("--group-column", &layout.group_column),
     ]
     .into_iter()
@@ -91,13 +95,11 @@ pub(crate) fn names_groups(name: &str) -> bool {
 }
 
 /// Whether a flag names a column, or its name gives it a meaning.
-pub(crate) fn matters(name: &str, layout: &Layout) -> bool {
-    if !layout.objective().has_classes() && names_labels(name) {
-        return true;
-    }
+pub(crate) fn matters(name: &str, request: &Request) -> bool {
+    let names_labels = (request.task().names_labels)(name);
     let name = plain(name);
-    let mut asked = column_flags(layout).flat_map(|(_, names)| names.split(','));
-    is_label(&name)
+    let mut asked = column_flags(&request.source.layout).flat_map(|(_, names)| names.split(','));
+    names_labels
         || ["cls", "split", "group"].contains(&name.as_str())
         || asked.any(|it| plain(it) == name)
 }

@@ -29,6 +29,9 @@ pub(crate) fn read(text: &[u8]) -> Result<Table, LineError> {
             names.push(name.clone());
         }
     }
+    let fields = objects.iter().flat_map(|(_, object)| object);
+    let arrays = fields.filter(|(_, value)| value.is_array());
+    let lists = arrays.map(|(name, _)| name.clone()).collect();
     let record = |(line, object): (u64, Map<String, Value>)| {
         let cells = names
             .iter()
@@ -37,7 +40,11 @@ pub(crate) fn read(text: &[u8]) -> Result<Table, LineError> {
     };
     let records = objects.into_iter().map(record).collect();
     let table = Table::new(names, None, records);
-    Ok(Table { line: 1, ..table })
+    Ok(Table {
+        line: 1,
+        lists,
+        ..table
+    })
 }
 
 /// More keys than this, beyond those of a typical row, are not columns, but the entries of a dictionary.

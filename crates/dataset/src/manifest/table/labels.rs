@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use input::class_name::whole_number;
 use input::text::{excerpt, printable};
-use protocol::Objective;
 
 use super::columns::Columns;
 use super::numbers::number;
@@ -52,33 +52,38 @@ pub(crate) fn leave_out_unlabelled(rows: &mut Vec<Row>) -> Option<String> {
     )))
 }
 
-/// Returns the integer of a number such as `1.0` or `1,00`.
-fn whole_number(text: &str) -> Option<&str> {
-    let (whole, fraction) = text.split_once(['.', ','])?;
-    (whole.parse::<i64>().is_ok() && matches!(fraction, "0" | "00")).then_some(whole)
-}
-
-/// Replaces a label such as `1.0` by `1` if both occur, as they do after pandas has read a column with gaps.
-/// Returns a note about them.
-pub(crate) fn merge_numbers(rows: &mut [Row]) -> Option<String> {
+/// Replaces a label such as `1.0` by `1`, because pandas writes it for a column of integers with gaps. Beside labels
+/// such as `1.5`, and if the labels `are_verbatim`, that happens only if both occur. Returns a note about such pairs.
+pub(crate) fn merge_numbers(rows: &mut [Row], are_verbatim: bool) -> Option<String> {
     let labels: BTreeSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
+    let is_integer = |label: &&str| {
+        whole_number(label).is_some() || label.parse::<i64>().is_ok() || means_no_label(label)
+    };
+    let renames_all = !are_verbatim && labels.iter().all(is_integer);
     let whole = |label: &&str| {
-        let whole = whole_number(label).filter(|it| labels.contains(it))?;
-        Some(((*label).to_owned(), whole.to_owned()))
+        let whole = whole_number(label)?;
+        (renames_all || labels.contains(whole.as_str())).then(|| ((*label).to_owned(), whole))
     };
     let pairs: BTreeMap<String, String> = labels.iter().filter_map(whole).collect();
-    let shown = |(long, short)| format!("{short} and {long}");
-    let shown = few(&Vec::from_iter(pairs.iter().map(shown)));
+    let merged = pairs
+        .iter()
+        .filter(|(_, short)| labels.contains(short.as_str()));
+    let merged = Vec::from_iter(merged.map(|(long, short)| format!("{short} and {long}")));
     for row in rows {
         if let Some(whole) = pairs.get(&row.label) {
             row.label.clone_from(whole);
         }
     }
-    (!pairs.is_empty()).then(|| format!("labels that are the same number are one class: {shown}"))
+    (!merged.is_empty()).then(|| {
+        format!(
+            "labels that are the same number are one class: {}",
+            few(&merged)
+        )
+    })
 }
 
-/// Returns a note about labels such as `cat|dog` or `['cat', 'dog']`.
-pub(crate) fn combinations(classes: &[String], objective: Objective) -> Option<String> {
+/// Lists the labels such as `cat|dog` or `['cat', 'dog']`, if there are any.
+pub(crate) fn combinations(classes: &[String]) -> Option<String> {
     let names: HashSet<&str> = classes.iter().map(String::as_str).collect();
     let is_class = |part: &&str| names.contains(part);
     let combines = |class: &&String| {
@@ -94,14 +99,7 @@ pub(crate) fn combinations(classes: &[String], objective: Objective) -> Option<S
             || all_are_classes(parts(&[' ']))
     };
     let found = Vec::from_iter(classes.iter().filter(combines).map(|it| format!("`{it}`")));
-    (!found.is_empty()).then(|| {
-        let found = few(&found);
-printable(&match objective.has_classes() {
-true => format!("labels that combine several classes: {found}; without --task multi-label, each combination is a \
-                 class of its own"),
-false => format!("labels that seem to combine several: {found}; use one delimiter in the whole column"),
-})
-})
+    (!found.is_empty()).then(|| printable(&few(&found)))
 }
 
 /// The number of rows from which it is suspect that few of them share a label.
@@ -142,7 +140,12 @@ pub(crate) fn are_ids(columns: &Columns, rows: &[Row]) -> bool {
 /// Returns notes about classes that look alike, combine others, or have so few images that they may be ids.
 pub(crate) fn class_notes(names: &[String], rows: usize, purpose: Purpose) -> Vec<String> {
     let (mut notes, classes) = (Vec::from_iter(alike(names)), names.len());
-    notes.extend(combinations(names, Objective::SingleLabel));
+    notes.extend(combinations(names).map(|found| {
+        format!(
+            "labels that combine several classes: {found}; without --task multi-label, each combination is a class \
+             of its own"
+        )
+    }));
     if purpose == Purpose::Training && classes >= MANY && rows <= 3 * classes {
         notes.push(format!(
             "the list has {classes} classes for {rows} images: if its labels are ids or measurements, name \
@@ -163,7 +166,7 @@ pub(crate) fn clean_groups(rows: &mut [Row]) -> Option<String> {
         if let Some(group) = &mut row.group
             && let Some(whole) = whole_number(group)
         {
-            group.truncate(whole.len());
+            *group = whole;
         }
     }
     (count > 0).then(|| {

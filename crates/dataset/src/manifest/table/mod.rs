@@ -5,11 +5,14 @@ pub(super) mod folders;
 pub(super) mod headings;
 pub(super) mod json;
 pub(super) mod labels;
+pub(super) mod marks;
 pub(super) mod numbers;
 pub(super) mod parquet;
+mod presence;
+pub(super) mod printed;
 pub(super) mod rows;
 pub(super) mod sidecars;
-mod target_columns;
+pub(super) mod target_columns;
 pub(super) mod text;
 
 use std::collections::HashSet;
@@ -36,6 +39,8 @@ pub(crate) struct Table {
     pub(crate) delimiter: Option<u8>,
     /// The column that holds the labels by the conventions of the format.
     pub(crate) labels: Option<usize>,
+    /// The columns that hold lists in a format that has them. The cell of a list with one item is that item.
+    pub(crate) lists: HashSet<String>,
     /// The records, each with one cell per column.
     pub(crate) records: Vec<Record>,
 }
@@ -48,6 +53,7 @@ impl Table {
             has_header: true,
             delimiter: None,
             labels,
+            lists: HashSet::new(),
             records,
         }
     }
@@ -151,6 +157,8 @@ pub(crate) enum Labels {
     OneHot(Vec<usize>),
     /// A column with any number of labels in each cell.
     Delimited(usize),
+    /// Columns such as `label1` and `label2`, with one name in each cell.
+    Names(Vec<usize>),
     /// A column of 0 and 1 for each label.
     Indicators(Vec<usize>),
     /// The targets of a regression.
@@ -167,7 +175,9 @@ impl Labels {
     pub(crate) fn columns(&self) -> &[usize] {
         match self {
             Self::Column(at) | Self::Delimited(at) => std::slice::from_ref(at),
-            Self::OneHot(all) | Self::Indicators(all) | Self::Numbers(all) => all,
+            Self::OneHot(all) | Self::Names(all) | Self::Indicators(all) | Self::Numbers(all) => {
+                all
+            }
             _ => &[],
         }
     }

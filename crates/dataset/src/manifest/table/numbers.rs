@@ -28,14 +28,6 @@ pub(crate) fn is_unknown(cell: &str) -> bool {
     ["", "--", "–", "—"].contains(&cell) || !cell.starts_with("-1") && means_no_label(cell)
 }
 
-/// Reads a cell of a 0/1 column. NaN stands for a label that is not known.
-pub(crate) fn indicator(cell: &str) -> Option<f32> {
-    let known = truth(cell).or_else(|| translated_truth(cell));
-    known
-        .map(f32::from)
-        .or_else(|| is_unknown(cell).then_some(f32::NAN))
-}
-
 /// Reads a finite number that stands alone, such as a folder's name. A single comma is a decimal comma.
 pub(crate) fn number(text: &str) -> Option<f32> {
     let [point, comma] = readings(text);

@@ -2,30 +2,30 @@
 
 use csv::StringRecord;
 use serde_json::Value;
-use settings::layout::Layout;
 
 use super::headings::{is_known, matters};
 use super::{Table, json};
 use crate::archive::parquet::{Column, Parquet};
 use crate::archive::{ArchiveError, Entry};
+use crate::manifest::Request;
 
 /// A column with more bytes per row holds documents or embeddings, and is read only if its name matters.
 const WIDEST: usize = 200;
 
-/// Reads the columns, or only the labels if there is no `layout`. If the file holds `images`, their column gets the
+/// Reads the columns, or only the labels if there is no `request`. If the file holds `images`, their column gets the
 /// names of these entries.
 pub(crate) fn read(
     file: &Parquet,
-    layout: Option<&Layout>,
+    request: Option<&Request>,
     images: Option<(usize, &[Entry])>,
 ) -> Result<Table, ArchiveError> {
     let labels = file.labels();
     let mut columns = Vec::new();
     for (at, column) in file.columns.iter().enumerate() {
-        let is_wanted = |layout| {
-            column.width <= WIDEST || is_known(&column.name) || matters(&column.name, layout)
+        let is_wanted = |request| {
+            column.width <= WIDEST || is_known(&column.name) || matters(&column.name, request)
         };
-        let is_read = labels == Some(at) || !column.holds_images && layout.is_some_and(is_wanted);
+        let is_read = labels == Some(at) || !column.holds_images && request.is_some_and(is_wanted);
         columns.push(match images {
             Some((own, entries)) if own == at => entries.iter().map(|it| it.name.clone()).collect(),
             _ if is_read => file.cells(at, &|values| cell(column, values))?,
@@ -40,7 +40,11 @@ pub(crate) fn read(
     };
     let rows = columns.iter().map(Vec::len).max().unwrap_or(0);
     let names = file.columns.iter().map(|it| it.name.clone()).collect();
-    Ok(Table::new(names, labels, (0..rows).map(record).collect()))
+    let lists = file.columns.iter().filter(|column| column.holds_lists);
+    Ok(Table {
+        lists: lists.map(|column| column.name.clone()).collect(),
+        ..Table::new(names, labels, (0..rows).map(record).collect())
+    })
 }
 
 /// Writes values as a JSON list does, with the names of the classes in place of their numbers.

@@ -4,12 +4,17 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use csv::StringRecord;
+use input::class_name;
 use input::text::excerpt;
 use protocol::Targets;
+use serde_json::json;
+use settings::layout::Layout;
 
 use super::columns::{Columns, part};
 use super::json::choices;
-use super::numbers::{Decimal, indicator, is_unknown, truth};
+use super::marks::{Marks, Notation, is_missing, is_padding};
+use super::numbers::{Decimal, is_unknown, truth};
+use super::printed::{self, Printed};
 use super::text::{NOT_CLOSED, NOT_UTF8};
 use super::{Labels, LineError, Record, Table};
 use crate::manifest::groups::Numbers;
@@ -22,6 +27,10 @@ pub(crate) struct Row {
     /// The label, which is empty if the row has none. Several labels are separated by commas.
     pub(crate) label: String,
     pub(crate) has_several_labels: bool,
+    /// This is 1 if the row confirms its `label`, 0 if it denies it, and NaN if it leaves that open.
+    pub(crate) presence: f32,
+    /// Whether all its label cells are empty, whatever that means.
+    pub(crate) is_empty: bool,
     pub(crate) origin: Origin,
     /// The names to which `targets` refers, until the tables are merged. The rows of a table share them.
     pub(crate) outputs: Rc<[String]>,
@@ -57,9 +66,7 @@ impl Row {
     pub(crate) fn is_labelled(&self) -> bool {
         match self.origin {
             Origin::Name => !self.label.is_empty(),
-            Origin::Delimited => {
-                self.label.is_empty() || !is_unknown(&self.label) && self.label != "-1"
-            }
+            Origin::Delimited => self.label.is_empty() || !is_missing(&self.label),
             Origin::Columns => {
                 self.targets.iter().filter(|(_, it)| it.is_nan()).count() < self.outputs.len()
             }
@@ -69,6 +76,7 @@ impl Row {
     /// Whether the cells of the labels or targets are empty.
     pub(crate) fn is_blank(&self) -> bool {
         !self.is_labelled()
+            || self.is_empty
             || self.origin == Origin::Delimited && ["", "[]"].contains(&self.label.as_str())
     }
 }
@@ -93,78 +101,173 @@ pub(crate) struct Format {
     outputs: Rc<[String]>,
     /// The decimal separator of each column of numbers.
     decimals: Vec<Decimal>,
+    /// The notation of each column of 0 and 1.
+    notations: Vec<Notation>,
+    /// Whether each class is a printed value, such as `tensor(3)` or `['cat']`.
+    has_printed_classes: bool,
 }
 
 impl Format {
-    pub(crate) fn of(table: &Table, columns: &Columns) -> Self {
-        let decimal = |at: &usize| Decimal::of(table.cells(*at), table.delimiter);
-        let (origin, outputs, decimals): (_, &[usize], _) = match &columns.labels {
-            Labels::Numbers(all) => (Origin::Columns, all, all.iter().map(decimal).collect()),
-            Labels::Indicators(all) => (Origin::Columns, all, Vec::new()),
-            Labels::Delimited(_) => (Origin::Delimited, &[], Vec::new()),
-            _ => (Origin::Name, &[], Vec::new()),
+    pub(crate) fn of(table: &Table, columns: &Columns, layout: &Layout) -> Self {
+        let mut format = Self {
+            origin: Origin::Name,
+            outputs: Rc::new([]),
+            decimals: Vec::new(),
+            notations: Vec::new(),
+            has_printed_classes: false,
         };
-        Self {
-            origin,
-            outputs: outputs.iter().map(|at| table.name(*at)).collect(),
-            decimals,
+        match &columns.labels {
+            Labels::Numbers(all) => {
+                let decimal = |at: &usize| Decimal::of(table.cells(*at), table.delimiter);
+                format.decimals = all.iter().map(decimal).collect();
+            }
+            Labels::Indicators(all) => {
+                let marks = Vec::from_iter(all.iter().map(|at| Marks::of(table.cells(*at))));
+                let together = marks.iter().copied().fold(Marks::default(), Marks::union);
+                let notation = |own| Notation::of(own, together, layout);
+                format.notations = marks.into_iter().map(notation).collect();
+            }
+            Labels::Delimited(_) | Labels::Names(_) => format.origin = Origin::Delimited,
+            Labels::Column(at) if !columns.is_verbatim => {
+                let cells = || table.cells(*at).filter(|cell| !is_unknown(cell));
+                format.has_printed_classes = cells().all(|cell| printed::single(cell).is_some())
+                    && cells()
+                        .filter_map(printed::single)
+                        .any(|class| !class.is_empty());
+            }
+            _ => {}
         }
+        if let Labels::Numbers(all) | Labels::Indicators(all) = &columns.labels {
+            format.origin = Origin::Columns;
+            format.outputs = all.iter().map(|at| table.name(*at)).collect();
+        }
+        format
+    }
+
+    /// Returns a note about a notation that was inferred.
+    pub(crate) fn note(&self) -> Option<String> {
+        let note = self.notations.iter().find_map(|notation| notation.note);
+        note.map(str::to_owned)
     }
 
     fn targets(&self, columns: &Columns, record: &StringRecord) -> Result<Targets, String> {
-        const NOT_BINARY: &str = "which is not 0 or 1: write one of them, leave the cell empty if the label is not \
-                                  known, or name other columns with --label-column";
         let read = |(output, (name, at)): (usize, (&String, &usize))| {
             let cell = &record[*at];
             let value = match self.decimals.get(output) {
-                Some(decimal) => decimal.read(cell),
-                None => indicator(cell).ok_or(NOT_BINARY),
+                Some(decimal) => decimal.read(cell).or_else(|why| {
+                    printed::single(cell).map_or(Err(why), |value| Decimal::Point.read(&value))
+                }),
+                None => self.notations[output].read(cell),
             };
-            let flaw = |why| {
-                let (name, cell) = (excerpt(name), excerpt(cell));
-                format!("the column `{name}` has `{cell}`, {why}")
-            };
-            value.map(|value| (output as u32, value)).map_err(flaw)
+            let value = value.map_err(|why| flawed_cell(name, cell, why))?;
+            Ok((output as u32, value))
         };
         let named = self.outputs.iter().zip(columns.labels.columns());
         named.enumerate().map(read).collect()
     }
+
+    fn labels(&self, table: &Table, columns: &Columns, record: &StringRecord) -> Vec<String> {
+        let cell = |at: &usize| match columns.is_verbatim {
+            true => &record[*at],
+            false => unguarded(&record[*at]),
+        };
+        match &columns.labels {
+            Labels::Column(at) => match choices(cell(at)) {
+                Some(names) => names.into_iter().filter(|name| !name.is_empty()).collect(),
+                None => {
+                    let class = self.has_printed_classes.then(|| printed::single(cell(at)));
+                    vec![class.flatten().unwrap_or_else(|| cell(at).to_owned())]
+                }
+            },
+            Labels::Delimited(at) if ["-", "None"].contains(&cell(at)) => Vec::new(),
+            Labels::Delimited(at) if columns.is_verbatim => vec![cell(at).to_owned()],
+            Labels::Delimited(at) => vec![delimited(table, *at, cell(at))],
+            Labels::Names(all) => vec![listed(all.iter().map(cell))],
+            Labels::OneHot(all) => {
+                let set = all.iter().filter(|at| truth(&record[**at]) == Some(true));
+                set.map(|at| table.name(*at)).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
 }
 
-pub(crate) fn read(table: &Table, columns: &Columns) -> Result<Vec<Row>, LineError> {
-    let format = Format::of(table, columns);
-    if format.outputs.iter().any(|name| is_garbled(name)) {
+fn flawed_cell(column: &str, cell: &str, why: &str) -> String {
+    let (column, cell) = (excerpt(column), excerpt(cell));
+    format!("the column `{column}` has `{cell}`, {why}")
+}
+
+/// Removes the apostrophe with which `predict --output` keeps a spreadsheet from taking a name for a formula.
+fn unguarded(cell: &str) -> &str {
+    let name = cell.strip_prefix('\'');
+    name.filter(|name| name.starts_with(['=', '+', '-', '@']))
+        .unwrap_or(cell)
+}
+
+/// Returns a cell of the column `at`, in a form that is not split if the table shows that it is one name.
+fn delimited(table: &Table, at: usize, cell: &str) -> String {
+    if table.lists.contains(&table.names[at]) && !is_missing(cell) && choices(cell).is_none() {
+        json!([cell]).to_string()
+    } else if cell.contains([' ', ',', ';']) && table.names.iter().any(|name| name == cell) {
+        // The table of `predict --output` has a column for each label.
+        class_name::join(&[cell.to_owned(), String::new()])
+    } else {
+        cell.to_owned()
+    }
+}
+
+/// Returns the cells of columns such as `label1` and `label2` as the one cell of a column of lists.
+fn listed<'a>(mut cells: impl Iterator<Item = &'a str> + Clone) -> String {
+    let items = |cell: &str| match printed::parse(cell) {
+        Some(Printed::List(items)) => items,
+        Some(Printed::Scalar(item)) => vec![item],
+        _ => vec![cell.to_owned()],
+    };
+    let names = Vec::from_iter(
+        cells
+            .clone()
+            .filter(|cell| !is_padding(cell))
+            .flat_map(items),
+    );
+    match cells.next() {
+        Some(first) if names.is_empty() && !["-", "None", "none"].contains(&first) => {
+            first.trim_end_matches(".0").to_owned()
+        }
+        _ => json!(names).to_string(),
+    }
+}
+
+pub(crate) fn read(
+    table: &Table,
+    columns: &Columns,
+    format: &Format,
+) -> Result<Vec<Row>, LineError> {
+    let has_names_in_header =
+        format.origin == Origin::Columns || matches!(columns.labels, Labels::OneHot(_));
+    let mut headings = columns.labels.columns().iter().map(|at| &table.names[*at]);
+    if has_names_in_header && headings.any(|name| is_garbled(name)) {
         return Err((table.line, NOT_UTF8.to_owned()));
     }
-    let row = |record| {
-        check_text(table, columns, record).and_then(|()| of(table, columns, &format, record))
-    };
+    let row =
+        |record| check_text(columns, record).and_then(|()| of(table, columns, format, record));
     table.records.iter().map(row).collect()
 }
 
-fn labels(table: &Table, columns: &Columns, record: &StringRecord) -> Vec<String> {
-    match &columns.labels {
-        Labels::Column(at) => choices(&record[*at]).unwrap_or_else(|| vec![record[*at].to_owned()]),
-        Labels::Delimited(at) if !["-", "None"].contains(&&record[*at]) => {
-            vec![record[*at].to_owned()]
-        }
-        Labels::OneHot(all) => {
-            let set = all.iter().filter(|at| truth(&record[**at]) == Some(true));
-            set.map(|at| table.name(*at)).collect()
-        }
-        _ => Vec::new(),
-    }
-}
-
 /// Refuses a row of a list whose path or label shows an unclosed quote or a wrong encoding.
-fn check_text(table: &Table, columns: &Columns, (line, record): &Record) -> Result<(), LineError> {
-    let label = labels(table, columns, record).join(", ");
-    let cells = [&record[columns.path], &label];
-    let holds_rows = |cell: &str| cell.contains('\n') && cell.contains([',', ';', '\t']);
-    if cells.into_iter().any(holds_rows) {
+fn check_text(columns: &Columns, (line, record): &Record) -> Result<(), LineError> {
+    let names = match &columns.labels {
+        labels @ (Labels::Column(_) | Labels::Delimited(_) | Labels::Names(_)) => labels.columns(),
+        _ => &[],
+    };
+    let mut cells = names.iter().chain([&columns.path]).map(|at| &record[*at]);
+    // NumPy breaks the lines of a long array.
+    let holds_rows = |cell: &str| {
+        cell.contains('\n') && cell.contains([',', ';', '\t']) && printed::parse(cell).is_none()
+    };
+    if cells.clone().any(holds_rows) {
         return Err((*line, NOT_CLOSED.to_owned()));
     }
-    if cells.into_iter().any(is_garbled) {
+    if cells.any(is_garbled) {
         return Err((*line, NOT_UTF8.to_owned()));
     }
     Ok(())
@@ -180,15 +283,26 @@ pub(crate) fn of(
     format: &Format,
     (line, record): &Record,
 ) -> Result<Row, LineError> {
-    let labels = labels(table, columns, record);
+    let in_line = |what| (*line, what);
+    let presence = columns.presence.map_or(Ok(1.0), |presence| {
+        let (name, cell) = (&table.names[presence.column], &record[presence.column]);
+        (presence.read(cell)).map_err(|why| in_line(flawed_cell(name, cell, why)))
+    })?;
+    let labels = match format.origin {
+        // A row that denies a class does not say which one the image has.
+        Origin::Name if presence == 0.0 => Vec::new(),
+        _ => format.labels(table, columns, record),
+    };
     let (path, label) = (&record[columns.path], labels.join(", "));
     let group = columns.group.map(|at| &record[at]);
-    let in_line = |what| (*line, what);
+    let mut cells = columns.labels.columns().iter().map(|at| &record[*at]);
     let mut row = Row {
         line: *line,
         path: plain_path(path).map_err(in_line)?,
         label,
         has_several_labels: labels.len() > 1,
+        presence,
+        is_empty: format.origin == Origin::Columns && cells.all(str::is_empty),
         origin: format.origin,
         outputs: format.outputs.clone(),
         targets: format.targets(columns, record).map_err(in_line)?,

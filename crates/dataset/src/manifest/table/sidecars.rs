@@ -6,14 +6,13 @@ use std::io;
 use csv::StringRecord;
 use input::text::excerpt;
 use serde_json::Value;
-use settings::layout::Layout;
 
 use super::headings::matters;
 use super::{Table, json};
 use crate::archive::{ArchiveError, Entry};
 use crate::extension::is_image;
-use crate::manifest::MAX_NAME;
 use crate::manifest::names::{folder_and_name, is_for_masks, stem};
+use crate::manifest::{MAX_NAME, Request};
 
 /// The fields of `KEY.json` that may hold the label, in order of preference.
 const FIELDS: [&str; 3] = ["label", "cls", "class"];
@@ -26,13 +25,14 @@ const MAX_FIELDS: usize = 10_000;
 /// The cells of an image without sidecars, where an empty cell would mean that it has no label.
 pub(crate) const ABSENT: &str = "<NA>";
 
-/// Returns a record for each image, with its name in the first column. Without a `layout`, only the labels are
+/// Returns a record for each image, with its name in the first column. Without a `request`, only the labels are
 /// read. `content` returns at most so many bytes of an entry.
 pub(crate) fn read(
     entries: &[Entry],
-    layout: Option<&Layout>,
+    request: Option<&Request>,
     content: impl Fn(&Entry, usize) -> io::Result<Vec<u8>>,
 ) -> Result<Table, ArchiveError> {
+    let layout = request.map(|request| &request.source.layout);
     let images = entries.iter().map(|it| it.name.as_str());
     let images: Vec<&str> = images.filter(|name| is_image(name)).collect();
     let [texts, documents] =
@@ -40,8 +40,8 @@ pub(crate) fn read(
     let is_chosen = layout.is_some_and(|it| it.label_column.is_some());
     let mut names =
         Vec::from(["image", if is_chosen { "cls" } else { "label" }].map(str::to_owned));
-    let has_targets = layout.is_some_and(|it| !it.objective().has_classes());
-    let mut columns = HashMap::new();
+    let reads_all = request.is_some_and(|request| request.task().examines_all_columns);
+    let (mut columns, mut lists) = (HashMap::new(), HashSet::new());
     let (mut rows, mut is_labelled, mut is_first) = (Vec::new(), false, true);
     for (at, image) in images.iter().enumerate() {
         let mut label = texts[at]
@@ -58,24 +58,28 @@ pub(crate) fn read(
             true => Some(&document["cls"]),
             false => label_field(&document, layout.is_some()),
         };
+        if label.is_none() && field().is_some_and(Value::is_array) {
+            lists.insert(names[1].clone());
+        }
         label = label.or_else(|| field().map(json::cell));
         label.take_if(|it| it.is_empty());
         is_labelled |= label.is_some();
         let object = document.as_object().into_iter().flatten();
-        let is_read = |name: &str| layout.is_some_and(|it| matters(name, it));
+        let is_read = |name: &str| request.is_some_and(|request| matters(name, request));
         let mut cells = vec![(*image).to_owned(), label.unwrap_or_default()];
         for (name, value) in object {
             let is_label = name == "cls" || !is_chosen && FIELDS.contains(&name.as_str());
             let may_be_target =
-                has_targets && !is_chosen && !value.is_object() && names.len() < MAX_FIELDS;
+                reads_all && !is_chosen && !value.is_object() && names.len() < MAX_FIELDS;
             if !is_label && name != "image" && (may_be_target || is_read(name)) {
                 let column = *columns.entry(name.clone()).or_insert(names.len());
                 names.extend((column == names.len()).then(|| name.clone()));
                 cells.resize(names.len(), String::new());
                 cells[column] = json::cell(value);
+                lists.extend(value.is_array().then(|| name.clone()));
             }
         }
-        if has_targets && texts[at].is_none() && document.is_null() {
+        if reads_all && texts[at].is_none() && document.is_null() {
             cells.truncate(1);
         }
         rows.push(StringRecord::from(cells));
@@ -92,7 +96,10 @@ pub(crate) fn read(
         }
     }
     let records = (1..).zip(rows).collect();
-    Ok(Table::new(names, is_labelled.then_some(1), records))
+    Ok(Table {
+        lists,
+        ..Table::new(names, is_labelled.then_some(1), records)
+    })
 }
 
 /// Returns the field with the label. Text and whole numbers come first, and other values count only if `any_type`.
@@ -103,9 +110,10 @@ fn label_field(document: &Value, any_type: bool) -> Option<&Value> {
 }
 
 /// Whether the table of a shard has the fields that `--label-column` names, or else any that may hold targets.
-pub(crate) fn has_targets(table: &Table, layout: &Layout) -> bool {
+pub(crate) fn has_targets(table: &Table, request: &Request) -> bool {
+    let layout = &request.source.layout;
     match &layout.label_column {
-        _ if layout.objective().has_classes() => false,
+        _ if !request.task().examines_all_columns => false,
         Some(names) => names.split(',').any(|name| table.find(name).is_some()),
         None => layout.classes_from.is_none() && (table.labels.is_some() || table.names.len() > 2),
     }

@@ -2,6 +2,7 @@
 //! Windows produce.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 
 use csv::{ReaderBuilder, StringRecord, Trim};
 
@@ -56,6 +57,7 @@ pub(crate) fn read(text: &[u8], labelled: bool) -> Result<Table, LineError> {
         has_header,
         delimiter,
         labels: None,
+        lists: HashSet::new(),
         records,
     })
 }
@@ -204,7 +206,22 @@ fn spaced(text: &[u8], separator: Separator) -> Vec<Record> {
         }
         (*number, record)
     };
-    lines.iter().map(record).collect()
+    let mut records = Vec::from_iter(lines.iter().map(record));
+    // The header of CelebA's list of -1 and 1 names only the columns after the path.
+    let is_signed = |(.., rest): &(u64, &str, &str)| {
+        rest.split_whitespace()
+            .all(|word| ["-1", "1"].contains(&word))
+    };
+    if let Some(header) = above.last()
+        && are_columns
+        && columns == Some(width(header) + 1)
+        && width(header) > 0
+        && rows.iter().all(is_signed)
+    {
+        let (_, names) = &mut records[above.len() - 1];
+        *names = ["path"].into_iter().chain(&*names).collect();
+    }
+    records
 }
 
 pub(crate) const NOT_UTF8: &str = "it is not valid UTF-8: save the list as `CSV UTF-8`";

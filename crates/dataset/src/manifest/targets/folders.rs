@@ -2,49 +2,59 @@
 
 use std::collections::HashMap;
 
+use input::class_name;
 use input::text::excerpt;
-use protocol::{Objective, Targets};
+use protocol::Targets;
 use rayon::prelude::*;
 use sha2::{Digest, Sha256};
 
+use crate::manifest::Manifest;
 use crate::manifest::error::counted;
 use crate::manifest::groups::Numbers;
 use crate::manifest::table::numbers::number;
-use crate::manifest::{Manifest, Request};
 
-/// Returns the name and the value of the target that a folder gives to its images.
-pub(super) fn target<'a>(folder: &'a str, request: &Request<'a>) -> Result<(&'a str, f32), String> {
-    match (request.objective(), number(folder), request.known) {
-        (Objective::Regression, Some(value), [only]) => Ok((only, value)),
-        (Objective::Regression, Some(value), _) => Ok(("value", value)),
-        (Objective::Regression, None, _) => Err(format!(
+/// Returns the name and the value of the target that a folder gives to its images, for a model with `known` targets.
+pub(super) fn value<'a>(folder: &str, known: &'a [String]) -> Result<(&'a str, f32), String> {
+    match (number(folder), known) {
+        (Some(value), [only]) => Ok((only, value)),
+        (Some(value), _) => Ok(("value", value)),
+        (None, _) => Err(format!(
             "the name of the folder `{}` is not a number, which --task regression needs: name a list of the images \
              and their values with --data, or leave the folder out with --exclude",
             excerpt(folder)
         )),
-        _ => Ok((folder, 1.0)),
     }
 }
 
-/// Replaces the classes of a manifest by targets.
-pub(super) fn set_targets(manifest: &mut Manifest, request: &Request) -> Result<(), String> {
+/// Replaces the classes of a manifest by labels of the same names.
+pub(super) fn set_labels(manifest: &mut Manifest, known: &[String]) {
+    let mut folders = manifest.classes.clone();
+    class_name::spell_like(known, &mut folders);
+    let labels = folders.iter().map(|folder| (folder.as_str(), 1.0));
+    set_targets(manifest, labels.collect(), known, 0.0);
+}
+
+/// Replaces the classes of a manifest by the numbers that they are.
+pub(super) fn set_numbers(manifest: &mut Manifest, known: &[String]) -> Result<(), String> {
+    let values = manifest.classes.iter().map(|folder| value(folder, known));
+    let values = values.collect::<Result<_, _>>()?;
+    set_targets(manifest, values, known, f32::NAN);
+    Ok(())
+}
+
+/// Gives the images of each class one of the named `values`, and the value `absent` for the other `known` outputs.
+fn set_targets(manifest: &mut Manifest, values: Vec<(&str, f32)>, known: &[String], absent: f32) {
     let (mut outputs, mut targets) = (Numbers::default(), Vec::new());
-    let known = request.known.iter();
-    let mut unknown = Vec::from_iter(known.map(|name| (outputs.of(name.clone()), f32::NAN)));
-    if request.objective() != Objective::Regression {
-        unknown.clear();
-    }
-    for folder in &manifest.classes {
-        let (name, value) = target(folder, request)?;
+    let known = Vec::from_iter(known.iter().map(|name| (outputs.of(name.clone()), absent)));
+    for (name, value) in values {
         let output = outputs.of(name.to_owned());
-        let others = unknown.iter().copied().filter(|(at, _)| *at != output);
+        let others = known.iter().copied().filter(|(at, _)| *at != output);
         targets.push(Targets::from_iter(others.chain([(output, value)])));
     }
     for file in &mut manifest.files {
         file.targets = targets[file.label as usize].clone();
     }
     manifest.classes = outputs.into_values();
-    Ok(())
 }
 
 /// Keeps the first of the files of one split that have the same content, and gives it the labels of all.

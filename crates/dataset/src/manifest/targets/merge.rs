@@ -3,32 +3,39 @@
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
+use input::class_name;
 use input::text::{excerpt, printable};
 use protocol::{Objective, Targets};
 
-use super::{delimited, folders};
+use super::{delimited, extremes, folders};
 use crate::manifest::error::counted;
 use crate::manifest::exclusion::Exclusion;
 use crate::manifest::folder::alike;
 use crate::manifest::groups::Numbers;
 use crate::manifest::table::rows::{Origin, Row};
+use crate::manifest::table::sidecars::ABSENT;
 use crate::manifest::table::{LineError, labels};
 use crate::manifest::{Part, Request};
 
 /// Sets the final `targets` of the rows, and returns the names of the outputs. Labels are sorted, so that they do not
-/// depend on the format, whereas numeric targets keep the order of `--label-column`.
+/// depend on the format, whereas numeric targets keep the order of `--label-column`. `place` says where a row is.
 pub(in crate::manifest) fn rows(
     rows: &mut Vec<Row>,
     request: &Request,
     exclusion: &Exclusion,
+    place: fn(&Row) -> String,
     notes: &mut Vec<String>,
 ) -> Result<Vec<String>, LineError> {
     notes.extend(leave_out_unknown(rows, request.objective()));
-    notes.extend(read_names(rows, request)?);
+    let is_multi_label = request.objective() == Objective::MultiLabel;
+    if is_multi_label {
+        notes.extend(mask_contradictions(rows, place));
+    }
+    notes.extend(read_names(rows, request, is_multi_label)?);
+    notes.extend(leave_out_unknown(rows, request.objective()));
     let same_table = |one: &Row, other: &Row| Rc::ptr_eq(&one.outputs, &other.outputs);
     let tables = rows.chunk_by(same_table);
     let mut found = Vec::from_iter(tables.flat_map(|table| table[0].outputs.iter().cloned()));
-    let is_multi_label = request.objective() == Objective::MultiLabel;
     if is_multi_label {
         found.sort_by_cached_key(|name| (name.parse::<i64>().ok(), name.clone()));
     }
@@ -53,7 +60,15 @@ pub(in crate::manifest) fn rows(
     notes.extend(merge_repeated(rows, &names)?);
     if is_multi_label {
         notes.extend(alike(&names).map(|note| note.replacen("classes", "labels", 1)));
-        notes.extend(labels::combinations(&names, request.objective()));
+        notes.extend(labels::combinations(&names).map(|found| {
+            format!("labels that seem to combine several: {found}; use one delimiter in the whole column")
+        }));
+    } else {
+        let targets = Vec::from_iter(rows.iter().map(|row| &row.targets));
+        notes.splice(
+            0..0,
+            extremes::note(&names, &targets, |at| place(&rows[at])),
+        );
     }
     Ok(names)
 }
@@ -74,33 +89,83 @@ fn leave_out_unknown(rows: &mut Vec<Row>, objective: Objective) -> Option<String
     )))
 }
 
-/// Sets the targets of the rows that have them as text. Returns a note about the delimiter.
-fn read_names(rows: &mut [Row], request: &Request) -> Result<Option<String>, LineError> {
-    let (mut cells, mut by_path, mut are_repeated) = (HashSet::new(), HashMap::new(), false);
-    for row in rows.iter().filter(|row| row.origin == Origin::Delimited) {
-        cells.insert(row.label.as_str());
-        are_repeated |= by_path
-            .insert(&row.path, &row.label)
-            .is_some_and(|it| *it != row.label);
+/// Leaves a label open that one row of an image confirms and another denies. Returns a note about such labels.
+fn mask_contradictions(rows: &mut [Row], place: fn(&Row) -> String) -> Option<String> {
+    let key = |row: &Row| (row.path.clone(), row.label.clone());
+    let denying = rows.iter().filter(|row| row.presence == 0.0);
+    let denied: HashSet<_> = denying.map(key).collect();
+    let (mut first, mut count) = (None, 0);
+    for row in rows.iter_mut().filter(|_| !denied.is_empty()) {
+        if row.presence == 1.0 && denied.contains(&key(row)) {
+            row.presence = f32::NAN;
+            first.get_or_insert_with(|| format!("`{}` {}", excerpt(&row.label), place(row)));
+            count += 1;
+        }
     }
-    let (labels, delimiter) = delimited::split(&cells, are_repeated, request.known);
+    Some(printable(&format!(
+        "another row denies the label of {}, which is therefore unknown, such as {}",
+        counted(&count, "row"),
+        first?
+    )))
+}
+
+/// Sets the targets of the rows that have them as text. A folder's name is a label if they `are_labels`, and otherwise
+/// a number. Returns notes about how the cells were read.
+fn read_names(
+    rows: &mut [Row],
+    request: &Request,
+    are_labels: bool,
+) -> Result<Vec<String>, LineError> {
+    let (mut cells, mut by_path, mut are_repeated) = (HashMap::new(), HashMap::new(), false);
+    for row in rows.iter().filter(|row| row.origin == Origin::Delimited) {
+        *cells.entry(row.label.as_str()).or_insert(0) += 1;
+        let former = by_path.insert(&row.path, &row.label);
+        are_repeated |= former.is_some_and(|label| *label != row.label);
+    }
+    let column = delimited::Column::of(&cells, are_repeated, request.known, &request.source.layout);
+    let labels: HashMap<&str, _> = cells
+        .keys()
+        .map(|cell| (*cell, column.read(cell)))
+        .collect();
+    let delimiter = column.delimiter;
+    let delimiter =
+        delimiter.map(|delimiter| format!("the labels in a cell are separated by {delimiter:?}"));
+    let notes = Vec::from_iter(
+        delimiter
+            .into_iter()
+            .chain(column.notation.note.map(str::to_owned)),
+    );
     let (mut numbers, mut all) = (Numbers::default(), Vec::new());
     for row in rows.iter().filter(|row| row.origin != Origin::Columns) {
+        let in_line = |what| (row.line, what);
         all.push(if row.origin == Origin::Delimited {
-            let names = labels[row.label.as_str()].iter();
-            names.map(|name| (numbers.of(name.as_str()), 1.0)).collect()
+            let values = labels[row.label.as_str()].as_ref();
+            let values = values.map_err(|what| in_line(what.clone()))?;
+            values.as_ref().map(|values| {
+                let values = values.iter();
+                values
+                    .map(|(name, value)| (numbers.of(name.as_str()), value * row.presence))
+                    .collect()
+            })
         } else {
-            let (name, value) =
-                folders::target(&row.label, request).map_err(|what| (row.line, what))?;
-            Targets::from_iter([(numbers.of(name), value)])
+            let (name, value) = match are_labels {
+                true => (row.label.as_str(), 1.0),
+                false => folders::value(&row.label, request.known).map_err(in_line)?,
+            };
+            Some(Targets::from_iter([(numbers.of(name), value)]))
         });
     }
-    let outputs = Rc::<[_]>::from_iter(numbers.into_values().into_iter().map(str::to_owned));
+    let mut outputs = Vec::from_iter(numbers.into_values().into_iter().map(str::to_owned));
+    class_name::spell_like(request.known, &mut outputs);
+    let outputs = Rc::<[_]>::from(outputs);
     let with_names = rows.iter_mut().filter(|row| row.origin != Origin::Columns);
     for (row, targets) in with_names.zip(all) {
-        (row.outputs, row.targets) = (outputs.clone(), targets);
+        if targets.is_none() {
+            ABSENT.clone_into(&mut row.label);
+        }
+        (row.outputs, row.targets) = (outputs.clone(), targets.unwrap_or_default());
     }
-    Ok(delimiter.map(|delimiter| format!("the labels in a cell are separated by {delimiter:?}")))
+    Ok(notes)
 }
 
 /// Merges the rows of each image into its first, and returns a note about them. Columns must not disagree.
@@ -127,8 +192,13 @@ fn merge_repeated(rows: &mut Vec<Row>, names: &[String]) -> Result<Option<String
             );
             return Err((row.line, what));
         }
-        // The maximum of a number and NaN is the number.
-        first.targets = Targets::from_iter(outputs().map(|at| (at, old.get(at).max(new.get(at)))));
+        let merged = |at| match (old.get(at), new.get(at)) {
+            // A row of names has 0 for the labels that it does not mention, which settles nothing.
+            (0.0, value) | (value, 0.0) if row.origin == Origin::Delimited => value,
+            // The maximum of a number and NaN is the number.
+            (one, other) => one.max(other),
+        };
+        first.targets = Targets::from_iter(outputs().map(|at| (at, merged(at))));
     }
     let merged = counted(&(before - rows.len()), "row");
     Ok((before > rows.len())

@@ -1,49 +1,98 @@
 //! The targets of multi-label classification and regression. This file has the steps that follow any layout.
 
+pub(super) mod cells;
 mod delimited;
+mod extremes;
 mod folders;
 pub(super) mod merge;
 mod strata;
+mod vectors;
 
+use cells::Cells;
 use input::text::{excerpt, printable};
-use protocol::{Objective, Targets};
+use protocol::Targets;
 
-use super::error::{Result, few, flawed};
+use super::error::{ManifestError, Result, few, flawed};
 use super::{Manifest, Purpose, Request, trains};
 
-/// Gives targets to the images in class folders, checks that there is something to learn, and sets the strata.
-pub(super) fn finish(manifest: &mut Manifest, request: &Request) -> Result<()> {
+/// Gives labels to the images in class folders, checks that there is something to learn, and sets the strata.
+pub(super) fn finish_labels(manifest: &mut Manifest, request: &Request) -> Result<()> {
     let refused = |what| flawed(&request.source.data, (0, what));
     if manifest.reading.lists.is_empty() {
-        folders::set_targets(manifest, request).map_err(refused)?;
+        folders::set_labels(manifest, request.known);
     }
-    let by_folders = manifest.reading.label_columns().next().is_none();
-    if by_folders && request.objective() == Objective::MultiLabel {
+    if manifest.reading.label_columns().next().is_none() {
         folders::merge_copies(manifest);
     }
-    let (images, outputs) = (manifest.files.len(), manifest.classes.len());
-    let [noun, nouns] = request.objective().output_nouns();
-    if images == 0 || outputs == 0 {
-        return Err(refused(format!(
-            "no image has a {noun}: name the columns of the {nouns} with --label-column"
-        )));
-    }
-    if images.saturating_mul(outputs) > Targets::MAX_CELLS {
-        return Err(refused(format!(
-            "{images} images times {outputs} {nouns} exceed the limit of {}: use fewer of either",
-            Targets::MAX_CELLS
-        )));
-    }
+    check_size(manifest, request).map_err(refused)?;
+    let (labels, images) = (Cells::of(manifest), manifest.files.len());
+    let has_chosen = request.source.layout.empty_cells.is_some();
+    // A run shows only so many notes, so these come first.
+    let mut notes = Vec::from_iter(cells::unknown_note(&labels, images, has_chosen));
     if request.purpose == Purpose::Training {
-        let note = check_variation(manifest, request.objective()).map_err(refused)?;
-        manifest.notes.extend(note);
+        notes.push(cells::counts_note(&manifest.classes, &labels));
+        notes.extend(check_labels(manifest).map_err(refused)?);
     }
-    strata::assign(&mut manifest.files, request.objective(), outputs);
+    manifest.notes.splice(0..0, notes);
+    strata::by_labels(&mut manifest.files, manifest.classes.len());
     Ok(())
 }
 
-/// Refuses a constant target, and labels that are all constant. Returns a note if only some labels are.
-fn check_variation(manifest: &Manifest, objective: Objective) -> Result<Option<String>, String> {
+/// Gives numbers to the images in folders, refuses a constant target, and sets the strata.
+pub(super) fn finish_numbers(manifest: &mut Manifest, request: &Request) -> Result<()> {
+    refuse_label_flags(request)?;
+    let refused = |what| flawed(&request.source.data, (0, what));
+    if manifest.reading.lists.is_empty() {
+        folders::set_numbers(manifest, request.known).map_err(refused)?;
+        let rows = Vec::from_iter(manifest.files.iter().map(|file| &file.targets));
+        let place = |at: usize| format!("for {}", excerpt(&manifest.files[at].path));
+        let note = extremes::note(&manifest.classes, &rows, place);
+        manifest.notes.extend(note);
+    }
+    check_size(manifest, request).map_err(refused)?;
+    if request.purpose == Purpose::Training
+        && let Some(name) = constant_outputs(manifest).first()
+    {
+        return Err(refused(format!(
+            "the target `{}` is constant or empty in the training images: name other columns with --label-column",
+            excerpt(name)
+        )));
+    }
+    strata::by_numbers(&mut manifest.files, manifest.classes.len());
+    Ok(())
+}
+
+/// Refuses the flags that say what the cells of labels mean, in a task that has no such cells.
+pub(super) fn refuse_label_flags(request: &Request) -> Result<()> {
+    let layout = &request.source.layout;
+    let flag =
+        (layout.empty_cells.map(|_| "--empty-cells")).or(layout.minus_one.map(|_| "--minus-one"));
+    flag.map_or(Ok(()), |flag| {
+        Err(ManifestError::Setting(format!(
+            "{flag} applies only to --task multi-label: leave it out"
+        )))
+    })
+}
+
+fn check_size(manifest: &Manifest, request: &Request) -> Result<(), String> {
+    let (images, outputs) = (manifest.files.len(), manifest.classes.len());
+    let [noun, nouns] = request.objective().output_nouns();
+    if images == 0 || outputs == 0 {
+        return Err(format!(
+            "no image has a {noun}: name the columns of the {nouns} with --label-column"
+        ));
+    }
+    if images.saturating_mul(outputs) > Targets::MAX_CELLS {
+        return Err(format!(
+            "{images} images times {outputs} {nouns} exceed the limit of {}: use fewer of either",
+            Targets::MAX_CELLS
+        ));
+    }
+    Ok(())
+}
+
+/// Returns the outputs that have fewer than two known values in the training images.
+fn constant_outputs(manifest: &Manifest) -> Vec<String> {
     let training = manifest.files.iter().filter(|file| trains(file.part));
     // For each output, these are the number of zeros and the range of the other known values.
     let mut ranges =
@@ -55,22 +104,29 @@ fn check_variation(manifest: &Manifest, objective: Objective) -> Result<Option<S
     let varies = |(zeros, low, high): &(usize, f32, f32)| low < high || low == high && *zeros > 0;
     let named = manifest.classes.iter().zip(&ranges);
     let constant = named.filter(|(_, range)| !varies(range));
-    let constant = Vec::from_iter(constant.map(|(name, _)| name.clone()));
-    match constant.first() {
-        None => Ok(None),
-        Some(name) if objective == Objective::Regression => Err(format!(
-            "the target `{}` is constant or empty in the training images: name other columns with --label-column",
-            excerpt(name)
-        )),
-        _ if constant.len() < ranges.len() => Ok(Some(printable(&format!(
+    constant.map(|(name, _)| name.clone()).collect()
+}
+
+/// Refuses labels that are all constant. Returns a note if only some are.
+fn check_labels(manifest: &Manifest) -> Result<Option<String>, String> {
+    let constant = constant_outputs(manifest);
+    let training = manifest.files.iter().filter(|file| trains(file.part));
+    let mut values = training.flat_map(|file| file.targets.iter());
+    if constant.is_empty() {
+        Ok(None)
+    } else if constant.len() < manifest.classes.len() {
+        Ok(Some(printable(&format!(
             "labels that lack positive or negative training images, and so cannot be learned: {}",
             few(&constant)
-        )))),
-        _ if ranges.iter().all(|(_, low, high)| low > high) => {
-            Err("no training image has a label: name the columns of the labels with --label-column".to_owned())
-        }
-        _ => Err("no label has both positive and negative training images: in a column of 0 and 1, an empty cell \
-                  means that the label is not known, so write 0 where it is absent"
-            .to_owned()),
+        ))))
+    } else if values.all(|(_, value)| value.is_nan()) {
+        Err(
+            "no training image has a label: name the columns of the labels with --label-column"
+                .to_owned(),
+        )
+    } else {
+        Err("no label has both positive and negative training images: in a column of 0 and 1, an empty cell means \
+             that the label is not known, so write 0 where it is absent, or give --empty-cells negative"
+            .to_owned())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use protocol::{DataFile, Objective, Targets};
+use protocol::{DataFile, Targets};
 
 use crate::manifest::trains;
 
@@ -10,15 +10,22 @@ use crate::manifest::trains;
 const FREQUENT: usize = 10;
 const MAX_BINS: usize = 10;
 
-/// Sets each file's `label` to its stratum. The data set's own validation and test images define none, and join the
-/// stratum that fits them, or else the first.
-pub(super) fn assign(files: &mut [DataFile], objective: Objective, outputs: usize) {
+pub(super) fn by_labels(files: &mut [DataFile], outputs: usize) {
+    assign(files, combinations(files, &training(files), outputs));
+}
+
+pub(super) fn by_numbers(files: &mut [DataFile], outputs: usize) {
+    assign(files, quantile_bins(files, &training(files), outputs));
+}
+
+fn training(files: &[DataFile]) -> Vec<&Targets> {
     let training = files.iter().filter(|file| trains(file.part));
-    let training = Vec::from_iter(training.map(|file| &file.targets));
-    let keys = match objective {
-        Objective::Regression => quantile_bins(files, &training, outputs),
-        _ => combinations(files, &training, outputs),
-    };
+    training.map(|file| &file.targets).collect()
+}
+
+/// Sets each file's `label` to the stratum of its key. The data set's own validation and test images define none, and
+/// join the stratum that fits them, or else the first.
+fn assign(files: &mut [DataFile], keys: Vec<Vec<u32>>) {
     let mut sizes = BTreeMap::new();
     for (key, _) in keys.iter().zip(&*files).filter(|(_, it)| trains(it.part)) {
         *sizes.entry(key).or_insert(0) += 1;

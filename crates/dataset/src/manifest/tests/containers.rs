@@ -13,7 +13,7 @@ use super::*;
 
 type Group<'a> = SerializedRowGroupWriter<'a, Vec<u8>>;
 
-fn parquet(fields: &str, write: impl FnOnce(&mut Group<'_>)) -> Vec<u8> {
+pub(super) fn parquet(fields: &str, write: impl FnOnce(&mut Group<'_>)) -> Vec<u8> {
     let schema = Arc::new(parse_message_type(&format!("message m {{ {fields} }}")).unwrap());
     let mut file = SerializedFileWriter::new(Vec::new(), schema, Arc::default()).unwrap();
     let mut group = file.next_row_group().unwrap();
@@ -34,7 +34,7 @@ pub(super) fn column<T: DataType>(
     column.close().unwrap();
 }
 
-fn texts<'a>(group: &mut Group<'_>, cells: impl IntoIterator<Item = &'a str>) {
+pub(super) fn texts<'a>(group: &mut Group<'_>, cells: impl IntoIterator<Item = &'a str>) {
     let values: Vec<ByteArray> = cells.into_iter().map(ByteArray::from).collect();
     column::<ByteArrayType>(group, &values, [None; 2]);
 }

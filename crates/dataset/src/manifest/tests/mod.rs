@@ -1,4 +1,5 @@
 mod archives;
+mod cells;
 mod containers;
 mod fixture;
 mod intent;

@@ -4,11 +4,11 @@ use super::archives::{deflated, tarred};
 use super::containers::from_csv;
 use super::*;
 
-const MULTI: &str = "--task=multi-label";
-const REGRESSION: &str = "--task=regression";
+pub(super) const MULTI: &str = "--task=multi-label";
+pub(super) const REGRESSION: &str = "--task=regression";
 
 /// Writes `l.csv`, in which `/` ends a line and each `@` is the next image.
-fn listed(text: &str) -> Folder {
+pub(super) fn listed(text: &str) -> Folder {
     let images = Vec::from_iter((0..text.matches('@').count()).map(|at| format!("{at}.jpg")));
     let text = images.iter().fold(text.replace('/', "\n"), |text, image| {
         text.replacen('@', image, 1)
@@ -17,7 +17,7 @@ fn listed(text: &str) -> Folder {
 }
 
 /// Formats the names and the dense targets, such as `a,b: 1,0 0,NaN`.
-fn dense(manifest: &Manifest) -> String {
+pub(super) fn dense(manifest: &Manifest) -> String {
     let outputs = 0..manifest.classes.len() as u32;
     let row = |file: &DataFile| {
         Vec::from_iter(outputs.clone().map(|at| file.targets.get(at).to_string())).join(",")

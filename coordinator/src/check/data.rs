@@ -10,10 +10,10 @@ use coordinator_core::Recipe;
 use coordinator_core::event::{DataError, DataFile, DataFolder, Difference, ListedFile, Part};
 use coordinator_core::run::Files;
 use dataset::image_file::ImageFile;
-use dataset::manifest::{Manifest, ManifestError, Reading};
+use dataset::manifest::{Cells, Manifest, ManifestError, Reading};
 use input::content::{SNIFF_BYTES, not_an_image};
 use rundir::StoredRun;
-use scoring::Objective;
+use scoring::{Objective, moments};
 use serde::Serialize;
 
 use crate::error;
@@ -50,12 +50,27 @@ pub(super) struct Found {
     pub(super) manifest: Manifest,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(super) struct Class {
     pub(super) name: String,
     pub(super) train: usize,
     pub(super) validation: usize,
     pub(super) test: usize,
+    /// The cells of a label in all images.
+    #[serde(flatten)]
+    pub(super) cells: Option<Cells>,
+    #[serde(flatten)]
+    pub(super) values: Option<Values>,
+}
+
+/// The range and the moments of a numeric target, which show a misread separator or a code such as -1.
+#[derive(Debug, Serialize)]
+pub(super) struct Values {
+    pub(super) min: f32,
+    pub(super) max: f32,
+    pub(super) mean: f64,
+    pub(super) std: f64,
+    pub(super) unknown: usize,
 }
 
 #[derive(Debug, Serialize)]
@@ -162,11 +177,7 @@ fn divide(
             let files = Files {
                 all,
                 checksums: &lineage::checksums(&recipe.inherited, &manifest),
-                classes: if objective.has_classes() {
-                    &manifest.classes
-                } else {
-                    &[]
-                },
+                classes: manifest.class_names(),
                 bad: if streams { &none } else { &bad },
             };
             let sets = files.divide(recipe)?;
@@ -228,8 +239,40 @@ fn classes(manifest: &Manifest, objective: Objective, split: &rundir::Split) -> 
         train,
         validation,
         test,
+        ..Class::default()
     };
-    manifest.classes.iter().zip(counts).map(class).collect()
+    let mut classes = Vec::from_iter(manifest.classes.iter().zip(counts).map(class));
+    match objective {
+        Objective::SingleLabel => {}
+        Objective::MultiLabel => {
+            for (class, cells) in classes.iter_mut().zip(Cells::of(manifest)) {
+                class.cells = Some(cells);
+            }
+        }
+        Objective::Regression => {
+            for (class, values) in classes.iter_mut().zip(values(manifest)) {
+                class.values = Some(values);
+            }
+        }
+    }
+    classes
+}
+
+fn values(manifest: &Manifest) -> Vec<Values> {
+    let rows = manifest.files.iter().map(|file| &file.targets);
+    let stats = moments(rows.clone(), manifest.classes.len());
+    let described = stats.into_iter().zip(0..).map(|(stats, output)| {
+        let values = rows.clone().map(|row| row.get(output));
+        let [min, max] = [f32::min, f32::max].map(|pick| values.clone().fold(f32::NAN, pick));
+        Values {
+            min,
+            max,
+            mean: stats.mean,
+            std: stats.std,
+            unknown: values.filter(|value| value.is_nan()).count(),
+        }
+    });
+    described.collect()
 }
 
 fn method(all: &[DataFile], recipe: &Recipe) -> String {

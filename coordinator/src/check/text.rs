@@ -6,14 +6,14 @@ use std::fmt::Write;
 use coordinator::app::weight_check::Weights;
 use coordinator_config::Setting;
 use coordinator_core::words::count;
-use dataset::manifest::ListReading;
+use dataset::manifest::{Cells, ListReading};
 use input::text::{excerpt, printable};
 use report::scores::format_number;
 use report::words;
-use scoring::{Objective, moments};
+use scoring::Objective;
 
 use super::Report;
-use super::data::{Class, Data, Found};
+use super::data::{Class, Data, Found, Values};
 use super::room::Resources;
 use super::time::Epoch;
 use crate::output::{line, table};
@@ -21,6 +21,8 @@ use crate::survey;
 
 /// The number of files or classes that a list shows before it is cut off.
 const NAMED: usize = 10;
+/// Each label has counts of its own to be checked, so their table is longer.
+const NAMED_LABELS: usize = 40;
 
 pub(super) fn of(report: &Report, objective: Objective) -> String {
     let mut text = String::new();
@@ -64,18 +66,21 @@ fn reading(text: &mut String, found: &Found) {
         let header = if list.has_header { "" } else { ", no header" };
         let rows = count(list.rows, "row");
         line(text, "list", format!("{}: {rows}{header}", list.file));
-        line(text, "columns", columns(list, found.objective));
+        line(text, "columns", columns(list, found));
     }
     if let Some(from) = &found.reading.groups_from {
         line(text, "groups", format!("{}, by {from}", found.groups));
     }
 }
 
-fn columns(list: &ListReading, objective: Objective) -> String {
-    let ([_, outputs], all) = (objective.output_nouns(), list.label_columns.join(", "));
+fn columns(list: &ListReading, found: &Found) -> String {
+    let ([_, outputs], all) = (
+        found.objective.output_nouns(),
+        list.label_columns.join(", "),
+    );
     let labels = match list.label_columns.len() {
         0 => "labels: the folder names".to_owned(),
-        _ if !objective.has_classes() => format!("{outputs}: {}", excerpt(&all)),
+        _ if found.manifest.class_names().is_empty() => format!("{outputs}: {}", excerpt(&all)),
         1 => format!("labels: {all}"),
         _ => format!("one-hot labels: {}", excerpt(&all)),
     };
@@ -98,17 +103,7 @@ fn images(text: &mut String, found: &Found) {
         images => line(text, "test", images),
     }
     line(text, "split", &found.method);
-    if found.objective == Objective::Regression {
-        ranges(text, found);
-    } else if let Some(smallest) = found.classes.iter().min_by_key(|class| class.files()) {
-        let images = count(smallest.files(), "image");
-        let Class { name, train, .. } = smallest;
-        let smallest = format!("{name}: {images}, {train} to train on");
-        match found.objective.has_classes() {
-            true => line(text, "smallest class", smallest),
-            false => line(text, "rarest label", smallest),
-        }
-    }
+    outputs(text, &found.classes);
     for class in found.untrained.iter().take(NAMED) {
         let warning = format!("no training images for class {class}");
         line(text, "warning", warning);
@@ -120,37 +115,70 @@ fn images(text: &mut String, found: &Found) {
         let more = count(found.skipped.len() - NAMED, "more file");
         line(text, "skipped", more);
     }
-    for note in &found.notes {
+    // The table has the counts of the cells.
+    for note in found
+        .notes
+        .iter()
+        .filter(|note| !note.starts_with(Cells::NOTE))
+    {
         line(text, "note", note);
     }
-    let classes: Vec<Vec<String>> = found.classes.iter().take(NAMED).map(row).collect();
-    let header = [noun, "training", "validation", "test"].map(str::to_owned);
-    let rows = [vec![header.to_vec()], classes].concat();
+    let mut header = vec![noun, "training", "validation", "test"];
+    let mut shown = NAMED;
+    if found.classes.iter().any(|class| class.cells.is_some()) {
+        header.extend(["positive", "negative", "unknown"]);
+        shown = NAMED_LABELS;
+    }
+    let mut rows = vec![Vec::from_iter(header.into_iter().map(str::to_owned))];
+    rows.extend(found.classes.iter().take(shown).map(row));
     for row in table(&rows, 1).lines() {
         let _ = writeln!(text, "    {row}");
     }
-    if found.classes.len() > NAMED {
-        let _ = writeln!(text, "    and {} more", found.classes.len() - NAMED);
+    if found.classes.len() > shown {
+        let _ = writeln!(text, "    and {} more", found.classes.len() - shown);
     }
 }
 
-/// Appends the range and the moments of each numeric target, which show a misread separator or a code such as -1.
-fn ranges(text: &mut String, found: &Found) {
-    let rows = found.manifest.files.iter().map(|file| &file.targets);
-    let names = &found.manifest.classes;
-    let targets = names.iter().zip(moments(rows.clone(), names.len()));
-    for ((name, stats), at) in targets.zip(0..).take(NAMED) {
-        let values = rows.clone().map(|row| row.get(at));
-        let [low, high] = [f32::min, f32::max].map(|pick| values.clone().fold(f32::NAN, pick));
-        let [mean, std] = [stats.mean, stats.std].map(format_number);
-        let values = format!("{name}: {low} to {high}, mean {mean}, standard deviation {std}");
-        line(text, "values", values);
+/// Appends the values of each numeric target, or else the class or label with the fewest images.
+fn outputs(text: &mut String, classes: &[Class]) {
+    for class in classes.iter().take(NAMED) {
+        if let Some(Values {
+            min,
+            max,
+            mean,
+            std,
+            unknown,
+        }) = class.values
+        {
+            let (name, [mean, std]) = (&class.name, [mean, std].map(format_number));
+            let values = format!(
+                "{name}: {min} to {max}, mean {mean}, standard deviation {std}, {unknown} unknown"
+            );
+            line(text, "values", values);
+        }
+    }
+    let counted = classes.iter().filter(|class| class.values.is_none());
+    if let Some(smallest) = counted.min_by_key(|class| class.files()) {
+        let Class {
+            name, train, cells, ..
+        } = smallest;
+        let title = cells.map_or("smallest class", |_| "rarest label");
+        let images = count(smallest.files(), "image");
+        line(
+            text,
+            title,
+            format!("{name}: {images}, {train} to train on"),
+        );
     }
 }
 
 fn row(class: &Class) -> Vec<String> {
-    let counts = [class.train, class.validation, class.test].map(|count| count.to_string());
-    [vec![printable(&class.name)], counts.to_vec()].concat()
+    let mut counts = vec![class.train, class.validation, class.test];
+    if let Some(cells) = class.cells {
+        counts.extend([cells.positive, cells.negative, cells.unknown]);
+    }
+    let counts = counts.iter().map(ToString::to_string);
+    [printable(&class.name)].into_iter().chain(counts).collect()
 }
 
 fn weights(weights: &Weights) -> String {
@@ -242,7 +270,7 @@ mod tests {
             name: format!("class {number}"),
             train: 1,
             validation: 1,
-            test: 0,
+            ..Class::default()
         };
         found.classes = (0..102).map(class).collect();
         images(&mut text, &found);
@@ -264,6 +292,23 @@ mod tests {
             images(&mut text, &found(&list, &settings).unwrap());
             assert!(text.contains(expected) && !text.contains("class"), "{text}");
         }
+    }
+
+    #[test]
+    fn the_cells_of_each_label_are_counted() {
+        let root = folder(30, 0);
+        let cells = ["1,1", "0,", "0,0"].repeat(10).into_iter().enumerate();
+        let rows = String::from_iter(cells.map(|(at, cells)| format!("ant/{at:02}.jpg,{cells}\n")));
+        let list = root.path().join("l.csv");
+        std::fs::write(&list, format!("path,a,b\n{rows}")).unwrap();
+        let (found, mut text) = (found(&list, "task = 'multi-label'").unwrap(), String::new());
+        images(&mut text, &found);
+        let words = Vec::from_iter(text.split_whitespace()).join(" ");
+        let table = "test positive negative unknown a 8 2 0 10 20 0 b 8 2 0 10 10 10";
+        assert!(words.ends_with(table), "{text}");
+        assert!(text.contains("unknown in 10 of the 60 cells"), "{text}");
+        let label = serde_json::to_value(&found.classes[1]).unwrap();
+        assert_eq!([&label["train"], &label["unknown"]], [8, 10]);
     }
 
     #[test]

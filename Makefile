@@ -7,9 +7,11 @@ SHELL := /bin/sh
 
 # libtorch comes from PyPI's wheel of torch, of which there is none for CPUs alone. No Python is needed when the
 # programs run.
-TORCH := torch==2.11.0
+PINS := worker/libtorch.toml
+pinned = $(shell sed -n 's/^file = "$(1)-\([^-]*\)-.*/$(1)==\1/p' $(PINS))
+TORCH := $(call pinned,torch)
 # What libtorch_cpu.so loads, and NCCL.
-RUNTIME := nvidia-cuda-runtime==13.0.96 nvidia-cuda-cupti==13.0.85 nvidia-nccl-cu13==2.28.9
+RUNTIME := $(foreach name,cuda_runtime cuda_cupti nccl_cu13,$(call pinned,nvidia_$(name)))
 # Headers only: the NCCL shim compiles with them, on a machine without a GPU too.
 HEADERS := 'nvidia-cuda-crt==13.0.*' 'nvidia-cuda-cccl==13.0.*'
 
@@ -116,7 +118,7 @@ clean: ## Remove what was built; .venv and runs stay
 	rm -rf $(TARGET)
 
 # Checked only when there is something to install, so that later commands start at once.
-$(STAMP): Makefile
+$(STAMP): Makefile $(PINS)
 	@fail() { echo "missing: $$1" >&2; exit 1; }; \
 	command -v cargo >/dev/null 2>&1 || \
 	    fail "cargo; install Rust from https://rustup.rs"; \
@@ -164,5 +166,5 @@ $(BENCH_STAMP): benchmarks/speed/requirements.txt
 	$(BENCH)/bin/pip install --quiet --disable-pip-version-check -r $<
 	touch $@
 
-# The Dockerfile runs `make setup` with this file alone, so the others may be absent.
+# The Dockerfile runs `make setup` with this file and the pins alone, so the others may be absent.
 -include tests/tests.mk benchmarks/benchmarks.mk deploy/dist.mk

@@ -20,9 +20,10 @@ RUN apt-get update \
  && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 
-# The pinned wheels. Their versions are in the Makefile, so this layer depends on no other file.
+# The pinned wheels. This layer depends only on the two files that name them.
 FROM toolchain AS wheels-cpu
 COPY Makefile ./
+COPY worker/libtorch.toml worker/
 RUN --mount=type=cache,target=/root/.cache/pip \
     make setup WHEELS=cpu
 

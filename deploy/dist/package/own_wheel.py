@@ -21,7 +21,7 @@ import elf
 
 ROOT = Path(__file__).resolve().parents[3]
 VERSION: str = re.findall(r'^version = "(.+)"$', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)[0]
-TORCH: str = re.findall(r"^TORCH := torch==(.+)$", (ROOT / "Makefile").read_text(), re.MULTILINE)[0]
+TORCH: str = re.findall(r'^build = "(.+)\+', (ROOT / "worker" / "libtorch.toml").read_text(), re.MULTILINE)[0]
 NAME = f"finetune_rs-{VERSION}"
 # Where the worker's program goes, beside `bin`. pip would leave a folder `libexec` behind.
 LIBRARY = "lib/finetune-rs"

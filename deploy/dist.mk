@@ -24,7 +24,7 @@ WHEEL := $(TARGET)/wheel
 .PHONY: wheel
 wheel: setup ## Package the programs for pip and for this machine, into target/wheel
 	$(BUILD)
-	.venv/bin/python -B deploy/dist/package/own_wheel.py --out $(WHEEL) \
+	.venv/bin/python -B deploy/dist/package/own_wheel.py --out $(WHEEL) --torch .libtorch \
 	    $(foreach program,coordinator worker,--$(program) $(TARGET)/release/$(program)) \
 	    --nccl $(TARGET)/release/libc10d_nccl.so
 

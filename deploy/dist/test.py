@@ -21,8 +21,9 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE / "package"))
 import archive  # noqa: E402
+import libtorch  # noqa: E402
 import own_wheel  # noqa: E402
-from own_wheel import TORCH  # noqa: E402
+from libtorch import BUILD  # noqa: E402
 
 
 def script(path: Path, text: str) -> None:
@@ -45,11 +46,11 @@ class Folder(unittest.TestCase):
         self.addCleanup(held.cleanup)
         self.folder = Path(held.name).resolve()
 
-    def torch(self, name: str, version: str | None = TORCH) -> Path:
+    def torch(self, name: str, version: str | None = BUILD) -> Path:
         """A folder of torch, which cannot be imported."""
         folder = self.folder / name / "torch"
         (folder / "lib").mkdir(parents=True)
-        (folder / "lib" / "libtorch_cpu.so").write_text("")
+        shutil.copy("/bin/true", folder / "lib" / "libtorch_cpu.so")
         (folder / "__init__.py").write_text("raise RuntimeError('imported')\n")
         if version:
             (folder / "version.py").write_text(f"from typing import Optional\n__version__ = '{version}'\n")
@@ -226,8 +227,9 @@ class Worker(Folder):
     def setUp(self) -> None:
         super().setUp()
         self.root = self.folder / "root"
-        own_wheel.launcher(self.root / "bin", "libexec/worker")
-        script(self.root / "libexec" / "worker", 'echo "$$"; echo "$LD_LIBRARY_PATH"; printf "<%s>" "$@"')
+        own_wheel.stage_worker(self.root / "bin", self.root, [], self.torch("pinned"))
+        self.own = self.root / own_wheel.LIBRARY / "libtorch"
+        script(self.own.parent / "worker", 'echo "$$"; echo "$LD_LIBRARY_PATH"; printf "<%s>" "$@"')
         self.link = self.folder / "link"
         self.link.symlink_to(self.root / "bin" / "worker")
         # No torch of this machine, and no LIBTORCH of it.
@@ -235,12 +237,6 @@ class Worker(Folder):
         python = self.folder / "python"
         script(python / "python3", f'exec {shlex.quote(sys.executable)} -S "$@"')
         self.environment["PATH"] = f"{python}:{os.environ['PATH']}"
-
-    def bundle(self) -> Path:
-        (self.root / "lib").mkdir()
-        (self.root / "lib" / "libtorch_cpu.so").write_text("")
-        (self.root / "build-version").write_text(f"{TORCH}\n")
-        return self.root / "lib"
 
     def start(self, *arguments: str, code: int = 0, **variables: object) -> str:
         """Starts it; returns LD_LIBRARY_PATH of the program, or the error."""
@@ -262,44 +258,26 @@ class Worker(Folder):
         return path
 
     def test_the_order_of_the_places(self) -> None:
-        python, own, named = self.torch("site"), self.folder / "root/lib", self.torch("named", "2.11.0+cpu")
+        python, named = self.torch("site"), self.torch("named", BUILD.replace("+cu", "+other"))
+        self.assertEqual(self.start(), str(self.own))
         self.assertEqual(self.start(PYTHONPATH=python.parent), str(python / "lib"))
-        self.bundle()
-        self.assertEqual(self.start(PYTHONPATH=python.parent), str(own))
+        beside = self.torch("root/lib/python3.12/dist-packages")
+        self.assertEqual(self.start(PYTHONPATH=python.parent), str(beside / "lib"))
         for place in (named, named / "lib"):
             self.assertEqual(self.start(PYTHONPATH=python.parent, LIBTORCH=place), str(named / "lib"))
 
-    def test_the_torch_beside_a_wheel(self) -> None:
-        python = self.torch("site")
-        self.torch("root/lib/python3.10/site-packages", "2.10.0")
-        self.assertEqual(self.start(PYTHONPATH=python.parent), str(python / "lib"))
-        for place in ("root", "root/lib/python3.12/dist-packages"):
-            beside = self.torch(place)
-            self.assertEqual(self.start(PYTHONPATH=python.parent), str(beside / "lib"))
-            shutil.rmtree(beside)
+    def test_an_installed_torch_of_another_build_is_not_used(self) -> None:
+        self.torch("root/lib/python3.10/site-packages", "1.0.0+cu130")
+        python = self.torch("site", BUILD.replace("+cu", "+other"))
+        self.assertEqual(self.start(PYTHONPATH=python.parent), str(self.own))
 
     def test_the_rest_is_passed_on(self) -> None:
-        own = self.bundle()
-        self.assertEqual(self.start("--a b", "", "c\nd", LD_LIBRARY_PATH="/e:/f"), f"{own}:/e:/f")
-        self.assertEqual(self.start(LIBTORCH="", LD_LIBRARY_PATH=""), str(own))
+        self.assertEqual(self.start("--a b", "", "c\nd", LD_LIBRARY_PATH="/e:/f"), f"{self.own}:/e:/f")
+        self.assertEqual(self.start(LIBTORCH="", LD_LIBRARY_PATH=""), str(self.own))
 
-    def test_another_version_is_refused(self) -> None:
-        for name, version, found in (
-            ("old", "2.10.1+cu130", "2.10.1+cu130"), ("new", "2.11.01", "2.11.01"), ("none", None, "unknown"),
-        ):
-            error = self.start(code=8, LIBTORCH=self.torch(name, version))
-            for word in (f"{name}/torch/lib, of LIBTORCH, is libtorch", found, f"needs {TORCH}",
-                         "pip install torch==2.11.0"):
-                self.assertIn(word, error)
-        error = self.start(code=8, PYTHONPATH=self.folder / "old")
-        self.assertIn("of the active Python, is libtorch 2.10.1", error)
-
-    def test_a_missing_one_is_refused(self) -> None:
+    def test_a_wrong_variable_is_refused(self) -> None:
+        self.assertIn("is libtorch 1.0.0", self.start(code=8, LIBTORCH=self.torch("old", "1.0.0")))
         self.assertIn("LIBTORCH=/no such: there is no", self.start(code=8, LIBTORCH="/no such"))
-        # Python takes a folder of the working directory for a package.
-        self.torch(".", TORCH)
-        error = self.start(code=8)
-        self.assertIn("libtorch 2.11.0 was not found: pip install torch==2.11.0", error)
 
 
 class Wheel(Folder):
@@ -311,8 +289,15 @@ class Wheel(Folder):
         shutil.copy("/bin/true", coordinator)
         shutil.copy("/usr/bin/env", worker)
         shutil.copy("/bin/true", nccl)
+        torch = self.torch("pinned")
+        # The stand-in for libtorch_cpu.so loads the first of these, and not the second.
+        for name in ("nvidia/cu13/lib/libc.so.6", "torch/lib/libtorch_cuda.so"):
+            (torch.parent / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy("/bin/true", torch.parent / name)
+        self.assertEqual([path.name for path in libtorch.cpu_libraries(torch)], ["libc.so.6", "libtorch_cpu.so"])
+        shutil.rmtree(torch.parent / "nvidia")
         wheel, again = (
-            own_wheel.write(coordinator, worker, nccl, self.folder / out) for out in ("one", "two")
+            own_wheel.write(coordinator, worker, nccl, torch, self.folder / out) for out in ("one", "two")
         )
         self.assertEqual(archive.digest(wheel), archive.digest(again))
 
@@ -320,17 +305,17 @@ class Wheel(Folder):
         venv.create(place, with_pip=True)
         before = tree(place)
         pip = [str(place / "bin" / "python"), "-Bm", "pip", "--quiet", "--disable-pip-version-check"]
-        for version, is_supported in (("3.9", False), ("3.14", True), ("3.15", False)):
+        for version, is_supported in (("3.9", False), ("3.10", True), ("3.15", True)):
             download = [*pip, "download", "--no-index", "--no-deps", "--python-version", version, str(wheel)]
             done = subprocess.run(download, cwd=self.folder, capture_output=True, text=True, check=False)
             self.assertEqual("requires a different Python" not in done.stderr, is_supported, done.stderr)
         subprocess.run([*pip, "install", "--no-index", "--no-deps", str(wheel)], check=True)
         (packages,) = place.glob("lib/python*/site-packages")
-        torch = self.torch(str(packages), f"{TORCH}+cpu")
         subprocess.run([place / "bin" / "coordinator"], check=True)
         done = subprocess.run([place / "bin" / "worker"], env={}, capture_output=True, text=True, check=True)
-        self.assertIn(f"LD_LIBRARY_PATH={torch}/lib\n", done.stdout)
-        shutil.rmtree(torch)
+        own = place / own_wheel.LIBRARY / "libtorch"
+        self.assertIn(f"LD_LIBRARY_PATH={own}\n", done.stdout)
+        self.assertEqual(tree(own), ["libtorch_cpu.so"])
         for name in ("py.typed", "exporter/__main__.py", "exporter/operators.txt"):
             self.assertEqual((packages / "finetune_rs" / name).read_bytes(), (own_wheel.PACKAGE / name).read_bytes())
         code = "import finetune_rs; print(finetune_rs.programs.find('coordinator'))"
@@ -338,6 +323,12 @@ class Wheel(Folder):
         self.assertEqual(found, f"{place}/bin/coordinator\n")
         subprocess.run([*pip, "uninstall", "--yes", "finetune-rs"], check=True)
         self.assertEqual(tree(place), before)
+
+    def test_no_requirement_can_replace_a_newer_package(self) -> None:
+        requirements = [line for line in own_wheel.metadata([]).splitlines() if line.startswith("Requires-Dist: ")]
+        self.assertTrue(any(line.startswith("Requires-Dist: torch>=") for line in requirements))
+        for line in requirements:
+            self.assertNotRegex(line.partition(";")[0], "==|~=|<|nvidia")
 
     def test_the_source_distribution_holds_its_backend(self) -> None:
         def hook(folder: Path, name: str) -> Path:

@@ -16,6 +16,7 @@ from pathlib import Path
 import archive
 import crates
 import elf
+import libtorch
 import licences
 import own_wheel
 import readme
@@ -24,8 +25,6 @@ import wheels
 
 HERE = Path(__file__).resolve().parents[1]
 SYSTEM = "x86_64-linux"
-# Theirs may be changed; NVIDIA's may not.
-STRIPPED = ("libtorch_cpu.so", "libc10.so")
 
 
 def arguments() -> argparse.Namespace:
@@ -36,15 +35,6 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--torch", type=Path, required=True, help="the folder of the pinned torch")
     parser.add_argument("--out", type=Path, required=True, help="an empty folder is created here")
     return parser.parse_args()
-
-
-def libraries(torch: Path, into: Path) -> list[Path]:
-    """What a worker on a CPU loads, from the wheels, as in its image."""
-    script = HERE.parent / "docker" / "libraries"
-    subprocess.run([script, torch.parent, into, "libtorch_cpu.so"], check=True)
-    for name in STRIPPED:
-        subprocess.run(["strip", "--strip-unneeded", into / name], check=True)
-    return sorted(into.iterdir())
 
 
 class Release:
@@ -76,7 +66,7 @@ class Release:
         shutil.copy(crates.ROOT / "LICENSE", document)
         shutil.copy(licences.toolchain() / "COPYRIGHT-library.html", document)
         (document / "LICENSES-third-party.txt").write_text(licences.notices(list(parts), bundled))
-        text = readme.text(component, own_wheel.VERSION, own_wheel.TORCH, elf.needs(files + provided))
+        text = readme.text(component, own_wheel.VERSION, libtorch.BUILD, elf.needs(files + provided))
         (document / "README.md").write_text(text)
         name = self.name(component)
         archive.write(stage, self.out / f"{name}.tar.gz", self.time)
@@ -89,27 +79,21 @@ class Release:
         self.finish("coordinator", "coordinator", [built], [])
 
     def worker(self, component: str) -> None:
-        stage = self.stage(component)
-        built = [elf.packaged(self.given.worker, stage / "libexec")]
-        own_wheel.launcher(stage / "bin", "libexec/worker")
-        provided: list[Path] = []
-        if component == "worker-cpu":
-            provided = libraries(self.torch, stage / "lib")
-            # libtorch's own archives have it; the launcher reads it.
-            (stage / "build-version").write_text(own_wheel.TORCH + "\n")
-        else:
-            built.append(elf.packaged(self.given.nccl, stage / "libexec"))
+        stage, given = self.stage(component), self.given
+        programs = [given.worker] if component == "worker-cpu" else [given.worker, given.nccl]
+        built, provided = own_wheel.stage_worker(stage / "bin", stage, programs, self.torch)
         self.finish(component, "worker", built, provided)
 
     def wheel(self) -> None:
-        """What the coordinator's archive and the one without libtorch have, for pip."""
+        """What the archives of the coordinator and of the worker for GPUs have, for pip."""
         parts = crates.of_program("coordinator") | crates.of_program("worker")
+        names = [path.name for path in libtorch.cpu_libraries(self.torch)]
         with tempfile.TemporaryDirectory() as held:
             notices = Path(held) / "LICENSES-third-party.txt"
-            notices.write_text(licences.notices(list(parts), []))
+            notices.write_text(licences.notices(list(parts), wheels.of_libraries(self.torch.parent, names)))
             documents = [notices, licences.toolchain() / "COPYRIGHT-library.html"]
             given = self.given
-            own_wheel.write(given.coordinator, given.worker, given.nccl, self.out, documents)
+            own_wheel.write(given.coordinator, given.worker, given.nccl, self.torch, self.out, documents)
 
     def sums(self) -> None:
         shutil.copy(HERE / "install.sh", self.out)

@@ -24,6 +24,12 @@ def needs(files: Iterable[Path]) -> dict[str, str]:
     return {library: ".".join(map(str, version)) for library, version in newest.items()}
 
 
+def libraries(file: Path) -> list[str]:
+    """The names of the shared libraries that a file loads."""
+    done = subprocess.run(["objdump", "-p", str(file)], capture_output=True, text=True, check=True)
+    return re.findall(r"^ +NEEDED +(.+)", done.stdout, re.MULTILINE)
+
+
 def run_path(file: Path) -> str:
     """Where a program looks for its libraries."""
     done = subprocess.run(["objdump", "-p", str(file)], capture_output=True, text=True, check=True)

@@ -1,9 +1,8 @@
-"""The wheel of this project: the programs and the package `finetune_rs`, for whichever Python has the pinned torch.
+"""The wheel of this project: the programs, their libtorch for CPUs, and the package `finetune_rs`.
 
 `make wheel` and `make dist` write it. It needs no package, because deploy/wheel runs it inside of pip.
 
-The programs train without Python. bin/worker is the launcher of the archives: a run path in the
-program would not reach a torch outside of the wheel's own installation, and take any version of it.
+The programs train without Python, and whichever torch is installed beside them.
 """
 
 import argparse
@@ -18,29 +17,34 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import elf
+import libtorch
 
 ROOT = Path(__file__).resolve().parents[3]
 VERSION: str = re.findall(r'^version = "(.+)"$', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)[0]
-TORCH: str = re.findall(r'^build = "(.+)\+', (ROOT / "worker" / "libtorch.toml").read_text(), re.MULTILINE)[0]
 NAME = f"finetune_rs-{VERSION}"
-# Where the worker's program goes, beside `bin`. pip would leave a folder `libexec` behind.
+# Where the worker's program and its libtorch go, beside `bin`. pip would leave a folder `libexec` behind.
 LIBRARY = "lib/finetune-rs"
 PACKAGE = ROOT / "python" / "finetune_rs"
-# torch warns on import without NumPy, and the exporter writes safetensors files.
-DEPENDENCIES = [f"torch=={TORCH}", "numpy", "safetensors"]
+# Only Python code uses the installed torch, and this is the oldest under which the exporter works. Never require
+# nvidia-* packages: each torch pins its own. torch warns on import without NumPy, and the exporter writes safetensors.
+DEPENDENCIES = ["torch>=2.8", "numpy", "safetensors"]
 EXTRAS = {"timm": ["timm", "torchvision"], "hf": ["datasets[vision]", "transformers"], "onnx": ["onnx", "onnxscript"]}
 EXTRAS["all"] = [name for names in EXTRAS.values() for name in names]
 # A zip file has no earlier time.
 TIME = (1980, 1, 1, 0, 0, 0)
 
 
-def launcher(into: Path, program: str) -> None:
-    """The `worker` that users start. It finds libtorch, and the program from the folder above its own."""
-    into.mkdir(parents=True, exist_ok=True)
-    path = into / "worker"
-    text = (ROOT / "deploy" / "dist" / "worker").read_text()
-    path.write_text(text.replace("@TORCH@", TORCH).replace("@PROGRAM@", program))
-    path.chmod(0o755)
+def stage_worker(scripts: Path, root: Path, programs: Iterable[Path], torch: Path) -> tuple[list[Path], list[Path]]:
+    """Lays out the worker as every package has it. Returns the copies of `programs`, and the bundled libraries.
+
+    `scripts` receives the `worker` that users start, and is installed as the folder `bin` of `root`.
+    """
+    scripts.mkdir(parents=True, exist_ok=True)
+    launcher = scripts / "worker"
+    launcher.write_text((ROOT / "deploy" / "dist" / "worker").read_text().replace("@BUILD@", libtorch.BUILD))
+    launcher.chmod(0o755)
+    built = [elf.packaged(program, root / LIBRARY) for program in programs]
+    return built, libtorch.bundle(torch, root / LIBRARY / "libtorch")
 
 
 def describe(into: Path, documents: Iterable[Path] = ()) -> Path:
@@ -63,8 +67,7 @@ def metadata(licences: Iterable[str]) -> str:
         "Summary: Fault-tolerant distributed fine-tuning of image classifiers",
         "License-Expression: MIT",
         *(f"License-File: {name}" for name in licences),
-        # The pinned torch has no wheels for later versions.
-        "Requires-Python: >=3.10,<3.15",
+        "Requires-Python: >=3.10",
         *(f"Requires-Dist: {name}" for name in DEPENDENCIES),
         *(f"Provides-Extra: {extra}" for extra in EXTRAS),
         *(f'Requires-Dist: {name}; extra == "{extra}"' for extra, names in EXTRAS.items() for name in names),
@@ -74,17 +77,16 @@ def metadata(licences: Iterable[str]) -> str:
 
 
 def write(
-    coordinator: Path, worker: Path, nccl: Path, out: Path, documents: Iterable[Path] = ()
+    coordinator: Path, worker: Path, nccl: Path, torch: Path, out: Path, documents: Iterable[Path] = ()
 ) -> Path:
-    """Packs the Python package, the programs, and libc10d_nccl.so, for which the worker looks beside itself."""
+    """Packs the Python package, the programs, libc10d_nccl.so, and the CPU libraries of `torch`."""
     with tempfile.TemporaryDirectory() as held:
         stage = Path(held)
         # This copies the targets of symbolic links, which a wheel cannot hold.
         shutil.copytree(PACKAGE, stage / PACKAGE.name, ignore=shutil.ignore_patterns("__pycache__", ".*"))
         data = stage / f"{NAME}.data"
-        launcher(data / "scripts", f"{LIBRARY}/worker")
-        files = [elf.packaged(coordinator, data / "scripts")]
-        files += [elf.packaged(file, data / "data" / LIBRARY) for file in (worker, nccl)]
+        built, bundled = stage_worker(data / "scripts", data / "data", (worker, nccl), torch)
+        files = [elf.packaged(coordinator, data / "scripts"), *built, *bundled]
         glibc = elf.needs(files)["GLIBC"].replace(".", "_")
         tag = f"py3-none-manylinux_{glibc}_x86_64"
         info = describe(stage, documents)
@@ -123,9 +125,10 @@ def main() -> int:
     parser.add_argument("--coordinator", type=Path, required=True, help="the program")
     parser.add_argument("--worker", type=Path, required=True, help="the program")
     parser.add_argument("--nccl", type=Path, required=True, help="libc10d_nccl.so")
+    parser.add_argument("--torch", type=Path, required=True, help="the folder of the pinned torch")
     parser.add_argument("--out", type=Path, required=True, help="the folder for the wheel")
     given = parser.parse_args()
-    print(write(given.coordinator, given.worker, given.nccl, given.out))
+    print(write(given.coordinator, given.worker, given.nccl, given.torch, given.out))
     return 0
 
 

@@ -3,7 +3,7 @@
 TITLES = {
     "coordinator": "the coordinator",
     "worker-cpu": "the worker, with libtorch for CPUs",
-    "worker-cuda": "the worker, for the torch that is installed",
+    "worker-cuda": "the worker, with libtorch for CPUs and the support for GPUs",
 }
 
 COORDINATOR = """\
@@ -12,19 +12,12 @@ its flags and exit codes.
 """
 
 WORKER = """\
-`bin/worker` finds libtorch and starts `libexec/worker` in its own process. It takes libtorch {torch}
-from the first of these places:
-
-1. `LIBTORCH`: the folder `torch` of an installed PyTorch, or its folder `lib`;
-2. `lib/` of this installation;
-3. the torch of the active Python.
-
-Another version is refused with exit code 8. `worker --help` lists flags and exit codes.
+`bin/worker` chooses a libtorch and starts `lib/finetune-rs/worker` in its own process. On CPUs it
+needs only the copy in `lib/finetune-rs/libtorch`. `worker --help` lists flags and exit codes.
 """
 
 CUDA = """
-This archive has no libraries of CUDA. `pip install torch=={torch}` installs them with PyTorch, into
-a virtual environment for instance, which has to be active when the worker or its coordinator starts.
+On GPUs the worker uses an installed torch {torch}.
 """
 
 

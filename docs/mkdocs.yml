@@ -92,6 +92,7 @@ nav:
           - reference/benchmarks.md
       - Operations:
           - reference/workers.md
+          - reference/libtorch.md
           - Prometheus metrics: reference/metrics.md
           - reference/alerts.md
   - Development:

@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
-use coordinator::launcher::{Placement, worker_program};
+use coordinator::launcher::{Placement, prepare_libtorch, worker_program};
 use coordinator_config::Device;
 pub(crate) use lines::{Answer, Row};
 use rundir::OutputError;
@@ -111,6 +111,7 @@ fn start_all<A: DeserializeOwned + Send + 'static>(
     if let Some(note) = note {
         eprintln!("{note}");
     }
+    prepare_libtorch(&program, &placement, false, &mut |line| eprintln!("{line}"))?;
     let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let threads = match (threads, &placement) {
         (Threads::Fixed, Placement::Cpu) => processors,

@@ -134,7 +134,7 @@ pub enum Command {
     /// problem gives the same exit code as in training
     #[command(after_long_help = SOURCES)]
     Check(Box<CheckArgs>),
-    /// Download Caltech101 or pretrained weights (resumable, with checksum verification)
+    /// Download Caltech101, pretrained weights or the CUDA libraries, with checksums
     Fetch(FetchArgs),
     /// Evaluate a run's best weights on its validation set or on other labelled images
     Evaluate(EvaluateArgs),

@@ -5,6 +5,7 @@ pub mod args;
 mod backbone;
 pub mod check;
 pub mod compare;
+pub mod download;
 pub mod embed;
 mod error;
 pub mod evaluate;
@@ -18,6 +19,7 @@ pub mod predict;
 pub mod report;
 pub mod runs;
 pub mod shell;
+pub mod start_worker;
 pub mod survey;
 
 #[cfg(test)]

@@ -9,12 +9,17 @@ use coordinator::app::exit_code::ExitCode;
 use coordinator::app::run::run;
 use coordinator_cli::args::{Cli, Command};
 use coordinator_cli::check::check;
-use coordinator_cli::log_format;
 use coordinator_cli::survey::folds;
+use coordinator_cli::{download, log_format, start_worker};
 
 fn main() -> ProcessExit {
     let arguments: Vec<_> = std::env::args_os().collect();
     let json = log_format::is_json(&arguments, |name| std::env::var_os(name));
+    if let [_, command, launcher, rest @ ..] = &arguments[..]
+        && command == start_worker::COMMAND
+    {
+        return fail(json, &start_worker::run(launcher.as_ref(), rest, json)).into();
+    }
     if !json {
         dataset::print_progress();
     }
@@ -33,7 +38,7 @@ fn execute(command: Command, json: bool) -> Result<ProcessExit, Failure> {
         false => ExitCode::Data,
     };
     let code = match command {
-        Command::Fetch(arguments) => arguments.run().map(done).map_err(Failure::fetch)?,
+        Command::Fetch(arguments) => download::run(arguments).map(done)?,
         Command::Export(arguments) => arguments.run().map(done)?,
         Command::Evaluate(arguments) => arguments.run().map(inferred)?,
         Command::Predict(arguments) => arguments.run().map(inferred)?,

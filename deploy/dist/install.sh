@@ -15,7 +15,7 @@ Usage: install.sh --from DIR | --url URL [--prefix DIR] [--worker cpu|cuda|none]
   --from DIR     Folder with the files of a release: SHA256SUMS and the archives
   --url URL      Address of these files; needs curl or wget
   --prefix DIR   Where bin/ and lib/finetune/ go [default: ~/.local]
-  --worker KIND  cpu: with libtorch. cuda: uses an installed torch, see README.md.
+  --worker KIND  cpu: for CPUs. cuda: also for GPUs, whose libraries are downloaded on first use.
                  none: the coordinator alone [default: cpu]
 
 Exit codes:
@@ -133,7 +133,7 @@ sums=$(file SHA256SUMS)
 unpack coordinator
 starts coordinator
 [ "$kind" = none ] || unpack "worker-$kind"
-[ "$kind" != cpu ] || starts worker
+[ "$kind" = none ] || starts worker
 
 # A file of the same name that something else installed is not replaced.
 for program in coordinator worker; do
@@ -163,9 +163,6 @@ if [ "$kind" = none ]; then
     echo "start: coordinator --no-spawn --help"
 else
     echo "start: coordinator --workers 2 --data demo"
-fi
-if [ "$kind" = cuda ] && ! "$place/bin/worker" --version >/dev/null 2>"$work/message"; then
-    echo "the worker does not start yet: $(head -n 1 "$work/message")"
 fi
 undo="rm -r \"$place\" \"$prefix/bin/coordinator\""
 [ "$kind" = none ] || undo="$undo \"$prefix/bin/worker\""

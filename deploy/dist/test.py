@@ -1,4 +1,4 @@
-"""Tests of install.sh, the launcher `worker` and the wheel, with small programs for the real ones.
+"""Tests of install.sh and the wheel, with small programs for the real ones.
 
 `make deploy-check` runs them; alone: python3 -B deploy/dist/test.py
 """
@@ -23,7 +23,6 @@ sys.path.insert(0, str(HERE / "package"))
 import archive  # noqa: E402
 import libtorch  # noqa: E402
 import own_wheel  # noqa: E402
-from libtorch import BUILD  # noqa: E402
 
 
 def script(path: Path, text: str) -> None:
@@ -45,16 +44,6 @@ class Folder(unittest.TestCase):
         held = tempfile.TemporaryDirectory(prefix="dist test ")
         self.addCleanup(held.cleanup)
         self.folder = Path(held.name).resolve()
-
-    def torch(self, name: str, version: str | None = BUILD) -> Path:
-        """A folder of torch, which cannot be imported."""
-        folder = self.folder / name / "torch"
-        (folder / "lib").mkdir(parents=True)
-        shutil.copy("/bin/true", folder / "lib" / "libtorch_cpu.so")
-        (folder / "__init__.py").write_text("raise RuntimeError('imported')\n")
-        if version:
-            (folder / "version.py").write_text(f"from typing import Optional\n__version__ = '{version}'\n")
-        return folder
 
 
 class Install(Folder):
@@ -157,15 +146,11 @@ class Install(Folder):
         self.release(coordinator="echo 'version GLIBC_2.99 not found' >&2; exit 1")
         said = self.install(code=1)
         self.assertIn("the coordinator does not start on this system: version GLIBC_2.99", said)
-        self.release(**{"worker-cpu": "echo 'libstdc++.so.6: not found' >&2; exit 127"})
-        said = self.install(code=1)
-        self.assertIn("the worker does not start on this system: libstdc++.so.6", said)
+        for kind in ("cpu", "cuda"):
+            self.release(**{f"worker-{kind}": "echo 'libstdc++.so.6: not found' >&2; exit 127"})
+            said = self.install("--worker", kind, code=1)
+            self.assertIn("the worker does not start on this system: libstdc++.so.6", said)
         self.assertFalse(self.prefix.exists())
-
-    def test_a_worker_without_torch_is_installed_with_a_note(self) -> None:
-        self.release(**{"worker-cuda": "echo 'error: no torch' >&2; exit 8"})
-        said = self.install("--worker", "cuda")
-        self.assertIn("the worker does not start yet: error: no torch", said)
 
     def test_a_foreign_program_is_not_replaced(self) -> None:
         script(self.prefix / "bin" / "worker", "echo other")
@@ -221,77 +206,18 @@ class Quiet(http.server.SimpleHTTPRequestHandler):
         """Nothing."""
 
 
-class Worker(Folder):
-    """The launcher of the worker."""
-
-    def setUp(self) -> None:
-        super().setUp()
-        self.root = self.folder / "root"
-        own_wheel.stage_worker(self.root / "bin", self.root, [], self.torch("pinned"))
-        self.own = self.root / own_wheel.LIBRARY / "libtorch"
-        script(self.own.parent / "worker", 'echo "$$"; echo "$LD_LIBRARY_PATH"; printf "<%s>" "$@"')
-        self.link = self.folder / "link"
-        self.link.symlink_to(self.root / "bin" / "worker")
-        # No torch of this machine, and no LIBTORCH of it.
-        self.environment = {"PATH": os.environ["PATH"], "PYTHONNOUSERSITE": "1"}
-        python = self.folder / "python"
-        script(python / "python3", f'exec {shlex.quote(sys.executable)} -S "$@"')
-        self.environment["PATH"] = f"{python}:{os.environ['PATH']}"
-
-    def start(self, *arguments: str, code: int = 0, **variables: object) -> str:
-        """Starts it; returns LD_LIBRARY_PATH of the program, or the error."""
-        process = subprocess.Popen(
-            [self.link, *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-            env=self.environment | {name: str(value) for name, value in variables.items()},
-            cwd=self.folder,
-        )
-        said, error = process.communicate()
-        self.assertEqual(process.returncode, code, error)
-        if code:
-            self.assertEqual(error.count("\n"), 1, error)
-            return error
-        self.assertEqual(error, "")
-        pid, path, given = said.split("\n", 2)
-        # The coordinator signals and awaits the process that it has started.
-        self.assertEqual(int(pid), process.pid)
-        self.assertEqual(given, "".join(f"<{one}>" for one in arguments) or "<>")
-        return path
-
-    def test_the_order_of_the_places(self) -> None:
-        python, named = self.torch("site"), self.torch("named", BUILD.replace("+cu", "+other"))
-        self.assertEqual(self.start(), str(self.own))
-        self.assertEqual(self.start(PYTHONPATH=python.parent), str(python / "lib"))
-        beside = self.torch("root/lib/python3.12/dist-packages")
-        self.assertEqual(self.start(PYTHONPATH=python.parent), str(beside / "lib"))
-        for place in (named, named / "lib"):
-            self.assertEqual(self.start(PYTHONPATH=python.parent, LIBTORCH=place), str(named / "lib"))
-
-    def test_an_installed_torch_of_another_build_is_not_used(self) -> None:
-        self.torch("root/lib/python3.10/site-packages", "1.0.0+cu130")
-        python = self.torch("site", BUILD.replace("+cu", "+other"))
-        self.assertEqual(self.start(PYTHONPATH=python.parent), str(self.own))
-
-    def test_the_rest_is_passed_on(self) -> None:
-        self.assertEqual(self.start("--a b", "", "c\nd", LD_LIBRARY_PATH="/e:/f"), f"{self.own}:/e:/f")
-        self.assertEqual(self.start(LIBTORCH="", LD_LIBRARY_PATH=""), str(self.own))
-
-    def test_a_wrong_variable_is_refused(self) -> None:
-        self.assertIn("is libtorch 1.0.0", self.start(code=8, LIBTORCH=self.torch("old", "1.0.0")))
-        self.assertIn("LIBTORCH=/no such: there is no", self.start(code=8, LIBTORCH="/no such"))
-
-
 class Wheel(Folder):
     """The wheel."""
 
     def test_is_installed_and_removed(self) -> None:
         names = ("coordinator", "worker", "libc10d_nccl.so")
         coordinator, worker, nccl = (self.folder / name for name in names)
-        shutil.copy("/bin/true", coordinator)
+        shutil.copy("/bin/echo", coordinator)
         shutil.copy("/usr/bin/env", worker)
         shutil.copy("/bin/true", nccl)
-        torch = self.torch("pinned")
-        # The stand-in for libtorch_cpu.so loads the first of these, and not the second.
-        for name in ("nvidia/cu13/lib/libc.so.6", "torch/lib/libtorch_cuda.so"):
+        torch = self.folder / "site" / "torch"
+        # The first of these loads the second, and not the third.
+        for name in ("torch/lib/libtorch_cpu.so", "nvidia/cu13/lib/libc.so.6", "torch/lib/libtorch_cuda.so"):
             (torch.parent / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy("/bin/true", torch.parent / name)
         self.assertEqual([path.name for path in libtorch.cpu_libraries(torch)], ["libc.so.6", "libtorch_cpu.so"])
@@ -311,11 +237,10 @@ class Wheel(Folder):
             self.assertEqual("requires a different Python" not in done.stderr, is_supported, done.stderr)
         subprocess.run([*pip, "install", "--no-index", "--no-deps", str(wheel)], check=True)
         (packages,) = place.glob("lib/python*/site-packages")
-        subprocess.run([place / "bin" / "coordinator"], check=True)
         done = subprocess.run([place / "bin" / "worker"], env={}, capture_output=True, text=True, check=True)
-        own = place / own_wheel.LIBRARY / "libtorch"
-        self.assertIn(f"LD_LIBRARY_PATH={own}\n", done.stdout)
-        self.assertEqual(tree(own), ["libtorch_cpu.so"])
+        self.assertEqual(done.stdout, f"start-worker {place}/bin/worker\n")
+        private = ["libc10d_nccl.so", "libtorch", "libtorch/libtorch_cpu.so", "worker"]
+        self.assertEqual(tree(place / "lib" / "finetune-rs"), private)
         for name in ("py.typed", "exporter/__main__.py", "exporter/operators.txt"):
             self.assertEqual((packages / "finetune_rs" / name).read_bytes(), (own_wheel.PACKAGE / name).read_bytes())
         code = "import finetune_rs; print(finetune_rs.programs.find('coordinator'))"

@@ -96,10 +96,7 @@ fn missing_programs_gpus_and_libraries() {
         127,
     );
     refused(&[&flag], 8, &["libtorch_cpu.so", "make setup"]);
-    // The message of deploy/dist/worker when libtorch has the wrong version.
-    ends_with(
-        "error: /a is libtorch 2.10.0, and the worker needs 2.11.0: set LIBTORCH",
-        8,
-    );
-    refused(&[&flag], 8, &["libtorch 2.10.0", "set LIBTORCH"]);
+    // The message of a packaged worker whose libtorch was removed.
+    ends_with("error: /a/bin/worker has no libtorch; install it again", 8);
+    refused(&[&flag], 8, &["has no libtorch", "install it again"]);
 }

@@ -38,6 +38,7 @@ mod manual_workers;
 mod membership;
 mod orchestration;
 mod own_models;
+mod packaged;
 mod predict;
 mod predict_tasks;
 mod preprocessing;

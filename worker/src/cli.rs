@@ -9,7 +9,7 @@ use clap::{Parser, ValueEnum};
 #[derive(Debug, Parser)]
 #[command(
     version,
-    after_help = "Examples:\n  worker --coordinator http://10.0.0.1:7000 --data /data/caltech101\n  worker --coordinator http://10.0.0.1:7000 --data /data/caltech101 --nproc-per-node gpu\n\nExit codes:\n    0  the run ended (without --stay), or the worker left on SIGTERM, SIGHUP, SIGUSR1, SIGUSR2 or --preemption-file\n    1  the worker failed, or the coordinator refused it; the log gives the reason\n    2  a flag or configuration value is wrong\n    8  libtorch is missing or has the wrong version\n   12  the coordinator could not be reached before the timeout\n  130  with --nproc-per-node: a second Ctrl-C or SIGTERM killed the workers"
+    after_help = "Examples:\n  worker --coordinator http://10.0.0.1:7000 --data /data/caltech101\n  worker --coordinator http://10.0.0.1:7000 --data /data/caltech101 --nproc-per-node gpu\n\nExit codes:\n    0  the run ended (without --stay), or the worker left on SIGTERM, SIGHUP, SIGUSR1, SIGUSR2 or --preemption-file\n    1  the worker failed, or the coordinator refused it; the log gives the reason\n    2  a flag or configuration value is wrong\n    8  libtorch is missing, or the CUDA libraries cannot be downloaded\n   12  the coordinator could not be reached before the timeout\n  130  with --nproc-per-node: a second Ctrl-C or SIGTERM killed the workers"
 )]
 pub struct Cli {
     /// Address of the coordinator, as it prints it: http://HOST:PORT, https://HOST:PORT, or

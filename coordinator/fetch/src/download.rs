@@ -182,6 +182,9 @@ impl Download<'_> {
                     variant.past_caches = true;
                     reason
                 }
+                Err(Stop::TokenRefused) if self.source.target == Target::Cuda => {
+                    return Err(Failed::refused(url, "it refuses the user and password"));
+                }
                 Err(Stop::TokenRefused) => {
                     client.say("the server refuses the Hugging Face token; trying without it");
                     variant.anonymous = true;

@@ -1,7 +1,8 @@
-//! `coordinator fetch`: downloads the Caltech101 data set or pretrained weights. A download has a temporary
+//! `coordinator fetch`: downloads Caltech101, pretrained weights or the CUDA libraries. A download has a temporary
 //! name until it is complete and its checksum matches. The checksum protects the result, so neither the
 //! server nor a partial download has to be trusted.
 
+pub mod cuda;
 mod download;
 mod extract;
 mod headers;
@@ -33,7 +34,7 @@ pub struct FetchArgs {
     pub model: String,
 
     /// URL to download from, such as a mirror (also FINETUNE_FETCH_CALTECH101_URL,
-    /// FINETUNE_FETCH_WEIGHTS_URL)
+    /// FINETUNE_FETCH_WEIGHTS_URL); for `cuda`, a Python package index
     #[arg(long)]
     pub url: Option<String>,
 
@@ -63,6 +64,17 @@ impl FetchArgs {
     /// After a network failure the partial file is kept, and the next call resumes it; a wrong checksum
     /// discards it. A damaged archive leaves no unpacked files.
     pub fn run(self) -> Result<(), Error> {
+        if self.what == Target::Cuda && self.sha256.is_none() {
+            let say = &mut |line: &str| {
+                if !self.quiet {
+                    eprintln!("{line}");
+                }
+            };
+            let torch = cuda::download(self.url.as_deref(), self.quiet, say)?;
+            let folder = torch.parent().unwrap_or(&torch).display();
+            say(&format!("the CUDA libraries are in {folder}"));
+            return Ok(());
+        }
         let models = match Model::named(&self.model) {
             Some(model) => vec![model],
             None => Model::CANDIDATES.to_vec(),

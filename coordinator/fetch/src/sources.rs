@@ -24,6 +24,8 @@ pub enum Target {
     Caltech101,
     /// The pretrained weights of --model, from the Hugging Face Hub (ResNet18: 47 MB, BSD-3-Clause)
     Weights,
+    /// The libraries that an installed worker needs on GPUs, from pip's package index into ~/.cache/finetune (2.5 GB)
+    Cuda,
 }
 
 impl Target {
@@ -32,6 +34,7 @@ impl Target {
         match self {
             Self::Caltech101 => "caltech101",
             Self::Weights => "weights",
+            Self::Cuda => "cuda",
         }
     }
 }
@@ -222,6 +225,9 @@ impl Source {
         let known = match target {
             Target::Caltech101 => caltech101(),
             Target::Weights => weights(model, given.as_ref(), variable)?,
+            Target::Cuda => {
+                bail!("the CUDA libraries have their own checksums; leave --sha256 out")
+            }
         };
         if let (None, Some(Checksum::Sha256(given)), Checksum::Sha256(sum)) =
             (&url, &given, &known.checksum)

@@ -40,9 +40,8 @@ def stage_worker(scripts: Path, root: Path, programs: Iterable[Path], torch: Pat
     `scripts` receives the `worker` that users start, and is installed as the folder `bin` of `root`.
     """
     scripts.mkdir(parents=True, exist_ok=True)
-    launcher = scripts / "worker"
-    launcher.write_text((ROOT / "deploy" / "dist" / "worker").read_text().replace("@BUILD@", libtorch.BUILD))
-    launcher.chmod(0o755)
+    shutil.copyfile(ROOT / "deploy" / "dist" / "worker", scripts / "worker")
+    (scripts / "worker").chmod(0o755)
     built = [elf.packaged(program, root / LIBRARY) for program in programs]
     return built, libtorch.bundle(torch, root / LIBRARY / "libtorch")
 

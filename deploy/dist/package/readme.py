@@ -17,7 +17,9 @@ needs only the copy in `lib/finetune-rs/libtorch`. `worker --help` lists flags a
 """
 
 CUDA = """
-On GPUs the worker uses an installed torch {torch}.
+On GPUs the worker needs `bin/coordinator` beside it. It uses an installed torch {torch},
+or else downloads that torch's libraries once into `~/.cache/finetune`. `coordinator fetch cuda`
+does so in advance.
 """
 
 

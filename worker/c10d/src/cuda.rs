@@ -14,6 +14,9 @@ pub const LIBRARY_VARIABLE: &str = "C10D_NCCL_LIBRARY";
 /// The file name of this crate's NCCL library, which is searched for next to the executable.
 pub const LIBRARY_NAME: &str = "libc10d_nccl.so";
 
+/// The environment variable in which a packaged worker's launcher says why it has provided no CUDA libraries.
+const UNUSABLE_VARIABLE: &str = "C10D_CUDA_UNUSABLE";
+
 /// Whether CUDA is available, as determined by [`load`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cuda {
@@ -55,9 +58,13 @@ pub struct DeviceInfo {
 /// watchdog terminates the process when a collective fails.
 ///
 /// # Errors
-/// [`Error::NcclLibrary`] if CUDA's libraries load but this crate's NCCL library does not.
+/// [`Error::NcclLibrary`] if CUDA's libraries load but this crate's NCCL library is missing, and
+/// [`Error::OtherCuda`] if that library does not load with them.
 pub fn load() -> Result<Cuda, Error> {
     static LOADING: Mutex<()> = Mutex::new(());
+    if let Ok(reason) = std::env::var(UNUSABLE_VARIABLE) {
+        return Ok(Cuda::Unusable { reason });
+    }
     // The lock guards no data, so a panic under it leaves nothing inconsistent.
     let _lock = LOADING.lock().unwrap_or_else(PoisonError::into_inner);
     // SAFETY: dlopen of libtorch's own library, whose initialisers are libtorch's.
@@ -139,7 +146,8 @@ pub fn free_memory(index: u32) -> Result<u64, Error> {
 /// Loads the NCCL library from the first candidate path that works.
 fn load_shim() -> Result<(), Error> {
     let mut tried = Vec::new();
-    for path in candidates() {
+    let candidates = candidates();
+    for path in &candidates {
         let text = path.display().to_string();
         // SAFETY: dlopen of this crate's own library, built from the same sources; a
         // file that is something else fails to offer the symbol asked for.
@@ -148,8 +156,10 @@ fn load_shim() -> Result<(), Error> {
             Err(failure) => tried.push(format!("{text} ({})", failure.message)),
         }
     }
-    Err(Error::NcclLibrary {
-        tried: tried.join("; "),
+    let tried = tried.join("; ");
+    Err(match candidates.iter().any(|path| path.is_file()) {
+        true => Error::OtherCuda { tried },
+        false => Error::NcclLibrary { tried },
     })
 }
 

@@ -119,6 +119,15 @@ pub enum Error {
         /// Each path that was tried, with the loader's error.
         tried: String,
     },
+    /// The NCCL library exists, but the loaded libtorch lacks a library or a symbol that it needs.
+    #[error(
+        "libc10d_nccl.so does not load with this libtorch, which may be for another CUDA version than the \
+         worker was built with; check LD_LIBRARY_PATH. tried: {tried}"
+    )]
+    OtherCuda {
+        /// Each path that was tried, with the loader's error.
+        tried: String,
+    },
 }
 
 pub(crate) fn failed(operation: &'static str, cause: impl ToString) -> Error {

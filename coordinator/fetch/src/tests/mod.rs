@@ -1,6 +1,7 @@
 //! Tests of downloads from a loopback HTTP server: dropped connections, servers with and without range
 //! support, wrong content and incomplete archives.
 
+mod cuda;
 mod hub;
 
 use std::io::{BufRead, BufReader, Write};

@@ -9,7 +9,7 @@ use rundir::{OutputError, StoreError};
 
 use crate::app::exit_code::ExitCode;
 use crate::app::find::FindError;
-use crate::launcher::{LaunchError, WorkerExit};
+use crate::launcher::{LaunchError, LibtorchError, WorkerExit};
 use crate::net::bind::BindError;
 
 const TAIL_LINES: usize = 5;
@@ -100,6 +100,15 @@ impl Failure {
 impl From<FindError> for Failure {
     fn from(error: FindError) -> Self {
         Self::new(error.code(), error)
+    }
+}
+
+impl From<LibtorchError> for Failure {
+    fn from(error: LibtorchError) -> Self {
+        match error {
+            LibtorchError::Unusable(_) => Self::new(ExitCode::Environment, error),
+            LibtorchError::Download(_) => Self::fetch(error),
+        }
     }
 }
 

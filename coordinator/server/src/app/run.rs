@@ -30,7 +30,7 @@ use crate::app::exit_code::ExitCode;
 use crate::app::open::{self, Request, Startup};
 use crate::app::reserved::Reserved;
 use crate::app::{chosen, foreign_rank, weights};
-use crate::launcher::LauncherEvent;
+use crate::launcher::{LauncherEvent, prepare_libtorch};
 use crate::observe::Observers;
 use crate::observe::console::Progress;
 use crate::runtime::Inputs;
@@ -87,6 +87,11 @@ async fn perform(
     request.notes.iter().for_each(|note| progress.say(note));
     // Reserve before creating the run directory, so that a run that cannot start leaves none behind.
     let reserved = Reserved::take(request, &mut |line| progress.say(line)).await?;
+    if let Some(program) = &reserved.worker_program {
+        let quiet = request.config.log_format == LogFormat::Json;
+        let say = &mut |line: &str| progress.say(line);
+        prepare_libtorch(program, &reserved.placement, quiet, say)?;
+    }
     let opened = open::open(request)?;
     request.changes.iter().for_each(|note| progress.say(note));
     let trace = TraceId::of_run(&opened.run_id);

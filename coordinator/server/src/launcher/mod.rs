@@ -1,11 +1,13 @@
-//! The coordinator's local workers: their program, devices, command line and log files. The crate `processes`
+//! The coordinator's local workers: their program, libtorch, devices, command line and log files. The crate `processes`
 //! starts, watches and stops them, and the core decides when.
 //!
 //! A worker's standard input is a pipe that the coordinator keeps open for as long as it runs. End of file
 //! tells the worker that the coordinator has exited.
 
+pub mod driver;
 mod error;
 mod gpus;
+mod package;
 mod process;
 
 use std::fs::Metadata;
@@ -15,6 +17,7 @@ use std::path::{Path, PathBuf};
 
 pub use error::LaunchError;
 pub use gpus::Placement;
+pub use package::{LibtorchError, Package, prepare_libtorch};
 pub use process::{LaunchSpec, WorkerExit};
 
 pub type Launcher = processes::Launcher<LaunchSpec>;

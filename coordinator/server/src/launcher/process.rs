@@ -193,8 +193,9 @@ impl WorkerExit {
             rest.split(':').next()
         })?;
         Some(format!(
-            "{library} was not found: the worker needs libtorch 2.11.0; `make setup` installs \
-             it, or set LD_LIBRARY_PATH to the lib directory of an existing installation"
+            "{library} was not found: the worker needs libtorch {}; `make setup` installs \
+             it, or set LD_LIBRARY_PATH to the lib directory of an existing installation",
+            fetch::cuda::PINS.build
         ))
     }
 }

@@ -1,0 +1,178 @@
+//! Downloads libtorch with its CUDA libraries from a Python package index into the user's cache.
+//!
+//! The cache has the layout of `site-packages`, because libtorch's run paths expect `nvidia/` beside `torch/`. Each
+//! wheel is downloaded, verified, unpacked and deleted in turn, so an interrupted download repeats no finished one.
+
+mod index;
+mod mirror;
+mod pins;
+mod unpack;
+
+use std::fs::{self, File, TryLockError};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Error, anyhow, bail};
+pub(super) use index::Index;
+pub use pins::{PINS, Pins, Wheel};
+
+use super::download::{self, CHECK_URL, Client};
+use super::{unwritable, variable};
+
+/// Returns the folder `torch` in the cache, if all libraries are there.
+pub fn cached() -> Option<PathBuf> {
+    let cache = Cache::of_user().ok()?;
+    cache.missing().is_empty().then(|| cache.torch())
+}
+
+/// Downloads the libraries that the cache lacks, and returns its folder `torch`. `url` replaces the index that pip
+/// or uv is configured with. `say` announces the download, and `quiet` hides its progress.
+pub fn download(
+    url: Option<&str>,
+    quiet: bool,
+    say: &mut dyn FnMut(&str),
+) -> Result<PathBuf, Error> {
+    let cache = Cache::of_user()?;
+    let (url, origin) = match url {
+        Some(url) => (url.to_owned(), "--url".to_owned()),
+        None => mirror::configured(variable, |path| fs::read_to_string(path).ok()),
+    };
+    let index = Index::new(&url, origin, Client::new(3, Duration::from_secs(10), true))?;
+    cache.fill(&index, &Client::new(6, Duration::from_secs(20), quiet), say)
+}
+
+/// The folder that holds the libraries of one build of libtorch.
+pub(super) struct Cache<'a> {
+    pub(super) folder: PathBuf,
+    pub(super) pins: &'a Pins,
+}
+
+impl Cache<'_> {
+    fn of_user() -> Result<Self, Error> {
+        let named = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
+        let in_home = std::env::home_dir().map(|home| home.join(".cache"));
+        let mut caches = named.into_iter().chain(in_home);
+        let Some(cache) = caches.find(|cache| cache.is_absolute()) else {
+            bail!("there is no home directory for the CUDA libraries; set XDG_CACHE_HOME");
+        };
+        Ok(Self {
+            folder: cache.join("finetune/cuda").join(&PINS.build),
+            pins: &PINS,
+        })
+    }
+
+    fn torch(&self) -> PathBuf {
+        self.folder.join("torch")
+    }
+
+    fn missing(&self) -> Vec<&Wheel> {
+        let wheels = self.pins.wheels.iter();
+        let is_missing = |wheel: &&Wheel| !unpack::is_unpacked(&self.folder.join(&wheel.file));
+        wheels.filter(is_missing).collect()
+    }
+
+    /// Adds the missing wheels, and returns the folder `torch`. A complete cache may be read-only.
+    pub(super) fn fill(
+        &self,
+        index: &Index,
+        client: &Client,
+        say: &mut dyn FnMut(&str),
+    ) -> Result<PathBuf, Error> {
+        if !self.missing().is_empty() {
+            let added = self.add_missing(index, client, say);
+            added.map_err(|error| with_own_advice(&error, index))?;
+        }
+        Ok(self.torch())
+    }
+
+    fn add_missing(
+        &self,
+        index: &Index,
+        client: &Client,
+        say: &mut dyn FnMut(&str),
+    ) -> Result<(), Error> {
+        let _lock = self.lock(say)?;
+        // The former holder of the lock may have added them.
+        let missing = self.missing();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        self.check_room(&missing)?;
+        say(&format!(
+            "downloading the CUDA libraries of libtorch {} once: {} from {index}, into {}, where they take {}",
+            self.pins.build,
+            gigabytes(missing.iter().map(|wheel| wheel.size).sum()),
+            self.folder.display(),
+            gigabytes(self.pins.unpacked),
+        ));
+        for wheel in missing {
+            let file = self.folder.join(&wheel.file);
+            // A file with this name has been verified, and its process ended while unpacking it.
+            if !file.exists() {
+                download::download(&index.locate(wheel, &self.folder)?, &file, client)?;
+            }
+            unpack::unpack(&file)?;
+        }
+        Ok(())
+    }
+
+    /// Keeps other processes out of the folder until the returned file is dropped. It locks a file that is open for
+    /// writing, because the nodes of a cluster often share this folder through NFS, which cannot lock a directory.
+    pub(super) fn lock(&self, say: &mut dyn FnMut(&str)) -> Result<File, Error> {
+        let path = self.folder.join("lock");
+        let file = fs::create_dir_all(&self.folder).and_then(|()| File::create(&path));
+        let file = file.map_err(unwritable(&self.folder))?;
+        // On a file system without locks, the checksums still protect the result.
+        if let Err(TryLockError::WouldBlock) = file.try_lock() {
+            let folder = self.folder.display();
+            say(&format!(
+                "waiting for another process, which downloads the CUDA libraries into {folder}"
+            ));
+            file.lock().map_err(unwritable(&path))?;
+        }
+        Ok(file)
+    }
+
+    /// Fails if the disk cannot hold all libraries and one wheel.
+    fn check_room(&self, missing: &[&Wheel]) -> Result<(), Error> {
+        let largest = missing.iter().map(|wheel| wheel.size).max().unwrap_or(0);
+        let needed = (self.pins.unpacked + largest).saturating_sub(size_of_folder(&self.folder));
+        // Some network file systems report no size at all.
+        let disk = rustix::fs::statvfs(&self.folder).ok();
+        let disk = disk.filter(|disk| disk.f_blocks > 0);
+        match disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)) {
+            Some(free) if free < needed => bail!(
+                "they need {} in {}, and {} are free; free some space, or {OTHER_CACHE}",
+                gigabytes(needed),
+                self.folder.display(),
+                gigabytes(free)
+            ),
+            _ => Ok(()),
+        }
+    }
+}
+
+const OTHER_CACHE: &str = "choose another cache with XDG_CACHE_HOME";
+
+/// Replaces the advice of the other downloads, whose flags do not apply to these.
+fn with_own_advice(error: &Error, index: &Index) -> Error {
+    let message = error
+        .to_string()
+        .replace(CHECK_URL, &index.advice())
+        .replace("pass --sha256 if the file is right", &index.advice())
+        .replace("choose another folder with --data-dir", OTHER_CACHE);
+    anyhow!("cannot download the CUDA libraries: {message}")
+}
+
+fn size_of_folder(folder: &Path) -> u64 {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let size = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(found) if found.is_dir() => size_of_folder(&entry.path()),
+        found => found.map_or(0, |file| file.len()),
+    };
+    entries.map(size).sum()
+}
+
+fn gigabytes(bytes: u64) -> String {
+    format!("{:.1} GB", bytes as f64 / 1e9)
+}

@@ -11,6 +11,7 @@ use coordinator_config::{Given, TrainArgs, transfer_default};
 use fetch::FetchArgs;
 
 use crate::compare::CompareArgs;
+use crate::doctor::DoctorArgs;
 use crate::embed::EmbedArgs;
 use crate::evaluate::EvaluateArgs;
 use crate::export::ExportArgs;
@@ -134,6 +135,8 @@ pub enum Command {
     /// problem gives the same exit code as in training
     #[command(after_long_help = SOURCES)]
     Check(Box<CheckArgs>),
+    /// Test this machine by training a few steps on the CPU and on each GPU
+    Doctor(DoctorArgs),
     /// Download Caltech101, pretrained weights or the CUDA libraries, with checksums
     Fetch(FetchArgs),
     /// Evaluate a run's best weights on its validation set or on other labelled images
@@ -182,7 +185,6 @@ fn after_help() -> String {
   coordinator --resume latest                    resume the newest run
   coordinator evaluate latest                    show per-class metrics and frequent mistakes
   coordinator predict latest photo.jpg           classify an image
-  coordinator report latest                      write the run's report.html
   coordinator export latest                      export the best weights as an ONNX model
 
 Exit codes (* = retryable: the same command or --resume may succeed without any other change):

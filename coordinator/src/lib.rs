@@ -5,6 +5,7 @@ pub mod args;
 mod backbone;
 pub mod check;
 pub mod compare;
+pub mod doctor;
 pub mod download;
 pub mod embed;
 mod error;

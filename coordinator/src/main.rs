@@ -39,6 +39,7 @@ fn execute(command: Command, json: bool) -> Result<ProcessExit, Failure> {
     };
     let code = match command {
         Command::Fetch(arguments) => download::run(arguments).map(done)?,
+        Command::Doctor(arguments) => arguments.run().map(done)?,
         Command::Export(arguments) => arguments.run().map(done)?,
         Command::Evaluate(arguments) => arguments.run().map(inferred)?,
         Command::Predict(arguments) => arguments.run().map(inferred)?,

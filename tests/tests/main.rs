@@ -23,6 +23,7 @@ mod determinism;
 mod disk_faults;
 mod divided_data;
 mod docs;
+mod doctor;
 mod fake_gpu;
 mod fake_gpu_steps;
 mod faults;

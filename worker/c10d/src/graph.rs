@@ -5,7 +5,7 @@ use std::ffi::c_void;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use crate::cuda::c_index;
-use crate::error::{Context, Error, of};
+use crate::error::{Context, Error, failed, of};
 use crate::ffi;
 
 /// A captured CUDA graph, like `torch.cuda.CUDAGraph`. Every replay reads and writes the same addresses, so
@@ -22,8 +22,12 @@ impl Graph {
     /// first use.
     ///
     /// # Errors
-    /// [`Error::Failed`] if the capture fails, for example because `work` synchronised.
+    /// [`Error::Failed`] if the capture fails, for example because `work` synchronised, or if the environment has
+    /// `C10D_CUDA_GRAPHS=0`.
     pub fn record<T>(device: u32, work: impl FnOnce() -> T) -> Result<(Self, T), Error> {
+        if std::env::var_os("C10D_CUDA_GRAPHS").is_some_and(|value| value == "0") {
+            return Err(failed(RECORDING, "C10D_CUDA_GRAPHS=0 turns graphs off"));
+        }
         let mut handle = std::ptr::null_mut();
         // SAFETY: `handle` is writable; an index that does not exist is refused by CUDA.
         unsafe { ffi::c10d_cuda_graph_begin(c_index(device), &mut handle) }.context(RECORDING)?;

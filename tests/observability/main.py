@@ -115,7 +115,7 @@ def no_fault(bench):
 
 def loses_workers(bench):
     """A stopped worker, one that hangs in a step, a slow one; then the coordinator is killed."""
-    with bench.run("faults", *ENDLESS, RATE, "--stall-timeout=25", "--max-restarts=9") as one:
+    with bench.run("faults", *ENDLESS, RATE, "--stall-timeout=25", "--grace=3", "--max-restarts=9") as one:
         until("a few steps", 60, lambda: one.value("finetune_steps_total") > 20)
         stopped = one.workers()[1]
         os.kill(stopped, signal.SIGSTOP)

@@ -193,7 +193,11 @@ impl Injection {
         let with_logs = |command: &mut Command| {
             command.env("RUST_LOG", LOGS);
         };
-        let arguments = [&["--workers=2"], SMALL, &baseline.arguments()].concat();
+        let mut arguments = [&["--workers=2"], SMALL, &baseline.arguments()].concat();
+        if self.fault != Fault::Kill {
+            // A worker then counts as lost after a pause of a few seconds.
+            arguments.push("--grace=3");
+        }
         let mut run = Run::start_with(&arguments, with_logs);
         let local_rank = u32::from(self.target != Target::RankZero);
         let coordinator = self.target.includes_coordinator();

@@ -55,7 +55,7 @@ fn rank_zero_killed_while_the_run_ends() {
 }
 
 #[test]
-fn a_worker_paused_for_longer_than_the_collective_timeout() {
+fn a_worker_paused_for_longer_than_the_keepalive_timeout() {
     let pause = Fault::Pause(Duration::from_secs(7));
     let point = InjectionPoint::In(Activity::Backward);
     inject(Target::RankOne, point, pause, 1);

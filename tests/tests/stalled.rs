@@ -27,7 +27,7 @@ fn a_worker_that_hangs_in_decoding_is_replaced() {
 #[test]
 fn a_coordinator_that_was_stopped_keeps_its_workers() {
     let limits = ["--workers=2", "--stall-timeout=3", "--collective-timeout=2"];
-    let mut run = Run::start(&[&limits, SMALL, STEADY, LONGER].concat());
+    let mut run = Run::start(&[&limits, SMALL, STEADY, LONGER, &["--grace=3"]].concat());
     run.until("the second epoch", |run| run.steps() >= 8);
     let workers = run.workers();
     let stalls = run.events("stalled");
@@ -38,14 +38,11 @@ fn a_coordinator_that_was_stopped_keeps_its_workers() {
     stop(&run, 4);
     run.until("the third epoch", |run| run.steps() >= 13);
     assert_eq!(run.events("stalled"), stalls, "{}", run.output());
-    // Suspend it long enough for the workers to close their sessions.
-    let recoveries = |run: &Run| run.output().matches("2 ranks continue from").count();
-    let before = recoveries(&run);
+    // The workers that it has started wait for it even beyond the keepalive timeout.
     stop(&run, 8);
-    run.until("both workers to train again", |run| {
-        recoveries(run) > before
-    });
+    run.until("the fourth epoch", |run| run.steps() >= 19);
     assert_eq!(run.workers(), workers, "{}", run.output());
     let ended = run.finish().left_no_process();
+    assert!(ended.events("lost").is_empty(), "{}", ended.output);
     Baseline::of(&[STEADY, LONGER].concat()).assert_same(&ended);
 }

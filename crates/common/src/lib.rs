@@ -5,6 +5,7 @@
 pub mod blob;
 pub mod command_line;
 pub mod inference;
+pub mod keepalive;
 pub mod logging;
 pub mod signals;
 pub mod socket;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::keepalive::{KeepaliveStream, KeepaliveTimeout, NO_PING_TIMEOUT, PING_INTERVAL};
 use common::socket::{self, ShortPath};
 use common::tls::TlsFiles;
 use common::token::{HEADER, Token, TokenError};
@@ -67,21 +68,34 @@ pub(crate) struct Coordinator {
     pub(crate) url: String,
     target: Arc<Target>,
     token_file: Option<PathBuf>,
+    /// `None` if the coordinator started this worker. Its exit closes their Unix socket, so silence only means that
+    /// it is paused, and the worker waits.
+    keepalive: Option<KeepaliveTimeout>,
 }
 
 impl Coordinator {
     /// Reads the coordinator's address from the flags, and checks that the TLS and token files can be loaded.
-    pub(crate) fn of(cli: &Cli) -> Result<Self, AgentError> {
+    /// `launched` says whether the coordinator started this worker.
+    pub(crate) fn of(cli: &Cli, launched: bool) -> Result<Self, AgentError> {
+        let until_registered = Duration::from_secs(cli.connect_timeout.into());
         let coordinator = Self {
             url: cli.coordinator.clone(),
             target: Arc::new(Target::of(cli)?),
             token_file: cli.token_file.clone(),
+            keepalive: (!launched).then(|| KeepaliveTimeout::new(until_registered)),
         };
         if let Some(files) = tls_files(cli)? {
             files.load().map_err(refuse)?;
         }
         coordinator.token().map_err(refuse)?;
         Ok(coordinator)
+    }
+
+    /// Makes the run's `--grace` the time that the coordinator gets to answer a ping.
+    pub(crate) fn set_grace(&self, grace: Duration) {
+        if let Some(timeout) = &self.keepalive {
+            timeout.set(grace);
+        }
     }
 
     /// Makes one connection attempt. The token is read again for each attempt, and the TLS files for each
@@ -97,13 +111,13 @@ impl Coordinator {
         };
         let endpoint = Endpoint::from_shared(url.to_owned())
             .map_err(|error| root_cause(&error))?
-            .http2_keep_alive_interval(Duration::from_secs(2))
-            .keep_alive_timeout(Duration::from_secs(3))
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(NO_PING_TIMEOUT)
             .keep_alive_while_idle(true);
-        let target = Arc::clone(&self.target);
+        let (target, keepalive) = (Arc::clone(&self.target), self.keepalive.clone());
         let connector = tower::service_fn(move |_: Uri| {
-            let target = Arc::clone(&target);
-            async move { target.dial().await.map(TokioIo::new) }
+            let (target, keepalive) = (Arc::clone(&target), keepalive.clone());
+            async move { target.dial(keepalive).await.map(TokioIo::new) }
         });
         let channel = endpoint
             .connect_with_connector(connector)
@@ -204,13 +218,17 @@ impl Target {
         Ok(Self::Tcp { host, port, tls })
     }
 
-    async fn dial(&self) -> std::io::Result<Box<dyn Wire>> {
-        tokio::time::timeout(ATTEMPT, self.connect())
+    async fn dial(&self, keepalive: Option<KeepaliveTimeout>) -> std::io::Result<Box<dyn Wire>> {
+        let wire = tokio::time::timeout(ATTEMPT, self.connect())
             .await
             .unwrap_or_else(|_| {
                 let message = format!("no answer within {ATTEMPT:?}");
                 Err(std::io::Error::new(std::io::ErrorKind::TimedOut, message))
-            })
+            })?;
+        Ok(match keepalive {
+            Some(timeout) => Box::new(KeepaliveStream::new(wire, timeout)),
+            None => wire,
+        })
     }
 
     async fn connect(&self) -> std::io::Result<Box<dyn Wire>> {

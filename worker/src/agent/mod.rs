@@ -74,7 +74,7 @@ async fn join(
 ) -> Result<Ended, AgentError> {
     let launched = who.local_rank.is_some();
     let patience = Duration::from_secs(cli.connect_timeout.into());
-    let coordinator = Coordinator::of(cli)?;
+    let coordinator = Coordinator::of(cli, launched)?;
     let cache = setup::cache(cli)?;
     let mut session = tokio::select! {
         first = session::open(&coordinator, who, patience) => first?,

@@ -106,12 +106,15 @@ async fn register(coordinator: &Coordinator, who: Identity) -> Result<Session, A
     let response = client.session(ReceiverStream::new(outgoing)).await;
     let mut inbound = response.map_err(failure)?.into_inner();
     match next(&mut inbound).await.map_err(AgentError::Broken)? {
-        Down::Registered(registered) => Ok(Session {
-            client,
-            outbox,
-            inbound,
-            registered,
-        }),
+        Down::Registered(registered) => {
+            coordinator.set_grace(Duration::from_secs(registered.grace_seconds.into()));
+            Ok(Session {
+                client,
+                outbox,
+                inbound,
+                registered,
+            })
+        }
         Down::Shutdown(shutdown) => Err(AgentError::NotAdmitted(shutdown.reason)),
         _ => Err(AgentError::Broken(
             "the first message was not Registered".to_owned(),

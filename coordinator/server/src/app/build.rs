@@ -82,7 +82,7 @@ pub(super) async fn build(
     let dataset = Dataset::new(config, known_files(&opened), metrics.clone());
     let service = TrainerService::new(mailbox, wire, dataset, &config.run_dir);
     let (socket, unix) = worker_socket(config)?.unzip();
-    let incoming = access.accept(listener, unix);
+    let incoming = access.accept(listener, unix, config.grace);
     let server = serve(service, incoming, &access, metrics.clone());
 
     let spec = reserved.worker_program.map(|binary| LaunchSpec {

@@ -16,7 +16,9 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
+use common::keepalive::KeepaliveTimeout;
 use common::token::{Token, open_to_others};
 use coordinator_config::RunConfig;
 use coordinator_config::exposure::{CallPolicy, Policy};
@@ -84,9 +86,14 @@ impl Access {
         if self.policy.tls { "https" } else { "http" }
     }
 
-    /// Accepts connections on both listeners until the returned stream is dropped. Must be called within a
-    /// tokio runtime.
-    pub fn accept(&self, tcp: TcpListener, unix: Option<UnixListener>) -> Incoming {
+    /// Accepts connections on both listeners until the returned stream is dropped. A peer may take `grace` to
+    /// answer a ping. Must be called within a tokio runtime.
+    pub fn accept(
+        &self,
+        tcp: TcpListener,
+        unix: Option<UnixListener>,
+        grace: Duration,
+    ) -> Incoming {
         let (accept_queue, incoming) = mpsc::channel(ACCEPT_QUEUE);
         let open = Arc::new(Semaphore::new(max_connections()));
         let acceptor = |listener, policy| {
@@ -95,6 +102,7 @@ impl Access {
                 policy,
                 refusals: Arc::clone(&self.refusals),
                 open: Arc::clone(&open),
+                keepalive: KeepaliveTimeout::new(grace),
             };
             tokio::spawn(acceptor.serve(accept_queue.clone()));
         };

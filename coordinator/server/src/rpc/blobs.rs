@@ -5,6 +5,7 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use common::blob::{Assembly, BlobError};
 use coordinator_core::WorkerId;
@@ -16,7 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::admission::{Admission, Permit};
-use super::limits::{REGISTER_TIMEOUT, UPLOAD_STALL_LIMIT, within};
+use super::limits::within;
 use super::{convert, validate};
 use crate::runtime::Mailbox;
 use crate::runtime::channels::RunOver;
@@ -35,6 +36,8 @@ pub(super) struct Blobs {
     pub(super) run_dir: PathBuf,
     /// The only files outside the run directory that workers may download, as values of `--pretrained`.
     pub(super) pretrained: Vec<String>,
+    /// The timeout for each chunk of an upload.
+    pub(super) chunk_timeout: Duration,
 }
 
 impl Blobs {
@@ -42,12 +45,12 @@ impl Blobs {
     /// file is written.
     pub(super) async fn receive(&self, mut chunks: Streaming<v1::Chunk>) -> Result<(), Status> {
         let permit = self.admission.upload().await?;
-        let first = within(REGISTER_TIMEOUT, "the header", chunks.message()).await?;
+        let first = within(self.chunk_timeout, "the header", chunks.message()).await?;
         let mut assembly = Assembly::begin(first).map_err(refused)?;
         validate::header(assembly.header())?;
         let worker = assembly.header().worker_id;
         self.admission.known(worker)?;
-        while let Some(chunk) = within(UPLOAD_STALL_LIMIT, "more data", chunks.message()).await? {
+        while let Some(chunk) = within(self.chunk_timeout, "more data", chunks.message()).await? {
             assembly.add(chunk).map_err(refused)?;
         }
         // Hashing a GiB takes seconds.
@@ -169,6 +172,7 @@ mod tests {
             mailbox,
             run_dir: "run".into(),
             pretrained: vec!["offered".to_owned()],
+            chunk_timeout: Duration::ZERO,
         };
         for (path, code) in [
             ("offered", Status::from(RunOver).code()),

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use common::keepalive::{NO_PING_TIMEOUT, PING_INTERVAL, sleep_while_running};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tonic::Status;
 use tonic::transport::Server;
@@ -27,7 +28,7 @@ pub(super) const MAX_SESSIONS: usize = 4096;
 pub(super) const MAX_UPLOADS: usize = 4;
 /// The maximum number of concurrent downloads, enough for all ranks of a multi-GPU machine.
 pub(super) const MAX_DOWNLOADS: usize = 16;
-/// The timeout between two chunks of an upload.
+/// The timeout for each chunk of an upload, unless `--grace` is longer.
 pub const UPLOAD_STALL_LIMIT: Duration = Duration::from_secs(30);
 
 /// The maximum number of concurrent RPCs per connection: the session, uploads and downloads.
@@ -56,29 +57,31 @@ pub(super) fn max_connections() -> usize {
     half.min(MAX_CONNECTIONS)
 }
 
-/// Returns a gRPC server builder with per-connection limits, and keepalives that close a dead connection
-/// within 5 s.
+/// Returns a gRPC server builder with per-connection limits, which pings a silent peer. See
+/// [`common::keepalive`] for the timeout.
 pub fn server() -> Server {
     Server::builder()
-        .http2_keepalive_interval(Some(Duration::from_secs(2)))
-        .http2_keepalive_timeout(Some(Duration::from_secs(3)))
+        .http2_keepalive_interval(Some(PING_INTERVAL))
+        .http2_keepalive_timeout(Some(NO_PING_TIMEOUT))
         .max_concurrent_streams(MAX_STREAMS)
         .http2_max_header_list_size(MAX_HEADER_BYTES)
         .http2_max_pending_accept_reset_streams(Some(MAX_RESETS))
         .http2_max_local_error_reset_streams(Some(MAX_RESETS))
 }
 
-/// Awaits `future`, or fails with `DEADLINE_EXCEEDED` after `limit`. `what` names the awaited message in the
-/// error.
+/// Awaits `future`, or fails with `DEADLINE_EXCEEDED` after `limit`, not counting pauses of this process.
+/// `what` names the awaited message in the error.
 pub(super) async fn within<T>(
     limit: Duration,
     what: &str,
     future: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    tokio::time::timeout(limit, future)
-        .await
-        .unwrap_or_else(|_| {
+    tokio::select! {
+        biased;
+        arrived = future => arrived,
+        () = sleep_while_running(limit) => {
             let message = format!("{what} did not arrive within {limit:?}");
             Err(Status::deadline_exceeded(message))
-        })
+        }
+    }
 }

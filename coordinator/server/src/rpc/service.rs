@@ -13,6 +13,7 @@ use super::admission::Admission;
 use super::blobs::{BlobStream, Blobs};
 use super::convert::MessageContext;
 use super::dataset::Dataset;
+use super::limits::UPLOAD_STALL_LIMIT;
 use super::session::{SessionStream, Sessions};
 use crate::runtime::Mailbox;
 
@@ -31,6 +32,7 @@ impl TrainerService {
     pub fn new(mailbox: Mailbox, wire: MessageContext, dataset: Dataset, run_dir: &Path) -> Self {
         let admission = Admission::default();
         let pretrained = wire.offered_weights().to_vec();
+        let chunk_timeout = UPLOAD_STALL_LIMIT.max(wire.grace);
         Self {
             sessions: Sessions {
                 admission: admission.clone(),
@@ -42,6 +44,7 @@ impl TrainerService {
                 mailbox,
                 run_dir: run_dir.to_owned(),
                 pretrained,
+                chunk_timeout,
             },
             admission,
             dataset: Arc::new(dataset),

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU32;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use coordinator_config::{Precision, RunConfig};
 use coordinator_core::Command;
@@ -22,6 +23,7 @@ pub struct MessageContext {
     settings: v1::Settings,
     run_id: String,
     pub(in crate::rpc) objective: Objective,
+    pub(in crate::rpc) grace: Duration,
 }
 
 impl MessageContext {
@@ -72,6 +74,7 @@ impl MessageContext {
             settings,
             run_id,
             objective: config.layout.objective(),
+            grace: config.grace,
         }
     }
 
@@ -109,6 +112,7 @@ pub fn message(
             settings: Some(wire.settings.clone()),
             run_id: wire.run_id.clone(),
             unix_seconds: unix_seconds(),
+            grace_seconds: wire.grace.as_secs() as u32,
         }),
         Command::Prepare {
             samples,

@@ -5,7 +5,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::keepalive::{self, KeepaliveStream, KeepaliveTimeout};
 use coordinator_config::exposure::CallPolicy;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{Semaphore, mpsc};
@@ -41,6 +43,7 @@ pub(in crate::rpc) struct Acceptor {
     pub(in crate::rpc) refusals: Arc<Refusals>,
     /// The permits for open connections, shared by all listeners.
     pub(in crate::rpc) open: Arc<Semaphore>,
+    pub(in crate::rpc) keepalive: KeepaliveTimeout,
 }
 
 impl Listener {
@@ -86,10 +89,12 @@ impl Acceptor {
             };
             let caller = Caller::new(remote, self.policy, pending);
             let (refusals, accept_queue) = (Arc::clone(&self.refusals), accept_queue.clone());
+            let keepalive = self.keepalive.clone();
             tokio::spawn(async move {
                 let deadline = Instant::now() + ADMISSION_TIMEOUT;
                 match tokio::time::timeout_at(deadline, handshake(stream)).await {
                     Ok(Ok(wire)) => {
+                        let wire = Box::new(KeepaliveStream::new(wire, keepalive));
                         let connection = Connection::new(wire, caller, refusals, deadline, open);
                         // Sending fails only if the server has shut down.
                         let _ = accept_queue.send(Ok(connection)).await;
@@ -105,6 +110,13 @@ impl Acceptor {
     }
 }
 
+fn configure(stream: &TcpStream) -> io::Result<()> {
+    // Disable Nagle's algorithm: step reports are small, and step grants wait for them.
+    stream.set_nodelay(true)?;
+    // The kernel of a paused worker still acknowledges pings. A host that does not is gone, whatever `--grace` is.
+    SockRef::from(stream).set_tcp_user_timeout(Some(keepalive::MIN_TIMEOUT))
+}
+
 async fn handshake(accepted: Accepted) -> Result<Box<dyn ByteStream>, (Reason, String)> {
     let (stream, reloader) = match accepted {
         Accepted::Tcp(stream, reloader) => (stream, reloader),
@@ -113,10 +125,7 @@ async fn handshake(accepted: Accepted) -> Result<Box<dyn ByteStream>, (Reason, S
             return Ok(Box::new(stream));
         }
     };
-    // Disable Nagle's algorithm: step reports are small, and step grants wait for them.
-    stream
-        .set_nodelay(true)
-        .map_err(|error| (Reason::Protocol, error.to_string()))?;
+    configure(&stream).map_err(|error| (Reason::Protocol, error.to_string()))?;
     let Some(reloader) = reloader else {
         return Ok(Box::new(stream));
     };
@@ -181,6 +190,7 @@ mod tests {
         let (accept_queue, mut accepted) = mpsc::channel(1);
         for listener in [tcp, unix] {
             let acceptor = Acceptor {
+                keepalive: KeepaliveTimeout::new(Duration::ZERO),
                 listener,
                 policy: CallPolicy::Allow,
                 refusals: Arc::default(),

@@ -56,7 +56,7 @@ pub const SMALL: &[&str] = &[
     "--layer-lr=uniform=1e-3",
     "--metrics-listen=127.0.0.1:0",
     "--metrics-linger=0",
-    // On a busy machine, the default may end a run before its last files are written.
+    // On a busy machine, the default may end an interrupted run before its last files are written.
     "--grace=120",
 ];
 

@@ -333,8 +333,8 @@ pub struct RunConfig {
         help_heading = FAULTS)]
     pub hold_timeout: Duration,
 
-    /// Grace period: seconds to wait for the final checkpoint after Ctrl-C or SIGTERM. It is also the minimum
-    /// wait for the best weights and the test results at the end of a run
+    /// Grace period: seconds to wait for the final checkpoint after Ctrl-C or SIGTERM. It is also how long a
+    /// paused worker or coordinator keeps its connection, and the least --stall-timeout after training
     #[arg(long, value_name = "SECONDS", default_value = "20", value_parser = seconds(1..=DAY),
         help_heading = FAULTS)]
     pub grace: Duration,

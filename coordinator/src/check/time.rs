@@ -106,7 +106,7 @@ pub(super) fn timeouts(config: &RunConfig) -> Vec<Timeout> {
         seconds: time.as_secs(),
         what,
     };
-    let limits = Limits::new(config.stall_timeout);
+    let limits = Limits::new(config.stall_timeout, config.grace);
     let mut chain = vec![one(
         "collective-timeout",
         config.collective_timeout,
@@ -118,7 +118,9 @@ pub(super) fn timeouts(config: &RunConfig) -> Vec<Timeout> {
             Work::Decoding => "a worker that makes no progress in decoding is replaced",
             Work::Rendezvous => "a rank that does not join its process group is replaced",
             Work::Step => "a rank that makes no progress in a step is replaced (stall-timeout)",
-            Work::Validation => "a rank that makes no progress in validation is replaced",
+            Work::Validation => {
+                "a rank that makes no progress in validation or testing is replaced"
+            }
             Work::Abort => "a rank that does not leave an aborted process group is replaced",
             Work::Upload => {
                 "a worker that does not upload a checkpoint or best weights is replaced"
@@ -146,7 +148,7 @@ pub(super) fn timeouts(config: &RunConfig) -> Vec<Timeout> {
         one(
             "grace",
             config.grace,
-            "a stopping run no longer waits for its last checkpoint",
+            "a silent worker is lost, and a stopping run no longer waits for its last checkpoint",
         ),
     ]);
     chain

@@ -26,8 +26,6 @@ pub enum WaitReason {
 /// The reason why a worker is not admitted to the run.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RefusalReason {
-    #[error("the run is ending")]
-    RunEnding,
     /// The run already has the maximum number of workers.
     #[error("the run already has {}, the maximum", count(*.limit, "worker"))]
     RunFull { limit: usize },

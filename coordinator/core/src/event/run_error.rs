@@ -54,7 +54,7 @@ pub enum RunError {
         "{groups} process groups in a row broke before they completed a step; last failure: {last}"
     )]
     GroupsFailing { groups: u32, last: Box<Loss> },
-    /// The best weights are lost: the workers that held them are gone, or did not upload them in time.
+    /// The best weights did not arrive within the grace period of an interrupt.
     #[error(
         "the best weights (epoch {epoch}) did not arrive within --grace {} s; continue with \
          --resume, and a longer --grace if the network is slow",
@@ -67,6 +67,13 @@ pub enum RunError {
          to train that epoch again"
     )]
     BestWeightsAbsent { epoch: u32 },
+    /// Training is complete, but no worker is left that can evaluate the test set.
+    #[error(
+        "the best weights are saved, but no worker could evaluate the test set; see the workers' logs, and \
+         continue with --resume{}",
+        last_failure(.last.as_deref())
+    )]
+    TestIncomplete { last: Option<Box<Loss>> },
     /// The run directory cannot be written. Holds the error message.
     #[error("{0}")]
     RunDirectory(String),
@@ -104,7 +111,9 @@ impl RunError {
     /// Returns the local rank of the worker process that caused the failure, if there is one.
     pub fn local_rank(&self) -> Option<u32> {
         match self {
-            Self::TooFewWorkers { last, .. } => last.as_ref()?.local_rank(),
+            Self::TooFewWorkers { last, .. } | Self::TestIncomplete { last } => {
+                last.as_ref()?.local_rank()
+            }
             Self::GroupsFailing { last, .. } => last.local_rank(),
             Self::ExitedEarly { local_rank, .. } => Some(*local_rank),
             Self::WorkerDefect { member, .. } => member.local_rank,
@@ -116,7 +125,9 @@ impl RunError {
     /// failure.
     pub fn tells_exit(&self) -> bool {
         match self {
-            Self::TooFewWorkers { last, .. } => last.as_ref().is_some_and(|last| last.tells_exit()),
+            Self::TooFewWorkers { last, .. } | Self::TestIncomplete { last } => {
+                last.as_ref().is_some_and(|last| last.tells_exit())
+            }
             Self::GroupsFailing { last, .. } => last.tells_exit(),
             Self::ExitedEarly { .. } => true,
             _ => false,
@@ -134,6 +145,7 @@ pub fn is_retryable(outcome: &Outcome) -> bool {
             RunError::TooFewWorkers { .. }
             | RunError::StartTimeout { .. }
             | RunError::GroupsFailing { .. }
+            | RunError::TestIncomplete { .. }
             | RunError::BestWeightsLost { .. }
             | RunError::BestWeightsAbsent { .. } => true,
             // A process that was killed may succeed next time. A process that exited on its own would do so

@@ -83,7 +83,7 @@ impl Run {
         match &mut self.phase {
             _ if breaks_generation => self.abort_generation(absent),
             Phase::Assembling(assembling) => assembling.absent += absent,
-            Phase::Finishing(_) => self.lost_while_finishing(worker),
+            Phase::Finishing(_) => self.lost_while_finishing(worker, member.local_rank.is_none()),
             _ => {}
         }
     }
@@ -148,7 +148,7 @@ impl Run {
         let holds = |member: &Member| member.is_assigned() || member.retained.is_some();
         let waits = holds(lost)
             && (self.awoke_lately() || self.members.find(holds).is_none())
-            && self.goes_on()
+            && self.needs_workers()
             && self.local_workers.pid(local_rank) == Some(lost.pid);
         if waits {
             let until = self.now + REJOIN_GRACE;

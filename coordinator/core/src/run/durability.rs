@@ -72,6 +72,22 @@ impl Run {
             *checkpoint = CheckpointLookup::NotYet;
         }
         self.checkpoints.store(position, self.normal(position));
+        self.time_remaining_uploads();
+    }
+
+    pub(super) fn on_best_stored(&mut self, epoch: u32) {
+        self.best_weights.store(epoch);
+        self.time_remaining_uploads();
+    }
+
+    /// Restarts the timeout of a worker that was asked for two files, because the arrival of the first has ended it.
+    fn time_remaining_uploads(&mut self) {
+        let (checkpoint, best) = (&self.checkpoints.awaited, &self.best_weights.awaited);
+        for worker in checkpoint.worker().into_iter().chain(best.worker()) {
+            if let Some(member) = self.members.get_mut(worker) {
+                member.uploading.get_or_insert(self.now);
+            }
+        }
     }
 
     /// Stops training after a checkpoint with non-finite weights, which can never give a finite loss again.

@@ -2,17 +2,17 @@
 //! predictions and the evaluation of the test set, and shuts the workers down.
 //!
 //! One worker makes the predictions. All ranks share the test set, and need no collectives for it. If a worker is
-//! lost, hangs or fails, the others take over its work. Each evaluated chunk renews its worker's deadline, so a large
-//! test set does not time out.
+//! lost, hangs or fails, the others take over its work, or else a worker that rejoins or replaces it. As in every phase,
+//! `stall` finds the workers that hang. Only an interrupt sets a deadline.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::Run;
 use super::parts::{Member, Stage, TestSet};
 use super::phase::{CheckpointLookup, Finishing, Pause, Phase};
-use super::{Now, Run, Work};
 use crate::event::{
-    Action, Activity, Command, Fact, Finish, Outcome, Position, RunError, SaveState,
+    Action, Command, DataError, Fact, Finish, Outcome, Position, RunError, SaveState,
     ShutdownReason, StopReason, ValidationSum, WorkerId,
 };
 use crate::shard::{Chunk, Shares, validation_chunks};
@@ -21,6 +21,17 @@ use crate::shard::{Chunk, Shares, validation_chunks};
 const SHOWN: usize = 16;
 
 impl Run {
+    pub(super) fn on_interrupt(&mut self) {
+        match &mut self.phase {
+            Phase::Finishing(finishing) => {
+                finishing
+                    .deadline
+                    .get_or_insert(self.now + self.recipe.grace);
+            }
+            _ => self.stop_early(StopReason::Interrupted),
+        }
+    }
+
     /// Stops training at the next step boundary that all ranks will reach.
     pub(super) fn stop_early(&mut self, reason: StopReason) {
         if self.goes_on() {
@@ -42,13 +53,11 @@ impl Run {
         let Some(reason) = self.conclude_search(reason) else {
             return;
         };
-        let limit = match reason {
-            StopReason::Interrupted => self.recipe.grace,
-            _ => self.upload_limit(),
-        };
+        let is_interrupted = self.pause == Some(Pause::Stop(StopReason::Interrupted));
         self.phase = Phase::Finishing(Finishing {
             reason,
-            until: self.now + limit,
+            deadline: is_interrupted.then(|| self.now + self.recipe.grace),
+            rejoin_by: self.now,
             settled: CheckpointLookup::NotYet,
             waits: None,
             prediction_worker: None,
@@ -72,13 +81,13 @@ impl Run {
         let Phase::Finishing(finishing) = &mut self.phase else {
             return;
         };
-        let (reason, until) = (finishing.reason, finishing.until);
+        let reason = finishing.reason;
         match finishing.settled {
             CheckpointLookup::NotYet if missing => {
                 finishing.settled = CheckpointLookup::Asked;
                 return self.out.push(Action::FindCheckpoint);
             }
-            CheckpointLookup::Found(_) if missing && reason == StopReason::Interrupted => {
+            CheckpointLookup::Found(_) if missing && finishing.deadline.is_some() => {
                 let epoch = self.best_epoch();
                 return self.fail(RunError::BestWeightsAbsent { epoch });
             }
@@ -97,29 +106,47 @@ impl Run {
         // A last checkpoint lets a finished run continue with more epochs or patience.
         if reason != StopReason::NonFiniteLoss && !self.checkpoints.given_up {
             self.ask_for_last_checkpoint();
-            // An interrupted run needs the checkpoint. A completed run also needs time for its predictions,
-            // so it stops waiting when half of the grace period is left.
-            let in_time = self.now + self.recipe.grace / 2 < until;
-            if self.checkpoints.awaited.is_any() && (in_time || reason == StopReason::Interrupted) {
+            if self.checkpoints.awaited.is_any() {
                 return;
             }
         }
-        if let Phase::Finishing(Finishing { waits: None, .. }) = self.phase {
-            self.send_finish();
-        }
+        self.hand_out();
         if let Phase::Finishing(finishing) = &self.phase
-            && finishing.waits.as_ref().is_some_and(BTreeSet::is_empty)
+            && finishing.waits.as_ref().is_some_and(BTreeMap::is_empty)
+            && !self.expects_a_tester(finishing)
         {
-            self.close_finished(Ok(reason), false);
+            self.close_finished(false);
         }
     }
 
-    fn close_finished(&mut self, outcome: Outcome, abort: bool) {
-        if let Phase::Finishing(finishing) = &self.phase
-            && let Some(test) = &finishing.test
-            && outcome.is_ok()
-            && !test.is_complete()
-        {
+    /// Returns whether a worker is on its way that can evaluate the rest of the test set.
+    fn expects_a_tester(&self, finishing: &Finishing) -> bool {
+        let is_starting = |member: &Member| member.stage < Stage::Ready;
+        let is_coming = self.vacant_local_ranks() > 0 || self.members.find(is_starting).is_some();
+        self.needs_workers() && (is_coming || self.now < finishing.rejoin_by)
+    }
+
+    /// Ends the run with what it has. It succeeds without predictions, but not without its best weights or its test
+    /// results.
+    fn close_finished(&mut self, abort: bool) {
+        let Phase::Finishing(finishing) = &self.phase else {
+            return;
+        };
+        let misses_test = finishing.lacks_test_results();
+        let outcome = if !self.best_is_stored() {
+            Err(RunError::BestWeightsLost {
+                epoch: self.best_epoch(),
+                grace: self.recipe.grace,
+            })
+        } else if !misses_test || !finishing.reason.is_complete() {
+            Ok(finishing.reason)
+        } else if finishing.deadline.is_some() {
+            Ok(StopReason::Interrupted)
+        } else {
+            let last = self.failures.last.clone().map(Box::new);
+            Err(RunError::TestIncomplete { last })
+        };
+        if misses_test && outcome.is_ok() {
             self.notify(Fact::TestMissed);
         }
         self.close(outcome, abort);
@@ -165,38 +192,30 @@ impl Run {
         }
     }
 
-    /// Sends `Finish` to all ranks, with the predictions and the test set.
-    fn send_finish(&mut self) {
-        let ranks = BTreeMap::from_iter(self.members.assigned_ids().map(|id| (id, Vec::new())));
-        if let Phase::Finishing(finishing) = &mut self.phase {
-            finishing.waits = Some(BTreeSet::new());
-            if let Some(test) = &finishing.test {
-                let samples = test.samples();
-                self.notify(Fact::Testing { samples });
-            }
-        }
-        self.hand_out(ranks);
-    }
-
-    /// Sends `Finish` to the workers in `requests`, and to those that get the work that no worker has: the
-    /// predictions, and chunks of the test set.
-    fn hand_out(&mut self, mut requests: BTreeMap<WorkerId, Vec<Chunk>>) {
-        let (first, deadline) = (self.prediction_worker(), self.now + self.chunk_limit());
-        let testers = self.members.assigned_ids().chain(first).collect();
+    /// Sends `Finish` to the workers that get the work that no worker has: the predictions, and chunks of the test
+    /// set. The first call sends it to all ranks.
+    fn hand_out(&mut self) {
+        let (first, testers) = (self.prediction_worker(), self.testers());
         let Phase::Finishing(finishing) = &mut self.phase else {
             return;
         };
+        let mut requests: BTreeMap<WorkerId, Vec<Chunk>> = BTreeMap::new();
+        if finishing.waits.is_none() {
+            requests.extend(self.members.assigned_ids().map(|rank| (rank, Vec::new())));
+            let samples = finishing.test.as_ref().map(TestSet::samples);
+            let testing = samples.map(|samples| Action::Notify(Fact::Testing { samples }));
+            self.out.extend(testing);
+        }
         let predicts = first.filter(|_| finishing.prediction_worker.is_none());
         if let Some(worker) = predicts {
             finishing.prediction_worker = predicts;
             requests.entry(worker).or_default();
         }
         if let Some(test) = &mut finishing.test {
-            requests.extend(test.distribute(&testers, deadline));
+            requests.extend(test.distribute(&testers));
         }
-        finishing.await_next_result(finishing.until);
         let waits = finishing.waits.get_or_insert_default();
-        waits.extend(requests.keys());
+        waits.extend(requests.keys().map(|worker| (*worker, self.now)));
         for (worker, test) in requests {
             let predict = (predicts == Some(worker)).then(|| self.to_predict());
             let finish = Finish {
@@ -238,40 +257,45 @@ impl Run {
         self.members.lowest_rank().or_else(holder)
     }
 
-    /// Returns the timeout for uploading the best weights. A linear probe can end before any upload was
-    /// measured, and the weights of its backbone may be large.
-    fn upload_limit(&self) -> Now {
-        let limit = if self.recipe.schedule.probes_first {
-            self.limits.of(Work::Upload)
-        } else {
-            self.limits.by_measure(Work::Upload)
+    /// Returns the workers that share the test set: the ranks that have not failed at it, or else one other worker.
+    fn testers(&self) -> BTreeSet<WorkerId> {
+        let Phase::Finishing(Finishing {
+            test: Some(test), ..
+        }) = &self.phase
+        else {
+            return BTreeSet::new();
         };
-        self.recipe.grace.max(limit)
-    }
-
-    /// Returns the timeout for one chunk of the test set. After a linear probe, validation reads the feature
-    /// cache, so its time says little about test images, which pass through the whole backbone.
-    fn chunk_limit(&self) -> Now {
-        let mut measured = self.limits.by_measure(Work::Validation);
-        if self.recipe.schedule.probes_first {
-            measured = measured.max(self.upload_limit());
+        let is_able = |worker: &WorkerId| !test.has_failed(*worker);
+        let mut testers = BTreeSet::from_iter(self.members.assigned_ids().filter(is_able));
+        if testers.is_empty() {
+            let ready = self.members.filter(|member| member.stage == Stage::Ready);
+            let mut others = self.prediction_worker().into_iter().chain(ready);
+            testers.extend(others.find(is_able));
         }
-        self.recipe.grace.max(measured)
+        testers
     }
 
     pub(super) fn on_tested(&mut self, worker: WorkerId, generation: u64, sum: ValidationSum) {
-        let (epoch, deadline) = (self.best_weights.stored(), self.now + self.chunk_limit());
+        let epoch = self.best_weights.stored();
         if generation == self.generation
             && let Phase::Finishing(finishing) = &mut self.phase
             && let Some(test) = &mut finishing.test
             && let Some(samples) = test.samples_of(worker, sum.chunk)
             && self.dataset.evaluator().accepts(samples, &sum)
         {
-            test.add(worker, sum, deadline);
-            let figures = test.figures(epoch, &self.dataset.evaluator());
-            finishing.await_next_result(deadline);
-            if let Some(figures) = figures {
-                self.notify(Fact::Tested(figures));
+            test.add(worker, sum);
+            finishing
+                .waits
+                .get_or_insert_default()
+                .insert(worker, self.now);
+            match test.figures(epoch, &self.dataset.evaluator()) {
+                Some(figures) => self.notify(Fact::Tested(figures)),
+                // A run that streams learns only now that all its test images are corrupt.
+                None if test.is_complete() => {
+                    self.report_decoded();
+                    self.fail(DataError::EmptyPart { part: "test" }.into());
+                }
+                None => {}
             }
         }
     }
@@ -289,84 +313,47 @@ impl Run {
             if !matches!(&finishing.test, Some(test) if test.awaits(worker)) {
                 waits.remove(&worker);
             }
-            self.hand_out(BTreeMap::new());
         }
     }
 
-    /// Whether `Finish` has been sent and the run is not waiting for this worker's answer.
+    /// Whether `Finish` has been sent, and the run needs nothing more from this worker.
     pub(super) fn has_finished(&self, worker: WorkerId) -> bool {
-        match &self.phase {
-            Phase::Finishing(finishing) => {
-                (finishing.waits.as_ref()).is_some_and(|waits| !waits.contains(&worker))
-            }
-            _ => false,
-        }
+        let Phase::Finishing(finishing) = &self.phase else {
+            return false;
+        };
+        let has_answered = finishing.waits.is_some() && finishing.awaited_since(worker).is_none();
+        has_answered && !self.needs_workers()
     }
 
-    pub(super) fn lost_while_finishing(&mut self, worker: WorkerId) {
-        if let Phase::Finishing(finishing) = &mut self.phase
-            && let Some(waits) = &mut finishing.waits
-            && waits.remove(&worker)
-        {
+    /// Takes back the work of a lost worker, for [`Self::hand_out`].
+    pub(super) fn lost_while_finishing(&mut self, worker: WorkerId, is_external: bool) {
+        let Phase::Finishing(finishing) = &mut self.phase else {
+            return;
+        };
+        if is_external {
+            finishing.rejoin_by = self.now + self.recipe.rejoin_timeout;
+        }
+        if finishing.awaited_since(worker).is_some() {
+            finishing.waits.get_or_insert_default().remove(&worker);
             finishing.prediction_worker.take_if(|id| *id == worker);
             if let Some(test) = &mut finishing.test {
                 test.release(worker);
             }
-            self.hand_out(BTreeMap::new());
         }
     }
 
-    pub(super) fn finish_in_time(&mut self) {
-        if let Phase::Finishing(Finishing { reason, until, .. }) = self.phase
-            && self.now >= until
-            && !self.hands_over()
+    /// Ends an interrupted run whose grace period is over.
+    pub(super) fn end_at_deadline(&mut self) {
+        if let Phase::Finishing(finishing) = &self.phase
+            && finishing
+                .deadline
+                .is_some_and(|deadline| self.now >= deadline)
         {
             if self.checkpoints.awaited.is_any() {
                 self.notify(Fact::CheckpointMissed);
             }
-            // The results are complete without predictions, but not without the best weights.
-            let outcome = if self.best_is_stored() {
-                Ok(reason)
-            } else {
-                Err(RunError::BestWeightsLost {
-                    epoch: self.best_epoch(),
-                    grace: self.recipe.grace,
-                })
-            };
-            self.close_finished(outcome, true);
+            self.close_finished(true);
         }
-    }
-
-    /// Evicts the worker that is holding up the end of a completed run, if another worker can take over its
-    /// task. Returns whether a worker was evicted.
-    fn hands_over(&mut self) -> bool {
-        let (upload_limit, chunk_limit) = (self.upload_limit(), self.chunk_limit());
-        let Phase::Finishing(finishing) = &mut self.phase else {
-            return false;
-        };
-        let best = self.history.best();
-        let (late, activity, limit) = if self.best_weights.are_stored(best) {
-            (finishing.tester(), Activity::Validation, chunk_limit)
-        } else {
-            let awaited = &self.best_weights.awaited;
-            let uploads = |(worker, member): &(WorkerId, &Member)| {
-                member.uploading.is_some() && awaited.is_from(*worker)
-            };
-            let late = self.members.iter().find(uploads).map(|(worker, _)| worker);
-            (late, Activity::Uploading, upload_limit)
-        };
-        let best = best.map(|best| best.epoch);
-        let able = |(worker, member): (WorkerId, &Member)| {
-            let has = activity == Activity::Validation || member.best == best;
-            has && member.stage == Stage::Ready && Some(worker) != late
-        };
-        let replaced = finishing.reason != StopReason::Interrupted && self.members.iter().any(able);
-        let Some(worker) = late.filter(|_| replaced) else {
-            return false;
-        };
-        finishing.until = self.now + limit;
-        self.evict_stalled(worker, activity, self.now.saturating_sub(limit));
-        true
     }
 
     fn best_epoch(&self) -> u32 {

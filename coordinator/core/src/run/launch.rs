@@ -7,9 +7,9 @@ use crate::event::{
 };
 
 impl Run {
-    /// Starts a process for every local rank that needs one, unless the run is ending.
+    /// Starts a process for every local rank that needs one, unless the run needs no more workers.
     pub(super) fn launch_missing(&mut self) {
-        if self.goes_on() {
+        if self.needs_workers() {
             let has_member = |local_rank| self.members.with_local_rank(local_rank).is_some();
             for local_rank in self.local_workers.start_missing(self.now, has_member) {
                 self.out.push(Action::Launch { local_rank });
@@ -23,7 +23,7 @@ impl Run {
             pid: member.pid,
             from_before: member.from_before,
         });
-        if self.goes_on() && self.local_workers.restart(local_rank, lost) {
+        if self.needs_workers() && self.local_workers.restart(local_rank, lost) {
             self.out.push(Action::Launch { local_rank });
         }
     }
@@ -32,6 +32,15 @@ impl Run {
     pub(super) fn goes_on(&self) -> bool {
         let ending = matches!(self.phase, Phase::Finishing(_) | Phase::Closed);
         !ending && !matches!(self.pause, Some(Pause::Stop(_)))
+    }
+
+    /// Returns whether a lost worker is worth replacing: the run continues, or it lacks its best weights or test
+    /// results and has the time to wait for them.
+    pub(super) fn needs_workers(&self) -> bool {
+        let Phase::Finishing(finishing) = &self.phase else {
+            return self.goes_on();
+        };
+        finishing.deadline.is_none() && (finishing.lacks_test_results() || !self.best_is_stored())
     }
 
     /// Returns the number of local ranks that have no member but may still get one.

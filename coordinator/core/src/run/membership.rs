@@ -57,9 +57,6 @@ impl Run {
     }
 
     fn admit(&self, member: &Member, former: Option<WorkerId>) -> Result<(), RefusalReason> {
-        if matches!(self.phase, Phase::Finishing(_) | Phase::Closed) {
-            return Err(RefusalReason::RunEnding);
-        }
         if former.is_some() {
             return Ok(());
         }
@@ -133,7 +130,12 @@ impl Run {
             member.retained = state.retained;
             member.best = state.best;
             member.scan = Some(scan);
-            if !prepared && !matches!(self.phase, Phase::Gathering) {
+            let decodes = match self.phase {
+                Phase::Gathering => false,
+                Phase::Finishing(_) => self.needs_workers(),
+                _ => true,
+            };
+            if !prepared && decodes {
                 self.order_decoding(worker, self.left_to_decode(worker));
             }
         }

@@ -58,7 +58,7 @@ use crate::balance::Balance;
 use crate::early_stopping::EarlyStoppingState;
 use crate::event::{
     Action, Command, Event, Fact, LossCause, Obstacle, Position, Report, RunError, ShutdownReason,
-    StopReason, WorkerId,
+    WorkerId,
 };
 use crate::schedule::{Decay, SWEEP_STEPS};
 use crate::search::SearchState;
@@ -134,7 +134,7 @@ impl Run {
             failures: Failures::default(),
             hosts: Hosts::new(recipe.quarantine),
             obstacles: BTreeSet::new(),
-            limits: Limits::new(recipe.stall_timeout),
+            limits: Limits::new(recipe.stall_timeout, recipe.grace),
             balance: Balance::new(recipe.balance),
             generation: 0,
             position: Position::start_of(1),
@@ -210,12 +210,12 @@ impl Run {
                 self.on_launch_failed(local_rank, error);
             }
             Event::Uploaded { worker } => self.on_uploaded(worker),
-            Event::BestStored { epoch } => self.best_weights.store(epoch),
+            Event::BestStored { epoch } => self.on_best_stored(epoch),
             Event::CheckpointStored { position } => self.on_checkpoint_stored(position),
             Event::CheckpointUnsound => self.on_checkpoint_unsound(),
             Event::CheckpointFound { position } => self.on_checkpoint_found(position),
             Event::StoreFailed { error } => self.fail(RunError::RunDirectory(error)),
-            Event::Interrupt => self.stop_early(StopReason::Interrupted),
+            Event::Interrupt => self.on_interrupt(),
             Event::Tick => self.on_tick(),
             Event::Awoke { stopped } => {
                 self.before += stopped;
@@ -269,7 +269,7 @@ impl Run {
         self.launch_missing();
         self.evict_unresponsive();
         self.find_stall();
-        self.finish_in_time();
+        self.end_at_deadline();
         self.start_in_time();
     }
 

@@ -1,6 +1,6 @@
 //! The phases of a run, and the state that belongs to each.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::Now;
 use super::parts::TestSet;
@@ -90,11 +90,15 @@ pub(super) struct Training {
 #[derive(Debug)]
 pub(super) struct Finishing {
     pub(super) reason: StopReason,
-    pub(super) until: Now,
+    /// The end of the grace period, if the run was interrupted. Otherwise it waits as long as its workers progress.
+    pub(super) deadline: Option<Now>,
+    /// The time until which a lost external worker is expected to rejoin or to be replaced.
+    pub(super) rejoin_by: Now,
     /// The checkpoint lookup that waits for pending writes after the best weights were found missing.
     pub(super) settled: CheckpointLookup,
-    /// The workers that were sent `Finish` and have not answered. `None` until `Finish` is sent.
-    pub(super) waits: Option<BTreeSet<WorkerId>>,
+    /// The workers that have yet to answer a `Finish`, each with the time of its latest request or result. `None`
+    /// until `Finish` is sent.
+    pub(super) waits: Option<BTreeMap<WorkerId, Now>>,
     /// The worker that was asked for the sample predictions.
     pub(super) prediction_worker: Option<WorkerId>,
     /// The test set, if it is to be evaluated.
@@ -102,16 +106,14 @@ pub(super) struct Finishing {
 }
 
 impl Finishing {
-    /// Returns the worker whose next result on the test set is due first, while chunks of it remain.
-    pub(super) fn tester(&self) -> Option<WorkerId> {
-        let (_, worker) = self.test.as_ref()?.next_deadline()?;
-        Some(worker)
+    /// Returns whether the run has a test set that is not yet fully evaluated.
+    pub(super) fn lacks_test_results(&self) -> bool {
+        self.test.as_ref().is_some_and(|test| !test.is_complete())
     }
 
-    /// Sets the deadline to that of the next result on the test set, or to `otherwise` if none is awaited.
-    pub(super) fn await_next_result(&mut self, otherwise: Now) {
-        let next = self.test.as_ref().and_then(TestSet::next_deadline);
-        self.until = next.map_or(otherwise, |(deadline, _)| deadline);
+    /// Returns the time since which the next answer of `worker` is awaited, if one is.
+    pub(super) fn awaited_since(&self, worker: WorkerId) -> Option<Now> {
+        self.waits.as_ref()?.get(&worker).copied()
     }
 }
 

@@ -70,7 +70,7 @@ pub struct Recipe {
     /// The minimum time without progress before a worker is replaced. See [`Limits`](super::Limits).
     pub stall_timeout: Duration,
     pub checkpoints: Cadence,
-    /// The grace period at the end of a run for the best weights, a final checkpoint and the predictions.
+    /// The time in which a run ends after an interrupt. It is also the minimum of all timeouts after training.
     pub grace: Duration,
     /// The global batch size: the number of samples in one step, over all ranks.
     pub global_batch: usize,

@@ -44,9 +44,7 @@ impl Run {
     pub(super) fn find_stall(&mut self) {
         self.restart_late();
         let late = |(worker, member): (WorkerId, &Member)| {
-            let uploads = self.checkpoints.awaited.is_from(worker)
-                || self.best_weights.awaited.is_from(worker);
-            let (activity, since) = awaited(member, uploads)?;
+            let (activity, since) = self.awaited(worker, member)?;
             let late = self.is_late(activity, since);
             late.then_some((worker, activity, since))
         };
@@ -59,15 +57,56 @@ impl Run {
         }
     }
 
-    /// Returns whether an activity that began at `since` has exceeded its timeout.
+    /// Returns the activity outside a process group that the run awaits from `member`, and the time of its latest
+    /// progress. A cancelled upload does not count.
+    fn awaited(&self, worker: WorkerId, member: &Member) -> Option<(Activity, Now)> {
+        if let Phase::Finishing(finishing) = &self.phase
+            && let Some(since) = finishing.awaited_since(worker)
+        {
+            let progressed = member.heartbeat.map_or(since, |(began, _)| began);
+            return Some((Activity::Validation, since.max(progressed)));
+        }
+        let uploads =
+            self.checkpoints.awaited.is_from(worker) || self.best_weights.awaited.is_from(worker);
+        if let Some(since) = member.uploading.filter(|_| uploads) {
+            return match (member.heartbeat, &self.phase) {
+                // The upload follows validation, which has its own timeout.
+                (Some((_, heartbeat)), Phase::Training(_))
+                    if heartbeat.activity == Activity::Validation =>
+                {
+                    None
+                }
+                _ => Some((Activity::Uploading, since)),
+            };
+        }
+        let (order, since) = match (member.stage, &member.decoding) {
+            (Stage::Joined, _) => (Activity::Starting, member.joined),
+            (Stage::Preparing, Some(decoding)) => (Activity::Preparing, decoding.reported),
+            _ => return None,
+        };
+        Some(match member.heartbeat {
+            // A reconnecting worker may still be busy with its previous activity.
+            Some((began, heartbeat)) if heartbeat.activity != Activity::Idle => {
+                (heartbeat.activity, since.max(began))
+            }
+            _ => (order, since),
+        })
+    }
+
+    /// Returns whether an activity that last progressed at `since` has exceeded its timeout.
     fn is_late(&self, activity: Activity, since: Now) -> bool {
-        self.now.saturating_sub(since) >= self.limits.of(Work::of(activity))
+        let limit = self.limits.of(Work::of(activity));
+        let limit = match self.phase {
+            Phase::Finishing(_) => limit.max(self.recipe.grace),
+            _ => limit,
+        };
+        self.now.saturating_sub(since) >= limit
     }
 
     /// Restarts the local workers whose processes are running but did not join in time.
     fn restart_late(&mut self) {
         for local_rank in 0..self.recipe.local_ranks {
-            if self.goes_on()
+            if self.needs_workers()
                 && self.members.with_local_rank(local_rank).is_none()
                 && let Some(started) = self.local_workers.started_at(local_rank)
                 && self.is_late(Activity::Starting, started)
@@ -130,7 +169,7 @@ impl Run {
     }
 
     /// Evicts a member that has been stuck in `activity` since the time `since`.
-    pub(super) fn evict_stalled(&mut self, worker: WorkerId, activity: Activity, since: Now) {
+    fn evict_stalled(&mut self, worker: WorkerId, activity: Activity, since: Now) {
         if let Some(member) = self.info(worker) {
             self.evict_by(StallReport {
                 member,
@@ -147,30 +186,6 @@ impl Run {
         self.notify(Fact::Stalled(report.clone()));
         self.evict(worker, LossCause::Stalled(Box::new(report)));
     }
-}
-
-/// Returns the activity outside a process group that the run awaits from `member`, and its start time. A
-/// cancelled upload does not count.
-fn awaited(member: &Member, uploads: bool) -> Option<(Activity, Now)> {
-    if let Some(since) = member.uploading.filter(|_| uploads) {
-        return match member.heartbeat {
-            // The upload follows validation, which has its own timeout.
-            Some((_, heartbeat)) if heartbeat.activity == Activity::Validation => None,
-            _ => Some((Activity::Uploading, since)),
-        };
-    }
-    let (order, since) = match (member.stage, &member.decoding) {
-        (Stage::Joined, _) => (Activity::Starting, member.joined),
-        (Stage::Preparing, Some(decoding)) => (Activity::Preparing, decoding.reported),
-        _ => return None,
-    };
-    Some(match member.heartbeat {
-        // A reconnecting worker may still be busy with its previous activity.
-        Some((began, heartbeat)) if heartbeat.activity != Activity::Idle => {
-            (heartbeat.activity, since.max(began))
-        }
-        _ => (order, since),
-    })
 }
 
 /// Returns the start time of the heartbeat's activity. An invalid duration counts as 0.

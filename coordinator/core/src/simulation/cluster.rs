@@ -65,6 +65,21 @@ pub(super) enum Blob {
     Predictions,
 }
 
+/// A suspension that a test schedules, in addition to the scenario's faults.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pause {
+    pub(super) target: Target,
+    /// The number of the event before which it begins.
+    pub(super) before: u64,
+    pub(super) milliseconds: u64,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Target {
+    Coordinator,
+    Workers,
+}
+
 pub(super) struct Cluster {
     pub(super) seed: u64,
     pub(super) verbose: bool,
@@ -79,8 +94,7 @@ pub(super) struct Cluster {
     pub(super) incarnations: u32,
     /// The items that arrived while the coordinator is suspended, or `None` if it is not suspended.
     pub(super) unread: Option<Vec<Item>>,
-    /// The number of the event before which the coordinator is suspended for a minute.
-    pub(super) stops_at: Option<u64>,
+    pub(super) pause: Option<Pause>,
     pub(super) disk: Disk,
     pub(super) jobs: Jobs,
     pub(super) processes: Vec<Process>,
@@ -93,6 +107,8 @@ pub(super) struct Cluster {
     /// Counts of the situations that the schedules are meant to cover.
     pub(super) tally: BTreeMap<&'static str, u64>,
     pub(super) outcome: Option<Outcome>,
+    /// The number of the event at which the current coordinator began to evaluate the test set.
+    pub(super) testing_at: Option<u64>,
     /// The test set metrics that the current coordinator has reported.
     pub(super) tested: Option<TestFigures>,
     /// The number of faults injected so far.
@@ -105,6 +121,10 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn new(seed: u64, quiet: bool, verbose: bool) -> Self {
+        Self::of(seed, Scenario::new(seed, quiet), verbose)
+    }
+
+    pub(super) fn of(seed: u64, scenario: Scenario, verbose: bool) -> Self {
         let mut cluster = Self {
             seed,
             verbose,
@@ -113,11 +133,11 @@ impl Cluster {
             queue: BTreeMap::new(),
             number: 0,
             events: 0,
-            scenario: Scenario::new(seed, quiet),
+            scenario,
             coordinator: None,
             incarnations: 0,
             unread: None,
-            stops_at: None,
+            pause: None,
             disk: Disk::default(),
             jobs: Jobs::default(),
             processes: Vec::new(),
@@ -128,6 +148,7 @@ impl Cluster {
             invariants: Invariants::default(),
             tally: BTreeMap::new(),
             outcome: None,
+            testing_at: None,
             tested: None,
             injected: 0,
             last_fault: 0,

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::cluster::{Cluster, Item};
+use super::cluster::{Cluster, Item, Pause, Target};
 use super::disk::Job;
 use super::process::Kind;
 use crate::budget::ValidatedEpoch;
-use crate::event::{Fact, StopReason, WorkerId};
+use crate::event::{Fact, RunError, StopReason, WorkerId};
 use crate::run::SplitPaths;
 use crate::{Action, Event, Run};
 
@@ -51,7 +51,7 @@ impl Cluster {
             epochs: self.disk.epochs.clone(),
             next_name: 0,
         });
-        self.tested = None;
+        (self.testing_at, self.tested) = (None, None);
         self.reset_invariants();
         self.log(|| "a coordinator starts".to_owned());
         self.after(0, Item::Tick(self.incarnations));
@@ -86,8 +86,9 @@ impl Cluster {
         }
     }
 
-    /// Suspends the coordinator for `stopped` milliseconds.
-    pub(super) fn stop_coordinator_for(&mut self, stopped: u64, breaks_sessions: bool) {
+    /// Suspends the coordinator for `stopped` milliseconds. The workers that it has started wait for it however long
+    /// that is.
+    pub(super) fn stop_coordinator_for(&mut self, stopped: u64) {
         let Some(incarnation) = self.incarnation().filter(|_| self.unread.is_none()) else {
             return;
         };
@@ -95,14 +96,27 @@ impl Cluster {
         self.count("coordinators that were stopped");
         self.unread = Some(Vec::new());
         self.after(stopped, Item::Awake(incarnation, stopped));
+        let silence = self.longest_silence();
         for sid in 0..self.sessions.len() {
             let session = &mut self.sessions[sid];
-            if breaks_sessions && session.incarnation == incarnation && !session.cut {
+            let times_out = stopped > silence && self.processes[session.pid].parent.is_none();
+            if times_out && session.incarnation == incarnation && !session.cut {
                 session.cut = true;
                 self.invariants.losses += 1;
-                let silent = 5_000 + self.between(0, 2_000);
+                let silent = silence + self.between(0, 2_000);
                 self.after(silent, Item::Broken(sid));
                 self.after(silent, Item::Lost(sid));
+            }
+        }
+    }
+
+    fn suspend(&mut self, pause: Pause) {
+        match pause.target {
+            Target::Coordinator => self.stop_coordinator_for(pause.milliseconds),
+            Target::Workers => {
+                for pid in 0..self.processes.len() {
+                    self.freeze(pid, self.now + pause.milliseconds);
+                }
             }
         }
     }
@@ -171,8 +185,9 @@ impl Cluster {
     /// four times, which makes faults more likely while something is happening.
     pub(super) fn inject_due(&mut self, event: &Event) {
         self.events += if *event == Event::Tick { 1 } else { 4 };
-        if self.stops_at.take_if(|at| *at <= self.events).is_some() {
-            self.stop_coordinator_for(60_000, false);
+        if let Some(pause) = self.pause.filter(|pause| pause.before <= self.events) {
+            self.pause = None;
+            self.suspend(pause);
         }
         let faults = &self.scenario.faults;
         let due = faults.partition_point(|at| *at <= self.events);
@@ -196,6 +211,9 @@ impl Cluster {
                     self.write(job);
                 }
                 self.check_end(&outcome);
+                if let Err(RunError::TestIncomplete { .. }) = outcome {
+                    self.count("tests missed");
+                }
                 self.count(outcome.as_ref().map_or("failed", |reason| reason.label()));
                 self.outcome = Some(outcome);
             }
@@ -231,7 +249,10 @@ impl Cluster {
                 self.count("tests");
                 self.tested = Some(figures.clone());
             }
-            Fact::TestMissed => self.count("tests missed"),
+            Fact::Testing { .. } => self.testing_at = Some(self.events),
+            Fact::Joined { .. } if self.testing_at.is_some() => {
+                self.count("workers that joined the test")
+            }
             Fact::Lost { .. } => self.count("workers lost"),
             Fact::Left { .. } => self.count("workers left"),
             Fact::Refused { .. } => self.count("workers refused"),

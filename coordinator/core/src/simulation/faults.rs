@@ -46,9 +46,8 @@ impl Cluster {
             23 => self.flip_bit(),
             24 => self.break_group(),
             _ => {
-                // Workers close a session that is silent for 5 s.
                 let stopped = self.between(1_000, 20_000);
-                self.stop_coordinator_for(stopped, stopped > 5_000);
+                self.stop_coordinator_for(stopped);
             }
         }
     }
@@ -117,8 +116,7 @@ impl Cluster {
         }
     }
 
-    /// Suspends a worker process, as SIGSTOP does. It sends nothing, so the coordinator soon treats it as
-    /// lost.
+    /// Suspends a worker process, as SIGSTOP does. It sends nothing, so its session may time out.
     fn stop_process(&mut self) {
         if let Some(pid) = self.pick(|p| p.frozen.is_none_or(|until| until < u64::MAX)) {
             let until = if self.one_in(3) {
@@ -126,17 +124,22 @@ impl Cluster {
             } else {
                 self.now + self.between(500, 20_000)
             };
-            self.log(|| format!("fault: process {pid} is stopped until {until}"));
-            self.invariants.losses += 1;
-            // Items deferred until the process continues must not be overtaken by later ones.
-            let until = until.max(self.processes[pid].frozen.unwrap_or(0));
-            self.processes[pid].frozen = Some(until);
-            if let Some(sid) = self.processes[pid].session
-                && until > self.now + 5_000
-            {
-                self.sessions[sid].cut = true;
-                self.after(5_000, Item::Lost(sid));
-            }
+            self.freeze(pid, until);
+        }
+    }
+
+    pub(super) fn freeze(&mut self, pid: usize, until: u64) {
+        self.log(|| format!("fault: process {pid} is stopped until {until}"));
+        self.invariants.losses += 1;
+        // Items deferred until the process continues must not be overtaken by later ones.
+        let until = until.max(self.processes[pid].frozen.unwrap_or(0));
+        self.processes[pid].frozen = Some(until);
+        let silence = self.longest_silence();
+        if let Some(sid) = self.processes[pid].session
+            && until > self.now + silence
+        {
+            self.sessions[sid].cut = true;
+            self.after(silence, Item::Lost(sid));
         }
     }
 

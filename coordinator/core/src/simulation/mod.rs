@@ -29,13 +29,15 @@ mod wire;
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::time::Duration;
 
-use cluster::Cluster;
+use cluster::{Cluster, Pause, Target};
+use scenario::Scenario;
 
 /// The default number of schedules, which every change must pass.
 const SCHEDULES: u64 = 10_000;
 /// The situations that the schedules must cover, since the invariants hold trivially without faults.
-const CONTAINED: [&str; 35] = [
+const CONTAINED: [&str; 36] = [
     "faults",
     "threads that hang in the scan",
     "threads that hang in decoding",
@@ -65,6 +67,7 @@ const CONTAINED: [&str; 35] = [
     "generations from a checkpoint",
     "tests",
     "tests missed",
+    "workers that joined the test",
     "patience",
     "max_epochs",
     "max_time",
@@ -127,21 +130,59 @@ fn undisturbed_schedules_end_as_they_should() {
     }
 }
 
-/// Suspending the coordinator for a minute causes no lost worker and no stall report.
-#[test]
-fn a_stopped_coordinator_loses_no_worker() {
-    let mut stopped = 0;
+/// Plays fault-free schedules with a pause of a minute: early, at a random event, and in the test phase if there is
+/// one. Each must complete without a resume. Returns the situations that occurred.
+fn play_with_pauses(target: Target, grace: u64, stall_timeout: u64) -> Tally {
+    let mut total = Tally::new();
     for seed in 0..300 {
-        let mut cluster = Cluster::new(seed, true, false);
-        cluster.stops_at = Some(20 + seed);
-        cluster.play();
-        let count = |what| cluster.tally.get(what).copied().unwrap_or_default();
-        stopped += count("coordinators that were stopped");
-        let lost = count("workers lost") + count("stalls reported");
-        assert_eq!(lost, 0, "seed {seed}");
+        let play = |before: Option<u64>| {
+            let mut scenario = Scenario::new(seed, true);
+            scenario.recipe.grace = Duration::from_secs(grace);
+            scenario.recipe.stall_timeout = Duration::from_secs(stall_timeout);
+            scenario.recipe.rejoin_timeout = Duration::from_secs(90);
+            scenario.recipe.quarantine = None;
+            let mut cluster = Cluster::of(seed, scenario, false);
+            cluster.pause = before.map(|before| Pause {
+                target,
+                before,
+                milliseconds: 60_000,
+            });
+            cluster.play();
+            cluster
+        };
+        let undisturbed = play(None);
+        let anywhere = undisturbed.events * (seed % 20 + 1) / 21;
+        let testing = undisturbed.testing_at.map(|event| event + 1);
+        for before in [20 + seed, anywhere].into_iter().chain(testing) {
+            let cluster = play(Some(before));
+            assert_eq!(cluster.incarnations, 1, "seed {seed}, event {before}");
+            *total.entry("pauses").or_default() += u64::from(cluster.pause.is_none());
+            for (what, times) in cluster.tally {
+                *total.entry(what).or_default() += times;
+            }
+        }
     }
-    // Some runs end before the coordinator would be suspended.
-    assert!(stopped > 250, "{stopped}");
+    assert!(total["pauses"] > 650 && total["tests"] > 300, "{total:?}");
+    total
+}
+
+#[test]
+fn a_pause_within_the_timeouts_loses_no_worker() {
+    // The coordinator's own pause does not count towards the stall timeout.
+    for (target, stall_timeout) in [(Target::Coordinator, 8), (Target::Workers, 120)] {
+        let total = play_with_pauses(target, 120, stall_timeout);
+        for what in ["workers lost", "stalls reported", "recoveries"] {
+            assert_eq!(total.get(what), None, "{target:?}: {what}");
+        }
+    }
+}
+
+#[test]
+fn a_pause_beyond_the_timeouts_loses_no_result() {
+    for target in [Target::Coordinator, Target::Workers] {
+        let total = play_with_pauses(target, 40, 30);
+        assert!(total["workers that joined the test"] > 10, "{total:?}");
+    }
 }
 
 /// Prints the schedule of `SIMULATION_SEED`, event by event.

@@ -36,6 +36,11 @@ impl Cluster {
         Some(&self.sessions[self.processes[pid].session?])
     }
 
+    /// Returns the milliseconds of silence after which either side closes a session: a ping is sent after 2 s.
+    pub(super) fn longest_silence(&self) -> u64 {
+        2_000 + self.scenario.recipe.grace.as_millis() as u64
+    }
+
     fn delay(&mut self) -> u64 {
         match self.between(0, 39) {
             0 => self.between(0, 2_000),
@@ -225,7 +230,7 @@ impl Cluster {
         }
         self.sessions[sid].cut = true;
         let process = &mut self.processes[pid];
-        (process.session, process.uploads, process.finished) = (None, 0, None);
+        (process.session, process.uploads, process.finished) = (None, 0, Vec::new());
         if process.kind == Kind::Rogue {
             return self.end_process(pid, false);
         }

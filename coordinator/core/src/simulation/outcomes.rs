@@ -26,7 +26,7 @@ impl Cluster {
         if let Ok(reason) = outcome {
             self.check_best();
             if *reason != StopReason::Interrupted {
-                self.check_test();
+                self.check_test(*reason);
             }
         }
     }
@@ -56,23 +56,31 @@ impl Cluster {
         self.check(over && open, "a run uses its time", what);
     }
 
-    /// Checks that a completed run has test set metrics, unless no worker is left that could compute them.
-    /// The grace period is longer than any simulated action that does not hang.
-    fn check_test(&self) {
+    /// Returns whether a member is left that could evaluate the test set.
+    fn has_a_tester(&self) -> bool {
+        (0..self.processes.len()).any(|pid| {
+            let process = &self.processes[pid];
+            let is_ready = self
+                .session_of(pid)
+                .is_some_and(|session| session.scanned && session.prepared);
+            let hangs = process.hung || process.frozen.is_some();
+            !hangs && self.is_member(pid) && is_ready
+        })
+    }
+
+    /// Checks that a completed run has test set metrics. One that has diverged may lack them if it has no worker
+    /// left, or was interrupted.
+    fn check_test(&self, reason: StopReason) {
         let (test, bad) = (&self.scenario.reference.split.test, &self.scenario.bad);
         let samples = test.iter().filter(|sample| !bad.contains(sample)).count() as u64;
         let Some((epoch, mark)) = self.disk.best.filter(|_| samples > 0) else {
             return;
         };
         let Some(figures) = &self.tested else {
-            let able = (0..self.processes.len()).any(|pid| {
-                let process = &self.processes[pid];
-                let session = self.session_of(pid);
-                let hangs = process.hung || process.frozen.is_some();
-                !hangs && self.is_member(pid) && session.is_some_and(|s| s.scanned && s.prepared)
-            });
+            let is_excused =
+                !reason.is_complete() && (self.invariants.interrupted || !self.has_a_tester());
             let invariant = "a completed run has the figures of its test";
-            return self.check(!able, invariant, (epoch, samples));
+            return self.check(is_excused, invariant, (epoch, samples));
         };
         let right = (figures.epoch, figures.samples) == (epoch, samples)
             && figures.loss == Reference::test_loss(mark);
@@ -147,6 +155,10 @@ impl Cluster {
     fn check_failure(&self, error: &RunError) {
         let invariants = &self.invariants;
         let recipe = &self.scenario.recipe;
+        let restartable = recipe.local_ranks > 0
+            && invariants.left == 0
+            && invariants.losses <= recipe.max_restarts
+            && !invariants.early_crash;
         let allowed = match error {
             RunError::TooFewWorkers { .. } => {
                 let there = (0..self.processes.len()).filter(|pid| {
@@ -161,15 +173,14 @@ impl Cluster {
                         && process.frozen.is_none_or(|until| until < self.now)
                 });
                 let enough = there.count() >= recipe.min_workers;
-                let restartable = recipe.local_ranks > 0
-                    && invariants.left == 0
-                    && invariants.losses <= recipe.max_restarts
-                    && !invariants.early_crash;
                 !enough
                     && !restartable
                     && (invariants.early_crash
                         || invariants.losses + invariants.left + invariants.extra_clients > 0)
                     || invariants.misconfigured
+            }
+            RunError::TestIncomplete { .. } => {
+                !self.has_a_tester() && !restartable || invariants.misconfigured
             }
             RunError::ExitedEarly { .. } => {
                 invariants.early_crash || invariants.losses + invariants.left > 0

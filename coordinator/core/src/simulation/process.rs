@@ -58,8 +58,8 @@ pub(super) struct Process {
     pub(super) task: Task,
     pub(super) doing: Doing,
     pub(super) uploads: u32,
-    /// A `Finished` report that is held back until the uploads have arrived.
-    pub(super) finished: Option<Report>,
+    /// The `Finished` reports that are held back until the uploads have arrived.
+    pub(super) finished: Vec<Report>,
     pub(super) since: u64,
     pub(super) place: (u64, Position),
     pub(super) token: u64,
@@ -142,7 +142,7 @@ impl Cluster {
             task: Task::Wait,
             doing: Doing::Idle,
             uploads: 0,
-            finished: None,
+            finished: Vec::new(),
             since: 0,
             place: (0, Position::start_of(0)),
             token: 0,

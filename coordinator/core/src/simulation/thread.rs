@@ -133,7 +133,7 @@ impl Cluster {
             Task::Upload(what) => self.save(pid, what),
             // `Finished` promises that every upload has arrived, so the session holds it back until then.
             Task::Report(report @ Report::Finished { .. }) if self.processes[pid].uploads > 0 => {
-                self.processes[pid].finished = Some(report);
+                self.processes[pid].finished.push(report);
             }
             Task::Report(report) => self.report(pid, report),
             _ => {}
@@ -154,7 +154,7 @@ impl Cluster {
         if self.processes[pid].uploads > 0 {
             return;
         }
-        if let Some(report) = self.processes[pid].finished.take() {
+        for report in std::mem::take(&mut self.processes[pid].finished) {
             self.report(pid, report);
         }
         if self.processes[pid].doing == Doing::Uploading {

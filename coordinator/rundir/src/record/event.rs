@@ -314,6 +314,7 @@ fn kind(error: &RunError) -> &'static str {
         RunError::BestWeightsLost { .. } | RunError::BestWeightsAbsent { .. } => {
             "best_weights_lost"
         }
+        RunError::TestIncomplete { .. } => "test_incomplete",
         RunError::RunDirectory(_) => "run_directory",
         RunError::WorkerDefect { .. } => "worker_defect",
         RunError::InconsistentEpoch { .. } => "inconsistent_epoch",

@@ -51,6 +51,7 @@ pub fn exit_status(
         RunError::TooFewWorkers { .. }
         | RunError::StartTimeout { .. }
         | RunError::GroupsFailing { .. }
+        | RunError::TestIncomplete { .. }
         | RunError::BestWeightsLost { .. } => ExitCode::WorkerLost,
     };
     let mut message = printable(&error.to_string());
@@ -180,6 +181,7 @@ mod tests {
             (Err(killed(ProcessStatus::Code(1))), false),
             (Err(RunError::BestWeightsAbsent { epoch: 2 }), true),
             (Err(RunError::BestWeightsLost { epoch: 2, grace }), true),
+            (Err(RunError::TestIncomplete { last: None }), true),
             (Err(RunError::Weights("no head".to_owned())), false),
             (Err(RunError::RunDirectory("no space".to_owned())), false),
         ] {

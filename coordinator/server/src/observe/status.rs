@@ -298,7 +298,7 @@ mod tests {
         let status = tell(group(2, &["host"]));
         assert_eq!(status.workers.len(), 2, "a spare waits on");
         let member = member(1, None);
-        let reason = RefusalReason::RunEnding;
+        let reason = RefusalReason::RunFull { limit: 2 };
         let status = tell(Fact::Refused { member, reason });
         assert_eq!(status.workers.len(), 1);
         let member = self::member(0, None);

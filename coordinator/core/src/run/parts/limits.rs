@@ -29,7 +29,7 @@ pub enum Work {
     /// The worker joins a process group, and receives the training state.
     Rendezvous,
     Step,
-    /// The worker evaluates one chunk of the validation set.
+    /// The worker evaluates one chunk of the validation or test set.
     Validation,
     /// The worker finishes its step, and leaves an aborted generation.
     Abort,
@@ -69,6 +69,7 @@ impl Work {
 #[derive(Debug)]
 pub struct Limits {
     stall_timeout: Now,
+    grace: Now,
     /// The moving average of each kind of work's duration in seconds, or 0 before the first measurement.
     means: [f64; Work::ALL.len()],
     /// The workers' estimate of the step time, used until a step has been measured.
@@ -80,9 +81,10 @@ pub struct Limits {
 pub type AllLimits = [(Work, Now); Work::ALL.len()];
 
 impl Limits {
-    pub fn new(stall_timeout: Now) -> Self {
+    pub fn new(stall_timeout: Now, grace: Now) -> Self {
         Self {
             stall_timeout,
+            grace,
             means: [0.0; Work::ALL.len()],
             first_step: Now::ZERO,
             reported: None,
@@ -110,7 +112,7 @@ impl Limits {
 
     /// Returns ten times the mean duration of `work`. Before any measurement, returns the workers' estimate
     /// for a step or an abort, and 0 for other work.
-    pub(crate) fn by_measure(&self, work: Work) -> Now {
+    fn by_measure(&self, work: Work) -> Now {
         let measured = match work {
             Work::Abort => Work::Step,
             other => other,
@@ -124,7 +126,8 @@ impl Limits {
     pub fn of(&self, work: Work) -> Now {
         let least = match work {
             Work::Start | Work::Upload => self.stall_timeout * UNREPORTED,
-            Work::Abort => ABORT_TIMEOUT,
+            // A pause that neither the keepalive nor the stall timeout would end must not end here.
+            Work::Abort => ABORT_TIMEOUT.max(self.grace.min(self.stall_timeout)),
             Work::Decoding | Work::Rendezvous | Work::Step | Work::Validation => self.stall_timeout,
         };
         least.max(self.by_measure(work))
@@ -162,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_limit_grows_with_what_was_measured_and_only_then() {
-        let mut limits = Limits::new(Now::from_secs(60));
+        let mut limits = Limits::new(Now::from_secs(60), Now::ZERO);
         let seconds = |limits: &Limits| limits.all().map(|(_, limit)| limit.as_secs());
         let at_first = [600, 60, 60, 60, 60, 15, 600];
         assert_eq!(seconds(&limits), at_first);
@@ -181,7 +184,7 @@ mod tests {
 
     #[test]
     fn the_first_step_may_take_what_a_slow_machine_needs() {
-        let mut limits = Limits::new(Now::from_secs(60));
+        let mut limits = Limits::new(Now::from_secs(60), Now::ZERO);
         let step = |limits: &mut Limits, expected| {
             limits.expect_step(Now::from_secs(expected));
             limits.of(Work::Step).as_secs()
@@ -193,14 +196,14 @@ mod tests {
         assert_eq!(limits.steps_ahead(), 2);
         limits.observe(Work::Step, 1.0);
         assert_eq!(limits.of(Work::Step).as_secs(), 60);
-        let mut limits = Limits::new(Now::from_secs(60));
+        let mut limits = Limits::new(Now::from_secs(60), Now::ZERO);
         assert_eq!(step(&mut limits, u64::MAX), 600);
     }
 
     #[test]
     fn work_for_half_a_second_is_granted_ahead() {
         let ahead = |seconds| {
-            let mut limits = Limits::new(Now::ZERO);
+            let mut limits = Limits::new(Now::ZERO, Now::ZERO);
             limits.observe(Work::Step, seconds);
             limits.steps_ahead()
         };

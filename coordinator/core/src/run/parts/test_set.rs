@@ -7,7 +7,6 @@ use scoring::Metric;
 
 use super::evaluator::Evaluator;
 use crate::event::{TestFigures, ValidationSum, WorkerId};
-use crate::run::Now;
 use crate::shard::Chunk;
 
 #[derive(Debug, Default)]
@@ -16,7 +15,7 @@ pub(crate) struct TestSet {
     /// The results, by chunk index.
     sums: BTreeMap<u32, ValidationSum>,
     shares: BTreeMap<WorkerId, Share>,
-    /// The workers that failed to evaluate their chunks of the test set. They are assigned no further chunks.
+    /// The workers that failed to evaluate their chunks of the test set.
     failed: BTreeSet<WorkerId>,
 }
 
@@ -25,8 +24,6 @@ pub(crate) struct TestSet {
 struct Share {
     /// The indices of the chunks that have no result yet.
     chunks: BTreeSet<u32>,
-    /// The time by which the next result has to arrive.
-    deadline: Now,
     /// The number of `Finish` messages with test chunks that the worker has not answered. It gets a further one
     /// each time that it is assigned the chunks of a worker that was lost or has failed.
     requests: u32,
@@ -45,19 +42,21 @@ impl TestSet {
     pub(crate) fn distribute(
         &mut self,
         workers: &BTreeSet<WorkerId>,
-        deadline: Now,
     ) -> BTreeMap<WorkerId, Vec<Chunk>> {
+        let assigned: usize = self.shares.values().map(|share| share.chunks.len()).sum();
+        if assigned + self.sums.len() == self.chunks.len() {
+            return BTreeMap::new();
+        }
         let shared = self.shares.values().flat_map(|share| &share.chunks);
         let taken: BTreeSet<&u32> = shared.chain(self.sums.keys()).collect();
         let open = self.chunks.iter().filter(|of| !taken.contains(&of.index));
         let mut requests: BTreeMap<WorkerId, Vec<Chunk>> = BTreeMap::new();
-        for (chunk, worker) in open.zip(workers.difference(&self.failed).cycle()) {
+        for (chunk, worker) in open.zip(workers.iter().cycle()) {
             requests.entry(*worker).or_default().push(chunk.clone());
         }
         for (worker, chunks) in &requests {
             let share = self.shares.entry(*worker).or_default();
             share.chunks.extend(chunks.iter().map(|chunk| chunk.index));
-            share.deadline = deadline;
             share.requests += 1;
         }
         requests
@@ -87,10 +86,8 @@ impl TestSet {
         self.shares.contains_key(&worker)
     }
 
-    /// Returns the earliest deadline for a result, and its worker.
-    pub(crate) fn next_deadline(&self) -> Option<(Now, WorkerId)> {
-        let busy = self.shares.iter().filter(|(_, of)| !of.chunks.is_empty());
-        busy.map(|(worker, share)| (share.deadline, *worker)).min()
+    pub(crate) fn has_failed(&self, worker: WorkerId) -> bool {
+        self.failed.contains(&worker)
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -108,13 +105,12 @@ impl TestSet {
         Some(&self.chunks.get(chunk as usize)?.samples)
     }
 
-    /// Records the result of one of the chunks of `worker`, and sets the `deadline` for its next.
-    pub(crate) fn add(&mut self, worker: WorkerId, sum: ValidationSum, deadline: Now) {
+    /// Records the result of one of the chunks of `worker`.
+    pub(crate) fn add(&mut self, worker: WorkerId, sum: ValidationSum) {
         let chunk = sum.chunk;
         self.sums.insert(chunk, sum);
         if let Some(share) = self.shares.get_mut(&worker) {
             share.chunks.remove(&chunk);
-            share.deadline = deadline;
         }
     }
 

@@ -10,8 +10,12 @@ use crate::run::{Cadence, Now};
 pub(crate) struct Awaited<T>(Option<(WorkerId, T)>);
 
 impl<T> Awaited<T> {
+    pub(crate) fn worker(&self) -> Option<WorkerId> {
+        self.0.as_ref().map(|(worker, _)| *worker)
+    }
+
     pub(crate) fn is_from(&self, worker: WorkerId) -> bool {
-        (self.0.as_ref()).is_some_and(|(from, _)| *from == worker)
+        self.worker() == Some(worker)
     }
 
     pub(crate) fn is_any(&self) -> bool {

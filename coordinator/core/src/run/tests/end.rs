@@ -1,7 +1,7 @@
 //! Tests of when a run ends, what it saves, and how it resumes.
 
 use super::*;
-use crate::event::{Finish, Report};
+use crate::event::{DataError, Finish, Report, ValidationSum};
 use crate::schedule::GroupLrs;
 
 fn stored(completed: u32) -> Event {
@@ -17,7 +17,7 @@ fn store_best(bench: &mut Bench) {
 }
 
 #[test]
-fn a_completed_run_keeps_a_checkpoint_of_its_end_if_that_leaves_time_for_predictions() {
+fn a_completed_run_keeps_a_checkpoint_of_its_end_however_slow_the_disk_is() {
     for slow in [false, true] {
         let mut recipe = recipe(1, 0);
         recipe.budget.epochs = 1;
@@ -26,10 +26,12 @@ fn a_completed_run_keeps_a_checkpoint_of_its_end_if_that_leaves_time_for_predict
         store_best(&mut bench);
         assert!(!bench.run.awaits_predictions(WorkerId(0)));
         if slow {
-            bench.tick_after(5);
-        } else {
-            bench.tell(stored(3));
+            bench.tell(Event::Uploaded {
+                worker: WorkerId(0),
+            });
+            assert_eq!(bench.tick_after(1_000), []);
         }
+        bench.tell(stored(3));
         assert!(bench.run.awaits_predictions(WorkerId(0)));
         assert_ends(&bench.finished(0, false), StopReason::MaxEpochs);
     }
@@ -166,8 +168,10 @@ fn a_run_that_is_interrupted_before_its_workers_are_back_is_resumed_again() {
 /// Resumes a run from `past` with all its workers. Returns it with the actions that follow the forming of its group.
 fn continued(recipe: Recipe, past: Resumed) -> (Bench, Vec<Action>) {
     let (position, workers) = (past.checkpoint, recipe.workers as u64);
+    let launched = recipe.local_ranks > 0;
     let mut bench = Bench::new(Run::resume(recipe, past));
-    bench.gather(workers);
+    (0..workers).for_each(|id| drop(bench.join(id, launched.then_some(id as u32))));
+    (0..workers).for_each(|id| drop(bench.read(id, &[])));
     bench.tell(Event::CheckpointFound { position });
     let formed = bench.form_group();
     (bench, formed)
@@ -275,7 +279,11 @@ fn a_test_has_the_time_that_it_takes_and_another_worker_goes_on_with_it() {
 
 /// Returns a run of three ranks that has just sent `Finish` for a test set of six chunks, with the actions of that.
 fn testing() -> (Bench, Vec<Action>) {
-    let (mut recipe, position) = (recipe(3, 0), Some(Position::start_of(2)));
+    testing_with(recipe(3, 0))
+}
+
+fn testing_with(mut recipe: Recipe) -> (Bench, Vec<Action>) {
+    let position = Some(Position::start_of(2));
     recipe.validation_chunk = 1;
     let mut past = resumed(&[0.5], Some(1), position);
     past.split.test = past.split.train.clone();
@@ -328,7 +336,7 @@ fn all_ranks_share_the_test_set_and_take_over_from_one_that_hangs() {
 }
 
 #[test]
-fn the_test_set_is_missed_only_after_every_rank_has_failed() {
+fn the_run_fails_once_every_rank_has_failed_at_the_test_set() {
     let (mut bench, _) = testing();
     assert_eq!(
         shares(&bench.finished(0, true)),
@@ -338,18 +346,127 @@ fn the_test_set_is_missed_only_after_every_rank_has_failed() {
     assert_eq!(shares(&bench.finished(1, true)), [(2, vec![0, 1, 4])]);
     bench.finished(2, true);
     bench.finished(2, true);
-    assert!(tells(&bench.finished(2, true), Fact::TestMissed));
+    let incomplete = RunError::TestIncomplete { last: None };
+    assert_eq!(outcome(&bench.finished(2, true)), Some(&Err(incomplete)));
+}
+
+/// Lets a worker report all six chunks of the test set, after which the run must succeed.
+#[track_caller]
+fn complete_the_test(bench: &mut Bench, id: u64) {
+    let told = Vec::from_iter((0..6).flat_map(|chunk| tested(bench, id, chunk)));
+    assert!(
+        matches!(told[..], [Action::Notify(Fact::Tested(_))]),
+        "{told:?}"
+    );
+    assert_ends(&bench.finished(id, true), StopReason::MaxEpochs);
 }
 
 #[test]
-fn a_linear_probe_waits_beyond_the_grace_for_its_large_weights() {
-    for probes_first in [true, false] {
-        let mut recipe = recipe(1, 0);
-        (recipe.schedule.probes_first, recipe.budget.epochs) = (probes_first, 1);
-        let grace = recipe.grace.as_secs();
-        let mut bench = Bench::training(recipe);
-        assert!(asks_for(&bench.epoch(1.0), SaveState::Best(1)));
-        let actions = bench.tick_after(grace + 1);
-        assert_eq!(outcome(&actions).is_none(), probes_first, "{actions:?}");
+fn a_test_chunk_may_take_any_time_while_its_worker_progresses() {
+    let (mut bench, _) = testing_with(recipe(1, 0));
+    for _ in 0..100 {
+        assert_eq!(bench.tick_after(9), []);
+        bench.beat(0, Position::start_of(2), Activity::Validation, 0.5);
     }
+    complete_the_test(&mut bench, 0);
+}
+
+#[test]
+fn a_tester_without_progress_gets_the_longer_of_the_stall_timeout_and_the_grace_period() {
+    for (stall_timeout, grace) in [(60, 20), (10, 60)] {
+        let (mut bench, _) = testing_with(Recipe {
+            stall_timeout: Duration::from_secs(stall_timeout),
+            grace: Duration::from_secs(grace),
+            ..recipe(1, 1)
+        });
+        assert_eq!(bench.tick_after(59), []);
+        bench.beat(0, Position::start_of(2), Activity::Validation, 59.0);
+        assert_eq!(launched(&bench.tick_after(1)), [0]);
+        bench.started(0, 107);
+        bench.join(7, Some(0));
+        assert_eq!(shares(&bench.read(7, &[])), [(7, vec![0, 1, 2, 3, 4, 5])]);
+        complete_the_test(&mut bench, 7);
+    }
+}
+
+#[test]
+fn a_worker_may_rejoin_the_test_phase_until_the_rejoin_timeout() {
+    for rejoins in [true, false] {
+        let (mut bench, _) = testing_with(recipe(1, 0));
+        assert_eq!(outcome(&bench.lose(0)), None);
+        assert_eq!(bench.tick_after(4), []);
+        if rejoins {
+            let mut scan = retaining(2);
+            scan.state.prepared = true;
+            assert_eq!(shares(&bench.join_with(1, None, scan)).len(), 1);
+            complete_the_test(&mut bench, 1);
+        } else {
+            let error = outcome(&bench.tick_after(1)).unwrap().clone().unwrap_err();
+            assert!(matches!(error, RunError::TestIncomplete { last: Some(_) }));
+        }
+    }
+}
+
+#[test]
+fn an_interrupt_in_the_test_phase_leaves_the_grace_period_to_complete_it() {
+    for completes in [true, false] {
+        let (mut bench, _) = testing_with(recipe(1, 0));
+        bench.tell(Event::Interrupt);
+        assert_eq!(bench.tick_after(9), []);
+        bench.beat(0, Position::start_of(2), Activity::Validation, 0.0);
+        if completes {
+            complete_the_test(&mut bench, 0);
+        } else {
+            assert_ends(&bench.tick_after(1), StopReason::Interrupted);
+        }
+    }
+}
+
+#[test]
+fn a_test_set_without_a_decodable_image_fails_the_run() {
+    let (mut bench, _) = testing_with(recipe(1, 0));
+    let mut told = Vec::new();
+    for chunk in 0..6 {
+        let sum = ValidationSum {
+            skipped: vec![0],
+            ..correct_chunk(chunk, 0, 1.0)
+        };
+        let generation = bench.run.generation;
+        told = bench.report(0, Report::Tested { generation, sum });
+    }
+    let empty = DataError::EmptyPart { part: "test" };
+    assert_eq!(outcome(&told), Some(&Err(empty.into())));
+}
+
+#[test]
+fn the_last_best_weights_have_the_timeout_of_any_upload() {
+    let mut recipe = recipe(1, 0);
+    recipe.budget.epochs = 1;
+    let mut bench = Bench::training(recipe);
+    assert!(asks_for(&bench.epoch(1.0), SaveState::Best(1)));
+    assert_eq!(bench.tick_after(99), []);
+    let late = bench.tick_after(1);
+    assert!(
+        matches!(late[0], Action::Notify(Fact::Stalled(_))),
+        "{late:?}"
+    );
+}
+
+#[test]
+fn the_arrival_of_one_file_does_not_end_the_timeout_of_the_next() {
+    let mut recipe = recipe(1, 0);
+    recipe.budget.epochs = 2;
+    let mut bench = Bench::training(recipe);
+    bench.epoch(0.5);
+    store_best(&mut bench);
+    assert!(asks_for(&bench.epoch(0.4), SaveState::Best(2)));
+    bench.tell(Event::Uploaded {
+        worker: WorkerId(0),
+    });
+    bench.tell(stored(3));
+    let late = bench.tick_after(100);
+    assert!(
+        matches!(late[0], Action::Notify(Fact::Stalled(_))),
+        "{late:?}"
+    );
 }

@@ -10,7 +10,7 @@ use crate::budget::{Budget, ValidatedEpoch};
 use crate::early_stopping::Rule;
 use crate::event::{
     Activity, Checksum, EpochReport, FailureKind, Heartbeat, ListedFile, Outcome, Phases,
-    Precision, Prepared, ProcessStatus, Report, SaveState, Scan, StepReport,
+    Precision, Prepared, ProcessStatus, Report, SaveState, Scan, StepReport, StopReason,
 };
 use crate::fixtures::{at, correct_chunk, data_file, listed_file};
 use crate::schedule::{GroupLrs, Schedule};

@@ -40,6 +40,7 @@ mod membership;
 mod orchestration;
 mod own_models;
 mod packaged;
+mod paused;
 mod predict;
 mod predict_tasks;
 mod preprocessing;

@@ -162,7 +162,13 @@ fn a_run_that_falls_back_to_its_probe_equals_one_that_trains_only_that_probe_des
     run.until("the final decision", |run| {
         run.events("recipe_chosen").len() == 2
     });
-    let resumed = folder.resume(run.kill(), &flags).finish().left_no_process();
+    let mut run = folder.resume(run.kill(), &flags);
+    run.until_said("metrics: ");
+    let stopped = run.interrupt();
+    let has_weights = stopped.path().join("best.safetensors").exists();
+    let warns = stopped.output.contains("the run has no weights");
+    assert_eq!(warns, !has_weights, "{}", stopped.output);
+    let resumed = folder.resume(stopped, &flags).finish().left_no_process();
     assert_eq!(findings(&resumed), findings(&undisturbed));
     baseline.assert_within(&resumed, EXACT);
 }

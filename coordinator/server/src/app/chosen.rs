@@ -1,9 +1,11 @@
 //! Reopens a run for training after `--model auto` or `--recipe auto` has chosen.
 
+use std::path::Path;
+
 use coordinator_config::{Given, Loaded, Sources};
 use coordinator_core::Run;
-use coordinator_core::search::Choice;
-use rundir::{CONFIG, FALLBACK, Journal, RunHistory, RunStore};
+use coordinator_core::search::{Choice, Reason};
+use rundir::{BEST_WEIGHTS, CONFIG, FALLBACK, Journal, RunHistory, RunStore, StoredRun};
 
 use crate::app::exit::Failure;
 use crate::app::open::{self, OpenedRun, Request, Resume};
@@ -46,6 +48,20 @@ pub(super) fn open(request: &mut Request, flags: Given) -> Result<OpenedRun, Fai
         history: Some(history),
         store,
     })
+}
+
+/// Returns a warning if the run has discarded its fine-tuning, and has ended before the probe that won was saved.
+pub(super) fn unsaved_fallback_warning(run_dir: &Path) -> Option<&'static str> {
+    if run_dir.join(BEST_WEIGHTS).exists() {
+        return None;
+    }
+    let decision = StoredRun::read(run_dir).ok()?.record.decision()?;
+    let fell_back =
+        decision.reason == Reason::FinishedModels && decision.choice.fine_tuning.is_none();
+    fell_back.then_some(
+        "warning: the run has no weights: it discarded the fine-tuned ones, which lost to the linear probe, and \
+         stopped before it had saved the probe; --resume trains it",
+    )
 }
 
 /// Resolves the run's stored settings and `flags` for `model`, and for the `choice` of `--recipe auto`.

@@ -202,6 +202,9 @@ impl Running {
             // A failure here only prevents reuse of the directory, which does not justify a second error.
             let _ = rundir::release_failed_run(observers.run_dir());
         }
+        if let Some(warning) = chosen::unsaved_fallback_warning(observers.run_dir()) {
+            observers.say(warning);
+        }
         observers.ended(&outcome, files(observers.run_dir()));
         let completed =
             flushed.is_ok() && outcome.as_ref().is_ok_and(|reason| reason.is_complete());

@@ -86,8 +86,12 @@ async fn appeared(path: &Path, polls: &mut Interval) {
 mod tests {
     use super::*;
 
+    /// Under `cargo test`, these tests share a process, and so would receive each other's signals.
+    static SIGNALS: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
     #[tokio::test]
     async fn the_file_asks_once() {
+        let _signals = SIGNALS.lock().await;
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("preempted");
         let mut requests = LeaveRequests::watch(Some(&path), false).unwrap();
@@ -104,6 +108,7 @@ mod tests {
     #[tokio::test]
     async fn a_second_sigterm_counts_only_later_and_never_below_a_launcher() {
         use rustix::process::{Signal, getpid, kill_process};
+        let _signals = SIGNALS.lock().await;
         let mut alone = LeaveRequests::watch(None, false).unwrap();
         let mut supervised = LeaveRequests::watch(None, true).unwrap();
         let terminate = || kill_process(getpid(), Signal::TERM).unwrap();

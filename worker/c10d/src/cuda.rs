@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use crate::environment::{has_gpus, hides_gpus};
 use crate::error::{Context, Error};
 use crate::ffi;
 use crate::store::c_string;
@@ -62,16 +63,22 @@ pub struct DeviceInfo {
 /// [`Error::OtherCuda`] if that library does not load with them.
 pub fn load() -> Result<Cuda, Error> {
     static LOADING: Mutex<()> = Mutex::new(());
+    // The driver library can be installed without a running driver, so check the device node. A process whose GPUs
+    // are hidden needs no CUDA libraries, and a package gives it none.
+    let sees_gpu = Path::new("/dev/nvidiactl").exists() && !hides_gpus();
     if let Ok(reason) = std::env::var(UNUSABLE_VARIABLE) {
-        return Ok(Cuda::Unusable { reason });
+        return Ok(if sees_gpu || has_gpus() {
+            Cuda::Unusable { reason }
+        } else {
+            Cuda::Absent { reason }
+        });
     }
     // The lock guards no data, so a panic under it leaves nothing inconsistent.
     let _lock = LOADING.lock().unwrap_or_else(PoisonError::into_inner);
     // SAFETY: dlopen of libtorch's own library, whose initialisers are libtorch's.
     if let Err(failure) = unsafe { ffi::c10d_cuda_load_libtorch() }.check() {
         let reason = failure.message;
-        // The driver library can be installed without a running driver, so check the device node.
-        return Ok(if Path::new("/dev/nvidiactl").exists() {
+        return Ok(if sees_gpu {
             Cuda::Unusable { reason }
         } else {
             Cuda::Absent { reason }

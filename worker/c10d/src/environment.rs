@@ -57,6 +57,11 @@ pub fn has_gpus() -> bool {
     std::env::var(VISIBLE).is_ok_and(|visible| gpus(&visible).next().is_some())
 }
 
+/// Returns whether `CUDA_VISIBLE_DEVICES` is set and names no GPU.
+pub(crate) fn hides_gpus() -> bool {
+    std::env::var_os(VISIBLE).is_some() && !has_gpus()
+}
+
 /// Returns the GPUs listed in a value of [`VISIBLE`]. The list ends at the first entry that is not a GPU: -1
 /// by convention, `NoDevFiles` from Slurm, or `void` from container runtimes.
 fn gpus(visible: &str) -> impl Iterator<Item = &str> {

@@ -189,6 +189,8 @@ fn read_other(data: &Path, layout: &Layout, classes: &[String]) -> Result<Manife
     let detected = Layout {
         task: layout.task,
         exclude: layout.exclude.clone(),
+        empty_cells: layout.empty_cells,
+        minus_one: layout.minus_one,
         ..Layout::default()
     };
     let as_the_run = Layout {
@@ -197,6 +199,14 @@ fn read_other(data: &Path, layout: &Layout, classes: &[String]) -> Result<Manife
         classes_from: layout.classes_from.filter(|_| !is_list(data)),
         ..detected.clone()
     };
+    if layout.presence_column.is_some()
+        && let Ok(manifest) = read(Layout {
+            presence_column: layout.presence_column.clone(),
+            ..as_the_run.clone()
+        })
+    {
+        return Ok(manifest);
+    }
     match as_the_run == detected {
         true => read(detected),
         false => read(as_the_run).or_else(|_| read(detected)),

@@ -164,7 +164,7 @@ pub(super) fn clean_classes(
     rows: &mut Vec<Row>,
     request: &Request,
 ) -> Result<Vec<String>, LineError> {
-    let mut notes = Vec::from_iter(labels::leave_out_unlabelled(rows));
+    let mut notes = Vec::from_iter(labels::leave_out_unlabelled(rows, request.is_verbatim()));
     if !request.as_before() {
         notes.extend(labels::merge_numbers(rows, request.is_verbatim()));
     }

@@ -190,7 +190,7 @@ pub(super) fn clean_classes(
     // The classes that the metadata names keep their spelling.
     let is_verbatim = request.is_verbatim() || !found.numbers.is_empty();
     let Found { rows, notes, .. } = found;
-    notes.extend(labels::leave_out_unlabelled(rows));
+    notes.extend(labels::leave_out_unlabelled(rows, is_verbatim));
     rows.retain(|row| !exclusion.drops_image(&row.path, &row.label));
     labels::single_labels(rows).map_err(|(_, what)| flawed(&source.data, (0, what)))?;
     if request.reads_containers_alike() {

@@ -32,10 +32,13 @@ pub(crate) fn single_labels(rows: &[Row]) -> Result<(), LineError> {
 }
 
 /// Removes the rows with an empty label, or with one such as -1 that only validation and test rows have. Returns
-/// a note about them.
-pub(crate) fn leave_out_unlabelled(rows: &mut Vec<Row>) -> Option<String> {
+/// a note about them. Unless the labels `are_verbatim`, a training row's `-1` also covers `-1.0`.
+pub(crate) fn leave_out_unlabelled(rows: &mut Vec<Row>, are_verbatim: bool) -> Option<String> {
     let trained = rows.iter().filter(|row| trains(row.part));
-    let trained: HashSet<&str> = trained.map(|row| row.label.as_str()).collect();
+    let mut trained: HashSet<&str> = trained.map(|row| row.label.as_str()).collect();
+    if !are_verbatim && trained.contains("-1") {
+        trained.insert("-1.0");
+    }
     let mut missing: HashSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
     missing.retain(|label| label.is_empty() || !trained.contains(label) && means_no_label(label));
     let missing: HashSet<String> = missing.into_iter().map(str::to_owned).collect();

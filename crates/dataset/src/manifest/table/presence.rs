@@ -142,12 +142,16 @@ pub(super) fn detect(
         }
         let is_per_label = differs_within_images(table, [path, label, at]);
         let says_so = |cell: &str| ["absent", "negative"].contains(&cell.to_lowercase().as_str());
-        if names_presence(table, at)
-            || is_per_label && (is_named(table, at, &LIKELY) || table.any(at, says_so))
+        let is_certain = names_presence(table, at);
+        let is_likely = is_per_label && (is_named(table, at, &LIKELY) || table.any(at, says_so));
+        // A column that follows from the label may be its id, or mark a class such as `empty`.
+        if is_certain && has_several
+            || (is_certain || is_likely) && differs_within_labels(table, label, at)
         {
             return (Some(presence), None);
         }
-        let is_suspect = is_named(table, at, &DOUBTFUL) || is_named(table, at, &LIKELY);
+        let is_suspect =
+            is_certain || is_named(table, at, &DOUBTFUL) || is_named(table, at, &LIKELY);
         if warning.is_none() && (is_per_label || is_suspect) {
             let name = table.shown(at);
             warning = Some(printable(&format!(
@@ -158,6 +162,13 @@ pub(super) fn detect(
         }
     }
     (None, warning)
+}
+
+/// Whether two rows with the same `label` differ in a column.
+fn differs_within_labels(table: &Table, label: usize, column: usize) -> bool {
+    let pairs = table.cells(label).zip(table.cells(column));
+    let labels: HashSet<&str> = table.cells(label).collect();
+    pairs.collect::<HashSet<_>>().len() > labels.len()
 }
 
 /// Whether a column describes the label of a row rather than its image.

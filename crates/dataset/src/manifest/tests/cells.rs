@@ -125,6 +125,9 @@ fn a_row_that_denies_its_label_is_a_negative() {
     assert_labels(&unclear, "--presence-column=flag", "a,b: 1,0 0,1 0,0");
     assert_labels(&rows("IsOccluded", ["1", "0"]), "", "a,b: 1,1 0,1 1,0");
     assert_labels("path,animal,present/@,a,1/@,a,0", "", "a: 1 0");
+    let with_ids = "path,label,target/@,a,0/0.jpg,b,1/@,a,0/@,b,1";
+    assert_labels(with_ids, "", "a,b: 1,1 1,0 0,1");
+    listed("path,label,present/@,a,0/@,b,1").assert_lists("l.csv", "0.jpg=a 1.jpg=b");
 
     let open = "path,label,confidence/@,a,/0.jpg,b,1/@,a,1/1.jpg,b,1/1.jpg,b,0/@,a,0";
     assert_labels(open, "", "a,b: NaN,1 1,NaN 0,0");

@@ -4,9 +4,10 @@ use std::collections::{HashMap, HashSet};
 
 use input::class_name;
 use input::text::excerpt;
-use settings::layout::{EmptyCells, Layout};
+use settings::layout::EmptyCells;
 
 use super::vectors;
+use crate::manifest::Request;
 use crate::manifest::table::marks::{Marks, Notation};
 use crate::manifest::table::printed::{self, Printed};
 
@@ -28,14 +29,14 @@ pub(super) struct Column<'a> {
 
 impl<'a> Column<'a> {
     /// Takes the number of `rows` that have each cell. If images `are_repeated` in several rows, a cell is more likely
-    /// one name. The `known` names are never split.
+    /// one name. The names that the `request` knows are never split.
     pub(super) fn of(
         rows: &HashMap<&'a str, usize>,
         are_repeated: bool,
-        known: &[String],
-        layout: &Layout,
+        request: &Request,
     ) -> Self {
-        let known: HashSet<&str> = known.iter().map(String::as_str).collect();
+        let layout = &request.source.layout;
+        let known: HashSet<&str> = request.known.iter().map(String::as_str).collect();
         let parsed = Vec::from_iter(rows.keys().map(|cell| (*cell, printed::parse(cell))));
         let is_filled = |value: &Printed| *value != Printed::List(Vec::new());
         let has_lists = (parsed.iter()).any(|(_, value)| value.as_ref().is_some_and(is_filled));
@@ -61,7 +62,10 @@ impl<'a> Column<'a> {
             _ => Marks::default(),
         });
         let marks = marks.fold(Marks::default(), Marks::union);
-        let usual = width.map_or(EmptyCells::Negative, |_| EmptyCells::Unknown);
+        let usual = match width.is_some() && !request.is_verbatim() {
+            true => EmptyCells::Unknown,
+            false => EmptyCells::Negative,
+        };
         Self {
             cells,
             delimiter,

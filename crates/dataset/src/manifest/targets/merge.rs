@@ -122,7 +122,7 @@ fn read_names(
         let former = by_path.insert(&row.path, &row.label);
         are_repeated |= former.is_some_and(|label| *label != row.label);
     }
-    let column = delimited::Column::of(&cells, are_repeated, request.known, &request.source.layout);
+    let column = delimited::Column::of(&cells, are_repeated, request);
     let labels: HashMap<&str, _> = cells
         .keys()
         .map(|cell| (*cell, column.read(cell)))

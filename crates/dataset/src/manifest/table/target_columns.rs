@@ -74,7 +74,8 @@ fn stem(table: &Table, at: usize) -> String {
         "first", "second", "third", "fourth", "fifth", "primary", "secondary", "tertiary", "main", "other",
     ];
     let mut words = words(&table.names[at]);
-    words.retain(|word| word.len() > 1 && !ORDINALS.contains(&word.as_str()));
+    // A single letter numbers a column, except in a count such as `n_labels`.
+    words.retain(|word| (word.len() > 1 || word == "n") && !ORDINALS.contains(&word.as_str()));
     words.join(" ")
 }
 

@@ -148,13 +148,13 @@ def test_a_data_set_of_relative_paths_trains_as_its_frame_does(photos, has_split
         ft.train(data, **TINY)
 
 
-def test_missing_files_raise_a_warning_and_whole_floats_are_integer_classes(photos):
+def test_missing_files_raise_a_warning_and_decimal_classes_stay(photos):
     paths = sorted(photos.glob("*/*"))
     frame = pd.DataFrame({"path": paths, "label": [float(COLOURS.index(path.parent.name)) for path in paths]})
     frame.assign(path=["lost.png", "gone.png", *paths[2:]]).to_csv("list.csv", index=False)
     with pytest.warns(UserWarning, match=r"skipped 2 of its images.*(lost|gone)\.png") as caught:
         run = ft.train("list.csv", verbose=False, **TINY)
     assert caught[0].filename == __file__
-    assert run.classes == ["0", "1", "2"]
+    assert run.classes == ["0.0", "1.0", "2.0"]
     with pytest.warns(UserWarning, match="trained on"):
         assert np.sum(run.evaluate(frame, part="all")["confusion"]) == 36

@@ -166,7 +166,8 @@ pub(super) fn clean_classes(
 ) -> Result<Vec<String>, LineError> {
     let mut notes = Vec::from_iter(labels::leave_out_unlabelled(rows, request.is_verbatim()));
     if !request.as_before() {
-        notes.extend(labels::merge_numbers(rows, request.is_verbatim()));
+        let had_gaps = !notes.is_empty();
+        notes.extend(labels::merge_numbers(rows, had_gaps, request.is_verbatim()));
     }
     notes.extend(leave_out_repeated(rows)?);
     Ok(notes)

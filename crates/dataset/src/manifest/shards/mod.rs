@@ -190,11 +190,13 @@ pub(super) fn clean_classes(
     // The classes that the metadata names keep their spelling.
     let is_verbatim = request.is_verbatim() || !found.numbers.is_empty();
     let Found { rows, notes, .. } = found;
-    notes.extend(labels::leave_out_unlabelled(rows, is_verbatim));
+    let unlabelled = labels::leave_out_unlabelled(rows, is_verbatim);
+    let had_gaps = unlabelled.is_some();
+    notes.extend(unlabelled);
     rows.retain(|row| !exclusion.drops_image(&row.path, &row.label));
     labels::single_labels(rows).map_err(|(_, what)| flawed(&source.data, (0, what)))?;
     if request.reads_containers_alike() {
-        notes.extend(labels::merge_numbers(rows, is_verbatim));
+        notes.extend(labels::merge_numbers(rows, had_gaps, is_verbatim));
     }
     notes.extend(labels::clean_groups(rows));
     let classes = classes(&source.data, request.purpose, found)?;

@@ -55,14 +55,20 @@ pub(crate) fn leave_out_unlabelled(rows: &mut Vec<Row>, are_verbatim: bool) -> O
     )))
 }
 
-/// Replaces a label such as `1.0` by `1`, because pandas writes it for a column of integers with gaps. Beside labels
-/// such as `1.5`, and if the labels `are_verbatim`, that happens only if both occur. Returns a note about such pairs.
-pub(crate) fn merge_numbers(rows: &mut [Row], are_verbatim: bool) -> Option<String> {
+/// Replaces a label such as `1.0` by `1`, because pandas writes it for a column of integers with gaps. That happens
+/// only if both occur in three cases: beside labels such as `1.5`, in a column of floats unless it `had_gaps`, and if
+/// the labels `are_verbatim`. Returns a note about such pairs.
+pub(crate) fn merge_numbers(
+    rows: &mut [Row],
+    had_gaps: bool,
+    are_verbatim: bool,
+) -> Option<String> {
     let labels: BTreeSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
     let is_integer = |label: &&str| {
         whole_number(label).is_some() || label.parse::<i64>().is_ok() || means_no_label(label)
     };
-    let renames_all = !are_verbatim && labels.iter().all(is_integer);
+    let are_floats = !had_gaps && labels.iter().all(|label| label.ends_with(".0"));
+    let renames_all = !are_verbatim && !are_floats && labels.iter().all(is_integer);
     let whole = |label: &&str| {
         let whole = whole_number(label)?;
         (renames_all || labels.contains(whole.as_str())).then(|| ((*label).to_owned(), whole))

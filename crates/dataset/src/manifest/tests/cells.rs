@@ -243,7 +243,8 @@ fn a_whole_number_is_one_class_however_it_is_written() {
     }
     listed("path,label/@,1.0/@,1.5").assert_lists("l.csv", "0.jpg=1.0 1.jpg=1.5");
     listed("path,label/@,[x]/@,[]").assert_lists("l.csv", "1.jpg=[] 0.jpg=[x]");
-    listed("path,label/@,0.0/@,1.0/@,2.0").assert_lists("l.csv --exclude=2", "0.jpg=0 1.jpg=1");
+    listed("path,label/@,0.0/@,1.0").assert_lists("l.csv", "0.jpg=0.0 1.jpg=1.0");
+    listed("path,label/@,0.0/@,1.0/@,2.0/@,").assert_lists("l.csv --exclude=2", "0.jpg=0 1.jpg=1");
 
     let dir = tree("0.jpg 1.jpg f/0/a.jpg f/1/b.jpg")
         .with("floats.csv", "path,label\n0.jpg,0.0\n1.jpg,1.0")
@@ -261,7 +262,7 @@ fn a_whole_number_is_one_class_however_it_is_written() {
 
 #[test]
 fn a_stored_run_resumes_with_the_reading_that_it_started_with() {
-    let dir = listed("path,label/@,0.0/@,1.0");
+    let dir = listed("path,label/@,0.0/@,1.0/@,");
     let mut stored = dir.data("l.csv").manifest();
     stored.classes = ["0.0", "1.0"].map(str::to_owned).to_vec();
     let resumed = dir.data("l.csv").read_known(&stored.fingerprint());

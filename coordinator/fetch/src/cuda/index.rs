@@ -33,6 +33,12 @@ impl Index {
             );
         };
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        // Messages show the path, which would hold the rest of the password.
+        if authority.contains(':') && !authority.contains('@') && path.contains('@') {
+            bail!(
+                "the password of the package index in {origin} contains a slash; write it as %2F"
+            );
+        }
         let (credentials, host) = match authority.rsplit_once('@') {
             Some((user, host)) => (basic(user), host),
             None => (None, authority),

@@ -67,6 +67,17 @@ asan: setup ## Run the tests of the CPU kernels under AddressSanitizer
 	CXXFLAGS="-fsanitize=address -g1" RUSTFLAGS="-C link-arg=-Wl,--as-needed -C link-arg=-lasan" \
 	    cargo test --release --locked --target-dir $(TARGET)/asan -p kernels --test it
 
+# The corpus starts with the architecture of a small model, and grows from run to run.
+FUZZ := $(abspath $(TARGET))/fuzz
+
+.PHONY: fuzz
+fuzz: ## Fuzz the reader of model files with cargo-fuzz (MINUTES=10)
+	mkdir -p $(FUZZ)/corpus
+	PYTHONPATH=python python3 -B -c 'import sys, finetune_rs.models as m; print(m.metadata(sys.argv[1])["architecture"])' \
+	    benchmarks/own-models/residual.safetensors > $(FUZZ)/corpus/residual.json
+	cargo fuzz run --sanitizer none --fuzz-dir crates/models/fuzz --target-dir $(FUZZ) graph $(FUZZ)/corpus -- \
+	    -max_total_time=$$((60 * $(or $(MINUTES),10))) -print_final_stats=1
+
 # PART=N: one part; DRY=1: over the fake GPU; `$(CHECK)/bin/gpu-check --help` lists the others.
 CHECK := $(TARGET)/gpu-check
 

@@ -259,6 +259,7 @@ impl Download<'_> {
         } else {
             url.to_owned()
         };
+        let mut token = self.source.token.as_ref().filter(|_| !variant.anonymous);
         for redirects in 0..=MAX_REDIRECTS {
             let variable = self.client.proxies.choose(&address);
             let proxy = variable.map(|variable| {
@@ -279,8 +280,8 @@ impl Download<'_> {
             if start > 0 {
                 request = request.header(header::RANGE, format!("bytes={start}-"));
             }
-            let token = self.source.token.as_ref();
-            let token = token.filter(|_| redirects == 0 && !variant.anonymous);
+            // Once a redirect has left the origin, the token stays behind.
+            token = token.filter(|_| headers::is_same_origin(url, &address));
             if let Some(token) = token {
                 request = request.header(header::AUTHORIZATION, token);
             }

@@ -22,6 +22,18 @@ pub(super) fn location(url: &str, headers: &HeaderMap) -> Option<String> {
     })
 }
 
+/// Returns whether two URLs have the same scheme, host and port.
+pub(super) fn is_same_origin(one: &str, other: &str) -> bool {
+    let origin = |url: &str| {
+        let url: Uri = url.parse().ok()?;
+        let scheme = url.scheme_str()?.to_lowercase();
+        let usual_port = if scheme == "https" { 443 } else { 80 };
+        let port = url.port_u16().unwrap_or(usual_port);
+        Some((scheme, url.host()?.to_lowercase(), port))
+    };
+    origin(one).is_some_and(|own| Some(own) == origin(other))
+}
+
 /// Returns the wait that `Retry-After` names, or else the Hub's `RateLimit: "resolvers";r=0;t=SECONDS`, in
 /// which `r` counts the remaining requests. It adds a second, because servers round down.
 pub(super) fn requested_wait(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
@@ -78,6 +90,19 @@ mod tests {
         ] {
             let wait = requested_wait(&headers(name, value), SystemTime::UNIX_EPOCH);
             assert_eq!(wait, seconds.map(Duration::from_secs), "{value}");
+        }
+    }
+
+    #[test]
+    fn an_origin_is_a_scheme_a_host_and_a_port() {
+        for (url, expected) in [
+            ("https://HUB:443/b", true),
+            ("http://hub:443/a", false),
+            ("https://hub:8/a", false),
+            ("https://cdn.hub/a", false),
+            ("https://hub@cdn/a", false),
+        ] {
+            assert_eq!(is_same_origin("https://hub/a", url), expected, "{url}");
         }
     }
 }

@@ -159,7 +159,9 @@ fn obtain_exactly(source: &Source, place: &Path, client: &Client) -> Result<Path
         say(format!("{name} is copied from {}", cached.display()));
     } else if source.offline {
         let url = &source.url;
-        bail!("HF_HUB_OFFLINE forbids downloading {url}; unset it, or copy that file to {name}");
+        bail!(
+            "HF_HUB_OFFLINE or TRANSFORMERS_OFFLINE forbids downloading {url}; unset it, or copy that file to {name}"
+        );
     } else {
         download::download(source, &file, client)?;
         let (checksum, licence) = (&source.checksum, source.licence);

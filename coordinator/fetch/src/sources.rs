@@ -75,7 +75,10 @@ impl Hub {
         Self {
             endpoint: endpoint.trim_end_matches('/').to_owned(),
             token: token.as_deref().and_then(bearer),
-            offline: is_on("HF_HUB_OFFLINE"),
+            offline: match variable("HF_HUB_OFFLINE") {
+                Some(_) => is_on("HF_HUB_OFFLINE"),
+                None => is_on("TRANSFORMERS_OFFLINE"),
+            },
         }
     }
 }
@@ -167,9 +170,9 @@ pub(super) struct Source {
     pub(super) url: String,
     /// A second URL on the same host, tried if `url` does not serve the expected file.
     pub(super) other: Option<String>,
-    /// The `Authorization` header for `url` and `other`, and not for the targets of their redirects.
+    /// The `Authorization` header for `url` and `other`, and for their redirects within the same origin.
     pub(super) token: Option<HeaderValue>,
-    /// Whether `HF_HUB_OFFLINE` forbids the download.
+    /// Whether `HF_HUB_OFFLINE` or `TRANSFORMERS_OFFLINE` forbids the download.
     pub(super) offline: bool,
     /// The paths at which other programs may have stored this file.
     pub(super) cached: Vec<PathBuf>,

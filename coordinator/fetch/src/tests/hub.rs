@@ -26,7 +26,7 @@ fn from_hub(hub: &Server, set: &[(&str, &str)]) -> Source {
 }
 
 #[test]
-fn the_token_goes_to_the_endpoint_and_across_no_redirect() {
+fn the_token_follows_redirects_only_within_the_endpoint() {
     let cdn = serving();
     let elsewhere = format!("302 Found\r\nlocation: {}", cdn.url);
     let hub = Server::start(move |_, n| match n {
@@ -37,10 +37,10 @@ fn the_token_goes_to_the_endpoint_and_across_no_redirect() {
     let first = hub.head(0);
     let path = "get /file/timm/resnet18.tv_in1k/resolve/main/model.safetensors ";
     assert!(first.starts_with(path), "{first}");
-    assert!(first.contains(AUTHORIZED), "{first}");
-    for redirected in [hub.head(1), cdn.head(0)] {
-        assert!(!redirected.contains("authorization"), "{redirected}");
+    for request in [first, hub.head(1)] {
+        assert!(request.contains(AUTHORIZED), "{request}");
     }
+    assert!(!cdn.head(0).contains("authorization"));
 }
 
 #[test]
@@ -102,8 +102,15 @@ fn offline_mode_asks_only_a_url_that_the_user_gives() {
         let line = fetch(&source, &client()).unwrap_err();
         assert!(line.contains("HF_HUB_OFFLINE"), "{line}");
     }
+    let older = ("TRANSFORMERS_OFFLINE", "1");
+    let line = fetch(&from_hub(&hub, &[older]), &client()).unwrap_err();
+    assert!(line.contains("TRANSFORMERS_OFFLINE"), "{line}");
     assert!(hub.starts().is_empty());
-    fetch(&from_hub(&hub, &[("HF_HUB_OFFLINE", "0")]), &client()).unwrap();
+    fetch(
+        &from_hub(&hub, &[("HF_HUB_OFFLINE", "0"), older]),
+        &client(),
+    )
+    .unwrap();
     let set = [
         ("HF_HUB_OFFLINE", "1"),
         ("FINETUNE_FETCH_WEIGHTS_URL", &hub.url),

@@ -51,6 +51,9 @@ impl FakeGpu {
             std::os::unix::fs::symlink(&gpu, libraries.path().join(name)).expect("a link");
         }
         std::fs::copy(&gpu, libraries.path().join(BUILTINS)).expect("a copy");
+        // This hides the machine's own `nvidia-smi`, which does not know the fake GPUs.
+        std::os::unix::fs::symlink("/bin/false", libraries.path().join("nvidia-smi"))
+            .expect("a link");
         let runtime = libraries.path().join(LIBRARIES[0]);
         Some(Self::with(runtime.into(), Some(libraries)))
     }
@@ -162,13 +165,15 @@ impl FakeGpu {
         let Some(libraries) = &self.libraries else {
             return;
         };
-        let mut path = OsString::from(libraries.path());
-        if let Some(further) = std::env::var_os("LD_LIBRARY_PATH") {
-            path.push(":");
-            path.push(further);
+        for variable in ["LD_LIBRARY_PATH", "PATH"] {
+            let mut path = OsString::from(libraries.path());
+            if let Some(further) = std::env::var_os(variable) {
+                path.push(":");
+                path.push(further);
+            }
+            command.env(variable, path);
         }
         command
-            .env("LD_LIBRARY_PATH", path)
             // `--head soft` factorizes a matrix with a row for each of the 128 features of `--model tiny`, and
             // one for the bias.
             .env("FAKEGPU_IDENTITY_ROWS", "129")

@@ -11,14 +11,19 @@ pub const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
 /// The NVIDIA driver's directory, which has one subdirectory per GPU of the machine.
 const DRIVER: &str = "/proc/driver/nvidia/gpus";
 
-/// Returns the GPUs that this process may use, as entries for [`VISIBLE`]: those in that variable or, if it
-/// is unset, those that the driver reports.
+/// Returns the GPUs that this process may use, as entries for [`VISIBLE`]: those in that variable that exist
+/// or, if it is unset, all that the driver reports.
 pub fn detect() -> Vec<String> {
     if let Ok(visible) = std::env::var(VISIBLE) {
-        return from_visible(&visible);
+        let names = from_visible(&visible);
+        let listed = (!names.is_empty()).then(list_by_nvidia_smi).flatten();
+        return match listed {
+            Some(gpus) => usable(names, &gpus),
+            None => names,
+        };
     }
     let in_files = || count_accessible(Path::new(DRIVER), Path::new("/dev"));
-    let count = count_by_nvidia_smi().unwrap_or_else(in_files);
+    let count = list_by_nvidia_smi().map_or_else(in_files, |gpus| gpus.len());
     (0..count).map(|index| index.to_string()).collect()
 }
 
@@ -30,6 +35,35 @@ fn from_visible(list: &str) -> Vec<String> {
     };
     let names = list.split(',').map(str::trim).take_while(is_gpu);
     names.map(str::to_owned).collect()
+}
+
+/// The UUIDs of a GPU and of its MIG slices.
+type Uuids = Vec<String>;
+
+/// Keeps the `names` before the first one that is none of the `gpus`, as CUDA does. Of several names for one GPU it
+/// keeps the first, because NCCL refuses two ranks on a GPU, even on different MIG slices.
+fn usable(names: Vec<String>, gpus: &[Uuids]) -> Vec<String> {
+    let index = |name: &str| {
+        if let Ok(index) = name.parse::<usize>() {
+            return (index < gpus.len()).then_some(index);
+        }
+        // A UUID may be abbreviated, and older drivers name a slice `MIG-GPU-UUID/INSTANCE/INSTANCE`.
+        let start = name.rfind("GPU-").unwrap_or(0);
+        let prefix = name[start..].split('/').next()?;
+        let has_prefix = |uuid: &String| uuid.starts_with(prefix);
+        gpus.iter().position(|uuids| uuids.iter().any(has_prefix))
+    };
+    let indices = Vec::from_iter(names.iter().map_while(|name| index(name)));
+    let is_first = |at: usize| {
+        indices
+            .get(at)
+            .is_some_and(|gpu| !indices[..at].contains(gpu))
+    };
+    let kept = names
+        .into_iter()
+        .enumerate()
+        .filter(|(at, _)| is_first(*at));
+    kept.map(|(_, name)| name).collect()
 }
 
 /// Counts the GPUs in the driver's directory that have an accessible device file. In a container, that
@@ -49,20 +83,29 @@ fn count_accessible(driver: &Path, devices: &Path) -> usize {
     accessible.count()
 }
 
-/// Counts the GPUs with `nvidia-smi`, which also creates the device files if they are missing after a reboot.
-fn count_by_nvidia_smi() -> Option<usize> {
+/// Lists the GPUs with `nvidia-smi`, which also creates the device files if they are missing after a reboot.
+fn list_by_nvidia_smi() -> Option<Vec<Uuids>> {
     let listed = Command::new("nvidia-smi")
         .arg("-L")
         .stdin(Stdio::null())
         .stderr(Stdio::null())
         .output();
     let listed = listed.ok().filter(|output| output.status.success())?;
-    Some(count_listed(&String::from_utf8_lossy(&listed.stdout)))
+    Some(parse_list(&String::from_utf8_lossy(&listed.stdout)))
 }
 
-/// Counts the lines of `nvidia-smi -L` that start with `GPU `. The lines of MIG slices are indented.
-fn count_listed(text: &str) -> usize {
-    text.lines().filter(|line| line.starts_with("GPU ")).count()
+/// Parses the output of `nvidia-smi -L`, in which the lines of MIG slices follow that of their GPU, indented.
+fn parse_list(text: &str) -> Vec<Uuids> {
+    let mut gpus = Vec::new();
+    for line in text.lines() {
+        if line.starts_with("GPU ") {
+            gpus.push(Uuids::new());
+        }
+        if let (Some(uuids), Some((_, uuid))) = (gpus.last_mut(), line.split_once("(UUID: ")) {
+            uuids.push(uuid.trim_end().trim_end_matches(')').to_owned());
+        }
+    }
+    gpus
 }
 
 #[cfg(test)]
@@ -78,7 +121,26 @@ mod tests {
             assert!(names(none).is_empty(), "{none}");
         }
         let listed = "GPU 0: H100 (UUID: GPU-1)\n  MIG 1g\nGPU 1: H100\n";
-        assert_eq!(count_listed(listed), 2);
+        assert_eq!(parse_list(listed).len(), 2);
+    }
+
+    #[test]
+    fn only_existing_gpus_are_used_and_each_of_them_once() {
+        let gpus = parse_list(
+            "GPU 0: A100 (UUID: GPU-aa11)\n  MIG 3g.20gb Device 0: (UUID: MIG-cc33)\n  \
+             MIG 3g.20gb Device 1: (UUID: MIG-dd44)\nGPU 1: A100 (UUID: GPU-bb22)\n",
+        );
+        for (visible, expected) in [
+            ("0,1,2,3", "0,1"),
+            ("1,5,0", "1"),
+            ("2", ""),
+            ("GPU-bb,GPU-aa11,GPU-ee55", "GPU-bb,GPU-aa11"),
+            ("MIG-dd44,MIG-cc33,1", "MIG-dd44,1"),
+            ("MIG-GPU-aa11/1/0,MIG-GPU-aa11/2/0", "MIG-GPU-aa11/1/0"),
+            ("1,GPU-bb22", "1"),
+        ] {
+            assert_eq!(usable(from_visible(visible), &gpus).join(","), expected);
+        }
     }
 
     #[test]

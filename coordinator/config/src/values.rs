@@ -143,7 +143,7 @@ pub enum Device {
 /// The floating-point precision of the forward and backward passes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Precision {
-    /// bf16 on hardware with native bf16, fp16 on other GPUs, else fp32
+    /// bf16 on hardware with native bf16, fp16 on other GPUs with tensor cores, else fp32
     Auto,
     /// 32-bit floating point; convolutions on a GPU may round to TF32, as in PyTorch
     Fp32,

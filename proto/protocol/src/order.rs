@@ -33,9 +33,9 @@ pub enum Precision {
 }
 
 impl Precision {
-    /// Returns the choice of `--precision auto`. Every GPU that CUDA 13 supports has native fp16.
-    pub const fn fastest(native_bf16: bool, on_gpu: bool) -> Self {
-        match (native_bf16, on_gpu) {
+    /// Returns the choice of `--precision auto`.
+    pub const fn fastest(native_bf16: bool, reliable_fp16: bool) -> Self {
+        match (native_bf16, reliable_fp16) {
             (true, _) => Self::Bf16,
             (false, true) => Self::Fp16,
             (false, false) => Self::Fp32,

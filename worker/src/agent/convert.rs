@@ -123,6 +123,7 @@ pub(super) fn scanned(scanned: Scanned, warnings: &[String]) -> Vec<Up> {
         continued: false,
         device: scanned.device,
         native_bf16: scanned.native_bf16,
+        unreliable_fp16: scanned.unreliable_fp16,
         gpu_uuid: scanned.gpu_uuid,
         processors: Some(scanned.processors.into()),
         locality: Some(scanned.locality.into()),

@@ -59,6 +59,7 @@ impl<'a> Context<'a> {
             manifest: Arc::clone(&self.data.manifest),
             device: self.compute.name(),
             native_bf16: self.compute.native_bf16,
+            unreliable_fp16: self.compute.unreliable_fp16,
             gpu_uuid: self.compute.gpu_uuid.clone(),
             processors: processors::of_this_process(),
             locality: locality::of_this_process(),

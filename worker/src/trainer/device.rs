@@ -13,6 +13,7 @@ use super::setup::{DeviceChoice, Settings};
 pub(super) struct Compute {
     pub(super) device: Device,
     pub(super) native_bf16: bool,
+    pub(super) unreliable_fp16: bool,
     /// The UUID of the GPU; empty on a CPU.
     pub(super) gpu_uuid: String,
     /// The number of CPU threads for libtorch's kernels and for image decoding.
@@ -66,6 +67,7 @@ pub(super) fn choose(asked: DeviceChoice) -> Result<Compute, TrainError> {
     let mut cpu = Compute {
         device: Device::Cpu,
         native_bf16: cpu_bf16(),
+        unreliable_fp16: false,
         gpu_uuid: String::new(),
         threads: 1,
     };
@@ -83,6 +85,7 @@ pub(super) fn choose(asked: DeviceChoice) -> Result<Compute, TrainError> {
             Ok(Compute {
                 device: Device::Cuda(0),
                 native_bf16,
+                unreliable_fp16: has_unreliable_fp16(&info.name),
                 gpu_uuid: info.uuid,
                 ..cpu
             })
@@ -104,6 +107,17 @@ pub(super) fn choose(asked: DeviceChoice) -> Result<Compute, TrainError> {
         ))),
         Err(error) => Err(environment(error)),
     }
+}
+
+/// Returns whether a GPU of this name is a Turing card without tensor cores, on which fp16 is known to give NaN losses:
+/// a GTX 16xx, or a workstation card from the T400 to the T2000.
+fn has_unreliable_fp16(name: &str) -> bool {
+    let number = |text: &str| text.parse::<u32>().unwrap_or_default();
+    name.split_whitespace()
+        .any(|word| match word.strip_prefix('T') {
+            Some(digits) => (400..=2000).contains(&number(digits)),
+            None => name.contains("GTX") && (1600..1700).contains(&number(word)),
+        })
 }
 
 fn cpu_bf16() -> bool {
@@ -130,6 +144,7 @@ mod tests {
             let mut compute = Compute {
                 device,
                 native_bf16: true,
+                unreliable_fp16: false,
                 gpu_uuid: String::new(),
                 threads: 1,
             };
@@ -139,6 +154,22 @@ mod tests {
                 compute.native_bf16, bf16,
                 "{device:?} {convolution:?} {cpuinfo}"
             );
+        }
+    }
+
+    #[test]
+    fn fp16_is_avoided_on_turing_cards_without_tensor_cores() {
+        for (name, expected) in [
+            ("NVIDIA GeForce GTX 1660 Ti", true),
+            ("NVIDIA GeForce GTX 1650 with Max-Q Design", true),
+            ("Quadro T2000", true),
+            ("NVIDIA T400 4GB", true),
+            ("Tesla T4", false),
+            ("NVIDIA T4G", false),
+            ("NVIDIA TITAN RTX", false),
+            ("NVIDIA GeForce RTX 2060", false),
+        ] {
+            assert_eq!(has_unreliable_fp16(name), expected, "{name}");
         }
     }
 }

@@ -98,6 +98,7 @@ pub struct Scanned {
     /// The device name: `cpu` or `cuda:N`.
     pub device: String,
     pub native_bf16: bool,
+    pub unreliable_fp16: bool,
     /// The GPU's UUID as the driver reports it; empty on a CPU.
     pub gpu_uuid: String,
     /// The CPUs that the worker may use.

@@ -50,7 +50,8 @@ impl WarmUp {
     fn compute_once(&mut self, context: &Context<'_>) -> Result<(), TrainError> {
         let (settings, is_gpu) = (context.settings, context.compute.gpu().is_some());
         let mut replica = form::create(context, None, false)?;
-        let fastest = Precision::fastest(context.compute.native_bf16, is_gpu);
+        let reliable_fp16 = is_gpu && !context.compute.unreliable_fp16;
+        let fastest = Precision::fastest(context.compute.native_bf16, reliable_fp16);
         let precision = settings.precision.unwrap_or(fastest);
         let started = Instant::now();
         compute(&mut replica, settings.transform.size, precision)?;

@@ -174,6 +174,8 @@ pub struct Scan {
     pub on_gpu: bool,
     /// Whether the device supports bf16 natively.
     pub native_bf16: bool,
+    /// Whether the device is a GPU that is known to give NaN losses in fp16.
+    pub unreliable_fp16: bool,
     /// The GPU's UUID as reported by the driver. Empty on a CPU.
     pub gpu_uuid: String,
     /// The CPUs that the worker may use.

@@ -85,7 +85,8 @@ impl Run {
 
     fn precision(&self) -> Precision {
         let native_bf16 = self.all_scans(|scan| scan.native_bf16);
-        let fastest = Precision::fastest(native_bf16, self.backend() == Backend::Nccl);
+        let reliable_fp16 = self.all_scans(|scan| scan.on_gpu && !scan.unreliable_fp16);
+        let fastest = Precision::fastest(native_bf16, reliable_fp16);
         self.recipe.precision.unwrap_or(fastest)
     }
 

@@ -219,6 +219,30 @@ fn mixed_precision_is_warned_of_where_it_is_slow() {
     }
 }
 
+#[test]
+fn one_gpu_with_unreliable_fp16_makes_the_automatic_precision_fp32() {
+    for (unreliable_fp16, expected) in [(false, Precision::Fp16), (true, Precision::Fp32)] {
+        let recipe = Recipe {
+            precision: None,
+            ..recipe(2, 0)
+        };
+        let mut bench = Bench::new(Run::new(recipe));
+        for (worker, unreliable_fp16) in [(0, false), (1, unreliable_fp16)] {
+            let mut scan = scan();
+            (scan.on_gpu, scan.unreliable_fp16) = (true, unreliable_fp16);
+            bench.join_with(worker, None, scan);
+        }
+        let actions = Vec::from_iter((0..2).flat_map(|worker| bench.read(worker, &[])));
+        let assigned = sent(&actions)
+            .into_iter()
+            .find_map(|(_, command)| match command {
+                Command::Assign(assignment) => Some(assignment.precision),
+                _ => None,
+            });
+        assert_eq!(assigned, Some(expected));
+    }
+}
+
 /// Lets two workers on a machine with four CPUs decode and form a group, then adds a third worker. Returns
 /// the thread count that each command gave its worker, and all actions.
 fn threads(recipe: Recipe) -> (Vec<(u64, u32)>, Vec<Action>) {

@@ -50,6 +50,7 @@ fn scan(m: v1::Scanned) -> Scan {
         on_gpu: m.device.starts_with("cuda"),
         device: m.device,
         native_bf16: m.native_bf16,
+        unreliable_fp16: m.unreliable_fp16,
         gpu_uuid: m.gpu_uuid,
         processors: m.processors.unwrap_or_default().into(),
         locality: m.locality.unwrap_or_default().into(),

@@ -118,6 +118,7 @@ impl EpochRun {
             let waiting = Instant::now();
             let mean_loss = step.mean_loss.wait().map_err(device)?.double_value(&[0]);
             let waited = waiting.elapsed().as_secs_f64();
+            let mean_loss = replica.tolerate_overflow(mean_loss);
             replica.add_loss(mean_loss, step.kind.global);
             Ok(Stepped {
                 loss_sum: mean_loss * f64::from(step.kind.local),

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use protocol::Precision;
 use tch::Device;
 use worker_control::TrainError;
 use worker_data::DataError;
@@ -46,6 +47,16 @@ pub(super) fn collective(error: impl Display) -> TrainError {
 pub(super) fn internal(error: impl Display) -> TrainError {
     let text = first_line(error);
     out_of_memory(&text).unwrap_or(TrainError::Internal(text))
+}
+
+/// Returns the error for a forward pass that failed under autocast.
+pub(super) fn in_mixed_precision(error: impl Display, precision: Precision) -> TrainError {
+    match internal(error) {
+        TrainError::Internal(cause) => TrainError::Internal(format!(
+            "{cause}; if the model does not support {precision}, pass --precision fp32"
+        )),
+        other => other,
+    }
 }
 
 /// Runs `work` and converts a panic to an error. `tch` raises libtorch's errors as panics.

@@ -6,6 +6,7 @@ pub(crate) mod cam_overlay;
 pub mod ema;
 pub mod link;
 pub mod optimizer;
+mod overflows;
 pub mod setup;
 
 mod best;

@@ -11,8 +11,9 @@ use worker_control::{State, TrainError};
 
 use super::checkpoint::restore_unused_state;
 use super::ema::Ema;
-use super::failure::{collective, device, internal, settled, weights_failure};
+use super::failure::{collective, device, in_mixed_precision, internal, settled, weights_failure};
 use super::optimizer::Optimizer;
+use super::overflows::Overflows;
 use super::setup::Settings;
 use super::snapshot::Snapshot;
 use crate::model::state::overwrite;
@@ -60,6 +61,7 @@ pub(super) struct Replica {
     precision: Precision,
     /// BatchNorm's running statistics before the current step, flattened. A failed step restores them.
     statistics: Option<Tensor>,
+    overflows: Overflows,
 }
 
 impl Replica {
@@ -85,6 +87,7 @@ impl Replica {
             device,
             precision: Precision::Fp32,
             statistics: None,
+            overflows: Overflows::default(),
         }
     }
 
@@ -301,7 +304,8 @@ impl Replica {
         };
         result.map_err(|error| match mode {
             Statistics::AllRanks(_) => collective(error),
-            _ => internal(error),
+            _ if self.precision == Precision::Fp32 => internal(error),
+            _ => in_mixed_precision(error, self.precision),
         })
     }
 
@@ -419,6 +423,11 @@ impl Replica {
     /// undone.
     pub(super) fn begin_step(&mut self, moves_statistics: bool) {
         self.statistics = moves_statistics.then(|| self.flat_statistics()).flatten();
+        if self.precision == Precision::Fp16
+            && let Some(statistics) = self.flat_statistics()
+        {
+            self.overflows.remember(statistics);
+        }
     }
 
     /// Commits a step and advances the position. The step can no longer be undone.
@@ -428,6 +437,21 @@ impl Replica {
             self.model.count_batch(self.frozen_stages());
         }
         self.position.completed += 1;
+    }
+
+    /// Returns the loss that counts for a completed training step. In fp16, an isolated overflow counts as the loss
+    /// before it, and BatchNorm's statistics are repaired. The loss scaler has already skipped that step's update.
+    pub(super) fn tolerate_overflow(&mut self, mean_loss: f64) -> f64 {
+        if self.precision != Precision::Fp16 {
+            return mean_loss;
+        }
+        if !mean_loss.is_finite()
+            && let Some(statistics) = self.flat_statistics()
+        {
+            let repaired = self.overflows.repaired(statistics);
+            self.set_statistics(&repaired);
+        }
+        self.overflows.counted(mean_loss)
     }
 
     /// Adds the loss of a completed step to the epoch's sum.

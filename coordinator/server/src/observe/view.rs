@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Instant, SystemTime};
 
 use coordinator_core::event::{
-    Breakdown, MemberInfo, Position, Ranked, StepReport, TestFigures, WaitReason,
+    Breakdown, MemberInfo, Position, Precision, Ranked, StepReport, TestFigures, WaitReason,
 };
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::{Fact, WorkerId};
@@ -31,6 +31,7 @@ pub(crate) struct RunView {
     /// The Unix time of the last step that all ranks completed, or of the last change of `state`.
     pub(super) progressed: f64,
     pub(super) generation: u64,
+    pub(super) precision: Option<Precision>,
     /// The workers of the current generation in rank order, followed by those that have no rank.
     pub(super) workers: Vec<WorkerView>,
     pub(super) lrs: Option<GroupLrs>,
@@ -162,8 +163,14 @@ impl RunView {
             }
             Fact::Left { member } | Fact::Refused { member, .. } => self.gone(member.worker),
             Fact::GroupFormed {
-                generation, ranks, ..
-            } => self.formed(*generation, ranks),
+                generation,
+                ranks,
+                precision,
+                ..
+            } => {
+                self.precision = Some(*precision);
+                self.formed(*generation, ranks);
+            }
             Fact::EpochStarted {
                 epoch,
                 epochs,

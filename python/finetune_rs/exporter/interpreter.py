@@ -1,6 +1,7 @@
 """Runs the architecture of a model file in PyTorch, without the model's code."""
 
 import base64
+import contextlib
 import math
 from pathlib import Path
 from typing import Any
@@ -62,7 +63,9 @@ def features(architecture: dict[str, Any], tensors: dict[str, Tensor], images: T
             op = getattr(getattr(torch.ops.aten, name), overload)
             given = list(zip(op._schema.arguments, decoded(node["args"])))
             keywords = {of.name: value for of, value in given if of.kwarg_only}
-            output = op(*(value for of, value in given if not of.kwarg_only), **keywords)
+            suspends = node.get("without_autocast") and torch.is_autocast_enabled(images.device.type)
+            with torch.autocast(images.device.type, enabled=False) if suspends else contextlib.nullcontext():
+                output = op(*(value for of, value in given if not of.kwarg_only), **keywords)
             results.append([output] if isinstance(output, Tensor) else output)
     return pooled(results[-1][0])
 

@@ -127,6 +127,8 @@ class Writer:
 
         for node in nodes[1:]:
             program.append({"op": node.op, "module": node.module, "args": encoded(node.args, node)})
+            if node.without_autocast:
+                program[-1]["without_autocast"] = True
             if node.is_random():
                 program[-1]["batch_dim"] = [isinstance(length, Batch) for length in node.shape].index(True)
             places[node] = len(program)

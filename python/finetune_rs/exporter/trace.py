@@ -3,7 +3,7 @@
 import math
 import operator
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import torch
@@ -48,6 +48,7 @@ class Node:
     module: str
     # The shape of the first result.
     shape: list[int | Batch]
+    without_autocast: bool = False
 
     def inputs(self) -> list["Node"]:
         return [leaf.node for leaf in leaves(self.args) if isinstance(leaf, Result)]
@@ -102,10 +103,13 @@ class Lowering:
         self.nodes: list[Node] = []
         self.values: dict[fx.Node, Any] = {}
         self.has_autocast = False
+        self.without_autocast = False
 
     def add(self, op: str, args: list[Any], like: fx.Node) -> Result:
         path, _ = [("", ""), *like.meta.get("nn_module_stack", {}).values()][-1]
-        self.nodes.append(Node(EQUIVALENTS.get(op, op), args, path.partition(".")[2], shape(like)))
+        self.nodes.append(
+            Node(EQUIVALENTS.get(op, op), args, path.partition(".")[2], shape(like), self.without_autocast)
+        )
         return Result(self.nodes[-1])
 
     def lowered(self, value: Any) -> Any:
@@ -133,9 +137,10 @@ class Lowering:
         if node.target is operator.getitem:
             of, item = self.lowered(node.args)
             return Result(of.node, item) if isinstance(of, Result) else of[item]
-        if name in ("wrap_with_set_grad_enabled", "wrap_with_autocast"):
-            self.has_autocast |= "autocast" in name
-            body, *inputs = self.lowered(node.args[4 if "autocast" in name else 1 :])
+        if name == "wrap_with_autocast":
+            return self.autocast_region(node)
+        if name == "wrap_with_set_grad_enabled":
+            body, *inputs = self.lowered(node.args[1:])
             outputs = self.graph(body, inputs)
             return [self.add("detach.default", [out], node) if node.args[0] is False else out for out in outputs]
         if not hasattr(node.target, "_schema"):
@@ -155,6 +160,23 @@ class Lowering:
         if mutates:
             self.overwrite(node.args[0], result)
         return result
+
+    def autocast_region(self, node: Any) -> Any:
+        """Marks the nodes of a region that turns autocast off. One that turns it on follows the run's precision."""
+        _, _, is_enabled, _, body, *arguments = node.args
+        outer, self.without_autocast = self.without_autocast, not is_enabled
+        self.has_autocast |= bool(is_enabled)
+        inputs = self.lowered(arguments)
+        # Code such as `if x.dtype == torch.float16: x = x.float()` leaves no trace in float32.
+        inputs = [
+            self.add("to.dtype", [value, torch.float32, False, False], argument)
+            if not is_enabled and isinstance(value, Result) and argument.meta["val"].dtype == torch.float32
+            else value
+            for value, argument in zip(inputs, arguments)
+        ]
+        outputs = self.graph(self.lowered(body), inputs)
+        self.without_autocast = outer
+        return outputs
 
     def as_masked_fill(self, args: list[Any], node: Any) -> list[Any] | None:
         """Returns the arguments of `masked_fill` for `x[mask] = number`, which on a GPU would wait for the host."""
@@ -245,7 +267,7 @@ def as_evaluated(nodes: list[Node]) -> list[Node] | None:
         return [copied(item) for item in value] if isinstance(value, (list, tuple)) else value
 
     for node in nodes:
-        copies[node] = Node(node.op, copied(node.args), node.module, node.shape)
+        copies[node] = replace(node, args=copied(node.args))
         if node.op == ATTENTION:
             copies[node].args[4] = 0.0
         elif node.op == "batch_norm.default":

@@ -12,7 +12,8 @@ use crate::ffi;
 /// # Errors
 /// [`Error::Failed`] for devices other than CPU and CUDA.
 pub fn autocast_bf16<T>(device: Device, body: impl FnOnce() -> T) -> Result<T, Error> {
-    autocast(device, false, body)
+    let _scope = enter(device, false)?;
+    Ok(body())
 }
 
 /// Like [`autocast_bf16`], with float16.
@@ -20,7 +21,21 @@ pub fn autocast_bf16<T>(device: Device, body: impl FnOnce() -> T) -> Result<T, E
 /// # Errors
 /// As for [`autocast_bf16`].
 pub fn autocast_fp16<T>(device: Device, body: impl FnOnce() -> T) -> Result<T, Error> {
-    autocast(device, true, body)
+    let _scope = enter(device, true)?;
+    Ok(body())
+}
+
+/// Suspends autocast for `body`, like `torch.autocast(enabled=False)`.
+///
+/// # Errors
+/// As for [`autocast_bf16`].
+pub fn without_autocast<T>(device: Device, body: impl FnOnce() -> T) -> Result<T, Error> {
+    let _scope = enter(device, false)?;
+    // Leaving a scope sets the state that it has recorded.
+    let mut inner = enter(device, false)?;
+    inner.previous.enabled = 0;
+    drop(inner);
+    Ok(body())
 }
 
 struct Enabled {
@@ -28,7 +43,7 @@ struct Enabled {
     previous: ffi::AutocastState,
 }
 
-fn autocast<T>(device: Device, half: bool, body: impl FnOnce() -> T) -> Result<T, Error> {
+fn enter(device: Device, half: bool) -> Result<Enabled, Error> {
     let operation = "autocast";
     let device_type = match device {
         Device::Cpu => 0,
@@ -42,11 +57,10 @@ fn autocast<T>(device: Device, half: bool, body: impl FnOnce() -> T) -> Result<T
     // SAFETY: the device type is one that the shim knows; `previous` is writable.
     unsafe { ffi::kernels_autocast_enter(device_type, half.into(), &mut previous) }
         .context(operation)?;
-    let _guard = Enabled {
+    Ok(Enabled {
         device_type,
         previous,
-    };
-    Ok(body())
+    })
 }
 
 impl Drop for Enabled {

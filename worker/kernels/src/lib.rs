@@ -25,7 +25,7 @@ mod optimizer;
 mod progress;
 mod ranks;
 
-pub use autocast::{autocast_bf16, autocast_fp16};
+pub use autocast::{autocast_bf16, autocast_fp16, without_autocast};
 pub use error::Error;
 pub use memory::keep_freed_memory;
 pub use norm::{BatchNorm, Statistics, batch_norm_instruction_set};

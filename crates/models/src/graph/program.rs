@@ -17,6 +17,9 @@ pub struct Node {
     pub args: Vec<Argument>,
     /// For a random operator, the dimension of its result that runs over the samples.
     pub batch_dim: Option<u8>,
+    /// Whether the call was made within `torch.autocast(enabled=False)`.
+    #[serde(default)]
+    pub without_autocast: bool,
     #[serde(skip)]
     pub fusion: Fusion,
     /// The slots that no later node reads.

@@ -15,7 +15,7 @@ pub(super) fn apply(
     args: &[Value<'_>],
 ) -> Result<Option<Tensor>, Error> {
     match (op, args) {
-        // No allowed operator depends on strides, and a copy would lose the channels_last format.
+        // No result depends on strides, and a copy would lose the channels_last format. See `strided::attention`.
         ("contiguous.default", [Value::Tensor(x)]) => Ok(Some(x.shallow_clone())),
         ("conv2d.default", [Value::Tensor(x), Value::Tensor(weight), bias, options @ ..]) => {
             let Some(conv) = geometry(x, weight, options) else {

@@ -9,7 +9,7 @@ mod strided;
 use kernels::Error;
 use kernels::operators::{self, Value};
 use models::graph::{
-    Argument, BATCH_NORM, Dtype, Fusion, Graph, LINEAR, MAX_ELEMENTS, Node, Reference,
+    ATTENTION, Argument, BATCH_NORM, Dtype, Fusion, Graph, LINEAR, MAX_ELEMENTS, Node, Reference,
 };
 use random::Draws;
 pub use random::sample_keys;
@@ -55,9 +55,11 @@ pub(super) fn stage(
         slots: vec![vec![input.shallow_clone()]],
     };
     for node in nodes {
-        let results = frame
-            .run(node)
-            .map_err(|error| failed(format!("{}: {error}", node.describe())))?;
+        let results = match node.without_autocast {
+            true => kernels::without_autocast(frame.device, || frame.run(node))?,
+            false => frame.run(node),
+        };
+        let results = results.map_err(|error| failed(format!("{}: {error}", node.describe())))?;
         frame.slots.push(results);
         node.frees
             .iter()
@@ -101,6 +103,7 @@ impl Frame<'_> {
                 Some(norm::apply(self.pass, node.fusion, self.batch, &args)?)
             }
             _ if node.fusion == Fusion::Mlp => Some(fast::mlp(self.pass, self.batch, &args)?),
+            _ if node.op == ATTENTION && self.device.is_cuda() => Some(strided::attention(&args)?),
             _ if self.pass.convolution == Convolution::Direct => None,
             _ => fast::apply(self.pass, &node.op, &args)?,
         };

@@ -169,6 +169,7 @@ def test_new_layers_that_cannot_be_replaced_are_named(images):
     findings = examine(module, images, None, None)
     assert findings.cut.layer == "2"
     assert "look untrained (`0.0`, `1.branch`)" in findings.warnings[0]
+    assert findings.untrained == ["0.0", "1.branch"]
 
 
 def test_an_adapter_that_starts_at_zero_is_no_cause_for_a_warning(images):

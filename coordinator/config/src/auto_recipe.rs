@@ -94,6 +94,7 @@ fn constraints(given: &Given, config: &RunConfig, suits_probe: bool) -> Constrai
     let only_probes = freezes_backbone(given, training.model);
     let may_probe = suits_probe
         && !given.is_untrained()
+        && given.untrained_groups().is_empty()
         && is_open("freeze")
         && (is_open("head") || training.head == Head::Probe);
     let is_enough = |epochs: &u32| {

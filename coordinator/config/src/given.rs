@@ -86,6 +86,12 @@ impl Given {
             .is_some_and(|from| weight_files::is_untrained(from.as_ref()))
     }
 
+    /// Returns the parameter groups in which the exporter found untrained layers among the weights of `--pretrained`.
+    pub(super) fn untrained_groups(&self) -> Vec<String> {
+        let listed = |file: String| weight_files::listed(file.as_ref(), "untrained_groups");
+        self.text("pretrained").map(listed).unwrap_or_default()
+    }
+
     pub fn remove(&mut self, key: &str) {
         self.0.remove(key);
     }

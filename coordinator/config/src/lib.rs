@@ -87,7 +87,11 @@ impl RunConfig {
         let (mut given, mut origins, mut notes) = sources::merge(sources)?;
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let gpus = workers::resolve(&mut given, || processes::gpus::detect().len(), cores)?;
+        if sources.choice.is_none() {
+            notes.extend(model_file::warnings(&given));
+        }
         model_file::resolve(&mut given, sources.file.as_deref())?;
+        notes.extend(model_file::choose_precision(&mut given));
         if let Some(choice) = &sources.choice {
             auto_recipe::apply(choice, &mut given, &mut origins);
         }

@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
+use input::text::printable;
 use models::Model;
 use models::graph::{FILE_NAME, METADATA_KEY};
 use settings::model::is_source;
@@ -54,6 +55,27 @@ pub(super) fn resolve(given: &mut Given, config: Option<&Path>) -> Result<(), Co
         }
     }
     Ok(())
+}
+
+/// Returns the warnings that the exporter has stored in the file that `--model` names.
+pub(super) fn warnings(given: &Given) -> Vec<String> {
+    let file = given.text("model").filter(|value| is_source(value));
+    let warnings = file.map(|file| weight_files::listed(file.as_ref(), "warnings"));
+    let lines = warnings.into_iter().flatten();
+    lines
+        .map(|warning| format!("warning: {}", printable(&warning)))
+        .collect()
+}
+
+/// Makes `--precision auto` choose fp32 for a model that fails in mixed precision, and returns a note on that.
+pub(super) fn choose_precision(given: &mut Given) -> Option<String> {
+    let model = Model::named(&given.text("model")?)?;
+    let cause = printable(model.graph()?.autocast_error.as_ref()?);
+    let is_auto = given.text("precision").is_none_or(|value| value == "auto");
+    is_auto.then(|| {
+        given.set("precision", "fp32");
+        format!("precision: fp32, as the model fails in mixed precision ({cause})")
+    })
 }
 
 /// Returns a note on what the exporter has inferred, if `model` is an exported one.
@@ -115,5 +137,129 @@ fn why_no_model(path: &Path) -> String {
         }
         (_, Err(Unusable::NoWeights(cause))) => cause.to_owned(),
         (_, Err(_)) => format!("is not a model file; {ADVICE}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+    use settings::training::BatchNorm;
+
+    use super::*;
+    use crate::{Loaded, Precision, RunConfig};
+
+    /// It has BatchNorm, and the groups `stem`, `blocks.0`, `blocks.1` and `fc`.
+    const RESIDUAL: &str = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../benchmarks/own-models/residual.safetensors"
+    );
+
+    /// Loads the settings for the pretrained `RESIDUAL`, with further entries in its architecture and its metadata.
+    fn load(architecture: Value, mut entries: Value, settings: &str) -> Loaded {
+        let mut graph: Value =
+            serde_json::from_str(&metadata(RESIDUAL.as_ref(), METADATA_KEY).unwrap()).unwrap();
+        for (key, value) in architecture.as_object().unwrap() {
+            graph[key] = value.clone();
+        }
+        entries[METADATA_KEY] = graph.to_string().into();
+        let header = json!({"__metadata__": entries}).to_string();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(
+            &file,
+            [&(header.len() as u64).to_le_bytes(), header.as_bytes()].concat(),
+        )
+        .unwrap();
+        RunConfig::with(&format!(
+            "data = 'images'\nmodel = {:?}\n{settings}",
+            file.path()
+        ))
+        .unwrap()
+    }
+
+    #[test]
+    fn an_exported_model_keeps_its_batch_norm_at_32_pixels() {
+        for (settings, expected) in [
+            ("recipe = 'strong'", BatchNorm::Sync),
+            ("recipe = 'auto'", BatchNorm::Ghost),
+        ] {
+            let loaded = load(
+                json!({"resizable": true}),
+                json!({}),
+                &format!("image-size = 32\n{settings}"),
+            );
+            assert_eq!(loaded.config.training.batch_norm, expected);
+        }
+        for model in Model::ALL {
+            assert_eq!(
+                model.lacks_variance_at(32),
+                model.has_batch_norm(),
+                "{model:?}"
+            );
+            assert!(!model.lacks_variance_at(33), "{model:?}");
+        }
+    }
+
+    #[test]
+    fn no_recipe_but_probe_leaves_untrained_layers_random() {
+        for (groups, frozen, may_probe, decays) in [
+            (json!([]), 2, true, true),
+            (json!(["blocks.1"]), 2, false, true),
+            (json!(["blocks.0", "blocks.1"]), 1, false, false),
+            (json!(["stem"]), 0, false, false),
+        ] {
+            let loaded = |settings| {
+                load(
+                    json!({}),
+                    json!({"untrained_groups": groups.to_string()}),
+                    settings,
+                )
+            };
+            for (settings, expected) in [
+                ("", frozen),
+                ("recipe = 'transfer'", frozen),
+                ("recipe = 'probe'", 3),
+            ] {
+                assert_eq!(
+                    loaded(settings).config.training.freeze.len(),
+                    expected,
+                    "{groups} {settings}"
+                );
+            }
+            let auto = loaded("recipe = 'auto'");
+            assert_eq!(auto.origins.of("layer-decay").is_some(), decays, "{groups}");
+            let constraints = auto.config.selection.unwrap().constraints.unwrap();
+            assert_eq!(constraints.may_probe, may_probe, "{groups}");
+        }
+    }
+
+    #[test]
+    fn only_the_automatic_precision_avoids_autocast_for_a_model_that_fails_under_it() {
+        for (error, settings, expected) in [
+            (None, "", Precision::Auto),
+            (Some("no kernel"), "", Precision::Fp32),
+            (
+                Some("no kernel"),
+                "recipe = 'auto'\nprecision = 'auto'",
+                Precision::Fp32,
+            ),
+            (Some("no kernel"), "precision = 'bf16'", Precision::Bf16),
+        ] {
+            let Loaded { config, notes, .. } =
+                load(json!({"autocast_error": error}), json!({}), settings);
+            assert_eq!(config.precision, expected, "{settings}");
+            let is_noted = notes
+                .concat()
+                .contains("fails in mixed precision (no kernel)");
+            assert_eq!(is_noted, expected == Precision::Fp32, "{notes:?}");
+        }
+    }
+
+    #[test]
+    fn the_warnings_of_the_exporter_become_printable_notes() {
+        let entries = json!({"warnings": json!(["one", "two\nlines"]).to_string()});
+        for settings in ["", "recipe = 'auto'"] {
+            let notes = load(json!({}), entries.clone(), settings).notes;
+            assert_eq!(notes[..2], ["warning: one", "warning: two\\nlines"]);
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! The defaults of `--mean` and `--std`, which come from the initial weights.
+//! The defaults of `--mean` and `--std`, which come from the initial weights, and the image size that those state.
 
 use std::path::Path;
 
@@ -11,11 +11,23 @@ use super::Given;
 /// Returns the `mean` or `std` that the file `weights` states in its metadata, or that a `config.json` for `model`
 /// states beside it.
 pub(super) fn stated(key: &str, model: Model, weights: &Path) -> Option<String> {
+    metadata(weights, key).or_else(|| config_beside(model, weights)?.get(key))
+}
+
+fn config_beside(model: Model, weights: &Path) -> Option<TimmConfig> {
     // The name of an exported model continues with its tag and its checksum.
     let architecture = model.name().split(['.', '@']).next()?;
     let config = weights.parent().and_then(TimmConfig::read);
-    let config = config.filter(|config| weights.is_file() && config.architecture == architecture);
-    metadata(weights, key).or_else(|| config?.get(key))
+    config.filter(|config| weights.is_file() && config.architecture == architecture)
+}
+
+/// Returns a note if timm's `weights` were trained at another size than the `default` of `--image-size`.
+pub(super) fn size_note(model: Model, weights: &Path, default: u32) -> Option<String> {
+    let stated = config_beside(model, weights)?.image_size()?;
+    // The weights of a run get a note on all of their settings.
+    (stated != u64::from(default) && metadata(weights, "image_size").is_none()).then(|| {
+        format!("image size: {default}, whereas the weights were trained at {stated} (--image-size {stated} keeps that)")
+    })
 }
 
 /// Adds the mean and the standard deviation that `weights` state. Returns a note if that changes anything.
@@ -54,5 +66,23 @@ mod tests {
         assert_eq!(resolved("mean = [0.1, 0.2, 0.3]"), "0.1,0.2,0.3 1,2,3");
         assert_eq!(resolved("model = 'resnet34'"), imagenet);
         assert_eq!(resolved(&crate::run_file::heading(folder.path())), imagenet);
+    }
+
+    #[test]
+    fn another_size_of_the_weights_is_noted_unless_a_size_is_set() {
+        let folder = tempfile::tempdir().unwrap();
+        let weights = folder.path().join("model.pth");
+        std::fs::write(&weights, "").unwrap();
+        let is_noted = |size: u32, more: &str| {
+            let stated = format!(
+                r#"{{"architecture": "resnet18", "pretrained_cfg": {{"input_size": [3, {size}, {size}]}}}}"#
+            );
+            std::fs::write(folder.path().join("config.json"), stated).unwrap();
+            let settings = format!("data = 'images'\npretrained = {weights:?}\n{more}");
+            let notes = RunConfig::with(&settings).unwrap().notes.concat();
+            notes.contains(&format!("trained at {size} (--image-size {size} keeps"))
+        };
+        assert!(is_noted(384, ""));
+        assert!(!is_noted(224, "") && !is_noted(384, "image-size = 128"));
     }
 }

@@ -116,13 +116,14 @@ fn owned(values: &[(&'static str, &str)]) -> impl Iterator<Item = (&'static str,
 }
 
 impl Preset {
-    fn values(self, model: Model) -> Vec<(&'static str, String)> {
+    /// Returns the recipe's settings. Fine-tuning freezes at most the first `trained` stages.
+    fn values(self, model: Model, trained: usize) -> Vec<(&'static str, String)> {
         let (groups, tuning) = (model.groups(), model.fine_tuning());
         let freeze = |stages: usize| match stages {
             0 => ("freeze", "none".to_owned()),
             _ => ("freeze", groups[..stages].join(",")),
         };
-        let first_stages = || freeze(tuning.frozen_stages);
+        let first_stages = || freeze(tuning.frozen_stages.min(trained));
         let epochs = ("epochs", (1 + tuning.epochs).to_string());
         let (shared, own) = match self {
             Self::Auto => (AUTO, vec![]),
@@ -142,12 +143,21 @@ impl Preset {
     }
 }
 
+/// Returns the number of stages before the first one that has untrained layers.
+fn trained_stages(given: &Given, model: Model) -> usize {
+    let (untrained, mut stages) = (given.untrained_groups(), model.groups());
+    stages.pop();
+    let is_trained = |stage: &&String| !untrained.contains(stage);
+    stages.iter().take_while(is_trained).count()
+}
+
 /// Returns the values of `--recipe auto` for a linear probe if `given` freezes the backbone, and otherwise those for
 /// fine-tuning.
 fn auto_values(given: &Given, model: Model) -> Vec<(&'static str, String)> {
-    let mut values = Preset::Auto.values(model);
+    let trained = trained_stages(given, model);
+    let mut values = Preset::Auto.values(model, trained);
     if auto_recipe::freezes_backbone(given, model) {
-        values.extend(Preset::Probe.values(model));
+        values.extend(Preset::Probe.values(model, trained));
         values.push(("refit", "true".to_owned()));
     } else {
         let objective = given.text("task").and_then(|name| Objective::named(&name));
@@ -161,6 +171,9 @@ fn auto_values(given: &Given, model: Model) -> Vec<(&'static str, String)> {
         };
         if !given.is_untrained() {
             values.push(("head", head.to_owned()));
+        }
+        // The decay would leave untrained layers below the last stage with a tiny learning rate.
+        if !given.is_untrained() && trained + 2 >= model.groups().len() {
             values.push(("layer-decay", model.fine_tuning().layer_decay.to_string()));
         }
     }
@@ -172,14 +185,17 @@ fn auto_values(given: &Given, model: Model) -> Vec<(&'static str, String)> {
 }
 
 /// Returns the BatchNorm mode that replaces a recipe's ghost BatchNorm if the user's settings rule that out.
-fn instead_of_ghost(given: &Given, preset: Preset) -> Option<&'static str> {
+fn instead_of_ghost(given: &Given, preset: Preset, model: Model) -> Option<&'static str> {
     let micro_batch = given
         .text("micro-batch")
         .and_then(|text| text.parse::<usize>().ok());
-    let is_too_small = micro_batch.is_some_and(|size| !size.is_multiple_of(Grouping::GHOST.size()))
-        || given.is("image-size", "32");
+    let lacks_variance = |draft: RunConfig| model.lacks_variance_at(draft.image_size);
+    let is_too_small = || {
+        micro_batch.is_some_and(|size| !size.is_multiple_of(Grouping::GHOST.size()))
+            || given.read().is_ok_and(lacks_variance)
+    };
     // The other recipes refuse such settings.
-    if preset == Preset::Auto && is_too_small {
+    if preset == Preset::Auto && is_too_small() {
         return Some("frozen");
     }
     // Load balancing divides a batch at any sample.
@@ -188,14 +204,16 @@ fn instead_of_ghost(given: &Given, preset: Preset) -> Option<&'static str> {
 
 /// Returns the value that `--recipe transfer` gives to the setting `key` for the default model.
 pub fn transfer_default(key: &str) -> Option<String> {
-    let mut values = Preset::Transfer.values(Model::default()).into_iter();
+    let mut values = Preset::Transfer
+        .values(Model::default(), usize::MAX)
+        .into_iter();
     values.find(|(of, _)| *of == key).map(|(_, value)| value)
 }
 
 /// Returns the long help of `--recipe`, which lists the values of every recipe.
 pub(super) fn help() -> String {
     let flags = |preset: &Preset| {
-        let values = preset.values(Model::default()).into_iter();
+        let values = preset.values(Model::default(), usize::MAX).into_iter();
         let flags = Vec::from_iter(values.map(|(key, value)| format!("--{key}={value}")));
         (*preset != Preset::Auto).then(|| format!("{} is {}", word(preset), flags.join(" ")))
     };
@@ -259,10 +277,11 @@ pub(super) fn fill(given: &mut Given, origins: &mut Origins) -> Result<(), Confi
         "optimizer" => decay.as_deref().is_some_and(|text| text.parse() == Ok(0.0)),
         _ => false,
     };
-    let replacement = instead_of_ghost(given, preset);
+    let model = model.unwrap_or_default();
+    let replacement = instead_of_ghost(given, preset, model);
     let values = match preset {
-        Preset::Auto => auto_values(given, model.unwrap_or_default()),
-        _ => preset.values(model.unwrap_or_default()),
+        Preset::Auto => auto_values(given, model),
+        _ => preset.values(model, trained_stages(given, model)),
     };
     for (key, text) in values.into_iter().filter(|(key, _)| !left_out(key)) {
         let text = replacement.filter(|_| text == "ghost").unwrap_or(&text);

@@ -98,7 +98,7 @@ pub(super) fn resolve(
     notes.extend(feature_cache(&draft.training));
     learning_rates(&mut given, is_demo, lr_factor, &draft, &mut notes)?;
     given.or("max-workers", &draft.workers.to_string());
-    given.or("run-dir", &run_dir(draft.lr_finder, SystemTime::now()));
+    given.or("run-dir", &given.default_run_dir());
 
     let mut config = given.read()?;
     config.auto_weights = auto_weights;
@@ -124,6 +124,9 @@ fn initial_weights(
     if given.text("pretrained").is_some_and(|from| from != "auto") {
         let weights = draft.pretrained.as_deref();
         notes.extend(weights.and_then(|weights| normalization::fill(given, model, weights)));
+        let at_default_size = weights.filter(|_| !given.has("image-size"));
+        let size_note = |weights| normalization::size_note(model, weights, draft.image_size);
+        notes.extend(at_default_size.and_then(size_note));
         return draft.auto_weights;
     }
     // The demo runs offline. With remote workers, only `--recipe auto` downloads, as it needs the weights.
@@ -275,6 +278,13 @@ fn saved(given: Given, asked: &Given, config: &RunConfig) -> Given {
         saved.remove("max-workers");
     }
     saved
+}
+
+impl Given {
+    /// Returns the directory of a run with these settings that starts now, unless `--run-dir` names one.
+    pub fn default_run_dir(&self) -> String {
+        run_dir(self.is("lr-finder", "true"), SystemTime::now())
+    }
 }
 
 /// Returns the default run directory; the store appends a number if the name is taken. Runs of `--lr-finder`

@@ -133,9 +133,9 @@ impl RunConfig {
             "micro-batch must be a multiple of {group} with batch-norm ghost, which normalizes groups of \
              that size");
         rule!(broken, ["image-size", "batch-norm"],
-            size != 32 || self.training.batch_norm == BatchNorm::Frozen =>
-            "image-size 32 leaves one pixel to the last layers, so BatchNorm has no variance on a \
-             worker with one sample; use 33 or more, or batch-norm frozen");
+            !self.training.model.lacks_variance_at(size) || self.training.batch_norm == BatchNorm::Frozen =>
+            "image-size {size} leaves one pixel to the last layers, so BatchNorm has no variance on a \
+             worker with one sample; use {} or more, or batch-norm frozen", size + 1);
         let (validation, test) = (self.validation_fraction, self.test_fraction);
         rule!(broken, ["validation-fraction", "test-fraction"], (0.0..1.0).contains(&(validation + test)) =>
             "validation-fraction {validation} and test-fraction {test} leave nothing to train on");

@@ -1,4 +1,4 @@
-//! An estimate of the activations that the backward pass keeps for one sample.
+//! The sizes of the feature maps, and an estimate of the activations that the backward pass keeps for one sample.
 
 use crate::architecture::Architecture;
 use crate::layer::{Activation, Conv, ConvBn, Layer};
@@ -8,15 +8,20 @@ impl Architecture {
     /// stages need no gradients. Gradients reuse the memory of activations that are no longer needed. For ResNet18 at
     /// 224 pixels in float32 this gives the 20.5 MB that were measured.
     pub fn activations_per_sample(&self, size: usize, frozen: usize) -> usize {
-        let mut map = FeatureMap {
-            channels: 3,
-            side: size,
-            extra_tokens: 0,
-        };
+        let mut map = FeatureMap::image(size);
         let image = map.values();
         let stages = self.stages.iter().map(|stage| map.layers(&stage.layers));
         let stages: Vec<usize> = stages.collect();
         image + stages.iter().skip(frozen).sum::<usize>()
+    }
+
+    /// The side of a built-in model's last feature map, for images of `size` pixels a side.
+    pub(crate) fn last_side(&self, size: usize) -> usize {
+        let mut map = FeatureMap::image(size);
+        for stage in &self.stages {
+            map.layers(&stage.layers);
+        }
+        map.side
     }
 }
 
@@ -29,6 +34,14 @@ struct FeatureMap {
 }
 
 impl FeatureMap {
+    fn image(side: usize) -> Self {
+        Self {
+            channels: 3,
+            side,
+            extra_tokens: 0,
+        }
+    }
+
     fn values(self) -> usize {
         self.channels * (self.side * self.side + self.extra_tokens)
     }

@@ -144,6 +144,13 @@ impl Model {
         let tensors = self.architecture(USUAL_SIZE).backbone_tensors();
         (tensors.iter()).any(|tensor| tensor.role == Role::RunningStatistic)
     }
+
+    /// Whether BatchNorm fails to train on a single image of this size, because a feature map has only one pixel. It
+    /// never does in an exported model, whose interpreter uses the running statistics for such a map.
+    pub fn lacks_variance_at(self, image_size: u32) -> bool {
+        let last_side = || self.architecture(image_size).last_side(image_size as usize);
+        self.graph().is_none() && self.has_batch_norm() && last_side() == 1
+    }
 }
 
 impl PartialEq for Model {

@@ -12,7 +12,8 @@ pub use archive::{Archive, state_dict};
 pub use file::{Format, Unusable, format, named, not_finite, read};
 pub use hub::TimmConfig;
 pub use metadata::{
-    METADATA, class_names, class_names_in, is_untrained, matching_rows, metadata, metadata_in,
+    METADATA, class_names, class_names_in, is_untrained, listed, matching_rows, metadata,
+    metadata_in,
 };
 pub use pickle::{PickleError, Problem, StateDict, StorageRef, TensorRef};
 pub use write::lay_out_safetensors;

@@ -33,6 +33,12 @@ pub fn is_untrained(path: &Path) -> bool {
     metadata(path, "pretrained").as_deref() == Some("false")
 }
 
+/// Returns the texts in an entry of the metadata that is a JSON list, or none if there is no such entry.
+pub fn listed(path: &Path, key: &str) -> Vec<String> {
+    let list = metadata(path, key).and_then(|json| serde_json::from_str(&json).ok());
+    list.unwrap_or_default()
+}
+
 /// Returns the class of each row of the file's head, if its metadata lists them as a run does.
 pub fn class_names(path: &Path) -> Option<Vec<String>> {
     class_names_in(File::open(path).ok()?)

@@ -61,10 +61,12 @@ def save(
         backbone = Backbone(module, images, findings.cut)
         tensors = {key: stored(tensor) for key, tensor in backbone.tensors().items()}
         architecture = describe(backbone, size) | findings.cut.entries()
-    doubts = [*findings.warnings, normalization.warning if mean is None or std is None else None]
+    doubts = list(findings.warnings)
+    if normalization.warning and (mean is None or std is None):
+        doubts.append(normalization.warning)
     if backbone.has_autocast:
-        doubts.append("the model's torch.autocast regions are ignored: pass --precision fp32 if a part needs float32")
-    for doubt in filter(None, doubts):
+        doubts.append("the model's regions that turn torch.autocast on are ignored: --precision applies to them")
+    for doubt in doubts:
         warnings.warn(doubt, stacklevel=3)
     name = name or defaults.get("architecture") or type(module).__name__
     architecture["name"] = re.sub(r"[^A-Za-z0-9_.-]", "_", name)[:100]
@@ -72,6 +74,8 @@ def save(
         "architecture": json.dumps(architecture, separators=(",", ":")),
         "pretrained": json.dumps(findings.is_pretrained),
     }
+    lists = {"warnings": doubts, "untrained_groups": groups_of(findings.untrained, architecture)}
+    metadata |= {key: json.dumps(items) for key, items in lists.items() if items}
     for key, given, found in (("mean", mean, normalization.mean), ("std", std, normalization.std)):
         if (values := found if given is None else given) is not None:
             metadata[key] = json.dumps([float(value) for value in values])
@@ -151,4 +155,16 @@ def describe(backbone: Backbone, size: int) -> dict[str, Any]:
         )
     reference.check_training(architecture)
     resizable = all(reference.evaluates_alike(architecture, other) for other in (48, 77, size + 32))
-    return {**architecture, "resizable": resizable}
+    # bfloat16 is slow on many CPUs.
+    error = reference.autocast_error(architecture, min(size, 48) if resizable else size)
+    return {**architecture, "resizable": resizable} | ({"autocast_error": error} if error else {})
+
+
+def groups_of(layers: list[str], architecture: dict[str, Any]) -> list[str]:
+    """Returns the parameter groups that hold a tensor of one of these layers."""
+    prefixes = tuple(f"{layer}." for layer in layers)
+    return [
+        stage["name"]
+        for stage in architecture["stages"]
+        if any(tensor["name"].startswith(prefixes) for tensor in stage["tensors"])
+    ]

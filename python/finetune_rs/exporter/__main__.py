@@ -1,5 +1,7 @@
 """The commands that the coordinator runs. The last line of standard error explains a failure.
 
+The coordinator reads warnings from the model file, so that they also appear when it uses a cached one.
+
 python -m finetune_rs.exporter model LIBRARY:NAME FILE [--image-size N] [--random]
 python -m finetune_rs.exporter onnx WEIGHTS FILE
 """

@@ -70,6 +70,8 @@ class Findings:
     cut: Cut
     is_pretrained: bool
     warnings: list[str]
+    untrained: list[str]
+    """The layers below the cut that look untrained, although the others are pretrained."""
 
 
 @torch.no_grad()
@@ -85,13 +87,15 @@ def examine(module: nn.Module, images: Tensor, classifier: str | None, pretraine
         if not classifier and pretrained is not False and (new := first_new_layer(module, images, calls, cut)):
             warning = (
                 f"the layers from `{new.name}` on look untrained, so the new head replaces them; to keep them, name "
-                'the last layer in export_model(classifier=...), and train with recipe="strong"'
+                "the last layer in export_model(classifier=...)"
             )
             cut = Cut.before(new)
-            return Findings(cut, True, [warning, *about_new_layers(below(calls, cut))])
+            untrained = new_layers(below(calls, cut))
+            return Findings(cut, True, [warning, *about_new_layers(untrained)], untrained)
     is_pretrained = looks_trained(module.modules()) if pretrained is None else pretrained
     warnings = about_few_features(below(calls, cut), cut.features(module, images.clone()).shape[1])
-    return Findings(cut, is_pretrained, warnings + (about_new_layers(below(calls, cut)) if is_pretrained else []))
+    untrained = new_layers(below(calls, cut)) if is_pretrained else []
+    return Findings(cut, is_pretrained, warnings + about_new_layers(untrained), untrained)
 
 
 def remove_classifier(module: nn.Module) -> bool:
@@ -218,18 +222,23 @@ def widths(calls: list[Call]) -> list[int]:
     return [len(weight) for weight in map(weight_of, calls) if weight.dim()]
 
 
-def about_new_layers(calls: list[Call]) -> list[str]:
-    """Warns about untrained layers among pretrained ones."""
+def new_layers(calls: list[Call]) -> list[str]:
+    """Returns the names of the untrained layers among pretrained ones."""
     new = [
         call for call in calls if call.is_projection() and weight_of(call).requires_grad and is_untrained(call.layer)
     ]
     if not new or not looks_trained(call.layer for call in calls) or has_adapter(new):
         return []
-    names = list(dict.fromkeys(f"`{call.name}`" for call in new))
-    listed = ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+    return list(dict.fromkeys(call.name for call in new))
+
+
+def about_new_layers(names: list[str]) -> list[str]:
+    if not names:
+        return []
+    listed = ", ".join(f"`{name}`" for name in names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
     warning = (
-        f"the pretrained model has layers that look untrained ({listed}), which a linear probe or a frozen group "
-        'leaves random; recipe="strong" trains all layers'
+        f"the pretrained model has layers that look untrained ({listed}); a run trains them, unless you freeze "
+        "them or ask for a linear probe"
     )
     return [warning]
 

@@ -88,3 +88,18 @@ class Reference:
             return agree(actual, pooled(self.backbone.eval()(images))[:1])
         except (RuntimeError, AssertionError, ValueError, IndexError):
             return False
+
+    @torch.no_grad()
+    def autocast_error(self, architecture: dict[str, Any], size: int) -> str | None:
+        """Returns why the architecture fails under autocast to bfloat16, if it does."""
+        try:
+            with torch.autocast("cpu", torch.bfloat16):
+                for images, training in ((1, False), (2, True)):
+                    output = features(
+                        architecture, self.tensors, torch.randn(images, 3, size, size).bfloat16(), training
+                    )
+                    if not output.isfinite().all():
+                        return "its features are infinite or NaN"
+        except RuntimeError as error:
+            return str(error).strip().partition("\n")[0][:200]
+        return None

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use coordinator_config::{DEFAULT_WEIGHTS, Given, Sources};
+use input::text::printable;
 use models::Model;
 use rundir::{BEST_WEIGHTS, HUB_CONFIG};
 use settings::model::is_source;
@@ -21,6 +22,9 @@ const LIBRARIES: [(&str, &str); 3] = [
     ("hf:", "transformers torchvision"),
 ];
 
+/// A part of the key of cached exports. Raise it whenever the exporter writes another file for the same model.
+const EXPORTER_REVISION: u32 = 2;
+
 /// Returns the flags of `sources`, with local files in place of such values. Downloads and exports are cached.
 pub(super) fn resolve(sources: Sources) -> Result<Given, Failure> {
     let (asked, mut flags) = (sources.merged()?, sources.flags);
@@ -37,8 +41,10 @@ pub(super) fn resolve(sources: Sources) -> Result<Given, Failure> {
         named_weights.map_or(Ok(None), |value| hub_folder(value, &cache, quiet))?
     {
         flags.set("pretrained", &weights_in(&folder));
-        if !asked.has("model") {
-            flags.set("model", architecture_in(&folder)?.name());
+        match asked.text("model") {
+            None => flags.set("model", architecture_in(&folder)?.name()),
+            Some(name) if !is_source(&name) => refuse_changed_architecture(&folder)?,
+            Some(_) => {}
         }
     }
     let Some(model) = model else {
@@ -98,6 +104,7 @@ fn weights_in(folder: &Path) -> String {
 }
 
 fn architecture_in(folder: &Path) -> Result<Model, Failure> {
+    refuse_changed_architecture(folder)?;
     let config = TimmConfig::read(folder);
     let prefix = config.as_ref().map_or("hf", |_| "timm:local-dir");
     let folder = folder.display();
@@ -107,6 +114,18 @@ fn architecture_in(folder: &Path) -> Result<Model, Failure> {
             "{folder} holds no built-in architecture: pass --model {prefix}:{folder}"
         ))
     })
+}
+
+/// Fails if timm would build the model in `folder` with an argument that the built-in architectures do not have.
+fn refuse_changed_architecture(folder: &Path) -> Result<(), Failure> {
+    let Some(argument) = TimmConfig::read(folder).and_then(|config| config.changed_argument())
+    else {
+        return Ok(());
+    };
+    let (folder, argument) = (folder.display(), printable(&argument));
+    Err(Failure::usage(format!(
+        "the model in {folder} has {argument} in its model_args, unlike the built-in one: pass --model timm:local-dir:{folder}"
+    )))
 }
 
 /// Exports `LIBRARY:NAME` into `cache`, and returns the path of the model file.
@@ -122,7 +141,7 @@ fn export(
         .next()
         .and_then(|name| Path::new(name).canonicalize().ok());
     let version = env!("CARGO_PKG_VERSION");
-    let inputs = format!("{version} {model} {options:?} {local:?}");
+    let inputs = format!("{version} {EXPORTER_REVISION} {model} {options:?} {local:?}");
     let key = format!("{:x}", Sha256::digest(inputs));
     let name = model.replace(is_separator, "-");
     let file = cache.join(format!("{name:.100}-{key:.8}.safetensors"));
@@ -140,4 +159,37 @@ fn export(
         exporter::run(&format!("--model {model}"), packages, &arguments)?;
     }
     Ok(file.to_string_lossy().into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repository_whose_arguments_change_the_network_is_no_built_in_model() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path();
+        let resolved = |arguments: &str, flags: &str| {
+            let config =
+                format!(r#"{{"architecture": "resnet18", "model_args": {{{arguments}}}}}"#);
+            std::fs::write(path.join(HUB_CONFIG), config).unwrap();
+            let flags = toml::from_str(flags).unwrap();
+            let sources = Sources {
+                flags,
+                ..Sources::default()
+            };
+            resolve(sources).map_err(|failure| failure.message)
+        };
+        for flags in [
+            format!("model = {path:?}"),
+            format!("pretrained = {path:?}"),
+            format!("pretrained = {path:?}\nmodel = 'resnet18'"),
+        ] {
+            let harmless = r#""img_size": 96, "in_chans": 3, "drop_path_rate": 0.1"#;
+            let model = resolved(harmless, &flags).unwrap().text("model");
+            assert_eq!(model.as_deref(), Some("resnet18"));
+            let refused = resolved(r#""act_layer": "silu""#, &flags).unwrap_err();
+            crate::assert_contains(&refused, &[r#"act_layer="silu""#, "timm:local-dir:"]);
+        }
+    }
 }

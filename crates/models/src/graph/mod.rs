@@ -39,6 +39,8 @@ pub struct Graph {
     pub classifier: String,
     /// The floating-point operations of one image's forward pass.
     pub flops: u64,
+    /// Why the model fails under autocast, if it did so in the exporter's trial.
+    pub autocast_error: Option<String>,
     pub constants: Vec<Constant>,
     pub stages: Vec<Stage>,
     /// The JSON that this was parsed from.

@@ -1,5 +1,5 @@
 """`make model-sweep`: exports the smallest model of each of timm's architecture modules, and compares a training step
-with eager PyTorch. What is in results.jsonl is not compared again.
+with eager PyTorch. What is in results.jsonl, or with `--bf16` in results-bf16.jsonl, is not compared again.
 """
 
 import argparse
@@ -16,6 +16,7 @@ import timm
 import torch
 from finetune_rs import exporter
 from finetune_rs.errors import ExportError
+from finetune_rs.models import metadata
 from parity import compare
 from torch import nn
 
@@ -65,14 +66,16 @@ def create(name: str) -> tuple[nn.Module, int]:
     return model, size
 
 
-def study(name: str, programs: Path) -> dict[str, Any]:
+def study(name: str, programs: Path, bf16: bool) -> dict[str, Any]:
     torch.manual_seed(0)
     model, size = create(name)
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder, "model.safetensors")
         try:
             exporter.save(model, file, image_size=size)
-            is_equal, errors = compare(model, file, size, programs)
+            if bf16 and (cause := json.loads(metadata(file)["architecture"]).get("autocast_error")):
+                return {"result": "needs fp32", "cause": cause}
+            is_equal, errors = compare(model, file, size, programs, bf16)
         except ExportError as error:
             return {"result": "refused", "cause": str(error)}
         except Exception as error:  # noqa: BLE001 - the other models are still worth comparing
@@ -84,15 +87,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--programs", type=Path, required=True)
     parser.add_argument("--state", type=Path, required=True)
+    parser.add_argument("--bf16", action="store_true", help="compute the step in mixed precision")
     parser.add_argument("families", nargs="*", help="modules of timm.models to compare again")
     given = parser.parse_args()
     given.state.mkdir(parents=True, exist_ok=True)
-    with (given.state / "results.jsonl").open("a+") as file:
+    with (given.state / ("results-bf16.jsonl" if given.bf16 else "results.jsonl")).open("a+") as file:
         file.seek(0)
         results = {row["family"]: row for row in map(json.loads, file)}
         for family in given.families or [family for family in timm.list_modules() if family not in results]:
             name = results[family]["model"] if family in results else smallest(family)
-            results[family] = {"family": family, "model": name, **study(name, given.programs)}
+            results[family] = {"family": family, "model": name, **study(name, given.programs, given.bf16)}
             for stream in (file, sys.stdout):
                 print(json.dumps(results[family]), file=stream, flush=True)
     counts = Counter(row["result"] for row in results.values())

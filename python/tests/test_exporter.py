@@ -7,10 +7,12 @@ import shutil
 import sys
 from pathlib import Path
 
+import pandas
 import pytest
 import timm
 import torch
 import zoo
+from PIL import Image
 from support import TINY
 
 import finetune_rs as ft
@@ -39,8 +41,8 @@ def seed():
     torch.manual_seed(0)
 
 
-def agrees(module):
-    return compare(module, FILE, zoo.SIZE, Path(shutil.which("worker")).parent)
+def agrees(module, bf16=False):
+    return compare(module, FILE, zoo.SIZE, Path(shutil.which("worker")).parent, bf16)
 
 
 @pytest.mark.parametrize("name", MODELS)
@@ -51,13 +53,15 @@ def test_logits_gradients_and_statistics_equal_those_of_eager(name):
     torch.testing.assert_close(module.state_dict(), before, rtol=0, atol=0)
     is_equal, errors = agrees(module)
     assert is_equal, errors
+    assert "autocast_error" not in metadata(FILE)["architecture"]
 
 
 def test_the_comparison_notices_another_epsilon():
     module = zoo.Residual()
     ft.export_model(module, FILE, image_size=zoo.SIZE)
+    assert agrees(module, bf16=True)[0]
     module.blocks[1].norm.eps = 1e-5
-    assert not agrees(module)[0]
+    assert not agrees(module)[0] and not agrees(module, bf16=True)[0]
 
 
 def test_stages_follow_the_modules_and_keep_tied_weights_together():
@@ -99,9 +103,56 @@ def test_the_classifier_is_found_behind_the_usual_endings(ending, classes, name)
     assert Backbone(Model({"fc": torch.nn.Linear(3, classes)}), torch.randn(2, 3, 1, 1)).cut.layer == name
 
 
-def test_an_autocast_region_is_dropped_with_a_warning():
-    with pytest.warns(UserWarning, match="torch.autocast regions are ignored.*--precision fp32"):
-        ft.export_model(zoo.around(torch.autocast("cuda", enabled=False)(torch.tanh)), FILE, image_size=zoo.SIZE)
+def test_a_region_that_turns_autocast_on_is_dropped_with_a_warning():
+    with pytest.warns(UserWarning, match="regions that turn torch.autocast on are ignored") as caught:
+        ft.export_model(zoo.around(torch.autocast("cpu")(torch.tanh)), FILE, image_size=zoo.SIZE)
+    assert json.loads(metadata(FILE)["warnings"]) == [str(caught[-1].message)]
+
+
+def beyond_fp16(x):
+    """Like the linear attention of EfficientViT, it divides products that only float32 can hold."""
+    large = 30 * (x.relu() + 1)
+    products = large @ large @ large
+    return x * products / products.mean(3, keepdim=True)
+
+
+def test_a_region_without_autocast_stays_in_float32_and_an_overflow_names_the_remedy(photos, capsys):
+    settings = TINY | {"precision": "fp16", "batch_size": 16}
+    with pytest.raises(ft.CommandError) as caught:
+        ft.train(photos, **settings | {"model": zoo.around(beyond_fp16)})
+    assert caught.value.exit_code == 10
+    assert "first try --precision fp32" in capsys.readouterr().out
+    module = torch.nn.Sequential(
+        zoo.around(torch.autocast("cuda", enabled=False)(beyond_fp16)), torch.nn.Conv2d(4, 4, 1)
+    )
+    assert math.isfinite(ft.train(photos, **settings | {"model": module}).history[0]["train_loss"])
+
+
+class OverflowsOnWhite(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.conv, self.norm = torch.nn.Conv2d(3, 8, 8, 8), torch.nn.BatchNorm2d(8)
+
+    def forward(self, x):
+        is_white = x.amin((1, 2, 3), keepdim=True) > 2
+        return self.norm(self.conv(x * (1 + 1e6 * is_white)))
+
+
+def test_an_image_that_overflows_in_fp16_costs_only_its_step(photos, capsys):
+    Image.new("RGB", (48, 48), "white").save("white.png")
+    rows = [(path, path.parent.name, "val" if path.stem == "0" else "train") for path in sorted(photos.glob("*/*"))]
+    frame = pandas.DataFrame([*rows, ("white.png", "red", "train")], columns=["path", "label", "split"])
+    run = ft.train(frame, **TINY | {"model": OverflowsOnWhite(), "precision": "fp16", "epochs": 2})
+    assert "epoch 2 skipped" in capsys.readouterr().out
+    assert all(math.isfinite(epoch["train_loss"] + epoch["validation_loss"]) for epoch in run.history)
+
+
+def test_a_model_that_fails_under_autocast_trains_in_fp32_unless_told_otherwise(photos, capsys):
+    module = zoo.around(lambda x: torch.lerp(x, torch.ones(x.shape, dtype=x.dtype), x.sigmoid()))
+    ft.train(photos, **TINY | {"model": module, "precision": None})
+    assert "precision: fp32, as the model fails in mixed precision (" in capsys.readouterr().out
+    with pytest.raises(ft.CommandError, match="does not support bf16, pass --precision fp32"):
+        ft.train(photos, **TINY | {"model": module, "precision": "bf16"})
 
 
 def assigned(x):

@@ -10,7 +10,7 @@ import wrappers
 import zoo
 from safetensors.torch import save_file
 from torch import nn
-from wrappers import ENDINGS, FEATURES, WRAPPERS, Net
+from wrappers import ENDINGS, FEATURES, KEPT, WRAPPERS, Net
 
 import finetune_rs as ft
 from finetune_rs.exporter import restore
@@ -19,8 +19,6 @@ from finetune_rs.exporter.backbone import Backbone
 pytestmark = pytest.mark.filterwarnings("ignore:the module's code changes the output")
 
 SIZE = 8
-# The endings that turn the logits of a task into its probabilities, and therefore stay.
-KEPT = {"single-label": ["softmax", "log softmax"], "multi-label": ["sigmoid", "sigmoid in place"], "regression": []}
 
 
 @pytest.fixture

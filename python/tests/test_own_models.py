@@ -1,5 +1,9 @@
 """A module trains, and its weights come back to PyTorch and ONNX."""
 
+import copy
+import itertools
+import os
+
 import numpy
 import onnxruntime
 import pandas
@@ -12,6 +16,7 @@ from safetensors.torch import load_file
 from support import TINY
 
 import finetune_rs as ft
+from finetune_rs.exporter import Classifier
 
 SETTINGS = {key: value for key, value in TINY.items() if key not in ("model", "pretrained")} | {
     "image_size": zoo.SIZE,
@@ -87,3 +92,49 @@ def test_a_channels_last_map_agrees_with_predict(photos):
         model = run.torch_model()
         assert model.head.in_features == 16
         assert model(INPUT).softmax(1)[0].tolist() == probabilities(run, uncalibrated=True)
+
+
+TASKS = ["multi-label", "regression", "single-label"]
+# Each ending meets another wrapper and another task. test_endings.py has all combinations, but without a run.
+COMBINATIONS = list(
+    zip(reversed(wrappers.ENDINGS), itertools.cycle(reversed(wrappers.WRAPPERS)), itertools.cycle(TASKS))
+)
+
+
+@pytest.mark.filterwarnings("ignore:the module's code changes the output")
+@pytest.mark.parametrize(("ending", "wrapper", "task"), COMBINATIONS if os.getenv("SLOW_TESTS") else COMBINATIONS[:1])
+def test_torch_model_and_onnx_agree_with_predict(photos, ending, wrapper, task):
+    torch.manual_seed(0)
+    wrap, unwrap = wrappers.WRAPPERS[wrapper]
+    paths = sorted(photos.glob("*/*"))
+    labels = numpy.linspace(20, 40, len(paths)) if task == "regression" else [path.parent.name for path in paths]
+    module = wrap(wrappers.Net(*copy.deepcopy(wrappers.ENDINGS[ending])))
+    frame = pandas.DataFrame({"path": paths, "label": labels})
+    with ft.train(frame, model=module, task=task, **SETTINGS | {"workers": 1}) as run:
+        name = "values" if task == "regression" else "probabilities"
+
+        def predicted(**options):
+            return pytest.approx([getattr(run.predict(PIXELS, **options), name)[key] for key in run.classes], abs=1e-3)
+
+        session = onnxruntime.InferenceSession(run.export("model.onnx"))
+        assert session.run([name], {"images": PIXELS[None]})[0][0].tolist() == predicted()
+        model = run.torch_model()
+        output = (model(INPUT) if isinstance(model, Classifier) else unwrap(model(INPUT))).flatten()
+        if ending in wrappers.KEPT[task]:
+            output = output.exp() if ending == "log softmax" else output
+        elif task != "regression":
+            output = output.softmax(0) if task == "single-label" else output.sigmoid()
+        assert output.tolist() == predicted(uncalibrated=task == "single-label")
+
+
+def test_a_network_for_small_images_trains_its_new_first_layer_at_32_pixels(photos, capsys):
+    torch.manual_seed(0)
+    module = wrappers.pretrained(zoo.Residual())
+    module.stem[0].reset_parameters()
+    settings = SETTINGS | {"image_size": 32, "workers": 1, "recipe": "auto", "effort": "quick"}
+    with pytest.warns(UserWarning, match="look untrained"):
+        run = ft.train(photos, model=module, **settings)
+    assert "warning: the pretrained model has layers that look untrained (`stem.0`)" in capsys.readouterr().out
+    trained = run.torch_model()
+    assert not torch.equal(trained.stem[0].weight, module.stem[0].weight)
+    assert not torch.equal(trained.stem[1].running_mean, module.stem[1].running_mean)

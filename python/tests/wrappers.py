@@ -80,6 +80,8 @@ ENDINGS = {
     "one column": (2, lambda logits: logits.softmax(1)[:, 1]),
     "batch norm": (2, nn.BatchNorm1d(2)),
 }
+# The endings that turn the logits of a task into its probabilities, and therefore stay.
+KEPT = {"single-label": ["softmax", "log softmax"], "multi-label": ["sigmoid", "sigmoid in place"], "regression": []}
 # A function that wraps a network, and one that takes the network's output from the wrapper's.
 WRAPPERS = {
     "none": (lambda net: net, lambda output: output),

@@ -16,6 +16,7 @@ use crate::embed::EmbedArgs;
 use crate::evaluate::EvaluateArgs;
 use crate::export::ExportArgs;
 use crate::foreign_flags::with_tips;
+use crate::given::SettingsArgs;
 use crate::health::HealthArgs;
 use crate::predict::PredictArgs;
 use crate::report::ReportArgs;
@@ -71,15 +72,17 @@ pub struct CheckArgs {
 }
 
 impl Cli {
-    /// Returns the command as the help shows it: the settings are listed only under `train` and `check`.
+    /// Returns the command as the help shows it: the settings are listed only under the commands that take them.
     pub fn shown() -> clap::Command {
         let command = Self::command().mut_args(|argument| argument.hide(true));
         let command = command.mut_subcommand("train", with_first);
+        let command = command.mut_subcommand("settings", with_first);
         command.mut_subcommand("check", with_first)
     }
 
     pub fn of(arguments: &[OsString]) -> Result<Self, Refusal> {
         let command = with_tips(Self::shown()).mut_subcommand("train", with_tips);
+        let command = command.mut_subcommand("settings", with_tips);
         command_line::parse_as(command, arguments)
     }
 }
@@ -135,6 +138,10 @@ pub enum Command {
     /// problem gives the same exit code as in training
     #[command(after_long_help = SOURCES)]
     Check(Box<CheckArgs>),
+    /// Print the settings that flags, variables and --config give, as JSON without defaults
+    // It is meant for programs, so only the reference lists it.
+    #[command(after_long_help = SOURCES, hide = true)]
+    Settings(Box<SettingsArgs>),
     /// Test this machine by training a few steps on the CPU and on each GPU
     Doctor(DoctorArgs),
     /// Download Caltech101, pretrained weights or the CUDA libraries, with checksums

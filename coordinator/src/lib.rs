@@ -12,6 +12,7 @@ mod error;
 pub mod evaluate;
 pub mod export;
 mod foreign_flags;
+pub mod given;
 pub mod health;
 mod latest;
 pub mod log_format;

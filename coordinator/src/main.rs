@@ -38,6 +38,7 @@ fn execute(command: Command, json: bool) -> Result<ProcessExit, Failure> {
         false => ExitCode::Data,
     };
     let code = match command {
+        Command::Settings(arguments) => arguments.run().map(done)?,
         Command::Fetch(arguments) => download::run(arguments).map(done)?,
         Command::Doctor(arguments) => arguments.run().map(done)?,
         Command::Export(arguments) => arguments.run().map(done)?,

@@ -5,11 +5,13 @@ import csv
 import hashlib
 import os
 import tempfile
+import warnings
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 from . import shards, tables
+from .errors import DataError
 from .images import as_file, is_single
 from .tables import Usage
 
@@ -38,10 +40,14 @@ def store(folder: Path, name: str, write: Callable[[Path], object]) -> Path:
     return target / name
 
 
+def in_memory(settings: Mapping[str, Any]) -> list[str]:
+    """Returns the keys of the data sets that are not paths."""
+    return [key for key in ("data", "validation") if not isinstance(settings.get(key), str | os.PathLike | None)]
+
+
 def with_data_files(settings: Mapping[str, Any], folder: Path, usage: Usage) -> dict[str, Any]:
     """Returns the settings with paths in place of a `data` or `validation` that is in memory."""
-    keys = [key for key in ("data", "validation") if settings.get(key) is not None]
-    return {**settings, **{key: _data_file(settings[key], folder, usage) for key in keys}}
+    return {**settings, **{key: _data_file(settings[key], folder, usage) for key in in_memory(settings)}}
 
 
 def is_data_set(images: Any) -> bool:
@@ -54,21 +60,31 @@ def is_data_set(images: Any) -> bool:
 
 
 @contextlib.contextmanager
-def image_source(images: Any, path_column: object) -> Iterator[tuple[str, dict[str, str]]]:
-    """Yields one absolute path that stands for a data set or for images, and the variables with which to read it."""
+def image_source(images: Any, path_column: object, *, may_skip: bool = False) -> Iterator[tuple[str, dict[str, str]]]:
+    """Yields one absolute path that stands for a data set or for images, and the variables with which to read it.
+
+    The coordinator skips an empty row, which shifts the later results. That is an error, or with `may_skip` a warning.
+    """
     if isinstance(images, str | os.PathLike):
         yield os.path.abspath(images), {}
         return
     with tempfile.TemporaryDirectory(prefix="finetune-") as folder:
         path = Path(folder, "data.parquet" if shards.is_dataset(images) else "list.csv")
+        gaps = []
         if shards.is_dataset(images):
             shards.write_in_order(images, path)
         elif tables.is_table(images):
-            tables.write_list(images, path, Usage(named_columns=[str(path_column)]))
+            gaps = tables.write_list(images, path, Usage(named_columns=[str(path_column)]))
         elif isinstance(images, Mapping):
             raise _unknown_type(images)
         else:
             _write_images([images] if is_single(images) else images, path)
+        if gaps:
+            kind = type(images).__name__
+            cause = f"the {kind} has no image in {len(gaps)} of its rows, first at position {gaps[0]}"
+            if not may_skip:
+                raise DataError(f"{cause}; drop such rows, so that each result belongs to its row")
+            warnings.warn(f"{cause}; the results have no row for them", stacklevel=4)
         # The coordinator's copy of a temporary parquet file must not outlive that file.
         yield str(path), {"FINETUNE_CACHE_DIR": folder}
 
@@ -79,9 +95,7 @@ def _write_images(images: Iterable[Any], path: Path) -> None:
         csv.writer(file, quoting=csv.QUOTE_ALL).writerows([["path"], *rows])
 
 
-def _data_file(data: Any, folder: Path, usage: Usage) -> str | os.PathLike[str]:
-    if isinstance(data, str | os.PathLike):
-        return data
+def _data_file(data: Any, folder: Path, usage: Usage) -> Path:
     if tables.is_table(data):
         return store(folder, "list.csv", lambda path: tables.write_list(data, path, usage))
     if shards.is_dataset(data):

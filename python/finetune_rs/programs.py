@@ -54,14 +54,6 @@ def flag_value(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def configured(file: StrPath, key: str) -> str:
-    """Returns the value of a keyword in a configuration file, or an empty string."""
-    # Python 3.10 has no TOML parser, and the file is flat.
-    pattern = rf"""^\s*["']?{key.replace("_", "[-_]")}["']?\s*=\s*(?:"(.*?)"|'(.*?)'|([^\s#]+))"""
-    found = re.search(pattern, Path(file).read_text(encoding="utf-8-sig", errors="replace"), re.MULTILINE)
-    return "".join(found.groups("")) if found else ""
-
-
 def failure(name: str, exit_code: int, stderr: str) -> CommandError:
     """Returns the exception for a program that failed, with the cause that it printed."""
     cause = re.split(r"^error: ", stderr, flags=re.MULTILINE)[-1]

@@ -21,9 +21,10 @@ from .images import is_single
 from .keywords import EmbedOptions, EvaluateOptions, ExportOptions, PredictOptions, ResumeSettings
 from .predictor import Prediction, Predictor, prediction
 from .process import Command
-from .programs import StrPath, configured, switches
+from .programs import StrPath, switches
+from .settings import merged, named_columns
 from .signatures import with_keywords
-from .tables import COLUMN_SETTINGS, Usage
+from .tables import Usage
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
@@ -121,7 +122,7 @@ class Run:
 
         with tempfile.TemporaryDirectory(prefix="finetune-") as folder:
             array = Path(output or f"{folder}/features.npy")
-            with inputs.image_source(images, options.get("path_column")) as (source, variables):
+            with inputs.image_source(images, options.get("path_column"), may_skip=True) as (source, variables):
                 _output(self._command("embed", {"output": array, **options}, source, variables=variables))
             with array.with_suffix(".csv").open(encoding="utf-8", newline="") as file:
                 return numpy.load(array), [row["path"] for row in csv.DictReader(file)]
@@ -148,11 +149,13 @@ class Run:
         return weights
 
     def _with_files(self, settings: Mapping[str, Any]) -> dict[str, Any]:
+        if not inputs.in_memory(settings):
+            return dict(settings)
         task = models.metadata(self.path / "best.safetensors").get("task", "single-label")
         labels = self.path / "labels.txt"
         has_decimals = labels.is_file() and re.search(rb"^-?\d+\.0$", labels.read_bytes(), re.MULTILINE) is not None
-        named = ",".join(configured(self.path / "config.toml", key) for key in COLUMN_SETTINGS)
-        return inputs.with_data_files(settings, self.path.parent / INPUTS, Usage(task, named.split(","), has_decimals))
+        named = named_columns(merged({"config": self.path / "config.toml"}))
+        return inputs.with_data_files(settings, self.path.parent / INPUTS, Usage(task, named, has_decimals))
 
     def _predict_with_command(self, images: Any, options: Mapping[str, Any]) -> list[object]:
         with inputs.image_source(images, options.get("path_column")) as (source, variables):

@@ -17,7 +17,6 @@ from .errors import DataError
 Column = tuple[Any, Sequence[Any]]
 # A column holds paths if one of about this many cells names a file.
 SAMPLE_SIZE = 1000
-COLUMN_SETTINGS = ("path_column", "label_column", "group_column")
 
 
 @dataclass(frozen=True)
@@ -35,8 +34,11 @@ def is_table(data: Any) -> bool:
     return _is_pandas(data) or _is_polars(data) or _is_image_folder(data)
 
 
-def write_list(data: Any, path: Path, usage: Usage) -> None:
-    """Makes the paths absolute, because those in a list would be relative to the list, not to the working directory."""
+def write_list(data: Any, path: Path, usage: Usage) -> list[int]:
+    """Returns the positions of the rows that have no path.
+
+    The paths become absolute, because those in a list would be relative to the list, not to the working directory.
+    """
     columns = _columns(data, usage)
     are_paths = [names_files(cells[:: len(cells) // SAMPLE_SIZE + 1]) for _, cells in columns]
     if not any(are_paths):
@@ -49,6 +51,8 @@ def write_list(data: Any, path: Path, usage: Usage) -> None:
         if any(isinstance(name, str) for name, _ in columns):
             writer.writerow(name for name, _ in columns)
         writer.writerows(zip(*rows))
+    paths = (cells for (_, cells), is_path in zip(columns, are_paths) if is_path)
+    return [position for position, cells in enumerate(zip(*paths)) if all(map(_is_missing, cells))]
 
 
 def names_files(cells: Iterable[Any]) -> bool:

@@ -131,6 +131,15 @@ def test_predict_and_embed_take_every_data_set_in_its_order_and_leave_no_copy(ru
     assert not os.listdir()
 
 
+@pytest.mark.parametrize("create", [pd.DataFrame, pl.DataFrame])
+def test_an_empty_row_never_shifts_the_results_unnoticed(run, photo, create):
+    data = create({"path": [str(photo), None, str(photo)], "note": ["a", None, "b"]})
+    with pytest.raises(ft.DataError, match="no image in 1 of its rows, first at position 1"):
+        run.predict(data)
+    with pytest.warns(UserWarning, match="first at position 1; the results have no row"):
+        assert len(run.embed(data)[0]) == 2
+
+
 def test_predict_takes_a_folder_an_archive_and_the_options_of_the_command(run, photos, photo):
     paths = sorted(map(str, (photos / "red").iterdir()))
     assert [prediction.path for prediction in run.predict(photos / "red")] == paths

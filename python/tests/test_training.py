@@ -13,7 +13,8 @@ from support import COLOURS, TINY, programs
 import finetune_rs as ft
 from finetune_rs import history
 from finetune_rs.programs import flags
-from finetune_rs.training import _defaults, _reserve_directory
+from finetune_rs.settings import merged
+from finetune_rs.training import _defaults
 
 
 def test_the_callback_receives_each_epoch_once_across_a_resume(photos, capsys):
@@ -65,7 +66,7 @@ def test_a_failure_is_an_exception_with_its_cause(photos, settings, kind, exit_c
         ft.train(**TINY | {"data": photos} | settings)
     assert caught.value.exit_code == exit_code
     assert "Usage" not in str(caught.value)
-    assert not list(Path("runs").iterdir())
+    assert not list(Path().glob("runs/*"))
 
 
 def test_a_missing_program_is_named(monkeypatch):
@@ -101,8 +102,30 @@ def test_the_defaults_override_nothing(monkeypatch, settings, variables, expecte
     save_file({"weight": np.zeros(1)}, "random.safetensors", {"pretrained": "false"})
     for name, value in variables.items():
         monkeypatch.setenv(name, value)
-    assert _defaults({"data": "photos"} | settings) == dict.fromkeys(expected, "auto")
+    assert _defaults(merged({"data": "photos"} | settings)) == dict.fromkeys(expected, "auto")
 
 
 def test_runs_that_start_together_get_directories_of_their_own():
-    assert len({_reserve_directory(False) for _ in range(3)}) == 3
+    reserved = {
+        Path(merged({"reserve": True, "lr_finder": finds})["reserved"]) for finds in (False, False, False, True)
+    }
+    assert sorted(str(path.parent) for path in reserved if path.is_dir()) == ["runs"] * 3 + ["runs/lr-finder"]
+    assert "reserved" not in merged({"reserve": True, "run_dir": "own"})
+    assert not Path("own").exists()
+
+
+def test_the_coordinator_merges_the_sources_under_the_main_names(monkeypatch):
+    Path("run.toml").write_text('batch-size = 8\nepochs = 1\nmean = [\n  0.1, 0.2, 0.3,\n]\nlabel-column = """a"b"""\n')
+    monkeypatch.delenv("FINETUNE_METRICS_LISTEN")
+    monkeypatch.setenv("FINETUNE_EPOCHS", "2")
+    monkeypatch.setenv("FINETUNE_NO_SPAWN", "yes")
+    monkeypatch.setenv("FINETUNE_SEED", "3")
+    assert merged({"config": "run.toml", "seed": 4}) == {
+        "config": "run.toml",
+        "global_batch": "8",
+        "epochs": "2",
+        "mean": "0.1,0.2,0.3",
+        "label_column": 'a"b',
+        "no_spawn": "true",
+        "seed": "4",
+    }

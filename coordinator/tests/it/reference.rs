@@ -126,7 +126,7 @@ fn commands() -> String {
     for (name, command) in named.chain([("worker".to_owned(), &worker)]) {
         let about = command.get_long_about().or(command.get_about()).unwrap();
         text += &format!("\n## {name}\n\n{}\n\n", cell(&about.to_string()));
-        let has_settings = matches!(command.get_name(), "train" | "check");
+        let has_settings = matches!(command.get_name(), "train" | "check" | "settings");
         if has_settings {
             text += "It takes all [settings](settings.md), and these options:\n\n";
         }

@@ -14,7 +14,7 @@ use report::plots::comparison::{self, Compared};
 use rundir::{CONFIG, StoreError, StoredRun, check_output, write_output};
 
 use crate::output::{print, printable_path, table};
-use crate::runs::{figures, state};
+use crate::runs::{figures, state, warnings};
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct CompareArgs {
@@ -53,6 +53,11 @@ impl CompareArgs {
             ));
         }
         print(&compared(&runs)?)?;
+        for run in &runs {
+            for warning in warnings(run) {
+                eprintln!("warning: {}: {}", name(run), printable(&warning));
+            }
+        }
         let Some(output) = self.output else {
             return Ok(());
         };

@@ -1,8 +1,8 @@
 //! `coordinator evaluate`: the metrics and the mistakes of a run's best weights, on its own sets or on other images
 //! with the same classes, labels or targets. Worker processes run the model, as for `coordinator predict`.
 
+mod json;
 mod judge;
-mod outputs;
 mod samples;
 mod text;
 
@@ -10,17 +10,12 @@ use std::path::PathBuf;
 
 use coordinator::app::exit::Failure;
 use coordinator::app::find::{self, Needs};
-use coordinator_core::event::MISTAKES;
 use judge::Evaluator;
-use outputs::Outcome;
-use report::accuracy::Accuracy;
-use report::assessment::Assessment;
-use report::facts::{Evaluation, Misclassified};
-use report::figures::ClassificationMetrics;
+use report::assessment::{Assessment, EvaluatedSet, SetKind};
 use report::html;
 use rundir::{StoredRun, check_output, write_output};
 use samples::{Samples, SplitChoice};
-use serde::{Serialize, Serializer};
+use scoring::MISTAKES;
 
 use crate::answers::WorkerArgs;
 use crate::latest::note_skipped_run;
@@ -90,156 +85,64 @@ impl EvaluateArgs {
         for note in &samples.notes {
             eprintln!("{note}");
         }
-        let validates =
-            self.data.is_none() && self.part.is_none_or(|part| part == SplitChoice::Validation);
-        let stored = StoredRun::read(&run)?;
+        let kind = match (&self.data, self.part) {
+            (None, None | Some(SplitChoice::Validation)) => SetKind::Validation,
+            (None, Some(SplitChoice::Test)) => SetKind::Test,
+            _ if samples.is_validation_set => SetKind::Validation,
+            _ => SetKind::Other,
+        };
         let evaluator = Evaluator {
             weights: &weights,
             samples: &samples,
             workers: &self.workers,
         };
-        if !weights.objective.has_classes() {
-            let mut outcome =
-                Outcome::of(&stored, evaluator, validates || samples.is_validation_set)?;
-            match self.json {
-                true => print(&outcome.json())?,
-                false => print(&outcome.text())?,
-            }
-            if let Some(file) = &self.report {
-                let report = outcome.report(&run, evaluator)?;
-                write_output(file, report.as_bytes(), self.force)?;
-            }
-            return Ok(outcome.unreadable.is_empty());
-        }
-        let assessment = validates.then(|| Assessment::read(&stored).ok()?).flatten();
-        let assessment = assessment.as_ref();
+        let mut results = recorded(&StoredRun::read(&run)?, kind).unwrap_or_default();
+        (results.objective, results.names) = (weights.objective, samples.classes.clone());
         // Refitted weights have seen the validation images, so the results from before the refit are shown.
-        let recorded = match assessment.and_then(Assessment::refit_note) {
-            Some(note) => {
-                eprintln!("refit: {note}");
-                Evaluation::of(&stored, &samples.classes)?
-            }
-            None => None,
+        let kept = results.set(kind).filter(|_| results.is_refitted).cloned();
+        let is_recorded = kept.is_some();
+        let (mut set, unreadable) = match kept {
+            Some(set) => (set, Vec::new()),
+            None => evaluator.judge(kind)?,
         };
-        let is_recorded = recorded.is_some();
-        let (mut judged, unreadable) = match recorded {
-            Some(judged) => (judged, Vec::new()),
-            None => evaluator.judge()?,
-        };
-        print(&if self.json {
-            json(&judged.figures, &judged.worst, &unreadable, assessment)? + "\n"
-        } else {
-            text::of(&judged, &unreadable, assessment)
+        if !is_recorded {
+            results.examined = kind;
+            replace(&mut results, set.clone());
+        }
+        print(&match self.json {
+            true => json::of(&results, &set, &unreadable).map_err(Failure::internal)? + "\n",
+            false => text::of(&results, &set, &unreadable),
         })?;
         if let Some(file) = &self.report {
-            judged.worst.truncate(MISTAKES);
             if !is_recorded {
-                evaluator.show(&mut judged.worst)?;
+                set.examples.truncate(MISTAKES);
+                evaluator.draw_mistakes(&mut set)?;
+                replace(&mut results, set);
             }
-            let report = html::evaluation(&run, &samples.title, &judged, assessment);
+            let report = html::evaluation(&run, &samples.title, &results);
             write_output(file, report.as_bytes(), self.force)?;
         }
         Ok(unreadable.is_empty())
     }
 }
 
-/// The largest number of classes for which `--json` prints a dense confusion matrix, whose size is quadratic.
-const MOST_IN_MATRIX: usize = 10_000;
-
-#[derive(Serialize)]
-struct Printed<'a> {
-    #[serde(flatten)]
-    figures: &'a ClassificationMetrics,
-    /// The test accuracy that the run recorded, if the metrics are those of its validation set.
-    test_accuracy: Option<f64>,
-    test_accuracy_interval: Option<[f64; 2]>,
-    warning: Option<String>,
-    mistakes: &'a [Misclassified],
-    unreadable: &'a [String],
-    #[serde(flatten)]
-    confusion: Confusion<'a>,
-}
-
-/// The confusion matrix in the JSON output. Classes are identified by their index in `classes`.
-#[derive(Serialize)]
-enum Confusion<'a> {
-    /// The dense form: one row per true class and one column per predicted class.
-    #[serde(rename = "confusion", serialize_with = "matrix")]
-    Matrix(&'a ClassificationMetrics),
-    /// The sparse form: `(true class, predicted class, count)` for each non-zero cell.
-    #[serde(rename = "confusion_counts")]
-    Counts(Vec<(usize, usize, u64)>),
-}
-
-fn matrix<S: Serializer>(
-    figures: &ClassificationMetrics,
-    serializer: S,
-) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(figures.rows().map(|counts| {
-        let mut row = vec![0; figures.classes.len()];
-        for (predicted, count) in counts {
-            row[predicted] = count;
-        }
-        row
-    }))
-}
-
-fn json(
-    figures: &ClassificationMetrics,
-    mistakes: &[Misclassified],
-    unreadable: &[String],
-    run: Option<&Assessment>,
-) -> Result<String, Failure> {
-    let confusion = if figures.classes.len() > MOST_IN_MATRIX {
-        let mut cells = Vec::new();
-        for (truth, row) in figures.rows().enumerate() {
-            cells.extend(row.into_iter().map(|(class, count)| (truth, class, count)));
-        }
-        Confusion::Counts(cells)
-    } else {
-        Confusion::Matrix(figures)
-    };
-    let test = run.and_then(|run| run.test.as_ref());
-    let printed = Printed {
-        figures,
-        test_accuracy: test.map(Accuracy::fraction),
-        test_accuracy_interval: test.map(Accuracy::interval),
-        warning: run.and_then(Assessment::warning),
-        mistakes,
-        unreadable,
-        confusion,
-    };
-    serde_json::to_string(&printed).map_err(Failure::internal)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns the JSON output for one image per class, except for the last class, which has no image and is
-    /// never predicted.
-    fn printed(classes: usize) -> serde_json::Value {
-        let names: Vec<String> = (0..classes).map(|class| format!("class {class}")).collect();
-        let mut images = coordinator_core::event::Confusion::new(classes as u32);
-        for class in 0..classes as u32 - 1 {
-            images.add(class, class / 2);
-        }
-        let figures = ClassificationMetrics::of(&names, &images, 0.5, 1.0).unwrap();
-        serde_json::from_str(&json(&figures, &[], &[], None).unwrap()).unwrap()
+/// Returns what the run has recorded that bears on an evaluation of this `kind`.
+fn recorded(run: &StoredRun, kind: SetKind) -> Option<Assessment> {
+    if kind == SetKind::Other {
+        return None;
     }
-
-    #[test]
-    fn the_matrix_is_printed_whole_unless_it_is_huge() {
-        let few = printed(4);
-        let matrix = serde_json::json!([[1, 0, 0, 0], [1, 0, 0, 0], [0, 1, 0, 0], [0, 0, 0, 0]]);
-        assert_eq!(few["confusion"], matrix);
-        assert_eq!(few["confusion_counts"], serde_json::Value::Null);
-        assert_eq!(few["never_predicted"], serde_json::json!(["class 2"]));
-        assert_eq!(few["classes"][0]["recall"], 1.0);
-        // A dense matrix would take 20 GB.
-        let many = printed(100_000);
-        assert_eq!(many["confusion"], serde_json::Value::Null);
-        assert_eq!(many["confusion_counts"].as_array().unwrap().len(), 99_999);
-        assert_eq!(many["confusion_counts"][3], serde_json::json!([3, 1, 1]));
+    let mut results = Assessment::read(run).ok()??;
+    results.training = None;
+    if kind == SetKind::Test {
+        results.sets.clear();
+        results.is_refitted = false;
     }
+    Some(results)
+}
+
+/// Puts `set` in the place of the set of its kind.
+fn replace(results: &mut Assessment, set: EvaluatedSet) {
+    results.sets.retain(|other| other.kind != set.kind);
+    results.sets.push(set);
+    results.sets.sort_by_key(|set| set.kind);
 }

@@ -154,7 +154,7 @@ impl PredictArgs {
             ("--top", self.top.is_some()),
             ("--uncalibrated", self.uncalibrated),
         ] {
-            if is_given && !objective.has_classes() {
+            if is_given && !objective.supports(flag.trim_start_matches('-')) {
                 return Err(Failure::usage(format!(
                     "{flag} applies only to single-label runs, and this is a {objective} run: leave it out"
                 )));

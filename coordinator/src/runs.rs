@@ -6,10 +6,10 @@ use coordinator::app::exit::Failure;
 use coordinator_config::DEFAULT_RUNS;
 use input::text::printable;
 use jiff::Timestamp;
-use report::assessment::BestMetrics;
+use report::assessment::{Assessment, SetKind};
 use report::scores::{epoch_metrics, format_interval, format_value};
 use rundir::{RunState, StoreError, StoredRun, run_directories};
-use scoring::{Estimates, Metric, Objective};
+use scoring::{Estimate, Metric, Objective};
 use serde_json::{Value, json};
 
 use crate::output::{print, printable_path, table};
@@ -87,18 +87,21 @@ fn row(run: &StoredRun, figures: impl Iterator<Item = String>, now: Timestamp) -
     row
 }
 
-/// Returns the figures of the first `metrics` metrics of each objective among `runs`, except the empty ones.
+/// Returns the figures of the first `metrics` metrics of each objective among `runs`, and the numbers of their
+/// warnings, except the empty ones.
 pub(super) fn figures<'a>(
     runs: impl Iterator<Item = &'a StoredRun>,
     metrics: usize,
 ) -> Vec<Figure> {
-    let runs = Vec::from_iter(runs.map(BestMetrics::read));
+    let runs = Vec::from_iter(runs);
+    let counts = Vec::from_iter(runs.iter().map(|run| warnings(run).len()));
+    let runs = Vec::from_iter(runs.into_iter().map(Assessment::read_figures));
     let objectives = Objective::ALL
         .into_iter()
         .filter(|objective| runs.iter().any(|run| run.objective == *objective));
     let mut figures = Vec::new();
     for metric in objectives.flat_map(|objective| epoch_metrics(objective).take(metrics)) {
-        let mut add = |titles: [&str; 2], cell: &dyn Fn(&BestMetrics) -> Option<String>| {
+        let mut add = |titles: [&str; 2], cell: &dyn Fn(&Assessment) -> Option<String>| {
             if titles[0] == "VAL ACCURACY" || runs.iter().any(|run| cell(run).is_some()) {
                 let cells = runs.iter().map(cell).map(or_dash);
                 figures.push((titles.map(str::to_owned), cells.collect()));
@@ -106,37 +109,49 @@ pub(super) fn figures<'a>(
         };
         let (name, text) = (metric.title(), |value| format_value(metric, value));
         let between = if metric.is_fraction() { "–" } else { " to " };
-        for (short, set) in [("test", "test"), ("val", "validation")] {
-            let estimate = |run: &BestMetrics| of_set(run, set).get(&metric).copied();
+        for (short, set) in [("test", SetKind::Test), ("val", SetKind::Validation)] {
+            let estimate = |run: &Assessment| estimate(run, set, metric);
             let short = format!("{short} {name}").to_uppercase();
-            let long = format!("{set} {name}");
+            let long = format!("{} {name}", set.name());
             add([&short, &long], &|run| Some(text(estimate(run)?.value)));
             add(["95 % CI", "  95 % CI"], &|run| {
                 Some(format_interval(metric, estimate(run)?.interval?, between))
             });
+            // The baseline of an accuracy is worth a column only if the classes are unbalanced.
+            let is_unbalanced = |run: &Assessment| {
+                run.set(set)
+                    .is_some_and(|set| set.evaluation.is_unbalanced())
+            };
             let mut baseline = "  baseline";
-            if (metric, set) == (Metric::Accuracy, "validation") {
+            if metric == Metric::Accuracy {
                 baseline = "  majority baseline";
-                add(["VAL BALANCED", "  balanced accuracy"], &|run| {
-                    Some(text(
-                        run.balance.filter(|of| of.is_unbalanced)?.balanced_accuracy,
-                    ))
+                let title = short.replace("ACCURACY", "BALANCED");
+                add([&title, "  balanced accuracy"], &|run| {
+                    let balanced = run.set(set)?.evaluation.value(Metric::BalancedAccuracy);
+                    balanced.filter(|_| is_unbalanced(run)).map(text)
                 });
             }
             add(["BASELINE", baseline], &|run| {
-                estimate(run)?.baseline.map(text)
+                let is_shown = metric != Metric::Accuracy || is_unbalanced(run);
+                estimate(run)?.baseline.filter(|_| is_shown).map(text)
             });
         }
+    }
+    if counts.iter().any(|count| *count > 0) {
+        let titles = ["WARNINGS", "warnings"].map(str::to_owned);
+        figures.push((titles, counts.iter().map(usize::to_string).collect()));
     }
     figures
 }
 
-fn of_set<'a>(run: &'a BestMetrics, set: &str) -> &'a Estimates {
-    if set == "test" {
-        &run.test
-    } else {
-        &run.validation
-    }
+fn estimate(run: &Assessment, set: SetKind, metric: Metric) -> Option<Estimate> {
+    run.set(set)?.evaluation.metrics.get(&metric).copied()
+}
+
+/// Returns the warnings that a run stored when it ended, or else those of its journal.
+pub(super) fn warnings(run: &StoredRun) -> Vec<String> {
+    let stored = run.warnings().unwrap_or_default();
+    stored.unwrap_or_else(|| run.record.warnings().into_values().collect())
 }
 
 pub(super) fn state(state: &RunState) -> String {
@@ -191,25 +206,23 @@ fn object((path, run): &Found) -> Value {
         "best_epoch": run.record.best_epoch(),
         "validation_loss": best.map(|best| best.validation_loss),
         "began": run.record.began(),
+        "warnings": warnings(run),
     });
-    let metrics = BestMetrics::read(run);
-    let (has_classes, balance) = (metrics.objective.has_classes(), metrics.balance);
-    for set in ["validation", "test"] {
-        for metric in epoch_metrics(metrics.objective) {
-            let key = format!("{set}_{}", metric.key());
-            let estimate = of_set(&metrics, set).get(&metric);
+    let results = Assessment::read_figures(run);
+    object["task"] = json!(results.objective.name());
+    for set in [SetKind::Validation, SetKind::Test] {
+        for metric in epoch_metrics(results.objective) {
+            let key = format!("{}_{}", set.name(), metric.key());
+            let estimate = estimate(&results, set, metric);
             object[&key] = json!(estimate.map(|of| of.value));
             object[format!("{key}_interval")] = json!(estimate.and_then(|of| of.interval));
-            if !has_classes {
-                object[key + "_baseline"] = json!(estimate.and_then(|of| of.baseline));
-            }
+            object[key + "_baseline"] = json!(estimate.and_then(|of| of.baseline));
         }
     }
-    if has_classes {
-        object["validation_balanced_accuracy"] = json!(balance.map(|of| of.balanced_accuracy));
-        object["validation_majority_baseline"] = json!(balance.map(|of| of.majority_baseline));
-    } else {
-        object["task"] = json!(metrics.objective.name());
+    if let Some(baseline) = object.get("validation_accuracy_baseline").cloned() {
+        let balanced = estimate(&results, SetKind::Validation, Metric::BalancedAccuracy);
+        object["validation_balanced_accuracy"] = json!(balanced.map(|balanced| balanced.value));
+        object["validation_majority_baseline"] = baseline;
     }
     object
 }

@@ -86,11 +86,7 @@ fn new_split(
     let files = Files {
         all: &published.files,
         checksums: &lineage::checksums(&recipe.inherited, &published),
-        classes: if found.objective.has_classes() {
-            &published.classes
-        } else {
-            &[]
-        },
+        classes: found.objective.classes(&published.classes),
         bad: &bad.map(|of| (of.image as u32, of.error.clone())).collect(),
     };
     if files.origin(&recipe) != SplitOrigin::Stratified || images != assigned.files.len() {
@@ -131,9 +127,9 @@ fn survey(manifest: &Manifest, parts: &[Part], found: &Findings) -> Result<Surve
         },
     };
     let scores = pass::scores(found, manifest);
-    let has_classes = found.objective.has_classes();
+    let class_names = found.objective.classes(&manifest.classes);
     let right = scores.iter().filter(|of| of.is_right).count();
-    let judged = Some(scores.len()).filter(|judged| *judged > 0 && has_classes);
+    let judged = Some(scores.len()).filter(|judged| *judged > 0 && !class_names.is_empty());
     let wrong = found.labels.iter().map(|(at, like, times)| WrongLabel {
         image: named(*at),
         looks_like: class(*like),
@@ -155,9 +151,9 @@ fn survey(manifest: &Manifest, parts: &[Part], found: &Findings) -> Result<Surve
         |of: &Mistake| targets::wrong(of, &manifest.classes, named(of.sample as usize));
     Ok(Survey {
         objective: found.objective,
-        targets: (!has_classes && !scores.is_empty()).then(|| TargetFindings {
+        targets: (!found.outputs.is_empty() && !scores.is_empty()).then(|| TargetFindings {
             names: manifest.classes.clone(),
-            evaluation: targets::evaluate(found, manifest, scores.iter()),
+            evaluation: targets::evaluate(found, manifest, scores.iter()).bootstrap(),
             wrong_targets: found.mistakes.iter().map(wrong_target).collect(),
         }),
         images: found.lines.len(),
@@ -167,11 +163,7 @@ fn survey(manifest: &Manifest, parts: &[Part], found: &Findings) -> Result<Surve
         wrong_labels: wrong.collect(),
         copies: groups(&found.copies, parts.len(), named),
         unlike_all: strangers.collect(),
-        classes: if has_features && has_classes {
-            classes(&manifest.classes, recognized)
-        } else {
-            Vec::new()
-        },
+        classes: classes(if has_features { class_names } else { &[] }, recognized),
         unreadable: unreadable.collect(),
         ..Survey::default()
     })
@@ -234,8 +226,10 @@ fn classes(names: &[String], recognized: impl Iterator<Item = (usize, bool)>) ->
     };
     let mut classes: Vec<Class> = names.iter().map(class).collect();
     for (label, right) in recognized {
-        classes[label].images += 1;
-        classes[label].recognized += usize::from(right);
+        if let Some(class) = classes.get_mut(label) {
+            class.images += 1;
+            class.recognized += usize::from(right);
+        }
     }
     classes.sort_by(|one, other| one.share().total_cmp(&other.share()));
     classes

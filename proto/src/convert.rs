@@ -6,8 +6,8 @@ use std::time::Duration;
 use protocol::duplicates::Signature;
 use protocol::{
     Ablation, Activity, Assignment, Backend, Checksum, Chunk, DataFile, Decoded, EpochPlan,
-    EpochReport, EpochResult, FailureKind, Finish, Locality, Origin, OutputStats, Part, Phases,
-    Position, Precision, Prepared, ProbePlan, Processors, Report, SaveState, StateChecksum,
+    EpochReport, EpochResult, FailureKind, Finish, Locality, Origin, OutOfFold, OutputStats, Part,
+    Phases, Position, Precision, Prepared, ProbePlan, Processors, Report, SaveState, StateChecksum,
     StepGrant, StepReport, TrialEpoch, TrialPlan, TrialScore, TrialSetup, ValidationSum,
 };
 use v1::worker_message::Message as Up;
@@ -68,7 +68,22 @@ same! {
     StepReport as StepReport {
         generation, epoch, completed, loss_sum, samples, micro_batch, seconds; phases
     }
-    EpochReport as EpochReport { generation, epoch, loss_sum, samples, skipped_steps; phases; validation }
+    OutOfFold as OutOfFold { samples; sum }
+    EpochReport as EpochReport {
+        generation, epoch, loss_sum, samples, skipped_steps; phases, out_of_fold; validation
+    }
+}
+
+impl From<v1::OutOfFold> for Box<OutOfFold> {
+    fn from(message: v1::OutOfFold) -> Self {
+        Self::new(message.into())
+    }
+}
+
+impl From<Box<OutOfFold>> for v1::OutOfFold {
+    fn from(value: Box<OutOfFold>) -> Self {
+        (*value).into()
+    }
 }
 
 impl From<v1::FileEntry> for DataFile {
@@ -125,6 +140,8 @@ impl From<Report> for Up {
                     .map(|of| of.as_ref().map_or_else(Vec::new, |of| of.bytes().to_vec()))
                     .collect(),
                 step_seconds: prepared.step.as_secs_f64(),
+                original_width: prepared.original_size[0],
+                original_height: prepared.original_size[1],
             }),
             Report::Decoded(decoded) => Self::Decoded(v1::Decoded {
                 samples: decoded.samples,
@@ -177,6 +194,7 @@ impl TryFrom<Up> for Report {
                 checksums: m.checksums.into_iter().map(Checksum::new).collect(),
                 signatures: Vec::from_iter(m.signatures.iter().map(|of| Signature::from_bytes(of))),
                 step: Duration::try_from_secs_f64(m.step_seconds).unwrap_or_default(),
+                original_size: [m.original_width, m.original_height],
             }),
             Up::Decoded(m) => Self::Decoded(Decoded {
                 samples: m.samples,

@@ -132,7 +132,7 @@ fn the_run_directory_suffices_for_every_later_command() {
     says(first, 0, cached);
     std::fs::remove_file(folder.join("own")).unwrap();
     says("--resume=first --epochs=3", 0, " 3/3 ");
-    says("evaluate first", 0, "top-1");
+    says("evaluate first", 0, "accuracy");
     says("predict first IMAGES", 0, "%");
     says("export first --format=safetensors", 0, "2 classes");
     says(

@@ -35,15 +35,49 @@ fn the_test_accuracy_leads_and_copies_of_training_images_are_pointed_out() {
     let copies = "12 of its 12 images are copies of training images";
     run.assert_said(0, &["finished after 1 epoch\n  test accuracy    ", copies]);
     run.assert_said(0, &[" % of 12 validation images (95 % CI "]);
-    run.assert_said(0, &["majority baseline 66.67 %"]);
+    run.assert_said(0, &["; baseline 66.67 %)"]);
     let report = run.text("report.html");
     let first = "<dl id=\"figures\">\n<div><dt>Test accuracy";
     assert_contains(&report, &[first, copies, ">frozen<", "~/photos"]);
     assert_lacks(&report, &["0.00e0", "op-5", home.path().to_str().unwrap()]);
     let [text, _] = run.ask("evaluate", &[CPU], 0);
     assert!(text.starts_with("test     "), "{text}");
-    assert_contains(&text, &[copies, "\nbalanced "]);
+    assert_contains(&text, &[copies, "\nbalanced accuracy "]);
     assert_lacks(&text, &["top-5"]);
+}
+
+#[test]
+fn a_warning_about_the_split_is_wherever_the_figures_are() {
+    let images = copied(&[8, 8]);
+    let mut list = "path,label,patient,split\n".to_owned();
+    for (label, class) in sorted(images.path()).iter().enumerate() {
+        for (index, file) in sorted(class).iter().enumerate() {
+            // The last image of each class is tested, and shows the patient of the first.
+            let (patient, split) = (
+                10 * label + index % 7,
+                if index < 7 { "train" } else { "test" },
+            );
+            list += &format!("{},class{label},{patient},{split}\n", file.display());
+        }
+    }
+    let path = images.path().join("list.csv");
+    fs::write(&path, list).unwrap();
+    let run = Run::on_data(&path, &["--group-column=patient"])
+        .resume(&["--epochs=2"])
+        .finish();
+    let [evaluated, _] = run.ask("evaluate", &[CPU, "--json", "--part=test"], 0);
+    let stored = ["report.html", "model-card.md", "warnings.json"].map(|file| run.text(file));
+    for text in stored.iter().chain([&run.output, &evaluated]) {
+        assert_contains(
+            text,
+            &[
+                "the same group as a training image",
+                "the test results may look too good",
+            ],
+        );
+    }
+    assert_contains(&stored[0], &["<h3>2 test images</h3>"]);
+    assert_eq!(run.json("test.json")["per_class"]["classes"], 2);
 }
 
 #[test]

@@ -84,6 +84,28 @@ fn every_head_learns_and_the_test_set_gets_the_thresholds_of_validation() {
 }
 
 #[test]
+fn a_probe_is_judged_on_all_its_images_whatever_the_number_of_workers() {
+    let [_, numbers] = cases(IMAGES);
+    let [one, two] =
+        ["1", "2"].map(|workers| numbers.train(&format!("--recipe=probe --workers={workers}")));
+    let errors = [&one, &two].map(|run| {
+        let epoch = run.confusion(1);
+        let (own, pooled) = (
+            &epoch["outputs"][0],
+            &epoch["cross_validated"]["outputs"][0],
+        );
+        assert_eq!(own["known"], run.images("validation").len());
+        assert_eq!(pooled["known"], IMAGES);
+        assert_eq!(own["margin"], pooled["margin"]);
+        let mae = &pooled["metrics"]["mae"];
+        assert!(mae["interval"][1].as_f64().unwrap() < mae["baseline"].as_f64().unwrap());
+        mae["value"].as_f64().unwrap()
+    });
+    assert!((errors[0] / errors[1] - 1.0).abs() < 0.02, "{errors:?}");
+    assert!(!one.path().join("curves.png").exists());
+}
+
+#[test]
 fn a_killed_worker_and_a_resume_change_no_bit() {
     for case in cases(IMAGES) {
         let options = case.options();

@@ -81,14 +81,13 @@ impl RunConfig {
 
     fn check_task(&self, broken: &mut Vec<BrokenRule>) {
         let (task, training) = (self.layout.objective(), &self.training);
-        rule!(broken, ["task", "data"], task.has_classes() || self.data != DataSource::Demo =>
+        rule!(broken, ["task", "data"], task == Objective::default() || self.data != DataSource::Demo =>
             "task {task} needs your own data: each image of the demo set has one class");
-        rule!(broken, ["task", "limit-per-class"], task.has_classes() || self.limit_per_class.is_none() =>
+        rule!(broken, ["task", "limit-per-class"], task.supports("limit-per-class") || self.limit_per_class.is_none() =>
             "limit-per-class does not apply to task {task}, whose images are not divided into classes");
-        let has_labels = task != Objective::Regression;
-        rule!(broken, ["task", "label-smoothing"], has_labels || training.label_smoothing == 0.0 =>
+        rule!(broken, ["task", "label-smoothing"], task.supports("label-smoothing") || training.label_smoothing == 0.0 =>
             "label-smoothing does not apply to task {task}, whose targets are numbers");
-        rule!(broken, ["task", "class-weights"], has_labels || training.class_weights == ClassWeights::None =>
+        rule!(broken, ["task", "class-weights"], task.supports("class-weights") || training.class_weights == ClassWeights::None =>
             "class-weights does not apply to task {task}, whose targets are numbers");
     }
 

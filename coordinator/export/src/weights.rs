@@ -127,7 +127,8 @@ impl Weights {
             Some(name) => Objective::named(name).ok_or_else(|| unknown(key, name))?,
             None => Objective::default(),
         };
-        if objective.has_classes() {
+        let count = objective.target_count(count);
+        if count == 0 {
             return Ok((objective, Vec::new()));
         }
         let key = OutputStats::METADATA_KEY;

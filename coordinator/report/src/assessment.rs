@@ -1,53 +1,142 @@
-//! The accuracy of a run's best weights, and the reasons not to take it at face value.
+//! The results of a run's best weights on each set of images, with everything that qualifies them. The console, the
+//! live page, the reports, the model card and `coordinator evaluate` all display this one type.
 
 use std::iter::zip;
 
-use coordinator_core::event::{Breakdown, Confusion};
-use coordinator_core::words::{count, few};
-use rundir::{StoreError, StoredRun};
-use scoring::{Estimate, Estimates, Metric, Objective};
+use coordinator_core::calibration::Calibration;
+use coordinator_core::event::{FinishedEpoch, TestFigures};
+use coordinator_core::words::count;
+use rundir::{MistakeImage, RunState, StoreError, StoredRun};
+use scoring::{Breakdown, Evaluation, Metric, Objective};
 
-use crate::accuracy::{Accuracy, Balance};
 use crate::duplicates::{Leaks, RunFiles};
-use crate::{advice, figures};
+use crate::scores::{format_value, qualifiers};
 
-/// The smallest gap between validation and test accuracy that is pointed out. On large sets, smaller ones are
-/// significant too, but change no decision.
-const MIN_GAP: f64 = 0.02;
-/// With fewer validation images than this, a [`HIGH`] accuracy may be luck.
-const FEW_IMAGES: u64 = 30;
-const HIGH: f64 = 0.8;
+/// The kinds of evaluated images, in the order in which their results are shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum SetKind {
+    Test,
+    /// Images of which none has trained the linear probe that predicted it.
+    CrossValidated,
+    #[default]
+    Validation,
+    /// Any images that were given to `coordinator evaluate`.
+    Other,
+}
 
-/// What the figures of a run with `--refit` describe.
-pub const REFITTED: &str = "the validation figures are those of the probe on the training images alone; the saved \
-    weights, and any test figures, are those of its refit on the validation images too";
+impl SetKind {
+    /// Returns the word that stands before `image` or a metric.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Test => "test",
+            Self::CrossValidated => "cross-validated",
+            Self::Validation => "validation",
+            Self::Other => "evaluation",
+        }
+    }
+}
 
-/// The metrics of the best weights for a list of runs, as far as the run directory has them.
-#[derive(Debug, Clone, PartialEq)]
-pub struct BestMetrics {
-    pub objective: Objective,
-    pub validation: Estimates,
-    pub test: Estimates,
-    pub balance: Option<Balance>,
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct EvaluatedSet {
+    pub kind: SetKind,
+    pub evaluation: Evaluation,
+    pub loss: Option<f64>,
+    /// The file of each of the evaluation's mistakes, once it has been looked up.
+    pub examples: Vec<Example>,
+}
+
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Example {
+    /// The path of the image. In a run's report, it is relative to the data directory.
+    pub path: String,
+    /// A run stores thumbnails only when it ends.
+    pub thumbnail: Option<MistakeImage>,
+}
+
+impl EvaluatedSet {
+    pub fn new(kind: SetKind, evaluation: Evaluation, loss: Option<f64>) -> Self {
+        Self {
+            kind,
+            evaluation,
+            loss,
+            examples: Vec::new(),
+        }
+    }
+
+    /// Names the images, such as `16 test images`.
+    pub fn images(&self) -> String {
+        match self.evaluation.samples {
+            0 => format!("the {} images", self.kind.name()),
+            samples => count(samples as usize, &format!("{} image", self.kind.name())).to_string(),
+        }
+    }
+
+    /// Formats the headline metric as `93.75 % of 16 test images (95 % CI 71.7 to 98.9 %; baseline 50.00 %)`.
+    pub fn headline(&self) -> String {
+        let Some((metric, estimate)) = self.evaluation.headline() else {
+            return format!("not defined on {}", self.images());
+        };
+        let preposition = if metric == Metric::Accuracy {
+            "of"
+        } else {
+            "on"
+        };
+        let text = format!(
+            "{} {preposition} {}",
+            format_value(metric, estimate.value),
+            self.images()
+        );
+        match qualifiers(metric, estimate).join("; ").as_str() {
+            "" => text,
+            qualifiers => format!("{text} ({qualifiers})"),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Assessment {
-    pub validation: Accuracy,
-    pub test: Option<Accuracy>,
-    /// The classes that have validation images but are the prediction for none.
-    pub never_predicted: Vec<String>,
+    pub objective: Objective,
+    /// The names of the classes, labels or targets.
+    pub names: Vec<String>,
+    /// The evaluated sets in the order of their kinds. The first gives the headline figure.
+    pub sets: Vec<EvaluatedSet>,
+    /// The set whose worst mistakes are shown.
+    pub examined: SetKind,
+    /// The result of temperature scaling, if the run recorded one.
+    pub calibration: Option<Calibration>,
+    /// What the run has found out about its data and its split.
+    pub data_warnings: Vec<String>,
     pub leaks: Leaks,
     pub detection: Detection,
     /// Whether the best weights were fitted to the validation images after these had been evaluated.
     pub is_refitted: bool,
-    /// What to try next if the accuracy is near chance.
-    pub next_step: &'static str,
+    /// What the advice on the next step depends on. Without it, there is none.
+    pub training: Option<Training>,
+}
+
+/// How a run has trained.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Training {
+    pub(crate) settings: toml::Table,
+    /// The typical width and height of the images before resizing.
+    pub(crate) original_size: Option<[u32; 2]>,
+    pub(crate) is_interrupted: bool,
+}
+
+impl Training {
+    fn read(run: &StoredRun) -> Self {
+        Self {
+            settings: toml::from_str(&run.settings).unwrap_or_default(),
+            original_size: run.original_size().unwrap_or_default(),
+            is_interrupted: run.state == RunState::Interrupted,
+        }
+    }
 }
 
 /// Whether the best weights can mark images as unknown.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Detection {
+    /// They can, or their task has no such notion.
     #[default]
     On,
     /// These classes have no centroid.
@@ -64,156 +153,133 @@ pub fn objective(run: &StoredRun) -> Objective {
     task.and_then(Objective::named).unwrap_or_default()
 }
 
-impl BestMetrics {
-    /// Reads the metrics, leaving out those of a damaged file. Its cost does not depend on the size of the data set.
-    pub fn read(run: &StoredRun) -> Self {
-        let (objective, best) = (objective(run), run.record.best());
-        let breakdown = best.and_then(|best| run.breakdown(best.epoch).ok().flatten());
-        let counted = breakdown
-            .as_ref()
-            .and_then(Breakdown::confusion)
-            .map(figures::accuracy)
-            .filter(|counted| counted.total > 0);
-        let metric = Metric::headline(objective);
-        let estimate = |value, counted: Option<Accuracy>| {
-            let estimate = Estimate {
-                value,
-                interval: counted.as_ref().map(Accuracy::interval),
-                baseline: counted.and_then(|counted| Some(counted.unbalanced()?.majority_baseline)),
-            };
-            Estimates::from([(metric, estimate)])
-        };
-        let validation = match breakdown {
-            Some(Breakdown::Outputs(evaluation)) => Some(evaluation.metrics),
-            _ => best.and_then(|best| Some(estimate(best.scores.get(metric)?, counted))),
-        };
-        let test = run.test().unwrap_or_default();
-        let test = test.and_then(|test| match Accuracy::of_test(&test) {
-            Some(counted) => Some(estimate(counted.fraction(), Some(counted))),
-            None => Some(test.evaluation?.metrics),
+impl Assessment {
+    /// Collects the figures of the `best` epoch. A run of an older version has no `breakdown`.
+    pub fn new(
+        objective: Objective,
+        best: &FinishedEpoch,
+        breakdown: Option<Breakdown>,
+        test: Option<TestFigures>,
+    ) -> Self {
+        let Breakdown {
+            validation,
+            cross_validated,
+        } = breakdown.unwrap_or_else(|| Evaluation::from_scores(&best.scores, 0).into());
+        let validation = validation.with_top5(best.scores.get(Metric::Top5Accuracy));
+        let test = test.map(|test| {
+            let evaluation = test
+                .evaluation
+                .unwrap_or_else(|| Evaluation::from_scores(&test.scores, test.samples));
+            EvaluatedSet::new(SetKind::Test, evaluation, Some(test.loss))
         });
+        let cross_validated = cross_validated
+            .map(|evaluation| EvaluatedSet::new(SetKind::CrossValidated, evaluation, None));
+        let validation =
+            EvaluatedSet::new(SetKind::Validation, validation, Some(best.validation_loss));
         Self {
             objective,
-            validation: validation.unwrap_or_default(),
-            test: test.unwrap_or_default(),
-            balance: counted.and_then(|counted| counted.balance),
+            examined: cross_validated.as_ref().unwrap_or(&validation).kind,
+            sets: test
+                .into_iter()
+                .chain(cross_validated)
+                .chain([validation])
+                .collect(),
+            calibration: best.calibration,
+            ..Self::default()
         }
     }
-}
 
-impl Assessment {
-    /// Assesses the best weights. Returns `None` if the run has none, or no confusion matrix for them.
+    /// Reads only the figures, leaving out those of a damaged file. Its cost does not depend on the number of images.
+    /// There are no sets if the run has no best weights.
+    pub fn read_figures(run: &StoredRun) -> Self {
+        let objective = objective(run);
+        let Some(best) = run.record.best() else {
+            return Self {
+                objective,
+                ..Self::default()
+            };
+        };
+        let breakdown = run.breakdown(best.epoch).unwrap_or_default();
+        Self::new(objective, best, breakdown, run.test().unwrap_or_default())
+    }
+
+    /// Assesses the best weights of a run. Returns `None` if it has none.
     pub fn read(run: &StoredRun) -> Result<Option<Self>, StoreError> {
-        let best = run.best_breakdown()?.filter(|best| best.samples() > 0);
-        let (Some(Breakdown::Classes(confusion)), Some(split)) = (best, run.split()?) else {
+        let Some(best) = run.record.best() else {
             return Ok(None);
         };
-        Ok(Some(Self {
-            validation: figures::accuracy(&confusion),
-            test: run.test()?.as_ref().and_then(Accuracy::of_test),
-            never_predicted: figures::never_predicted(&split.classes, &confusion),
-            leaks: RunFiles::read(run, &split)?.leaks,
-            detection: Detection::of(run.centroids(), &split.classes, &confusion),
+        let mut assessment = Self {
+            data_warnings: run.record.warnings().into_values().collect(),
             is_refitted: run.is_refitted(),
-            next_step: advice::next_step(run),
-        }))
-    }
-
-    /// Says which model the figures describe, if the validation figures are not those of the best weights.
-    pub fn refit_note(&self) -> Option<String> {
-        self.is_refitted.then(|| REFITTED.to_owned())
-    }
-
-    /// Returns one line on why the accuracy may look better than it is, or that it is near chance, if either holds.
-    pub fn warning(&self) -> Option<String> {
-        let of_test = self.test.map(|test| self.leaks.describe(1, test.total));
-        let mut lines = Vec::new();
-        for (set, reasons) in [
-            ("validation", self.doubts_about_validation()),
-            ("test", of_test.unwrap_or_default()),
-        ] {
-            if !reasons.is_empty() {
-                let reasons = reasons.join("; ");
-                lines.push(format!("the {set} accuracy may look too good: {reasons}"));
-            }
-        }
-        lines.extend(self.near_chance());
-        (!lines.is_empty()).then(|| lines.join("; "))
-    }
-
-    /// Says what to try if chance lies within the confidence interval of the balanced validation accuracy. A high one
-    /// on too few images has its own warning.
-    fn near_chance(&self) -> Option<String> {
-        let balance = self.validation.balance?;
-        let [low, _] =
-            Accuracy::from_fraction(balance.balanced_accuracy, self.validation.total).interval();
-        let name = if balance.is_unbalanced {
-            "balanced accuracy"
-        } else {
-            "accuracy"
+            training: Some(Training::read(run)),
+            ..Self::new(
+                objective(run),
+                best,
+                run.breakdown(best.epoch)?,
+                run.test()?,
+            )
         };
-        (balance.chance < 1.0 && low <= balance.chance && balance.balanced_accuracy < HIGH).then(
-            || {
-                format!(
-                    "the validation {name} is not clearly above chance ({:.1} %): {}",
-                    100.0 * balance.chance,
-                    self.next_step
-                )
-            },
-        )
+        let (split, files, thumbnails) = (
+            run.split()?.unwrap_or_default(),
+            run.files()?,
+            run.mistakes()?,
+        );
+        for set in &mut assessment.sets {
+            let examples = set.evaluation.mistakes.iter().map(|mistake| Example {
+                path: files
+                    .get(mistake.sample as usize)
+                    .map(|file| file.path.clone())
+                    .unwrap_or_default(),
+                thumbnail: thumbnails
+                    .iter()
+                    .find(|thumbnail| thumbnail.image == mistake.sample)
+                    .cloned(),
+            });
+            set.examples = examples.collect();
+        }
+        assessment.leaks = RunFiles::new(&files, &split, &run.lineage()?.unwrap_or_default()).leaks;
+        let validation = assessment.set(SetKind::Validation);
+        if let Some(confusion) = validation.and_then(|set| set.evaluation.confusion.as_ref()) {
+            let largest = confusion
+                .class_counts()
+                .iter()
+                .map(|class| class.support)
+                .max();
+            assessment.detection =
+                Detection::of(run.centroids(), &split.classes, largest.unwrap_or_default());
+        }
+        assessment.names = split.classes;
+        Ok(Some(assessment))
     }
 
-    fn doubts_about_validation(&self) -> Vec<String> {
-        let (validation, accuracy) = (&self.validation, self.validation.fraction());
-        let mut reasons = Vec::new();
-        if let Some(test) = &self.test
-            && validation.is_significantly_above(test)
-            && accuracy - test.fraction() >= MIN_GAP
-        {
-            reasons.push(format!(
-                "it is {:.1} points above the test accuracy, more than chance explains, so its images probably \
-                 resemble the training images more than new ones do",
-                100.0 * (accuracy - test.fraction())
-            ));
-        }
-        reasons.extend(self.leaks.describe(0, validation.total));
-        let balance = validation.unbalanced();
-        if accuracy >= 0.5 && balance.is_some_and(|of| accuracy <= of.majority_baseline) {
-            reasons.push("always predicting the largest class does as well".to_owned());
-        }
-        if validation.total < FEW_IMAGES && accuracy >= HIGH {
-            reasons.push(format!(
-                "it rests on only {}, so the true accuracy may be as low as {:.0} %",
-                count(validation.total as usize, "image"),
-                100.0 * validation.interval()[0]
-            ));
-        }
-        reasons
+    pub fn set(&self, kind: SetKind) -> Option<&EvaluatedSet> {
+        self.sets.iter().find(|set| set.kind == kind)
     }
 
-    /// Says where the detection of unknown images is off, and why.
-    pub fn unknown_note(&self) -> Option<String> {
-        Some(match &self.detection {
-            Detection::On => return None,
-            Detection::Except(classes) => format!(
-                "not detected among the images predicted as {}, for lack of validation images",
-                few(classes)
-            ),
-            Detection::TooFewImages => "not detected, because no class has two validation images".to_owned(),
-            Detection::NoCentroids => {
-                "not detected, because the weights have no class centroids, whose size is limited to 2 MiB".to_owned()
-            }
-        })
+    /// Returns the sets whose results are shown for each class, label or target. The cross-validated images include the
+    /// validation images, and take their place unless those are being examined.
+    pub fn detailed_sets(&self) -> impl Iterator<Item = &EvaluatedSet> {
+        let is_replaced =
+            |kind| kind == SetKind::Validation && self.examined == SetKind::CrossValidated;
+        let sets = self.sets.iter().filter(move |set| !is_replaced(set.kind));
+        sets.filter(|set| !set.evaluation.outputs.is_empty())
+    }
+
+    /// Returns the set for a display that has room for one table: the cross-validated one, or else the first.
+    pub fn main_set(&self) -> Option<&EvaluatedSet> {
+        self.set(SetKind::CrossValidated)
+            .or_else(|| self.detailed_sets().next())
     }
 }
 
 impl Detection {
-    fn of(centroids: Option<Vec<u8>>, classes: &[String], validation: &Confusion) -> Self {
+    /// `largest` is the number of validation images of the class that has the most.
+    fn of(centroids: Option<Vec<u8>>, classes: &[String], largest: u64) -> Self {
         let Some(centroids) = centroids else {
-            let counts = figures::class_counts(validation);
-            return match counts.iter().any(|[support, ..]| *support > 1) {
-                true => Self::NoCentroids,
-                false => Self::TooFewImages,
+            return if largest > 1 {
+                Self::NoCentroids
+            } else {
+                Self::TooFewImages
             };
         };
         let rows = centroids.chunks((centroids.len() / classes.len().max(1)).max(1));
@@ -229,58 +295,11 @@ impl Detection {
 mod tests {
     use super::*;
 
-    fn warning(
-        validation: &[(u64, u64)],
-        test: Option<(u64, u64)>,
-        duplicates: [usize; 2],
-    ) -> Option<String> {
-        let mut assessment = Assessment {
-            validation: Accuracy::from_classes(validation),
-            test: test.map(|test| Accuracy::from_classes(&[test])),
-            ..Assessment::default()
-        };
-        assessment.leaks.duplicates = duplicates;
-        assessment.warning()
-    }
-
-    #[test]
-    fn each_reason_is_named() {
-        #[rustfmt::skip]
-        let cases = [
-            (warning(&[(149, 162)], Some((1814, 2485)), [0, 0]), "validation accuracy may look too good: it is 19.0 points above the test"),
-            (warning(&[(90, 100)], None, [12, 0]), "validation accuracy may look too good: 12 of its 100 images are copies of training images"),
-            (warning(&[(90, 100)], Some((45, 50)), [0, 1]), "test accuracy may look too good: 1 of its 50 images is a copy"),
-            (warning(&[(8, 8)], None, [0, 0]), "only 8 images, so the true accuracy may be as low as 68 %"),
-            (warning(&[(90, 90), (0, 10)], None, [0, 0]), "always predicting the largest class"),
-            (warning(&[(28, 50), (27, 50)], None, [0, 0]), "validation accuracy is not clearly above chance (50.0 %)"),
-            (warning(&[(88, 90), (1, 10)], None, [0, 0]), "validation balanced accuracy is not clearly above chance"),
-        ];
-        for (found, expected) in cases {
-            let line = found.expect(expected);
-            assert!(line.contains(expected), "{line}");
-        }
-    }
-
-    #[test]
-    fn ordinary_results_have_no_warning() {
-        for (validation, test) in [
-            (&[(92, 100)][..], Some((88, 100))),
-            (&[(73, 100)], Some((92, 100))),
-            (&[(92_000, 100_000)], Some((91_000, 100_000))),
-            (&[(2, 8)], None),
-            (&[(90, 90), (8, 10)], None),
-            (&[(35, 50), (33, 50)], None),
-        ] {
-            assert_eq!(warning(validation, test, [0, 0]), None, "{validation:?}");
-        }
-    }
-
     #[test]
     fn a_detection_that_is_off_has_its_cause() {
         let classes = ["a", "b"].map(str::to_owned);
         let of = |centroids: Option<[u8; 4]>, images| {
-            let validation = Confusion::recorded(2, [(0, 0, images)], Vec::new()).unwrap();
-            Detection::of(centroids.map(Vec::from), &classes, &validation)
+            Detection::of(centroids.map(Vec::from), &classes, images)
         };
         assert_eq!(of(Some([1, 0, 0, 1]), 2), Detection::On);
         assert_eq!(

@@ -22,12 +22,29 @@ pub struct Leaks {
     pub trained_before: [usize; 2],
     /// Whether an earlier run with some of these classes trained the initial weights on images that are not known.
     pub is_untraced: bool,
+    /// Whether training images have trained the initial weights, which only spoils a cross-validation.
+    pub is_pretrained_on_training_set: bool,
 }
+
+const TRAINED: &str =
+    "an earlier run has, or may have, trained the initial weights on some of its images";
 
 const UNTRACED: &str = "an earlier run may have trained the initial weights on its images, which \
     --pretrained can only rule out if it names that run's directory";
 
 impl Leaks {
+    pub(crate) fn spoil_held_out_images(&self) -> bool {
+        self.is_untraced || [self.duplicates, self.trained_before] != [[0; 2]; 2]
+    }
+
+    /// Describes the leak that spoils a cross-validation, if there is one.
+    pub(crate) fn describe_across_folds(&self) -> Vec<String> {
+        Vec::from_iter(
+            self.is_pretrained_on_training_set
+                .then(|| TRAINED.to_owned()),
+        )
+    }
+
     /// Describes the leaks of the validation set (`set` 0) or the test set (1), which has this number of `images`.
     pub(crate) fn describe(&self, set: usize, images: u64) -> Vec<String> {
         let all = count(images as usize, "image");
@@ -67,6 +84,8 @@ impl RunFiles {
                 let index = usize::from(set == Set::Test);
                 all.leaks.duplicates[index] += usize::from(has_trained(&all.images));
                 all.leaks.trained_before[index] += usize::from(has_trained(&inherited));
+            } else if all.leaks.is_untraced || has_trained(&inherited) {
+                all.leaks.is_pretrained_on_training_set = true;
             }
             all.images.add(file, set);
         }

@@ -3,12 +3,12 @@
 //! tables; without JavaScript, the table of epochs and the run's PNG of the curves take the place of the
 //! charts.
 
-mod classes;
 mod confusion;
 mod curves;
 mod events;
 mod home;
 mod markup;
+mod mistakes;
 mod outputs;
 mod overview;
 mod repeat;
@@ -24,9 +24,8 @@ use markup::Html;
 use overview::Card;
 use rundir::record::rfc3339;
 
-use super::facts::{Evaluation, Report, name};
+use super::facts::{Report, name};
 use crate::assessment::Assessment;
-use crate::outputs::OutputResults;
 use crate::survey::Survey;
 
 /// The style sheet that the reports share with the live page and the HTML export.
@@ -46,29 +45,28 @@ const HEAD: &str = r#"<!doctype html>
 
 struct Section {
     id: &'static str,
-    title: &'static str,
+    title: String,
     body: Html,
 }
 
 impl Section {
-    fn new(id: &'static str, title: &'static str, body: Html) -> Self {
+    fn new(id: &'static str, title: &str, body: Html) -> Self {
+        let title = title.to_owned();
         Self { id, title, body }
     }
 }
 
 pub fn render(report: &Report) -> String {
-    let (judged, results) = (report.judged.as_ref(), report.outputs.as_ref());
+    let results = report.assessment.as_ref();
     let sections = [
+        results.and_then(outputs::section),
+        results.and_then(confusion::section),
+        results.and_then(outputs::plots),
+        results.and_then(mistakes::section),
         trials::section(report),
         curves::section(report),
         curves::rates(report),
-        judged.map(classes::section),
-        judged.map(|judged| confusion::section(&judged.figures)),
-        judged.map(classes::mistakes),
-        results.map(outputs::section),
-        results.and_then(outputs::plots),
-        results.and_then(outputs::mistakes),
-        classes::predictions(report),
+        mistakes::predictions(report),
         timing::section(report),
         workers::section(report),
         Some(events::section(report)),
@@ -81,31 +79,15 @@ pub fn render(report: &Report) -> String {
 }
 
 /// Renders the report of `coordinator evaluate` for the run directory `run`. `title` describes the images.
-/// If they are the run's validation set, `run_assessment` adds its test accuracy and its warning.
-pub fn evaluation(
-    run: &Path,
-    title: &str,
-    judged: &Evaluation,
-    run_assessment: Option<&Assessment>,
-) -> String {
+pub fn evaluation(run: &Path, title: &str, results: &Assessment) -> String {
     let sections = [
-        classes::mistakes(judged),
-        classes::section(judged),
-        confusion::section(&judged.figures),
+        mistakes::section,
+        outputs::section,
+        confusion::section,
+        outputs::plots,
     ];
-    let card = overview::evaluated(title, judged, run_assessment);
-    document([&name(run), "evaluation"], &card, sections, &directory(run))
-}
-
-/// Renders the report of `coordinator evaluate` for a multi-label or regression run. `title` describes the images.
-pub fn output_evaluation(run: &Path, title: &str, results: &OutputResults) -> String {
-    let sections = [
-        outputs::mistakes(results),
-        Some(outputs::section(results)),
-        outputs::plots(results),
-    ];
-    let sections = sections.into_iter().flatten();
-    let card = overview::evaluated_outputs(title, results);
+    let sections = sections.into_iter().filter_map(|section| section(results));
+    let card = overview::evaluated(title, results);
     document([&name(run), "evaluation"], &card, sections, &directory(run))
 }
 

@@ -1,19 +1,18 @@
-//! Presents the results of a run: the HTML reports, the PNG plots, per-class metrics, and the number formats that they
-//! share with the console.
+//! Presents the results of a run: the HTML reports, the PNG plots, and the remarks and number formats that they share
+//! with the console. The crate `scoring` computes the figures.
 
-pub mod accuracy;
 mod advice;
 pub mod assessment;
 pub mod duplicates;
 pub mod facts;
-pub mod figures;
 pub mod html;
-pub mod outputs;
 pub mod plots;
+pub mod remarks;
 pub mod scores;
 pub mod survey;
 pub mod timing;
 pub mod trials;
+pub mod wording;
 pub mod words;
 
 #[cfg(test)]

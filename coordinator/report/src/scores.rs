@@ -1,8 +1,13 @@
-//! Formats named metrics as plain text: single values, estimates, and the table of labels or numeric targets.
+//! Formats named metrics as plain text: single values, estimates, and the table of classes, labels or targets.
+
+use std::collections::BTreeSet;
 
 use input::text::printable;
 use scoring::{Estimate, Evaluation, Metric, Objective, OutputEvaluation, Scores};
 use serde_json::{Value, json};
+
+/// The maximum number of classes, labels or targets in the tables of the console and the live page.
+pub const LISTED: usize = 20;
 
 /// The placeholder for a missing or non-finite value.
 pub const DASH: &str = "–";
@@ -68,6 +73,20 @@ pub fn format_number(value: f64) -> String {
     }
 }
 
+/// Formats a predicted number and the bounds of its interval. If four significant digits would blur them, all get as
+/// many decimals as show two digits of the interval's width.
+pub fn format_with_bounds(value: f64, [low, high]: [f64; 2]) -> [String; 3] {
+    let exponent = |number: f64| number.abs().log10().floor();
+    let (size, width) = (exponent(low.abs().max(high.abs())), exponent(high - low));
+    // The model computes in float32, which has no more than nine digits.
+    let digits = (size - width + 2.0).min(9.0);
+    [value, low, high].map(|number| match number.abs() {
+        _ if digits <= 4.0 || !width.is_finite() => format_number(number),
+        1e-3..1e8 => format!("{number:.0$}", (digits - 1.0 - size) as usize),
+        _ => format!("{number:.0$e}", digits as usize - 1),
+    })
+}
+
 pub fn format_value(metric: Metric, value: f64) -> String {
     match metric {
         Metric::R2 if value > -10.0 => number(value, 3).replace("-0.000", "0.000"),
@@ -120,18 +139,6 @@ pub fn epoch_metrics(objective: Objective) -> impl Iterator<Item = Metric> {
     all.filter(|metric| !matches!(metric, Metric::Top5Accuracy | Metric::Coverage))
 }
 
-/// Returns the subtitles of the charts of the loss and of the headline metric.
-pub fn chart_units(objective: Objective) -> [&'static str; 2] {
-    match objective {
-        Objective::SingleLabel => ["mean cross entropy", "% of the validation images"],
-        Objective::MultiLabel => ["mean binary cross entropy", "mean average precision, %"],
-        Objective::Regression => [
-            "mean squared error of standardized targets",
-            "mean absolute error",
-        ],
-    }
-}
-
 /// Describes a metric to the scripts of the live page and the report.
 pub fn descriptor(metric: Metric) -> Value {
     json!({
@@ -146,7 +153,7 @@ pub fn descriptor(metric: Metric) -> Value {
 pub(crate) type Column = (String, Vec<(String, f64)>);
 
 /// Returns the numeric columns of the table of `outputs`, except those without any value.
-pub(crate) fn output_columns(objective: Objective, outputs: &[OutputEvaluation]) -> Vec<Column> {
+pub(crate) fn output_columns(objective: Objective, outputs: &[&OutputEvaluation]) -> Vec<Column> {
     let mut columns = Vec::new();
     let mut add = |heading: &str, cell: &dyn Fn(&OutputEvaluation) -> Option<(String, f64)>| {
         if outputs.iter().any(|output| cell(output).is_some()) {
@@ -156,7 +163,12 @@ pub(crate) fn output_columns(objective: Objective, outputs: &[OutputEvaluation])
             columns.push((heading.to_owned(), cells.collect()));
         }
     };
-    for &metric in Metric::all_of(objective) {
+    let metrics = BTreeSet::from_iter(
+        outputs
+            .iter()
+            .flat_map(|output| output.metrics.keys().copied()),
+    );
+    for metric in metrics {
         let cell = |value| (format_value(metric, value), value);
         let heading = match metric {
             Metric::Map => "AP".to_owned(),
@@ -188,17 +200,30 @@ pub(crate) fn output_columns(objective: Objective, outputs: &[OutputEvaluation])
     columns
 }
 
-/// Returns the headings and then a row for each of `names`, which may be only the first few outputs.
+/// Returns the headings and then a row for each output. Of more than `most`, it lists those with the lowest F1 or R².
 pub fn output_rows(
     objective: Objective,
     names: &[String],
     evaluation: &Evaluation,
+    most: usize,
 ) -> Vec<Vec<String>> {
-    let outputs = &evaluation.outputs[..names.len().min(evaluation.outputs.len())];
+    let mut listed = Vec::from_iter(names.iter().zip(&evaluation.outputs));
+    if listed.len() > most {
+        let quality = |output: &OutputEvaluation| {
+            let estimate = output
+                .metrics
+                .get(&Metric::F1)
+                .or(output.metrics.get(&Metric::R2));
+            let estimate = estimate.filter(|_| output.positives != Some(0));
+            estimate.map_or(f64::INFINITY, |estimate| estimate.value)
+        };
+        listed.sort_by(|(_, one), (_, other)| quality(one).total_cmp(&quality(other)));
+        listed.truncate(most);
+    }
+    let (names, outputs): (Vec<_>, Vec<_>) = listed.into_iter().unzip();
     let mut rows = vec![vec![capitalized(objective.output_nouns()[0])]];
-    let names = &names[..outputs.len()];
     rows.extend(names.iter().map(|name| vec![printable(name)]));
-    for (heading, cells) in output_columns(objective, outputs) {
+    for (heading, cells) in output_columns(objective, &outputs) {
         rows[0].push(heading);
         for (row, (text, _)) in rows[1..].iter_mut().zip(cells) {
             row.push(text);
@@ -208,8 +233,13 @@ pub fn output_rows(
 }
 
 /// Formats [`output_rows`] as aligned lines, each with a line break.
-pub fn outputs_table(objective: Objective, names: &[String], evaluation: &Evaluation) -> String {
-    let rows = output_rows(objective, names, evaluation);
+pub fn outputs_table(
+    objective: Objective,
+    names: &[String],
+    evaluation: &Evaluation,
+    most: usize,
+) -> String {
+    let rows = output_rows(objective, names, evaluation, most);
     let mut lines = vec![String::new(); rows.len()];
     for column in 0..rows[0].len() {
         let cells = rows.iter().map(|row| &row[column]);
@@ -222,12 +252,52 @@ pub fn outputs_table(objective: Objective, names: &[String], evaluation: &Evalua
             };
         }
     }
+    lines.extend((names.len() > most).then(|| {
+        format!(
+            "These are the {most} weakest of {}.",
+            objective.format_outputs(names.len())
+        )
+    }));
     lines.join("\n") + "\n"
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_prediction_has_the_digits_that_tell_its_bounds_apart() {
+        for (value, margin, expected) in [
+            (48.1372, 0.0021, "48.1372 48.1351 48.1393"),
+            (48.1372, 2.5, "48.14 45.64 50.64"),
+            (-2020.25, 0.3, "-2020.25 -2020.55 -2019.95"),
+            (1.234_567e9, 2e4, "1.234567e9 1.234547e9 1.234587e9"),
+            (5.0, 0.0, "5.000 5.000 5.000"),
+        ] {
+            assert_eq!(
+                format_with_bounds(value, [value - margin, value + margin]).join(" "),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn a_short_table_has_the_weakest_outputs() {
+        let cells = [(0, 0, 9), (1, 1, 5), (1, 2, 4), (2, 2, 1)];
+        let evaluation = scoring::Confusion::recorded(3, cells, Vec::new())
+            .unwrap()
+            .into();
+        let names = ["a", "b", "c"].map(str::to_owned);
+        let listed = |most| {
+            Vec::from_iter(
+                output_rows(Objective::SingleLabel, &names, &evaluation, most)
+                    .into_iter()
+                    .map(|row| row[0].clone()),
+            )
+        };
+        assert_eq!(listed(3), ["Class", "a", "b", "c"]);
+        assert_eq!(listed(2), ["Class", "c", "b"]);
+    }
 
     #[test]
     fn numbers_of_any_scale_have_four_digits() {

@@ -3,7 +3,7 @@
 use scoring::{Estimate, Evaluation, Metric, Objective};
 use serde::Serialize;
 
-use crate::scores::{format_number, percent};
+use crate::wording::Wording;
 
 #[derive(Debug, Default, Serialize)]
 pub struct Survey {
@@ -60,13 +60,7 @@ pub struct WrongTarget {
 
 impl WrongTarget {
     pub fn describe(&self, objective: Objective) -> String {
-        let (output, truth) = (&self.output, self.truth);
-        let (number, probability) = (format_number(self.predicted), percent(self.predicted));
-        match objective {
-            Objective::Regression => format!("{output} is {truth}, but is predicted as {number}"),
-            _ if truth > 0.0 => format!("has {output}, whose probability is {probability}"),
-            _ => format!("lacks {output}, whose probability is {probability}"),
-        }
+        (Wording::of(objective).describe)(&self.output, self.truth, self.predicted)
     }
 }
 

@@ -12,36 +12,9 @@ use rundir::record::{CandidateScore, JournalEntry};
 use scoring::{Metric, Objective};
 use serde::Serialize;
 
-use crate::accuracy::Accuracy;
 pub use crate::scores::{DASH, capitalized, duration, loss, number, percent};
 use crate::scores::{format_score, format_value};
 use crate::trials;
-
-/// Formats an accuracy as `91.98 % of 162 images (95 % CI 86.8 to 95.3 %)`. `image` is the singular noun.
-pub fn measured(accuracy: &Accuracy, image: &str) -> String {
-    let (share, interval) = (percent(accuracy.fraction()), accuracy.interval_text());
-    let images = count(accuracy.total as usize, image);
-    format!("{share} of {images} ({interval})")
-}
-
-/// Says whether an image has a label.
-pub fn presence(is_present: bool) -> &'static str {
-    if is_present { "present" } else { "absent" }
-}
-
-/// Describes the grid of sample predictions.
-pub fn predictions(objective: Objective) -> &'static str {
-    match objective {
-        Objective::SingleLabel => "Validation images with their predicted and true classes",
-        Objective::MultiLabel => "Validation images, each with its worst-predicted label",
-        Objective::Regression => "Validation images with their predicted and true values",
-    }
-}
-
-/// Returns whether to show a setting. A run without classes leaves out the unused settings for classes.
-pub fn is_relevant(objective: Objective, key: &str, value: &str) -> bool {
-    objective.has_classes() || !key.contains("class") || value != "none"
-}
 
 /// Formats the learning rate of a parameter group.
 pub fn lr(value: f64) -> String {
@@ -179,6 +152,7 @@ fn heading(entry: &JournalEntry) -> (Tone, &'static str) {
         JournalEntry::Recovered { .. } => (Tone::Good, "Recovered"),
         JournalEntry::ModelSelected { .. } => (Tone::Good, "Model selected"),
         JournalEntry::TrialSample { .. } => (Tone::Neutral, "Sample for trials"),
+        JournalEntry::Warning { .. } => (Tone::Bad, "Warning"),
         JournalEntry::Trial(_) => (Tone::Neutral, "Trial"),
         JournalEntry::RecipeChosen { .. } => (Tone::Good, "Recipe chosen"),
         JournalEntry::Rebalanced { .. } => (Tone::Neutral, "Rebalanced"),
@@ -237,7 +211,9 @@ fn details(entry: &JournalEntry, metric: Metric) -> String {
             ..
         } => rebalanced(*epoch, samples, *gain),
         JournalEntry::Left { who } => format!("{who}, after draining"),
-        JournalEntry::Stalled { line, .. } => line.clone(),
+        JournalEntry::Stalled { line, .. } | JournalEntry::Warning { text: line, .. } => {
+            line.clone()
+        }
         JournalEntry::Quarantined {
             host,
             losses,

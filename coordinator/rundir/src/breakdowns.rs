@@ -1,31 +1,29 @@
 //! `epochs/003.json`: an epoch's confusion matrix or metrics per output on the validation set, and its worst
-//! mistakes. The file is written before the epoch's record in `metrics.jsonl`.
+//! mistakes. That of a linear probe has the same for its out-of-fold predictions.
+//! The file is written before the epoch's record in `metrics.jsonl`.
 //!
 //! `mistakes.json`: the images of the best epoch's worst misclassifications, which a worker sends at the end
 //! of the run.
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
-use coordinator_core::event::{Breakdown, Confusion, Evaluated};
 use data_encoding::BASE64;
+use scoring::{Breakdown, Evaluation};
 use serde::{Deserialize, Serialize};
 
 use super::{StoreError, atomic, parse_if_there};
+use crate::record::StoredEvaluation;
 
 pub const EPOCHS: &str = "epochs";
 
 #[derive(Serialize, Deserialize)]
 struct File {
-    epoch: u32,
-    /// The number of classes. `labels.txt` lists their names in label order.
-    classes: u32,
-    /// The non-zero entries of the confusion matrix, as (true class, predicted class, count).
-    confusion: Vec<(u32, u32, u64)>,
-    /// The worst misclassifications as (image, true class, predicted class, loss), highest loss first. An
-    /// image is identified by its zero-based line in `files.jsonl`.
     #[serde(default)]
-    mistakes: Vec<(u32, u32, u32, f64)>,
+    epoch: u32,
+    #[serde(flatten)]
+    validation: StoredEvaluation,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cross_validated: Option<StoredEvaluation>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -52,18 +50,11 @@ fn path(root: &Path, epoch: u32) -> PathBuf {
 }
 
 fn encode(epoch: u32, breakdown: &Breakdown) -> serde_json::Result<String> {
-    let confusion = match breakdown {
-        Breakdown::Classes(confusion) => confusion,
-        Breakdown::Outputs(evaluation) => return serde_json::to_string(evaluation),
-    };
-    let mistake = |of: &Evaluated| (of.sample, of.truth, of.predicted, of.loss);
-    let file = File {
+    serde_json::to_string(&File {
         epoch,
-        classes: confusion.classes(),
-        confusion: confusion.counts().collect(),
-        mistakes: confusion.mistakes().iter().map(mistake).collect(),
-    };
-    serde_json::to_string(&file)
+        validation: (&breakdown.validation).into(),
+        cross_validated: breakdown.cross_validated.as_ref().map(Into::into),
+    })
 }
 
 pub(super) fn write(root: &Path, epoch: u32, breakdown: &Breakdown) -> Result<(), StoreError> {
@@ -87,20 +78,11 @@ pub(super) fn read(root: &Path, epoch: u32) -> Result<Option<Breakdown>, StoreEr
 }
 
 fn decode(text: &[u8]) -> anyhow::Result<Breakdown> {
-    if let Ok(evaluation) = serde_json::from_slice(text) {
-        return Ok(Breakdown::Outputs(evaluation));
-    }
-    let mistake = |(sample, truth, predicted, loss)| Evaluated {
-        sample,
-        truth,
-        predicted,
-        loss,
-    };
     let file: File = serde_json::from_slice(text)?;
-    let mistakes = file.mistakes.into_iter().map(mistake).collect();
-    let confusion = Confusion::recorded(file.classes, file.confusion, mistakes);
-    let confusion = confusion.context("a class index is out of range")?;
-    Ok(Breakdown::Classes(confusion))
+    Ok(Breakdown {
+        validation: file.validation.try_into()?,
+        cross_validated: file.cross_validated.map(Evaluation::try_from).transpose()?,
+    })
 }
 
 /// Removes the files of the epochs after `last`, and temporary files left by a crash.

@@ -36,7 +36,7 @@ use std::path::{Path, PathBuf};
 pub use blob::Blob;
 pub use breakdowns::{EPOCHS, MistakeImage};
 pub use checkpoints::{Checkpoints, Newest};
-use coordinator_core::event::{BadFile, Breakdown, FinishedEpoch, ListedFile, Position};
+use coordinator_core::event::{BadFile, FinishedEpoch, ListedFile, Position};
 use coordinator_core::split::Set;
 use dataset::manifest::{DataFile, Part};
 pub use error::StoreError;
@@ -50,10 +50,11 @@ pub use lineage::Lineage;
 pub use lock::LOCK;
 use lock::Lock;
 pub use output::{OutputError, check_output, write_output};
-pub use recorder::{Job, LargeFile, QUEUE, Recorded, Recorder, RecorderError};
+pub use recorder::{Describe, Job, LargeFile, QUEUE, Recorded, Recorder, RecorderError};
 use rustix::fs::Access;
+use scoring::Breakdown;
 use serde::{Deserialize, Serialize};
-pub use stored::{RunState, StoredRun, run_directories};
+pub use stored::{RunState, StoredRun, Warnings, run_directories};
 
 pub const CONFIG: &str = "config.toml";
 pub const ARCHITECTURE: &str = models::graph::FILE_NAME;
@@ -64,6 +65,8 @@ pub const INHERITED: &str = "inherited.json";
 pub const METRICS: &str = "metrics.jsonl";
 pub const TEST: &str = "test.json";
 pub const BAD_FILES: &str = "bad-files.jsonl";
+pub const ORIGINAL_SIZE: &str = "original-size.json";
+pub const WARNINGS: &str = "warnings.json";
 pub const BEST_WEIGHTS: &str = "best.safetensors";
 pub const PREDICTIONS: &str = "predictions.png";
 pub const CURVES: &str = "curves.png";
@@ -74,7 +77,8 @@ pub const HUB_CONFIG: &str = "config.json";
 pub const REPORT: &str = "report.html";
 pub const LOGS: &str = "logs";
 /// The files that a run may write before training starts, in addition to [`LOGS`].
-const LEFTOVERS: [&str; 8] = [
+const LEFTOVERS: [&str; 9] = [
+    ORIGINAL_SIZE,
     ARCHITECTURE,
     EVENTS,
     ADDRESS,
@@ -317,7 +321,14 @@ fn parse_if_there<T, E: ToString>(
 /// the weights, and `--recipe auto` may reject them.
 pub fn remove_weights(root: &Path) -> Result<(), StoreError> {
     Checkpoints::open(root).discard_after(Position::start_of(0))?;
-    for name in [BEST_WEIGHTS, MODEL_CARD, HUB_CONFIG, PREDICTIONS, MISTAKES] {
+    for name in [
+        BEST_WEIGHTS,
+        MODEL_CARD,
+        WARNINGS,
+        HUB_CONFIG,
+        PREDICTIONS,
+        MISTAKES,
+    ] {
         let path = root.join(name);
         if_there(std::fs::remove_file(&path)).map_err(StoreError::write(&path))?;
     }

@@ -34,15 +34,15 @@ mod answers;
 mod large_files;
 mod thread;
 
+use std::path::Path;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::time::SystemTime;
 
 use answers::Answers;
 use coordinator_core::Fact;
-use coordinator_core::event::{
-    BadFile, Breakdown, FinishedEpoch, ListedFile, Position, TestFigures,
-};
+use coordinator_core::event::{BadFile, FinishedEpoch, ListedFile, Position, TestFigures};
 use large_files::LargeFiles;
+use scoring::Breakdown;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::images::Render;
@@ -53,16 +53,21 @@ use crate::record::JournalLine;
 
 pub const QUEUE: usize = 16_384;
 
+/// A function that reads the run directory, and returns the names and contents of files that describe its model.
+pub type Describe = Box<dyn FnOnce(&Path) -> Vec<(&'static str, String)> + Send>;
+
 pub enum Job {
     Event(JournalLine),
     BadFiles(Vec<BadFile>),
     Files(Vec<ListedFile>),
     Split(Box<Split>),
+    OriginalSize([u32; 2]),
+    /// Computes the confidence intervals of the test results, and writes them.
     Test(TestFigures),
-    /// Writes a finished epoch's record and the details of its validation.
-    Epoch(Box<FinishedEpoch>, Breakdown),
-    /// Writes a file that describes the model, such as the model card, given its name and contents.
-    Description(&'static str, String),
+    /// Computes the confidence intervals of a finished epoch's validation, and writes them and its record.
+    Epoch(Box<FinishedEpoch>, Box<Breakdown>),
+    /// Writes the files that describe the model, such as the model card, once the records before it are written.
+    Description(Describe),
     /// Rolls the run back to this position, discarding later epoch records and checkpoints.
     RollBack(Position),
     FindCheckpoint,
@@ -110,6 +115,7 @@ impl Job {
             }
             Fact::FilesListed { files } => Some(Self::Files(files.clone())),
             Fact::BadFiles(bad) => Some(Self::BadFiles(bad.clone())),
+            Fact::OriginalSize(size) => Some(Self::OriginalSize(*size)),
             Fact::Tested(figures) => Some(Self::Test(figures.clone())),
             Fact::EpochEnded {
                 epoch, breakdown, ..
@@ -122,6 +128,10 @@ impl Job {
 
 #[derive(Debug)]
 pub enum Recorded {
+    /// The validation of an epoch, which now has its confidence intervals.
+    Validated(u32, Box<Breakdown>),
+    /// The test results, which now have their confidence intervals.
+    Tested(Box<TestFigures>),
     Best {
         epoch: u32,
     },

@@ -4,16 +4,19 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use coordinator_core::event::{Breakdown, ListedFile, StopReason, TestFigures};
+use coordinator_core::event::{ListedFile, StopReason, TestFigures};
 use data_encoding::BASE64;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
+use scoring::Breakdown;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::journal::{EVENTS, lines_of};
 use super::{
-    BEST_WEIGHTS, CONFIG, INHERITED, LOCK, Lineage, MISTAKES, MistakeImage, SPLIT, Split,
-    StoreError, TEST, breakdowns, epochs, files, header, if_there, parse_if_there, read_if_there,
+    BEST_WEIGHTS, CONFIG, INHERITED, LOCK, Lineage, MISTAKES, MistakeImage, ORIGINAL_SIZE, SPLIT,
+    Split, StoreError, TEST, WARNINGS, breakdowns, epochs, files, header, if_there, parse_if_there,
+    read_if_there,
 };
 use crate::record::{RunRecord, TestRecord};
 
@@ -26,6 +29,13 @@ pub enum RunState {
     Interrupted,
     /// The run failed with this error. It can be resumed.
     Failed(String),
+}
+
+/// The contents of [`WARNINGS`]: all warnings about the results of the best weights, which are from `epoch`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Warnings {
+    pub epoch: u32,
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -65,12 +75,6 @@ impl StoredRun {
         breakdowns::read(&self.path, epoch)
     }
 
-    /// Returns the details of the validation of the best epoch, if there are any.
-    pub fn best_breakdown(&self) -> Result<Option<Breakdown>, StoreError> {
-        let best = self.record.best_epoch();
-        best.map_or(Ok(None), |epoch| self.breakdown(epoch))
-    }
-
     pub fn mistakes(&self) -> Result<Vec<MistakeImage>, StoreError> {
         Ok(self.parsed(MISTAKES)?.unwrap_or_default())
     }
@@ -92,6 +96,18 @@ impl StoredRun {
         let best = self.record.best_epoch();
         let is_current = |test: &TestFigures| best.is_none_or(|best| best == test.epoch);
         Ok(test.map(|test| test.0).filter(is_current))
+    }
+
+    /// Returns the warnings that the run stored when it ended, unless it has had other best weights since.
+    pub fn warnings(&self) -> Result<Option<Vec<String>>, StoreError> {
+        let stored: Option<Warnings> = self.parsed(WARNINGS)?;
+        let current = stored.filter(|stored| Some(stored.epoch) == self.record.best_epoch());
+        Ok(current.map(|stored| stored.warnings))
+    }
+
+    /// Returns the typical width and height of the images before resizing, if the run has measured them.
+    pub fn original_size(&self) -> Result<Option<[u32; 2]>, StoreError> {
+        self.parsed(ORIGINAL_SIZE)
     }
 
     /// Returns the concatenated class centroids of the best weights, if they have any.

@@ -4,7 +4,7 @@ use std::fmt;
 
 use common::inference::{Bytes, Prediction};
 use input::text::printable;
-use report::scores::format_number;
+use report::scores::{format_number, format_with_bounds};
 use serde::{Deserialize, Serialize};
 
 /// The outputs or the features of an image, as little-endian float32.
@@ -53,11 +53,13 @@ impl fmt::Display for Answer {
             }
             Prediction::Numbers { values, intervals } => {
                 Vec::from_iter(values.iter().map(|(name, value)| {
-                    let text = format!("{} {}", printable(name), format_number(*value));
                     let bounds = intervals.get(name).copied().flatten();
-                    match bounds.map(|bounds| bounds.map(format_number)) {
-                        Some([low, high]) => format!("{text} (90 % interval {low} to {high})"),
-                        None => text,
+                    let name = printable(name);
+                    match bounds.map(|bounds| format_with_bounds(*value, bounds)) {
+                        Some([value, low, high]) => {
+                            format!("{name} {value} (90 % interval {low} to {high})")
+                        }
+                        None => format!("{name} {}", format_number(*value)),
                     }
                 }))
             }

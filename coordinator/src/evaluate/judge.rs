@@ -1,20 +1,19 @@
 //! Evaluates the best weights of a run on labelled images. Worker processes decode the images and compute the
 //! loss and the predictions, as they do during validation.
 
-use std::collections::HashMap;
 use std::io;
 
 use common::inference::Prediction;
 use coordinator::app::exit::Failure;
 use coordinator::observe::mistakes::image;
-use coordinator_core::event::Confusion;
-use report::facts::{Evaluation, Misclassified};
-use report::figures::ClassificationMetrics;
+use report::assessment::{EvaluatedSet, Example, SetKind};
 use rundir::MistakeImage;
+use scoring::{Confusion, Evaluated, Evaluation, Mistake, Predictions};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::samples::Samples;
-use crate::answers::{Answer, WorkerArgs, progress, run_workers};
+use crate::answers::{Answer, Row, WorkerArgs, ask_rows, progress, run_workers};
 use crate::error;
 use crate::predict::weights::Weights;
 
@@ -25,7 +24,6 @@ const SIZE: u16 = 224;
 #[serde(untagged)]
 enum Verdict {
     Scored {
-        path: String,
         /// The cross-entropy loss, or `None` if it is not finite.
         loss: Option<f64>,
         predicted: u32,
@@ -46,22 +44,43 @@ pub(super) struct Evaluator<'a> {
 }
 
 impl Evaluator<'_> {
-    /// Returns the metrics over the readable images with every misclassified image, and a line for each unreadable one.
-    pub(super) fn judge(self) -> Result<(Evaluation, Vec<String>), Failure> {
+    /// Returns the results on the readable images, and a line for each unreadable one.
+    pub(super) fn judge(self, kind: SetKind) -> Result<(EvaluatedSet, Vec<String>), Failure> {
+        let mut unreadable = Vec::new();
+        let (loss, evaluation) = match self.weights.outputs.is_empty() {
+            true => self.classify(&mut unreadable)?,
+            false => self.score_rows(kind, &mut unreadable)?,
+        };
+        if evaluation.samples == 0 {
+            return Err(error::data("no image can be read"));
+        }
+        let example = |mistake: &Mistake| Example {
+            path: self.samples.files[mistake.sample as usize]
+                .0
+                .path()
+                .to_owned(),
+            thumbnail: None,
+        };
+        let set = EvaluatedSet {
+            examples: evaluation.mistakes.iter().map(example).collect(),
+            ..EvaluatedSet::new(kind, evaluation, Some(loss))
+        };
+        Ok((set, unreadable))
+    }
+
+    /// Has the workers classify the images. Returns the loss, and an evaluation that lists every mistake.
+    fn classify(self, unreadable: &mut Vec<String>) -> Result<(f64, Evaluation), Failure> {
         let (arguments, samples) = (self.weights.arguments(&["--top=1"]), self.samples);
-        let mut truths = samples.files.iter().map(|(_, truth)| *truth);
+        let mut truths = (0..).zip(samples.files.iter().map(|(_, truth)| *truth));
         let mut confusion = Confusion::new(samples.classes.len() as u32);
-        let (mut unreadable, mut worst) = (Vec::new(), Vec::new());
-        let (mut losses, mut found) = (0.0, 0_u64);
-        let name = |class: u32| samples.classes.get(class as usize).cloned();
+        let (mut mistakes, mut losses, mut found) = (Vec::<Mistake>::new(), 0.0, 0_u64);
         let mut advance = progress("evaluated", samples.files.len());
         run_workers(self.workers, &arguments, &samples.files, |answer| {
-            let truth = truths.next().unwrap_or_default();
+            let (sample, truth) = truths.next().unwrap_or_default();
             advance();
             match answer {
                 Verdict::Unreadable { path, error } => unreadable.push(format!("{path}: {error}")),
                 Verdict::Scored {
-                    path,
                     loss,
                     predicted,
                     among_five,
@@ -71,46 +90,93 @@ impl Evaluator<'_> {
                     losses += loss;
                     found += u64::from(among_five);
                     if truth != predicted {
-                        worst.push(Misclassified {
-                            file: path,
-                            truth: name(truth).unwrap_or_default(),
-                            predicted: name(predicted).unwrap_or_default(),
-                            loss,
-                            image: None,
-                        });
+                        mistakes.push(
+                            Evaluated {
+                                sample,
+                                truth,
+                                predicted,
+                                loss,
+                            }
+                            .into(),
+                        );
                     }
                 }
             }
             Ok(())
         })?;
+        mistakes.sort_by(|one, other| other.loss.total_cmp(&one.loss));
         let judged = confusion.samples() as f64;
-        let (loss, top5) = (losses / judged, found as f64 / judged);
-        let figures = ClassificationMetrics::of(&samples.classes, &confusion, loss, top5);
-        worst.sort_by(|one, other| other.loss.total_cmp(&one.loss));
-        let judged = Evaluation {
-            images: "image",
-            figures: figures.ok_or_else(|| error::data("no image can be read"))?,
-            calibration: None,
-            worst,
-        };
-        Ok((judged, unreadable))
+        let evaluation = Evaluation::from(confusion).with_top5(Some(found as f64 / judged));
+        Ok((
+            losses / judged,
+            Evaluation {
+                mistakes,
+                ..evaluation
+            },
+        ))
     }
 
-    /// Attaches a thumbnail, rendered by a worker, to each of `mistakes`.
-    pub(super) fn show(self, mistakes: &mut [Misclassified]) -> Result<(), Failure> {
-        let files = self.samples.files.iter();
-        let files: HashMap<_, _> = files.map(|(file, _)| (file.path(), file)).collect();
-        let file = |of: &Misclassified| files.get(of.file.as_str()).copied();
-        let images = self.thumbnails(&Vec::from_iter(mistakes.iter().map(file)))?;
-        for (mistake, image) in mistakes.iter_mut().zip(images) {
-            mistake.image = image;
+    /// Has the workers compute a row of outputs for each image. Returns the loss and the evaluation.
+    fn score_rows(
+        self,
+        kind: SetKind,
+        unreadable: &mut Vec<String>,
+    ) -> Result<(f64, Evaluation), Failure> {
+        let (weights, samples) = (self.weights, self.samples);
+        let images = Vec::from_iter(samples.files.iter().map(|(file, _)| file));
+        let (mut all, mut readable, mut outputs) =
+            ((0..).zip(&samples.targets), Vec::new(), Vec::new());
+        let mut advance = progress("evaluated", images.len());
+        ask_rows(
+            self.workers,
+            &weights.arguments(&["--raw"]),
+            &images,
+            |answer| {
+                advance();
+                let sample = all.next();
+                match answer {
+                    Row::Unreadable { path, error } => unreadable.push(format!("{path}: {error}")),
+                    Row::Read { row, .. } => {
+                        readable.extend(sample);
+                        outputs.extend(row.0.as_chunks().0.iter().copied().map(f32::from_le_bytes));
+                    }
+                }
+                Ok(())
+            },
+        )?;
+        let predictions = Predictions {
+            objective: weights.objective,
+            samples: readable,
+            outputs: &outputs,
+        };
+        let evaluation = match kind {
+            SetKind::Validation => predictions.evaluate_tuned(&weights.outputs),
+            _ => predictions.evaluate(&weights.outputs),
+        };
+        Ok((predictions.loss(&weights.outputs), evaluation.bootstrap()))
+    }
+
+    /// Attaches a thumbnail, rendered by a worker, to each example of `set`.
+    pub(super) fn draw_mistakes(self, set: &mut EvaluatedSet) -> Result<(), Failure> {
+        let mistakes = set.evaluation.mistakes.iter().take(set.examples.len());
+        // The heat map of a misclassified image shows the predicted class, which needs no index.
+        let questions = mistakes.map(|mistake| {
+            let (file, _) = &self.samples.files[mistake.sample as usize];
+            match mistake.confused_with {
+                Some(_) => json!(file),
+                None => json!((file, mistake.output)),
+            }
+        });
+        let thumbnails = self.thumbnails(&Vec::from_iter(questions))?;
+        for (example, thumbnail) in set.examples.iter_mut().zip(thumbnails) {
+            example.thumbnail = thumbnail;
         }
         Ok(())
     }
 
     /// Returns a thumbnail with a heat map for each question, unless its file has become unreadable. Only that of a
     /// class has a probability.
-    pub(super) fn thumbnails(
+    fn thumbnails(
         self,
         questions: &[impl Serialize],
     ) -> Result<Vec<Option<MistakeImage>>, Failure> {

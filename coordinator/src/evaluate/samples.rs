@@ -51,7 +51,7 @@ pub(super) struct Samples {
     pub(super) classes: Vec<String>,
     /// The file and the class index of each image. Without classes, the index is 0.
     pub(super) files: Vec<(ImageFile, u32)>,
-    /// The targets of each image, in the order of the run's outputs. Empty for classes.
+    /// The targets of each image, in the order of the run's outputs.
     pub(super) targets: Vec<Targets>,
     /// A description of the images, such as `8 test images of DIR`.
     pub(super) title: String,
@@ -119,7 +119,7 @@ impl Samples {
         }
         let objective = own.layout.objective();
         if copies > 0 && chosen.is_some_and(|chosen| chosen != SplitChoice::Train) {
-            notes.push(trained_warning(objective, copies, manifest.files.len()));
+            notes.push(trained_warning(copies, manifest.files.len()));
         }
         let is_validation_set = other.is_none()
             && manifest.files.len() == split.validation.len()
@@ -134,14 +134,12 @@ impl Samples {
             is_validation_set,
             ..Self::default()
         };
-        match objective.has_classes() {
-            true => samples.files = files(&manifest, &folder, &samples.classes)?,
-            false => samples.add_targets(objective, &manifest, &folder)?,
-        }
+        samples.files = files(objective, &manifest, &folder, &samples.classes)?;
+        samples.add_targets(objective, &manifest, &folder)?;
         Ok(samples)
     }
 
-    /// Adds the images with their labels or numbers. The manifest lists the run's outputs first, and then any others.
+    /// Adds the labels or numbers of the images. The manifest lists the run's targets first, and then any others.
     fn add_targets(
         &mut self,
         objective: Objective,
@@ -149,15 +147,12 @@ impl Samples {
         folder: &str,
     ) -> Result<(), Failure> {
         let (outputs, [_, nouns]) = (self.classes.len(), objective.output_nouns());
-        for (file, at) in manifest.files.iter().zip(0..) {
+        for file in &manifest.files {
             let is_own = |(output, _): &(u32, f32)| (*output as usize) < outputs;
-            let own = file.targets.iter().filter(is_own);
-            self.targets.push(own.collect());
-            let missing = || error::data(format!("{} is not in {folder}", file.path));
-            let image = manifest.image(at).ok_or_else(missing)?;
-            self.files.push((image, 0));
+            self.targets
+                .push(file.targets.iter().filter(is_own).collect());
         }
-        if manifest.classes.len() > outputs {
+        if objective.targets(&manifest.classes).len() > outputs {
             let (ours, others) = (few(&self.classes), few(&manifest.classes[outputs..]));
             let mut values = self.targets.iter().flat_map(Targets::iter);
             if values.all(|(_, value)| value.is_nan()) {
@@ -172,13 +167,9 @@ impl Samples {
     }
 }
 
-fn trained_warning(objective: Objective, copies: usize, images: usize) -> String {
-    let effect = match objective.has_classes() {
-        true => "the accuracy is too high",
-        false => "the metrics are too good",
-    };
+fn trained_warning(copies: usize, images: usize) -> String {
     format!(
-        "warning: the run trained on {copies} of these {images} images, so {effect}; without --part they are left out"
+        "warning: the run trained on {copies} of these {images} images, so the metrics are too good; without --part they are left out"
     )
 }
 
@@ -291,23 +282,31 @@ fn kinds(manifest: &Manifest) -> String {
     kinds.join(" and ")
 }
 
-/// Returns each image, with the index of its class in `classes`.
+/// Returns each image, with the index of its class in `classes`, or 0 if it has none.
 fn files(
+    objective: Objective,
     manifest: &Manifest,
     folder: &str,
     classes: &[String],
 ) -> Result<Vec<(ImageFile, u32)>, Failure> {
     let place = |class: &String| classes.iter().position(|known| known == class);
-    let places: Vec<Option<usize>> = manifest.classes.iter().map(place).collect();
+    let places: Vec<Option<usize>> = objective
+        .classes(&manifest.classes)
+        .iter()
+        .map(place)
+        .collect();
     let mut files = Vec::new();
     for (file, at) in manifest.files.iter().zip(0..) {
-        let (Some(place), Some(image)) = (places[file.label as usize], manifest.image(at)) else {
+        let class = objective.class_of(file.label).map(|class| class as usize);
+        let Some(place) = class.map_or(Some(0), |class| places[class]) else {
             return Err(error::data(format!(
                 "{folder} has the class {}, which is not among the run's {} classes",
                 quoted(&manifest.classes[file.label as usize]),
                 classes.len()
             )));
         };
+        let missing = || error::data(format!("{} is not in {folder}", file.path));
+        let image = manifest.image(at).ok_or_else(missing)?;
         files.push((image, place as u32));
     }
     Ok(files)

@@ -14,8 +14,7 @@ use coordinator_core::split::{Groups, Pair, Set};
 use coordinator_core::words::{count, few};
 use dataset::manifest::{DataFile, Manifest, Part};
 use input::text::printable;
-use report::accuracy::Accuracy;
-use scoring::Metric;
+use scoring::{Accuracy, Metric};
 
 use super::pass::{self, Pass, Score, most_images};
 use super::targets;
@@ -47,10 +46,9 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
     let groups = BTreeSet::from_iter(found.lines.iter().map(|at| found.groups[*at])).len();
     let (images, scores) = (found.lines.len(), pass::scores(&found, &manifest));
     if groups < folds as usize || scores.is_empty() {
-        let of_class = if found.objective.has_classes() {
-            " with two of one class,"
-        } else {
-            ""
+        let of_class = match found.objective.classes(&manifest.classes) {
+            [] => "",
+            _ => " with two of one class,",
         };
         return Err(error::data(format!(
             "--folds {folds} needs at least {folds} groups or distinct images,{of_class} but the \
@@ -70,7 +68,7 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
         "{folds}-fold cross-validation of a linear probe on {model} at {} px",
         config.image_size
     ));
-    notes.extend(match found.objective.has_classes() {
+    notes.extend(match found.outputs.is_empty() {
         true => summary(&scores, &manifest.classes, folds as usize),
         false => targets::summary(&found, &manifest, &scores, folds as usize),
     });

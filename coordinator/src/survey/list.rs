@@ -42,12 +42,16 @@ pub(super) fn write(
 /// Formats the list, with absolute paths. It has a `split` column if the data set defines a test set.
 fn csv(manifest: &Manifest, objective: Objective, groups: &[u32]) -> Result<Vec<u8>, String> {
     let tests = manifest.files.iter().any(|file| file.part == Part::Test);
-    let names = match objective.has_classes() {
-        true => b"label".to_vec(),
-        false => {
-            Vec::from_iter(manifest.classes.iter().map(|name| field(name.as_bytes()))).join(&b',')
-        }
-    };
+    let (classes, targets) = (
+        objective.classes(&manifest.classes),
+        objective.targets(&manifest.classes),
+    );
+    let names = classes
+        .first()
+        .map(|_| "label")
+        .into_iter()
+        .chain(targets.iter().map(String::as_str));
+    let names = Vec::from_iter(names.map(|name| field(name.as_bytes()))).join(&b',');
     let last = if tests { ",group,split\n" } else { ",group\n" };
     let mut text = [b"path,", &names[..], last.as_bytes()].concat();
     let mut numbers = HashMap::new();
@@ -62,10 +66,12 @@ fn csv(manifest: &Manifest, objective: Objective, groups: &[u32]) -> Result<Vec<
         let next = numbers.len() + 1;
         let group = numbers.entry(*group).or_insert(next).to_string();
         let value = |at| file.targets.get(at).to_string().replace("NaN", "");
-        let cells = match objective.has_classes() {
-            true => vec![manifest.classes[file.label as usize].clone()],
-            false => (0..manifest.classes.len() as u32).map(value).collect(),
-        };
+        let class = classes.get(file.label as usize).cloned();
+        let cells = Vec::from_iter(
+            class
+                .into_iter()
+                .chain((0..targets.len() as u32).map(value)),
+        );
         let mut fields = vec![path.as_os_str().as_bytes()];
         fields.extend(cells.iter().chain([&group]).map(String::as_bytes));
         let is_test = file.part == Part::Test;

@@ -2,6 +2,7 @@
 
 use common::inference::Findings;
 use dataset::manifest::{DataFile, Manifest};
+use report::assessment::{Assessment, EvaluatedSet, SetKind};
 use report::scores::{format_estimate, format_score, outputs_table};
 use report::survey::{Image, WrongTarget};
 use scoring::{Evaluation, Metric, Mistake, Objective, Predictions, moments};
@@ -73,7 +74,7 @@ pub(super) fn summary(
     folds: usize,
 ) -> Vec<String> {
     let (objective, names) = (found.objective, &manifest.classes);
-    let all = evaluate(found, manifest, scores.iter());
+    let all = evaluate(found, manifest, scores.iter()).bootstrap();
     let (headline, [noun, _]) = (Metric::headline(objective), objective.output_nouns());
     let mut lines = Vec::new();
     for (metric, estimate) in &all.metrics {
@@ -86,16 +87,22 @@ pub(super) fn summary(
     };
     let each = Vec::from_iter((0..folds).map(of_fold)).join(", ");
     lines.push(format!("  per fold  {} {each}", headline.title()));
-    let (shown, more) = names.split_at(names.len().min(LISTED.0));
-    let table = outputs_table(objective, shown, &all);
+    let table = outputs_table(objective, names, &all, LISTED.0);
     lines.extend(table.lines().map(|line| format!("    {line}")));
-    lines.extend((!more.is_empty()).then(|| format!("    and {} more", more.len())));
-    if objective == Objective::MultiLabel {
-        lines.push("the thresholds are chosen on these predictions, so precision, recall and F1 are optimistic".to_owned());
-    }
-    for (title, text) in report::outputs::remarks(objective, names, "cross-validated", &all) {
-        lines.push(format!("{}: {text}", title.to_lowercase()));
-    }
+    let set = EvaluatedSet::new(SetKind::CrossValidated, all.clone(), None);
+    let mut results = Assessment {
+        objective,
+        names: names.clone(),
+        ..Assessment::default()
+    };
+    lines.extend(results.notes(&set));
+    results.sets.push(set);
+    lines.extend(
+        results
+            .warnings()
+            .iter()
+            .map(|text| format!("warning: {text}")),
+    );
     for mistake in all.mistakes.iter().take(LISTED.1) {
         let path = &manifest.files[mistake.sample as usize].path;
         let what = wrong(mistake, names, Image::default()).describe(objective);

@@ -3,6 +3,7 @@
 use coordinator_core::words::count;
 use report::scores::format_estimate;
 use report::survey::{Image, Survey};
+use report::wording::Wording;
 use report::words;
 use scoring::{Metric, Objective};
 
@@ -16,7 +17,7 @@ const SHOWN: usize = 3;
 const FEW: usize = 10;
 
 pub(super) fn subset_advice(objective: Objective) -> &'static str {
-    match objective.has_classes() {
+    match objective.supports("limit-per-class") {
         true => "take a subset with --limit-per-class",
         false => "list fewer images",
     }
@@ -24,10 +25,15 @@ pub(super) fn subset_advice(objective: Objective) -> &'static str {
 
 pub fn of(survey: &Survey) -> String {
     let advice = subset_advice(survey.objective);
-    let metric = Metric::headline(survey.objective).title();
-    let (wrong, distort) = match survey.objective {
-        Objective::Regression => ("wrong target?", "lower"),
-        _ => ("wrong label?", "inflate"),
+    let (headline, wrong) = (
+        Metric::headline(survey.objective),
+        Wording::of(survey.objective).suspect,
+    );
+    let metric = headline.title();
+    let distort = if headline.lower_is_better() {
+        "lower"
+    } else {
+        "inflate"
     };
     let mut text = match survey.has_features {
         true => "image analysis with pretrained features\n".to_owned(),
@@ -77,7 +83,7 @@ pub fn of(survey: &Survey) -> String {
     list(&mut text, "outliers", strangers);
     let few = survey.classes.iter().filter(|class| class.images < FEW);
     let small = few.map(|class| format!("{}: {}", class.name, count(class.images, "image")));
-    if survey.objective.has_classes() {
+    if !survey.classes.is_empty() {
         list(&mut text, "small class", small);
     }
     text
@@ -99,7 +105,7 @@ fn expected(survey: &Survey) -> String {
         let estimate = format_estimate(*metric, estimate);
         return format!("{} {estimate}, {METHOD}", metric.title());
     }
-    if !survey.objective.has_classes() {
+    if survey.accuracy.is_none() && survey.classes.is_empty() {
         return "none: there are too few groups or distinct images to cross-validate with"
             .to_owned();
     }

@@ -65,6 +65,7 @@ fn epoch(images: u32, classes: u32) -> f64 {
     });
     let report = EpochReport {
         skipped_steps: 0,
+        out_of_fold: Default::default(),
         generation: 1,
         epoch: 1,
         loss_sum: 1.0,

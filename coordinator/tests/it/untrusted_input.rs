@@ -82,6 +82,28 @@ pub(super) fn scanned(images: u32, classes: u32, file_size: fn(u32) -> u64) -> U
     })
 }
 
+fn epoch_report() -> Up {
+    Up::EpochReport(v1::EpochReport {
+        generation: 1,
+        epoch: 1,
+        loss_sum: 15.0,
+        samples: 15,
+        validation: vec![v1::ValidationSum {
+            chunk: 0,
+            losses: vec![1.0; 4],
+            top5_correct: 4,
+            predicted: vec![0; 4],
+            ..v1::ValidationSum::default()
+        }],
+        phases: None,
+        skipped_steps: 1,
+        out_of_fold: Some(v1::OutOfFold {
+            samples: vec![0],
+            sum: None,
+        }),
+    })
+}
+
 fn valid_messages() -> Vec<Up> {
     let position = v1::Position {
         epoch: 1,
@@ -98,6 +120,8 @@ fn valid_messages() -> Vec<Up> {
             checksums: vec![1, 0, u64::MAX],
             signatures: vec![vec![7; Signature::BYTES], Vec::new()],
             step_seconds: 1.5,
+            original_width: 640,
+            original_height: 480,
         }),
         Up::StoreListening(v1::StoreListening {
             generation: 1,
@@ -122,21 +146,7 @@ fn valid_messages() -> Vec<Up> {
             phase: v1::Phase::Backward.into(),
             seconds: 0.5,
         }),
-        Up::EpochReport(v1::EpochReport {
-            generation: 1,
-            epoch: 1,
-            loss_sum: 15.0,
-            samples: 15,
-            validation: vec![v1::ValidationSum {
-                chunk: 0,
-                losses: vec![1.0; 4],
-                top5_correct: 4,
-                predicted: vec![0; 4],
-                ..v1::ValidationSum::default()
-            }],
-            phases: None,
-            skipped_steps: 1,
-        }),
+        epoch_report(),
         Up::StateChecksum(v1::StateChecksum {
             generation: 1,
             epoch: 1,

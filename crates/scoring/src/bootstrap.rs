@@ -5,7 +5,7 @@ use protocol::SplitMix64;
 
 /// The 97.5th percentile of the standard normal distribution.
 const Z: f64 = 1.96;
-/// The number of cells that all resamples together should not exceed, since a run waits for its evaluation.
+/// The number of cells that all resamples together should not exceed, since a run waits for them before it ends.
 const CELLS: usize = 50_000_000;
 
 /// Draws resamples of the images, and returns how often each row occurs in each. The draws are always the same.

@@ -1,41 +1,33 @@
-//! Evaluates the outputs of a multi-label or regression model, one output at a time. The result depends only on the
-//! outputs and their order, and not on which worker computed them.
+//! The result of evaluating a model on a set of images. It has the same form for every objective.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use protocol::{Objective, OutputStats, Targets};
 use serde::{Deserialize, Serialize};
 
-use crate::bootstrap;
-use crate::column::{Cell, Scorer};
+use crate::accuracy::Accuracy;
+use crate::confusion::Confusion;
 use crate::metric::{Metric, Scores};
-use crate::multi_label::MultiLabel;
-use crate::regression::Regression;
-
-/// The maximum number of [`Evaluation::mistakes`].
-const MISTAKES: usize = 24;
-/// The maximum number of targets that have [`OutputEvaluation::points`], and of the points of each.
-const PLOTTED: (usize, usize) = (12, 500);
-
-/// A model's outputs for a set of images, with their targets.
-#[derive(Debug)]
-pub struct Predictions<'a> {
-    /// An objective without classes.
-    pub objective: Objective,
-    /// The sample index and the targets of each image.
-    pub samples: Vec<(u32, &'a Targets)>,
-    /// A row for each of `samples`: the logits of the labels, or the numbers in the user's units.
-    pub outputs: &'a [f32],
-}
 
 /// The value of a metric, with its uncertainty and what to compare it with.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Estimate {
     pub value: f64,
-    /// The 95 % confidence interval, by a bootstrap over the images.
+    /// The 95 % confidence interval: Wilson's for an accuracy, and otherwise that of a bootstrap over the images.
     pub interval: Option<[f64; 2]>,
-    /// The value for a model that ignores the image, and knows only the label frequencies or the mean.
+    /// The value for a model that ignores the image, and knows only the frequencies or the mean of the targets.
     pub baseline: Option<f64>,
+}
+
+impl From<f64> for Estimate {
+    fn from(value: f64) -> Self {
+        Self {
+            value,
+            interval: None,
+            baseline: None,
+        }
+    }
 }
 
 /// The metrics that are defined, the headline metric first.
@@ -43,22 +35,30 @@ pub type Estimates = BTreeMap<Metric, Estimate>;
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Evaluation {
+    /// The number of images, which is 0 if it is not known.
     pub samples: u64,
-    /// The means over the outputs.
+    /// The metrics of the whole model. Those that each output has too are the means over the outputs.
     pub metrics: Estimates,
+    /// The results of each class, label or target.
     pub outputs: Vec<OutputEvaluation>,
     /// The wrongly predicted images with the highest loss, the worst first.
     pub mistakes: Vec<Mistake>,
+    /// The confusion matrix, if each image has one class. All other fields follow from it.
+    #[serde(skip)]
+    pub confusion: Option<Confusion>,
+    /// What [`bootstrap`](Self::bootstrap) needs, until it has run.
+    #[serde(skip)]
+    pub pending: Option<Arc<PendingIntervals>>,
 }
 
-/// The evaluation of one label or numeric target.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+/// The evaluation of one class, label or numeric target.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct OutputEvaluation {
     #[serde(flatten)]
     pub stats: OutputStats,
     /// The number of images whose target is known.
     pub known: u64,
-    /// For a label, the number of images that have it: scikit-learn's support.
+    /// For a class or a label, the number of images that have it: scikit-learn's support.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub positives: Option<u64>,
     pub metrics: Estimates,
@@ -67,195 +67,108 @@ pub struct OutputEvaluation {
     pub points: Vec<[f32; 2]>,
 }
 
-/// An image's worst-predicted label or target; see [`Predictions::worst_output`].
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+/// An image's true class, or its worst-predicted label or target.
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 pub struct Mistake {
     pub sample: u32,
     pub output: u32,
     pub truth: f32,
-    /// The label's probability, or the predicted number.
+    /// The probability of the class or label, or the predicted number.
     pub predicted: f64,
     pub loss: f64,
+    /// The class that was predicted in place of the true one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confused_with: Option<u32>,
+}
+
+/// Where the thresholds or prediction intervals of an evaluation come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tuning {
+    Now,
+    /// They were tuned before, on images that include these.
+    OnTheseImages,
+    OnOtherImages,
+}
+
+/// A copy of the predictions behind an evaluation, from which [`Evaluation::bootstrap`] computes its intervals.
+#[derive(Debug, PartialEq)]
+pub struct PendingIntervals {
+    pub(crate) objective: Objective,
+    pub(crate) samples: Vec<(u32, Targets)>,
+    pub(crate) outputs: Vec<f32>,
+    pub(crate) stats: Vec<OutputStats>,
+    pub(crate) tuning: Tuning,
 }
 
 impl Evaluation {
-    pub fn scores(&self) -> Scores {
-        Scores::from_iter(self.metrics.iter().map(|(metric, it)| (*metric, it.value)))
-    }
-
-    pub fn output_stats(&self) -> Vec<OutputStats> {
-        self.outputs.iter().map(|output| output.stats).collect()
-    }
-}
-
-impl Predictions<'_> {
-    /// Returns the mean loss over all images and outputs, in which an unknown target counts as 0. It is not finite
-    /// if an output is not. Here and below, `stats` has an entry for each output.
-    pub fn loss(&self, stats: &[OutputStats]) -> f64 {
-        let cells = (0..self.samples.len()).flat_map(|row| self.row(row, stats.len()));
-        let sum: f64 = cells
-            .map(|(output, cell)| self.scorer().loss(cell, &stats[output]))
-            .sum();
-        if self.is_finite() {
-            sum / self.outputs.len() as f64
-        } else {
-            f64::NAN
-        }
-    }
-
-    /// Evaluates with the thresholds or prediction intervals in `stats`, as for a test set.
-    pub fn evaluate(&self, stats: &[OutputStats]) -> Evaluation {
-        self.run(stats, false)
-    }
-
-    /// Tunes the decision thresholds or prediction intervals on these images, and computes the metrics with them.
-    pub fn calibrate(&self, stats: &[OutputStats]) -> Evaluation {
-        self.run(stats, true)
-    }
-
-    /// Returns the output with the highest loss in a row, among the wrongly predicted ones if there are any.
-    /// Returns `None` if the row has no known target.
-    pub fn worst_output(&self, row: usize, stats: &[OutputStats]) -> Option<Mistake> {
-        let scorer = self.scorer();
-        let cells = self.row(row, stats.len());
-        let losses = cells.map(|(output, cell)| (output, cell, scorer.loss(cell, &stats[output])));
-        let is_wrong =
-            |(output, cell, _): &(usize, Cell, f64)| scorer.is_mistake(*cell, &stats[*output]);
-        let (output, cell, loss) = losses.max_by(|one, other| {
-            is_wrong(one)
-                .cmp(&is_wrong(other))
-                .then(one.2.total_cmp(&other.2))
-        })?;
-        Some(Mistake {
-            sample: self.samples[row].0,
-            output: output as u32,
-            truth: cell.truth,
-            predicted: scorer.activate(cell.output),
-            loss,
-        })
-    }
-
-    fn scorer(&self) -> &'static dyn Scorer {
-        match self.objective {
-            Objective::SingleLabel | Objective::MultiLabel => &MultiLabel,
-            Objective::Regression => &Regression,
-        }
-    }
-
-    fn is_finite(&self) -> bool {
-        self.outputs.iter().all(|output| output.is_finite())
-    }
-
-    fn cell(&self, row: usize, output: usize, width: usize) -> Option<Cell> {
-        let truth = self.samples[row].1.get(output as u32);
-        (!truth.is_nan()).then(|| Cell {
-            row: row as u32,
-            truth,
-            output: self.outputs[row * width + output],
-        })
-    }
-
-    fn row(&self, row: usize, width: usize) -> impl Iterator<Item = (usize, Cell)> {
-        (0..width).filter_map(move |output| Some((output, self.cell(row, output, width)?)))
-    }
-
-    fn run(&self, stats: &[OutputStats], calibrates: bool) -> Evaluation {
-        let (scorer, rows, width) = (self.scorer(), self.samples.len(), stats.len());
-        let mut evaluation = Evaluation {
-            samples: rows as u64,
-            ..Evaluation::default()
-        };
-        if !self.is_finite() {
-            return evaluation;
-        }
-        let (once, resamples) = (vec![1; rows], bootstrap::resamples(rows, width));
-        let mut means = Means::default();
-        for (output, mut stats) in stats.iter().copied().enumerate() {
-            let mut column =
-                Vec::from_iter((0..rows).filter_map(|row| self.cell(row, output, width)));
-            column.sort_by(|one, other| other.output.total_cmp(&one.output));
-            // The coverage of an interval on the images that chose it says nothing, so it is not reported.
-            let margin = stats.margin.filter(|_| !calibrates);
-            if calibrates {
-                scorer.calibrate(&column, &mut stats);
-            }
-            let constant = Vec::from_iter(column.iter().map(|cell| Cell {
-                output: scorer.baseline(&stats),
-                ..*cell
-            }));
-            let with_margin = |margin| OutputStats { margin, ..stats };
-            let mut table = scorer.metrics(&constant, &with_margin(None), &once);
-            for counts in [&once].into_iter().chain(&resamples) {
-                table.extend(scorer.metrics(&column, &with_margin(margin), counts));
-            }
-            means.add(&table);
-            let is_numeric = self.objective == Objective::Regression;
-            let is_plotted = is_numeric && output < PLOTTED.0;
-            let plotted = if is_plotted { &column[..] } else { &[] };
-            let step = plotted.len().div_ceil(PLOTTED.1).max(1);
-            let plotted = plotted.iter().step_by(step);
-            evaluation.outputs.push(OutputEvaluation {
-                stats,
-                known: column.len() as u64,
-                positives: (!is_numeric)
-                    .then(|| column.iter().filter(|cell| cell.truth != 0.0).count() as u64),
-                metrics: self.estimates(&table),
-                points: plotted.map(|cell| [cell.truth, cell.output]).collect(),
-            });
-        }
-        evaluation.metrics = self.estimates(&means.finish());
-        evaluation.mistakes = self.mistakes(&evaluation.output_stats());
-        evaluation
-    }
-
-    /// Reads a table with a column for each metric. Its rows are the baseline, the model, and then the resamples.
-    fn estimates(&self, table: &[f64]) -> Estimates {
-        let metrics = Metric::all_of(self.objective);
-        let estimate = |(at, metric): (usize, &Metric)| {
-            let mut values = table.iter().copied().skip(at).step_by(metrics.len());
-            let baseline = values.next().filter(|value| value.is_finite());
-            let value = values.next().filter(|value| value.is_finite())?;
+    /// Returns what can be said from `scores` alone, which is all that a run of an older version has stored.
+    pub fn from_scores(scores: &Scores, samples: u64) -> Self {
+        let estimate = |(metric, value): (Metric, f64)| {
+            let counted = Accuracy::from_fraction(value, samples);
+            // The size of a set may include corrupt images, which the accuracy leaves out.
+            let is_counted = samples > 0 && (counted.fraction() - value).abs() < 1e-9;
             let estimate = Estimate {
-                value,
-                interval: bootstrap::interval(value, values, metric.range()),
-                baseline,
+                interval: (metric == Metric::Accuracy && is_counted).then(|| counted.interval()),
+                ..value.into()
             };
-            Some((*metric, estimate))
+            (metric, estimate)
         };
-        metrics.iter().enumerate().filter_map(estimate).collect()
-    }
-
-    fn mistakes(&self, stats: &[OutputStats]) -> Vec<Mistake> {
-        let mistake = |row| {
-            let worst = self.worst_output(row, stats)?;
-            let cell = self.cell(row, worst.output as usize, stats.len())?;
-            self.scorer()
-                .is_mistake(cell, &stats[worst.output as usize])
-                .then_some(worst)
-        };
-        let mut mistakes = Vec::from_iter((0..self.samples.len()).filter_map(mistake));
-        mistakes.sort_by(|one, other| other.loss.total_cmp(&one.loss));
-        mistakes.truncate(MISTAKES);
-        mistakes
-    }
-}
-
-/// The elementwise means of tables, leaving out undefined values. Each element is a sum and a count.
-#[derive(Default)]
-struct Means(Vec<(f64, f64)>);
-
-impl Means {
-    fn add(&mut self, table: &[f64]) {
-        self.0.resize(table.len(), (0.0, 0.0));
-        for ((sum, count), value) in self.0.iter_mut().zip(table) {
-            if value.is_finite() {
-                *sum += value;
-                *count += 1.0;
-            }
+        Self {
+            samples,
+            metrics: scores.iter().map(estimate).collect(),
+            ..Self::default()
         }
     }
 
-    fn finish(self) -> Vec<f64> {
-        self.0.into_iter().map(|(sum, count)| sum / count).collect()
+    pub fn headline(&self) -> Option<(Metric, &Estimate)> {
+        let (metric, estimate) = self.metrics.first_key_value()?;
+        Some((*metric, estimate))
+    }
+
+    pub fn value(&self, metric: Metric) -> Option<f64> {
+        Some(self.metrics.get(&metric)?.value)
+    }
+
+    /// Returns the metrics that are worth a place beside the headline metric.
+    pub fn further_metrics(&self) -> impl Iterator<Item = (Metric, &Estimate)> {
+        let metrics = self.metrics.iter().skip(1);
+        let metrics = metrics.map(|(metric, estimate)| (*metric, estimate));
+        metrics.filter(|(metric, _)| match metric {
+            Metric::Precision | Metric::Recall => false,
+            Metric::Top5Accuracy => self.outputs.len() > 5,
+            Metric::BalancedAccuracy => self.is_unbalanced(),
+            _ => true,
+        })
+    }
+
+    pub fn is_unbalanced(&self) -> bool {
+        let accuracy = self.confusion.as_ref().map(Confusion::accuracy);
+        accuracy.is_some_and(|accuracy| accuracy.unbalanced().is_some())
+    }
+
+    /// Returns the mean of a metric over the classes or labels, weighted by their support.
+    pub fn weighted_mean(&self, metric: Metric) -> f64 {
+        let (mut sum, mut total) = (0.0, 0.0);
+        for output in &self.outputs {
+            if let Some((estimate, support)) = output.metrics.get(&metric).zip(output.positives) {
+                sum += support as f64 * estimate.value;
+                total += support as f64;
+            }
+        }
+        sum / total
+    }
+
+    /// Returns the values that a run records for each epoch: those of [`Metric::all_of`] its objective.
+    pub fn scores(&self) -> Scores {
+        let objectives = Objective::ALL.into_iter().map(Metric::all_of);
+        let own = objectives.filter(|metrics| self.metrics.contains_key(&metrics[0]));
+        let score = |metric: &Metric| Some((*metric, self.value(*metric)?));
+        own.flatten().filter_map(score).collect()
+    }
+
+    /// Returns the thresholds or prediction intervals to store with the weights. Classes have none.
+    pub fn output_stats(&self) -> Vec<OutputStats> {
+        let outputs = self.outputs.iter().filter(|_| self.confusion.is_none());
+        outputs.map(|output| output.stats).collect()
     }
 }

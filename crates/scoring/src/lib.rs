@@ -1,18 +1,32 @@
-//! The named metrics of all objectives, and the evaluation of multi-label and regression models from their outputs.
-//! The metrics have the definitions of scikit-learn. The crate performs no I/O and needs no libtorch.
+//! Evaluates models of every objective: their metrics, confidence intervals and baselines, and the reasons to doubt
+//! them. The result is always an [`Evaluation`]. The metrics have the definitions of scikit-learn. The crate performs
+//! no I/O and needs no libtorch.
 
+mod accuracy;
 mod bootstrap;
+mod classes;
 mod column;
+mod confusion;
+mod doubts;
 mod evaluation;
+mod evaluator;
 mod metric;
 mod moments;
 mod multi_label;
+mod predictions;
 mod regression;
 
-pub use evaluation::{Estimate, Estimates, Evaluation, Mistake, OutputEvaluation, Predictions};
+pub use accuracy::{Accuracy, Balance};
+pub use confusion::{ClassCounts, Confusion, Evaluated, MISTAKES};
+pub use doubts::{Doubt, FEW_PER_LABEL};
+pub use evaluation::{
+    Estimate, Estimates, Evaluation, Mistake, OutputEvaluation, PendingIntervals,
+};
+pub use evaluator::{Breakdown, ChunkResult, Evaluator};
 pub use metric::{Metric, Scores};
 pub use moments::{moments, positive_weights, standardization};
 pub use multi_label::sigmoid;
+pub use predictions::Predictions;
 pub use protocol::{Objective, OutputStats, Targets};
 
 #[cfg(test)]

@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 pub enum Metric {
     Accuracy,
     Top5Accuracy,
+    /// The mean recall of the classes that have images.
+    BalancedAccuracy,
     /// The mean average precision. For one label, it is the average precision.
     Map,
     Auroc,
@@ -26,7 +28,7 @@ pub enum Metric {
 }
 
 impl Metric {
-    /// Returns the metrics of an objective, the headline metric first.
+    /// Returns the metrics that a run of this objective records for each epoch, the headline metric first.
     pub const fn all_of(objective: Objective) -> &'static [Self] {
         match objective {
             Objective::SingleLabel => &[Self::Accuracy, Self::Top5Accuracy],
@@ -64,6 +66,7 @@ impl Metric {
         match self {
             Self::Accuracy => ("accuracy", "accuracy"),
             Self::Top5Accuracy => ("top5_accuracy", "top-5 accuracy"),
+            Self::BalancedAccuracy => ("balanced_accuracy", "balanced accuracy"),
             Self::Map => ("map", "mAP"),
             Self::Auroc => ("auroc", "AUROC"),
             Self::Precision => ("precision", "precision"),

@@ -1,4 +1,4 @@
-use protocol::{DataFile, Part, SplitMix64};
+use protocol::{DataFile, OutOfFold, Part, SplitMix64, ValidationSum};
 
 use super::*;
 
@@ -38,8 +38,11 @@ fn assert_near(found: impl IntoIterator<Item = f64>, expected: &[f64]) {
 fn the_metrics_of_a_label_are_those_of_scikit_learn() {
     let (targets, outputs) = example();
     let predictions = predictions(Objective::MultiLabel, &targets, &outputs);
-    let stats = moments(targets.iter(), 1);
-    let evaluation = predictions.calibrate(&stats);
+    let stats = [OutputStats {
+        threshold: Some(0.29),
+        ..moments(targets.iter(), 1)[0]
+    }];
+    let evaluation = predictions.evaluate(&stats);
     let metrics = || evaluation.metrics.values();
     assert_near(
         metrics().map(|metric| metric.value),
@@ -52,7 +55,11 @@ fn the_metrics_of_a_label_are_those_of_scikit_learn() {
     assert_near([predictions.loss(&stats)], &[0.473292]);
     assert_eq!(evaluation.outputs[0].known, 53);
     assert_eq!(evaluation.outputs[0].positives, Some(21));
-    assert_eq!(predictions.evaluate(&evaluation.output_stats()), evaluation);
+    let tuned = predictions.calibrate(&stats).bootstrap();
+    assert_eq!(
+        predictions.evaluate(&tuned.output_stats()).bootstrap(),
+        tuned
+    );
     assert_eq!(evaluation.mistakes.len(), 15);
     assert_eq!(evaluation.mistakes[0].sample, 0);
 }
@@ -73,7 +80,8 @@ fn the_metrics_of_a_number_are_those_of_scikit_learn() {
 fn a_label_without_positives_is_left_out_of_the_means() {
     let targets = rows([1.0, 0.0]);
     let evaluation = predictions(Objective::MultiLabel, &targets, &[1.0, 3.0, -1.0, 2.0])
-        .calibrate(&moments(targets.iter(), 2));
+        .calibrate(&moments(targets.iter(), 2))
+        .bootstrap();
     let scores = evaluation.scores();
     assert!(scores.iter().map(|(_, value)| value).eq([1.0; 5]));
     assert_eq!(evaluation.metrics[&Metric::Map].interval, None);
@@ -91,6 +99,7 @@ fn prediction_and_confidence_intervals_cover_as_often_as_they_claim() {
         let targets = rows(vec![0.0; images]);
         predictions(Objective::Regression, &targets, &outputs)
             .calibrate(&moments(targets.iter(), 1))
+            .bootstrap()
     };
     assert!(draw(8).outputs[0].stats.margin.is_none());
     assert!(draw(9).outputs[0].stats.margin.is_some());
@@ -146,4 +155,117 @@ fn a_mistake_is_listed_even_if_a_correct_label_has_a_higher_loss() {
     let evaluation =
         predictions(Objective::MultiLabel, &targets, &[-1.0, -1.0]).evaluate(&[stats; 2]);
     assert_eq!(evaluation.mistakes[0].output, 1);
+}
+
+/// Returns the tuned threshold for runs of images, each with its number, its truth and its logit.
+fn threshold(runs: &[(usize, f32, f32)]) -> f64 {
+    let cells = runs
+        .iter()
+        .flat_map(|&(images, truth, logit)| vec![(truth, logit); images]);
+    let (truths, logits): (Vec<f32>, Vec<f32>) = cells.unzip();
+    let targets = rows(truths);
+    let evaluation = predictions(Objective::MultiLabel, &targets, &logits)
+        .calibrate(&moments(targets.iter(), 1));
+    evaluation.outputs[0].stats.threshold.unwrap()
+}
+
+#[test]
+fn a_threshold_moves_only_as_far_as_the_evidence_allows() {
+    // One positive image is no evidence, even if it ranks first.
+    assert_eq!(threshold(&[(1, 1.0, -4.0), (49, 0.0, -5.0)]), 0.5);
+    // Nor are a few that rank among the negative ones, although predicting them would raise the F1 from 0.
+    assert_eq!(
+        threshold(&[(25, 0.0, -3.0), (4, 1.0, -4.0), (20, 0.0, -5.0)]),
+        0.5
+    );
+    // Many well-ranked images move it in either direction, and a straggler does not move it further.
+    let lowered = threshold(&[
+        (20, 1.0, -1.0),
+        (5, 0.0, -3.0),
+        (1, 1.0, -4.0),
+        (80, 0.0, -5.0),
+    ]);
+    let raised = threshold(&[(20, 1.0, 3.0), (20, 0.0, 1.0), (60, 0.0, -1.0)]);
+    let between = |above: f64, below: f64| sigmoid(above).midpoint(sigmoid(below));
+    assert_near([lowered, raised], &[between(-1.0, -3.0), between(3.0, 1.0)]);
+}
+
+#[test]
+fn a_label_without_negatives_is_left_out_of_the_means() {
+    let row = |[first, second]: [f32; 2]| Targets::from_iter([(0, first), (1, second)]);
+    let targets = [[0.0, 1.0], [1.0, 1.0], [0.0, f32::NAN]].map(row);
+    let outputs = [2.0, 1.0, 1.0, 1.0, -1.0, 1.0];
+    let evaluation = predictions(Objective::MultiLabel, &targets, &outputs)
+        .calibrate(&moments(targets.iter(), 2));
+    assert_eq!(evaluation.value(Metric::Map), Some(0.5));
+    assert_eq!(evaluation.metrics, evaluation.outputs[0].metrics);
+    assert_eq!(
+        evaluation.output_doubts(),
+        [
+            Doubt::FewPerLabel(vec![0]),
+            Doubt::WithoutNegatives(vec![1])
+        ]
+    );
+}
+
+#[test]
+fn only_the_bootstrap_adds_intervals_and_it_changes_no_value() {
+    let (targets, outputs) = example();
+    let quick = predictions(Objective::MultiLabel, &targets, &outputs)
+        .calibrate(&moments(targets.iter(), 1));
+    let complete = quick.clone().bootstrap();
+    assert!(
+        quick
+            .metrics
+            .values()
+            .all(|estimate| estimate.interval.is_none())
+    );
+    assert!(
+        complete
+            .metrics
+            .values()
+            .all(|estimate| estimate.interval.is_some())
+    );
+    assert_eq!(
+        (quick.scores(), quick.output_stats()),
+        (complete.scores(), complete.output_stats())
+    );
+}
+
+#[test]
+fn out_of_fold_predictions_give_the_margin_and_the_mistakes_but_not_the_validation_metrics() {
+    let files = vec![DataFile::default(); 19];
+    let (train, validation) = (Vec::from_iter(0..17), [17, 18]);
+    let evaluator = Evaluator {
+        objective: Objective::Regression,
+        files: &files,
+        outputs: 1,
+        train: &train,
+    };
+    // All targets are 0, and the error of each sample is 19 minus its index.
+    let sum = |samples: &[u32]| ValidationSum {
+        outputs: samples.iter().map(|sample| 19.0 - *sample as f32).collect(),
+        ..ValidationSum::default()
+    };
+    let out_of_fold = |samples: &[u32]| OutOfFold {
+        samples: samples.to_vec(),
+        sum: sum(samples),
+    };
+    let chunks = [(&validation[..], &sum(&validation))];
+    let (loss, alone) = evaluator.validate(&chunks, None);
+    let (same_loss, pooled) = evaluator.validate(&chunks, Some(&out_of_fold(&train)));
+    assert_eq!(
+        (loss, alone.validation.scores()),
+        (same_loss, pooled.validation.scores())
+    );
+    assert_eq!(alone.validation.output_stats()[0].margin, None);
+    assert_eq!(pooled.validation.output_stats()[0].margin, Some(18.0));
+    assert_eq!(pooled.worst_samples()[..2], [0, 1]);
+    assert_eq!(
+        pooled.cross_validated.unwrap().value(Metric::Mae),
+        Some(10.0)
+    );
+    let accepted = [&train[..], &[], &[3, 3], &[17], &[99]]
+        .map(|samples| evaluator.accepts_out_of_fold(&out_of_fold(samples)));
+    assert_eq!(accepted, [true, true, false, false, false]);
 }

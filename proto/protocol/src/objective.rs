@@ -41,6 +41,49 @@ impl Objective {
         matches!(self, Self::SingleLabel)
     }
 
+    /// Returns the objective that the metadata of a weight file names, or `None` if it names an unknown one.
+    pub fn of_weights(name: Option<&str>) -> Option<Self> {
+        name.map_or(Some(Self::default()), Self::named)
+    }
+
+    /// Returns the class of an image with this label, or `None` if the label is only its stratum for the split.
+    pub fn class_of(self, label: u32) -> Option<u32> {
+        self.has_classes().then_some(label)
+    }
+
+    /// Returns how many of a model's `outputs` have a place in each row of [`Targets`], and have [`OutputStats`].
+    pub const fn target_count(self, outputs: usize) -> usize {
+        if self.has_classes() { 0 } else { outputs }
+    }
+
+    /// Returns those of a model's `outputs` that have a place in each row of [`Targets`].
+    pub fn targets<T>(self, outputs: &[T]) -> &[T] {
+        &outputs[..self.target_count(outputs.len())]
+    }
+
+    /// Returns those of a model's `outputs` that are classes, which the label of an image indexes.
+    pub fn classes<T>(self, outputs: &[T]) -> &[T] {
+        &outputs[self.target_count(outputs.len())..]
+    }
+
+    /// Returns whether an option, named as in `config.toml`, means anything for this objective.
+    pub fn supports(self, option: &str) -> bool {
+        match option {
+            "limit-per-class" | "top" | "uncalibrated" => self == Self::SingleLabel,
+            "class-weights" | "label-smoothing" => self != Self::Regression,
+            _ => true,
+        }
+    }
+
+    /// Returns the loss of a model with this many outputs that guesses uniformly, or predicts the mean.
+    pub fn chance_loss(self, outputs: usize) -> f64 {
+        match self {
+            Self::SingleLabel => (outputs as f64).ln(),
+            Self::MultiLabel => std::f64::consts::LN_2,
+            Self::Regression => 1.0,
+        }
+    }
+
     /// Returns the singular and the plural of what an output of the model is called.
     pub const fn output_nouns(self) -> [&'static str; 2] {
         match self {
@@ -121,6 +164,6 @@ pub struct OutputStats {
 impl OutputStats {
     /// The key in the metadata of a weight file, whose value is a JSON array with one object for each output.
     pub const METADATA_KEY: &str = "outputs";
-    /// The decision threshold of a label whose validation images are all positive or all negative.
+    /// The decision threshold of a label for which no other is clearly better.
     pub const DEFAULT_THRESHOLD: f64 = 0.5;
 }

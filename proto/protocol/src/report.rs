@@ -66,6 +66,8 @@ pub struct Prepared {
     pub signatures: Vec<Option<Signature>>,
     /// The estimated duration of the first training step, or zero if it is unknown.
     pub step: Duration,
+    /// The typical width and height of the requested images before resizing, or zeros if they are unknown.
+    pub original_size: [u32; 2],
 }
 
 /// The checksums and the errors of images that a worker has read.
@@ -283,6 +285,14 @@ impl ValidationSum {
     }
 }
 
+/// A linear probe's predictions for training images, each by the classifier of the fold that held the image out.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct OutOfFold {
+    /// The samples in ascending order.
+    pub samples: Vec<u32>,
+    pub sum: ValidationSum,
+}
+
 #[derive(Debug, Clone, PartialEq)]
 pub struct EpochReport {
     pub generation: u64,
@@ -296,4 +306,6 @@ pub struct EpochReport {
     pub phases: Phases,
     /// The number of steps since the rank's last epoch report that were skipped because fp16 gradients overflowed.
     pub skipped_steps: u32,
+    /// Empty except in rank 0's report on the epoch of a linear probe.
+    pub out_of_fold: Box<OutOfFold>,
 }

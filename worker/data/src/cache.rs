@@ -183,17 +183,23 @@ impl Cache {
     /// Returns the side length of a square with the median area of the files of `samples`, before they are resized.
     /// It is 0 if none can be decoded.
     pub fn median_file_side(&self, samples: &[u32]) -> Result<u32, DataError> {
+        let [width, height] = self.median_file_size(samples)?.map(u64::from);
+        Ok((width * height).isqrt() as u32)
+    }
+
+    /// Returns the width and the height of the file with the median area among `samples`, before it is resized. They
+    /// are 0 if none can be decoded.
+    pub fn median_file_size(&self, samples: &[u32]) -> Result<[u32; 2], DataError> {
         let shared = &self.shared;
         in_range(samples, self.images())?;
         shared.on_demand.fetch(samples)?;
-        let area = |sample: &u32| {
+        let size = |sample: &u32| {
             let bytes = shared.manifest.read(*sample).ok()?;
-            decode::area(&bytes, shared.transform.preprocessing).ok()
+            decode::size(&bytes, shared.transform.preprocessing).ok()
         };
-        let mut areas = Vec::from_iter(samples.iter().filter_map(area));
-        areas.sort_unstable();
-        let median = areas.get(areas.len() / 2);
-        Ok(median.map_or(0, |area| area.isqrt() as u32))
+        let mut sizes = Vec::from_iter(samples.iter().filter_map(size));
+        sizes.sort_by_key(|[width, height]| u64::from(*width) * u64::from(*height));
+        Ok(sizes.get(sizes.len() / 2).copied().unwrap_or_default())
     }
 
     /// Returns the images of `samples`, in order, as uint8 `[B, S, S, 3]` on the CPU.

@@ -33,16 +33,6 @@ pub struct Explained {
     pub cam: Tensor,
 }
 
-impl Explained {
-    /// Subtracts the minimum from each activation map of a regression model, whose sign has no meaning.
-    pub fn for_objective(mut self, objective: protocol::Objective) -> Self {
-        if objective == protocol::Objective::Regression {
-            self.cam = &self.cam - self.cam.amin([1, 2].as_slice(), true);
-        }
-        self
-    }
-}
-
 /// A network on one device. The tensors from [`parameters`](Self::parameters) and [`state`](Self::state)
 /// share its memory, so changing them in place changes the network.
 #[derive(Debug)]

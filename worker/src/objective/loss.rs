@@ -5,7 +5,7 @@ use settings::training::Training;
 use tch::{Device, Kind, Reduction, TchError, Tensor};
 use worker_data::IGNORE_INDEX;
 
-use super::Elementwise;
+use super::{Elementwise, class_weights};
 
 /// The training criterion, like `CrossEntropyLoss`, `BCEWithLogitsLoss` or `MSELoss` of `torch.nn`. Validation uses
 /// neither smoothing nor weights.
@@ -45,10 +45,10 @@ impl Loss {
         sum: f64,
         device: Device,
     ) -> Result<(), TchError> {
-        if let Some(elementwise) = &self.elementwise {
+        if let Some(elementwise) = &mut self.elementwise {
             // A captured CUDA graph keeps reading the first tensor.
-            if let Elementwise::BinaryCrossEntropy(None) = elementwise {
-                self.elementwise = Elementwise::new(Objective::MultiLabel, per_class, device);
+            if let Elementwise::BinaryCrossEntropy(weights @ None) = elementwise {
+                *weights = class_weights(per_class, device);
             }
             return Ok(());
         }

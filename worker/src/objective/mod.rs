@@ -7,4 +7,4 @@ mod supervision;
 
 pub(crate) use elementwise::{Elementwise, class_weights};
 pub use loss::Loss;
-pub(crate) use supervision::{Subset, Supervision};
+pub(crate) use supervision::{Subset, Supervision, activation_maps};

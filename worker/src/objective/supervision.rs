@@ -86,12 +86,30 @@ impl Supervision {
         values
     }
 
-    /// Pairs the result of [`unstandardize`](Self::unstandardize) with the targets of `samples`.
-    pub(crate) fn predictions<'a>(
-        &'a self,
+    /// Returns the output to show for each sample, with its probability or number: the predicted class, or else the
+    /// worst output by the thresholds in `stats`.
+    pub(crate) fn shown(
+        &self,
+        stats: &[OutputStats],
         samples: &[u32],
-        outputs: &'a [f32],
-    ) -> Predictions<'a> {
+        logits: &Tensor,
+    ) -> Vec<(u32, f32)> {
+        if self.objective.has_classes() {
+            let (values, classes) = logits.softmax(-1, Kind::Float).max_dim(1, false);
+            let class = |row| classes.int64_value(&[row]) as u32;
+            let top = |row| (class(row), values.double_value(&[row]) as f32);
+            return (0..samples.len() as i64).map(top).collect();
+        }
+        let outputs = self.unstandardize(logits);
+        let predictions = self.predictions(samples, &outputs);
+        let worst = (0..samples.len()).map(|row| predictions.worst_output(row, stats));
+        worst
+            .map(|worst| worst.map_or((0, 0.0), |worst| (worst.output, worst.predicted as f32)))
+            .collect()
+    }
+
+    /// Pairs the result of [`unstandardize`](Self::unstandardize) with the targets of `samples`.
+    fn predictions<'a>(&'a self, samples: &[u32], outputs: &'a [f32]) -> Predictions<'a> {
         let samples = samples
             .iter()
             .map(|sample| (*sample, &self.manifest.files[*sample as usize].targets));
@@ -145,6 +163,14 @@ impl Supervision {
             strata,
             weights: counts.iter().map(weight).collect(),
         }
+    }
+}
+
+/// Subtracts the minimum from each activation map `[B, H, W]` of a regression model, whose sign has no meaning.
+pub(crate) fn activation_maps(objective: Objective, maps: Tensor) -> Tensor {
+    match objective {
+        Objective::Regression => &maps - maps.amin([1, 2].as_slice(), true),
+        Objective::SingleLabel | Objective::MultiLabel => maps,
     }
 }
 

@@ -40,6 +40,7 @@ use worker_data::decode::{DecodeError, decode_file};
 use worker_data::{ImageFile, Normaliser, Transform};
 
 use crate::model::{Explained, Statistics, no_grad};
+use crate::objective::activation_maps;
 use crate::trainer::cam_overlay::cam_overlay;
 use crate::trainer::evaluate::evaluate_sample;
 
@@ -88,10 +89,10 @@ pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
         if arguments.raw {
             return rows(&trained.model.forward(images, Statistics::Running)?);
         }
-        let of = trained
+        let mut of = trained
             .model
-            .explain_outputs(images, |logits| shown_outputs(&trained, requests, logits))?
-            .for_objective(trained.objective);
+            .explain_outputs(images, |logits| shown_outputs(&trained, requests, logits))?;
+        of.cam = activation_maps(trained.objective, of.cam);
         let answer = |(request, at)| response(&trained, request, (&of, at), arguments);
         requests.iter().copied().zip(0..).map(answer).collect()
     })
@@ -217,7 +218,7 @@ fn response(
 ) -> Result<Value, Failed> {
     let logits = &of.logits.f_get(at)?;
     let mut line = match request {
-        _ if !trained.objective.has_classes() => {
+        _ if !trained.outputs.is_empty() => {
             let row = Vec::<f64>::try_from(logits)?;
             let (names, stats) = (&trained.classes, &trained.outputs);
             json!(outputs::prediction(trained.objective, names, stats, &row))

@@ -92,7 +92,7 @@ fn task(metadata: &Metadata, outputs: usize) -> Result<(Objective, Vec<OutputSta
     let stats = metadata.get(OutputStats::METADATA_KEY);
     let stats = stats.and_then(|json| serde_json::from_str(json).ok());
     let stats: Vec<OutputStats> = stats.unwrap_or_default();
-    if !objective.has_classes() && stats.len() != outputs {
+    if stats.len() != objective.target_count(outputs) {
         return Err("does not describe its outputs: it was not written by a training run".into());
     }
     Ok((objective, stats))

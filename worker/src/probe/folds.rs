@@ -13,9 +13,7 @@ const MIN_FOLDS: usize = 3;
 pub(crate) fn stratified_folds(objective: Objective, labels: &[u32], groups: &[u32]) -> Vec<i64> {
     let grouped = round_robin(labels, groups.iter().copied());
     // The minimum applies to each class, or to the whole data set for multi-label classification and regression.
-    let classes = labels
-        .iter()
-        .map(|label| objective.has_classes().then_some(label));
+    let classes = labels.iter().map(|label| objective.class_of(*label));
     let mut occupied: HashMap<_, HashSet<i64>> = HashMap::new();
     for (class, fold) in classes.clone().zip(&grouped) {
         occupied.entry(class).or_default().insert(*fold);
@@ -26,6 +24,19 @@ pub(crate) fn stratified_folds(objective: Objective, labels: &[u32], groups: &[u
         false => grouped,
     };
     choices.map(choose).collect()
+}
+
+/// Returns those of `samples` that share their fold with all of `samples` in their group.
+pub(crate) fn in_whole_groups(mut samples: Vec<u32>, groups: &[u32], folds: &[i64]) -> Vec<u32> {
+    let mut occupied: HashMap<u32, HashSet<i64>> = HashMap::new();
+    for sample in samples.iter().map(|sample| *sample as usize) {
+        occupied
+            .entry(groups[sample])
+            .or_default()
+            .insert(folds[sample]);
+    }
+    samples.retain(|sample| occupied[&groups[*sample as usize]].len() == 1);
+    samples
 }
 
 /// Assigns the groups to the folds in turn, within the class of their first sample.
@@ -54,6 +65,10 @@ mod tests {
         let groups = [0, 1, 0, 2, 3, 0, 4, 5, 5, 6];
         let grouped = stratified_folds(Objective::SingleLabel, &labels, &groups);
         assert_eq!(grouped, [1, 2, 1, 3, 2, 1, 3, 3, 4, 0]);
+        assert_eq!(
+            in_whole_groups((0..10).collect(), &groups, &grouped),
+            [0, 1, 2, 3, 4, 5, 6, 9]
+        );
         let strata = stratified_folds(Objective::Regression, &labels, &labels);
         assert_eq!(strata, [1, 1, 1, 1, 2, 2, 2, 3, 3, 3]);
     }

@@ -51,7 +51,9 @@ impl Samples {
         class_weights: &[f64],
     ) -> Self {
         let (device, folds) = (features.device(), Tensor::from_slice(folds));
-        let weights = match objective.has_classes() && !class_weights.is_empty() {
+        let elementwise = Elementwise::new(objective, class_weights, device);
+        // An elementwise loss applies the weights itself, to the positive targets.
+        let weights = match elementwise.is_none() && !class_weights.is_empty() {
             true => Tensor::from_slice(class_weights).index_select(0, labels),
             false => folds.ones_like(),
         };
@@ -60,7 +62,7 @@ impl Samples {
             labels: labels.to_device(device),
             folds: folds.to_device(device),
             weights: weights.to_kind(Kind::Float).to_device(device),
-            elementwise: Elementwise::new(objective, class_weights, device),
+            elementwise,
         }
     }
 }

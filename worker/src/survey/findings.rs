@@ -72,7 +72,7 @@ pub(super) fn add_features(
     }
     let of_rows = |all: &[u32]| Vec::from_iter(findings.lines.iter().map(|line| all[*line]));
     let labels = of_rows(&labelled.labels);
-    if !labelled.objective.has_classes() {
+    if labelled.objective.target_count(labelled.outputs) > 0 {
         let problem = Problem {
             objective: labelled.objective,
             outputs: labelled.outputs,

@@ -46,8 +46,8 @@ pub(super) fn to_file(
         set("refit", &true);
     }
     let mut weights = best.weights.tensors()?;
-    if let (false, [.., (_, weight), (_, bias)]) =
-        (settings.objective.has_classes(), &mut weights[..])
+    if let [.., (_, weight), (_, bias)] = &mut weights[..]
+        && settings.objective != Objective::default()
     {
         let stats = serde_json::to_string(&best.of.output_stats).map_err(internal)?;
         set(Objective::METADATA_KEY, &settings.objective);

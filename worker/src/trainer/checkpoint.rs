@@ -8,6 +8,9 @@ use std::collections::HashSet;
 
 use tch::Tensor;
 
+/// The name of the entry with a linear probe's out-of-fold outputs.
+pub(super) const OUT_OF_FOLD: &str = "out_of_fold";
+
 type Entries = Vec<(String, Tensor)>;
 
 /// Returns the parameter name in an optimizer entry's name, `optimizer.KIND.PARAMETER`.
@@ -26,12 +29,15 @@ pub(super) fn remove_unused_state(entries: &mut Entries) {
     entries.retain(|(name, _)| !parameter(name).is_some_and(|of| unused.contains(of)));
 }
 
-/// Adds zeroed optimizer state for each parameter that has state in `complete` but none in `entries`.
+/// Adds zeroed optimizer state for each parameter that has state in `complete` but none in `entries`, and likewise
+/// an empty table of out-of-fold outputs.
 pub(super) fn restore_unused_state(entries: &mut Entries, complete: Entries) {
     let used = entries.iter().filter_map(|(name, _)| parameter(name));
     let used: HashSet<String> = used.map(str::to_owned).collect();
+    let has_table = entries.iter().any(|(name, _)| name == OUT_OF_FOLD);
     for (name, tensor) in complete {
-        if parameter(&name).is_some_and(|of| !used.contains(of)) {
+        let is_lacking_table = name == OUT_OF_FOLD && !has_table;
+        if is_lacking_table || parameter(&name).is_some_and(|of| !used.contains(of)) {
             entries.push((name, tensor.zeros_like()));
         }
     }

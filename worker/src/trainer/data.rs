@@ -17,7 +17,7 @@ use super::images::ImageLink;
 use super::link::Link;
 use super::setup::{Images, Setup};
 use crate::objective::{Subset, Supervision};
-use crate::probe::folds::stratified_folds;
+use crate::probe::folds::{in_whole_groups, stratified_folds};
 use crate::probe::logistic::Samples;
 
 pub(super) struct Data {
@@ -159,6 +159,13 @@ impl Data {
         let mut groups = Groups::by_key(self.manifest.files.iter().map(|file| file.group));
         groups.join(&self.duplicates);
         groups.numbers()
+    }
+
+    /// Returns those of the linear probe's `samples` whose group lies in one fold.
+    pub(super) fn held_out_with_their_groups(&self, samples: Vec<u32>) -> Vec<u32> {
+        let (all, groups) = (&self.supervision, self.groups());
+        let folds = stratified_folds(all.objective, &all.strata, &groups);
+        in_whole_groups(samples, &groups, &folds)
     }
 
     /// Returns the linear probe's inputs for those of this rank's `samples` that could be decoded.

@@ -133,7 +133,7 @@ fn results(
     chunks: &[ChunkHeader],
     layout: Option<OutputLayout>,
 ) -> Result<Vec<ValidationSum>, TchError> {
-    if supervision.objective.has_classes() {
+    if let Labels::Classes(_) = supervision.labels {
         return sums(outputs, labels, chunks, layout);
     }
     let width = supervision.stats.len();
@@ -238,6 +238,23 @@ pub(super) fn evaluate(
         .f_narrow(1, 0, replica.classes())
         .map_err(internal)?;
     only(results(&data.supervision, &logits, &labels, &chunks, None))
+}
+
+/// Evaluates the training head's `outputs` for `samples` as one chunk. They are in host memory.
+pub(super) fn evaluate_outputs(
+    supervision: &Supervision,
+    samples: &[u32],
+    outputs: &Tensor,
+) -> Result<ValidationSum, TrainError> {
+    let strata = Labels::Classes(Arc::clone(&supervision.strata));
+    let labels = strata.batch(samples, |_| false).map_err(internal)?;
+    only(results(
+        supervision,
+        outputs,
+        &labels,
+        &[(0, samples.len() as u32)],
+        None,
+    ))
 }
 
 /// Evaluates one sample of the true class `class` from its float32 logits `[classes]` in host memory.

@@ -29,6 +29,7 @@ pub(super) fn create(
     let (classes, supervision) = (&data.manifest.classes, &data.supervision);
     let new = || Replica::new(settings, classes.len(), context.compute.device);
     let mut replica = warmed_up.unwrap_or_else(new);
+    replica.out_of_fold = super::out_of_fold::empty_table(context);
     supervision.initialize_head(replica.model.head(), &settings.training);
     let pretrained = pretrained && !settings.selects_model;
     if let (true, Some(path)) = (pretrained, &settings.pretrained) {

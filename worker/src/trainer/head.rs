@@ -7,6 +7,7 @@ use protocol::{Activity, EpochPlan};
 use settings::training::Head;
 use tch::Tensor;
 use worker_control::TrainError;
+use worker_data::Labels;
 
 use super::context::Context;
 use super::epoch::batches;
@@ -54,7 +55,7 @@ impl HeadFit<'_> {
         let inputs = self.without_placeholders(steps.iter().map(with_ones));
         let samples = &plan.samples[..inputs.size()[0] as usize];
         let features = weight.size()[1];
-        if !self.context.settings.objective.has_classes() {
+        if let Labels::Targets(..) = data.supervision.labels {
             let samples = data.probe_samples(plan, samples, inputs.narrow(1, 0, features))?;
             let [new_weight, new_bias] = no_grad(|| {
                 LinearProbe::new(samples, bias.size()[0], &all_reduce)?.fit_scaled(scale)

@@ -28,6 +28,7 @@ mod head;
 mod images;
 mod locality;
 mod micro_batch;
+mod out_of_fold;
 mod predict;
 mod prepare;
 mod probe;
@@ -241,7 +242,7 @@ impl Worker<'_> {
                 });
                 return Ok(Done::Tested(sum.ok()));
             }
-            Task::Report(report) => self.report(report),
+            Task::Report(report) => self.report(report)?,
         }
         Ok(Done::Plain)
     }
@@ -319,11 +320,17 @@ impl Worker<'_> {
         self.best.insert(best).test(&self.context, chunk)
     }
 
-    fn report(&mut self, mut report: Report) {
+    fn report(&mut self, mut report: Report) -> Result<(), TrainError> {
         match &mut report {
             Report::EpochDone(report) => {
                 if let Some(replica) = self.control.state_mut() {
                     report.skipped_steps = replica.optimizer.scaler.take_skipped_steps();
+                    let is_first_rank = self.rank.as_ref().is_some_and(|rank| rank.rank == 0);
+                    if let (Some(table), 1, true) =
+                        (&replica.out_of_fold, report.epoch, is_first_rank)
+                    {
+                        *report.out_of_fold = out_of_fold::evaluate(table, &self.context.data)?;
+                    }
                 }
                 self.end_epoch(Ok(report));
             }
@@ -334,6 +341,7 @@ impl Worker<'_> {
             _ => {}
         }
         self.context.link.send(Outgoing::Report(report));
+        Ok(())
     }
 
     fn upload(&mut self, what: SaveState) -> Result<(), TrainError> {

@@ -11,7 +11,7 @@ use super::failure::internal;
 use super::link::{Prediction, Predictions};
 use super::replica::Replica;
 use crate::model::{Explained, no_grad};
-use crate::objective::Supervision;
+use crate::objective::activation_maps;
 
 /// Predicts the class of each of `samples`, and draws its class activation map over the image.
 pub(super) fn predict(
@@ -26,13 +26,13 @@ pub(super) fn predict(
     let normaliser = Normaliser::new(preprocessing, cache.size(), replica.device(), Kind::Float);
     let images = normaliser.map_err(internal)?.apply(&pixels);
     let images = images.map_err(internal)?;
-    let shown = |logits: &Tensor| shown(supervision, stats, samples, logits).into_iter();
+    let shown = |logits: &Tensor| supervision.shown(stats, samples, logits).into_iter();
     let choose = |logits: &Tensor| {
         let outputs = shown(logits).map(|(output, _)| i64::from(output));
         Tensor::from_slice(&Vec::from_iter(outputs))
     };
-    let Explained { logits, cam, .. } =
-        no_grad(|| replica.explain(&images, choose))?.for_objective(supervision.objective);
+    let Explained { logits, cam, .. } = no_grad(|| replica.explain(&images, choose))?;
+    let cam = activation_maps(supervision.objective, cam);
     let size = pixels.size().get(1).copied().unwrap_or_default();
     let mut predictions = Vec::with_capacity(samples.len());
     for ((&sample, (class, probability)), place) in samples.iter().zip(shown(&logits)).zip(0..) {
@@ -48,26 +48,4 @@ pub(super) fn predict(
         image_size: size as u32,
         predictions,
     })
-}
-
-/// Returns the output to show for each sample, with its probability or number: the predicted class, or else the
-/// worst output by the thresholds in `stats`.
-fn shown(
-    supervision: &Supervision,
-    stats: &[OutputStats],
-    samples: &[u32],
-    logits: &Tensor,
-) -> Vec<(u32, f32)> {
-    if supervision.objective.has_classes() {
-        let (values, classes) = logits.softmax(-1, Kind::Float).max_dim(1, false);
-        let class = |row| classes.int64_value(&[row]) as u32;
-        let top = |row| (class(row), values.double_value(&[row]) as f32);
-        return (0..samples.len() as i64).map(top).collect();
-    }
-    let outputs = supervision.unstandardize(logits);
-    let predictions = supervision.predictions(samples, &outputs);
-    let worst = (0..samples.len()).map(|row| predictions.worst_output(row, stats));
-    worst
-        .map(|worst| worst.map_or((0, 0.0), |worst| (worst.output, worst.predicted as f32)))
-        .collect()
 }

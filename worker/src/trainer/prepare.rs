@@ -19,6 +19,9 @@ use super::warm_up::check_exported;
 /// The number of decoded images between two progress reports.
 const PROGRESS_EVERY: usize = 32;
 
+/// The number of images that are decoded a second time for their original size.
+const MEASURED: usize = 5;
+
 /// Computes the signatures of the `decoded` images on the cache's threads, which call `alive` now and then.
 fn signatures(
     cache: &Cache,
@@ -71,6 +74,12 @@ pub(super) fn prepare(
         true => signatures(&cache, &filled, || progress(total)).map_err(loading)?,
         false => Vec::new(),
     };
+    let measured = order
+        .samples
+        .iter()
+        .step_by(total.div_ceil(MEASURED).max(1));
+    // The size only improves the advice at the end of a run, so an error is of no consequence.
+    let original_size = cache.median_file_size(&Vec::from_iter(measured.copied()));
     context.data.reset_location(order.streams);
     if setup.settings.training.frozen_stages(1) > 0 {
         *feature_cache = FeatureCache::of_model(context, setup.settings.training.model)?;
@@ -81,5 +90,6 @@ pub(super) fn prepare(
         checksums: filled.checksums,
         signatures,
         step: Duration::ZERO,
+        original_size: original_size.unwrap_or_default(),
     })
 }

@@ -13,8 +13,8 @@ use worker_control::TrainError;
 
 use super::evaluate::samples_of;
 use super::failure::loading;
-use super::frozen;
 use super::head::HeadFit;
+use super::{frozen, out_of_fold};
 use crate::probe::logistic::LinearProbe;
 
 /// The number of validation images whose features a rank computes between two collectives.
@@ -34,9 +34,24 @@ impl HeadFit<'_> {
         tracing::info!(
             c = search.inverse_penalty,
             loss = search.loss,
-            accuracy = settings.objective.has_classes().then_some(search.accuracy),
             "cross-validated the linear probe"
         );
+        let device = self.replica.device();
+        if let Some(table) = &mut self.replica.out_of_fold {
+            let sound = Vec::from_iter(
+                samples
+                    .iter()
+                    .copied()
+                    .filter(|sample| !data.cache.is_bad(*sample)),
+            );
+            out_of_fold::gather(
+                table,
+                &sound,
+                || regression.out_of_fold(&search),
+                device,
+                &all_reduce,
+            )?;
+        }
         let head = regression.fit(&search)?;
         if settings.training.refit {
             let validation = samples_of(&plan.validation);

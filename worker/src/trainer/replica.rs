@@ -9,7 +9,7 @@ use settings::training::Head;
 use tch::{Device, Kind, TchError, Tensor};
 use worker_control::{State, TrainError};
 
-use super::checkpoint::restore_unused_state;
+use super::checkpoint::{OUT_OF_FOLD, restore_unused_state};
 use super::ema::Ema;
 use super::failure::{collective, device, in_mixed_precision, internal, settled, weights_failure};
 use super::optimizer::Optimizer;
@@ -48,6 +48,8 @@ pub(super) struct Replica {
     /// With `--refit`, the weight and bias of the linear probe that was fitted to the validation images too. They
     /// are saved in place of the classifier of epoch 1, and are never validated or trained.
     pub(super) refitted_head: Option<[Tensor; 2]>,
+    /// The table of a linear probe's out-of-fold outputs; see `out_of_fold.rs`.
+    pub(super) out_of_fold: Option<Tensor>,
     /// Whether validation can use the feature cache, which needs the validated network to have the same
     /// frozen stages as `model`. The EMA's differ if those stages were trained before a resume froze them.
     pub(super) validates_from_cache: bool,
@@ -79,6 +81,7 @@ impl Replica {
             unfreeze_epoch: settings.training.unfreeze_epoch,
             ema: decay.map(|decay| Ema::new(model.parameters(), decay)),
             ema_model: None,
+            out_of_fold: None,
             validates_from_cache: true,
             model,
             optimizer,
@@ -177,7 +180,7 @@ impl Replica {
         let (path, task) = (pretrained.path, pretrained.task);
         let (mut entries, mut class_names) = (pretrained.entries, pretrained.class_names);
         let training = &settings.training;
-        if task.as_deref().unwrap_or(Objective::SingleLabel.name()) != settings.objective.name() {
+        if Objective::of_weights(task.as_deref()) != Some(settings.objective) {
             class_names.get_or_insert_with(|| vec![String::new(); self.classes() as usize]);
             classes = &[];
         }
@@ -310,7 +313,8 @@ impl Replica {
     }
 
     /// Returns the complete training state: `model.*` under timm's names, `optimizer.*`, `average.*` for an
-    /// EMA, `refit.*` for a refitted head, `scaler.*` in fp16, and `counters`, float64 `[3]`, with the epoch, its
+    /// EMA, `refit.*` for a refitted head, `scaler.*` in fp16, `out_of_fold` for a linear probe,
+    /// and `counters`, float64 `[3]`, with the epoch, its
     /// completed steps and its loss sum.
     fn entries(&self) -> Vec<(String, Tensor)> {
         let prefixed = |prefix: &str, entries: Vec<(String, Tensor)>| {
@@ -330,6 +334,11 @@ impl Replica {
         let refitted = self.refitted_head.iter().flatten();
         let names = ["refit.weight", "refit.bias"].map(str::to_owned);
         entries.extend(names.into_iter().zip(refitted.map(Tensor::shallow_clone)));
+        entries.extend(
+            self.out_of_fold
+                .iter()
+                .map(|table| (OUT_OF_FOLD.to_owned(), table.shallow_clone())),
+        );
         entries.push(("counters".to_owned(), counters));
         entries
     }
@@ -404,9 +413,12 @@ impl Replica {
         }))
     }
 
-    /// Starts copying the complete training state to the host, for a checkpoint.
+    /// Starts copying the complete training state to the host, for a checkpoint. Only the first epoch needs the
+    /// out-of-fold outputs.
     pub(super) fn snapshot(&self) -> Result<Snapshot, TrainError> {
-        Snapshot::take(self.entries())
+        let mut entries = self.entries();
+        entries.retain(|(name, _)| name != OUT_OF_FOLD || self.position.epoch == 1);
+        Snapshot::take(entries)
     }
 
     pub(super) fn load_checkpoint(&mut self, bytes: &[u8]) -> Result<(), TrainError> {

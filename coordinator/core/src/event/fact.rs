@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use scoring::{Evaluation, Scores, Targets};
+use scoring::{Breakdown, Evaluation, Scores, Targets};
 
 use super::{
-    Backend, Breakdown, Checksum, LaunchError, Location, Loss, LossCause, MemberInfo, OutageCause,
-    Phases, Position, Precision, ProcessStatus, RefusalReason, SplitNote, StallReport, StepReport,
+    Backend, Checksum, LaunchError, Location, Loss, LossCause, MemberInfo, OutageCause, Phases,
+    Position, Precision, ProcessStatus, RefusalReason, SplitNote, StallReport, StepReport,
     StopReason, Untrained, WaitReason, WorkerId,
 };
 use crate::balance::Rebalanced;
@@ -102,7 +102,7 @@ pub struct TestFigures {
     /// The mean loss over the test set.
     pub loss: f64,
     pub scores: Scores,
-    /// The confidence intervals, baselines and metrics of each output, for an objective without classes.
+    /// The details, which older versions did not record for classes.
     pub evaluation: Option<Evaluation>,
     /// The number of samples in the test set.
     pub samples: u64,
@@ -259,6 +259,8 @@ pub enum Fact {
     Streaming {
         images: usize,
     },
+    /// The typical width and height of the images before they are resized.
+    OriginalSize([u32; 2]),
     /// These files cannot be decoded, and are skipped. A run that streams reports them as it meets them.
     BadFiles(Vec<BadFile>),
     /// The data set's file list must be stored, because the run directory lacks it or some of its checksums.
@@ -348,7 +350,7 @@ pub enum Fact {
         /// The epoch's record for the run directory.
         epoch: FinishedEpoch,
         /// The details of the validation.
-        breakdown: Breakdown,
+        breakdown: Box<Breakdown>,
         /// The seconds spent in each phase, indexed by rank.
         ranks: Vec<Phases>,
         /// The early stopping state after this epoch.

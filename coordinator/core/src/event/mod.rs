@@ -1,7 +1,5 @@
 //! The inputs and outputs of the state machine: events, actions, facts, reports and commands. Data only.
 
-mod breakdown;
-mod confusion;
 mod difference;
 mod fact;
 mod member;
@@ -11,8 +9,6 @@ mod split_note;
 
 use std::time::Duration;
 
-pub use breakdown::Breakdown;
-pub use confusion::{Confusion, Evaluated, MISTAKES};
 pub use difference::Difference;
 pub use fact::{BadFile, Fact, FinishedEpoch, ListedFile, Obstacle, Ranked, Span, TestFigures};
 pub use member::{

@@ -31,6 +31,8 @@ pub struct Crossing {
     pub held_out: String,
     pub trained: String,
     pub origin: SplitOrigin,
+    /// How many of `images` are test images.
+    pub tested: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +53,7 @@ pub enum SplitNote {
     ConflictingLabels {
         images: usize,
         example: [String; 2],
-        has_classes: bool,
+        suggests_multi_label: bool,
     },
     /// These classes have too few groups to hold one out.
     Unvalidated { classes: Vec<String> },
@@ -74,6 +76,24 @@ pub enum SplitNote {
 }
 
 impl SplitNote {
+    /// Returns the machine-readable category of a note that bears on the run's results.
+    pub fn warning_kind(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Together { .. } | Self::NotSearched { .. } | Self::Inherited { .. } => {
+                return None;
+            }
+            // The run directory has the checksums from which the results count these images in each set.
+            Self::TrainedBefore { .. } => return None,
+            Self::Chained { .. } => "similar_images",
+            Self::ConflictingLabels { .. } => "conflicting_labels",
+            Self::Unvalidated { .. } => "unvalidated_classes",
+            Self::Undecodable { .. } => "undecodable_classes",
+            Self::GroupsCross(_) => "groups_across_sets",
+            Self::DuplicatesCross(_) => "duplicates_across_sets",
+            Self::HeldOutRedivided => "held_out_split_again",
+        })
+    }
+
     /// Reports the `files` that have other labels than the first of their group of `identical` images.
     pub fn conflicting_labels(files: &[DataFile], mut identical: Groups) -> Option<Self> {
         let numbers = identical.numbers();
@@ -85,7 +105,7 @@ impl SplitNote {
         Some(Self::ConflictingLabels {
             images: 1 + conflicts.count(),
             example: [first, file].map(|of| of.path.clone()),
-            has_classes: files.iter().all(|file| file.targets.iter().len() == 0),
+            suggests_multi_label: files.iter().all(|file| file.targets.iter().len() == 0),
         })
     }
 }
@@ -120,13 +140,17 @@ impl Display for SplitNote {
             Self::ConflictingLabels {
                 images,
                 example: [one, other],
-                has_classes,
+                suggests_multi_label,
             } => write!(
                 f,
                 "warning: {} of identical images with different labels, such as {one} and {other}; \
                  `coordinator check --images` lists them{}",
                 count(*images, "pair"),
-                if *has_classes { SEVERAL_LABELS } else { "" }
+                if *suggests_multi_label {
+                    SEVERAL_LABELS
+                } else {
+                    ""
+                }
             ),
             Self::Unvalidated { classes } => write!(
                 f,
@@ -194,7 +218,13 @@ impl Crossing {
             held_out,
             trained,
             origin,
+            tested,
         } = self;
+        let sets = match *tested {
+            0 => "validation",
+            all if all == *images => "test",
+            _ => "validation and test",
+        };
         let cause = match origin {
             SplitOrigin::Stratified => "no split could keep them together",
             SplitOrigin::Random => "--split random ignores groups",
@@ -204,7 +234,7 @@ impl Crossing {
         write!(
             f,
             "warning: {} to validate or test on {} {relation} a training image, such as {held_out} \
-             ({trained}): {cause}, and the results may look too good",
+             ({trained}): {cause}, and the {sets} results may look too good",
             count(*images, "image"),
             if *images == 1 { "has" } else { "have" },
         )

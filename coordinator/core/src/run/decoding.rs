@@ -198,6 +198,10 @@ impl Run {
         if self.dataset.needs_signatures(&self.recipe) {
             self.dataset.learn_signatures(decoded, prepared.signatures);
         }
+        // Only the worker with the first image counts, so that the order of the reports does not matter.
+        if decoded.first() == Some(&0) && !prepared.original_size.contains(&0) {
+            self.notify(Fact::OriginalSize(prepared.original_size));
+        }
         if let Some(member) = self.members.get_mut(worker) {
             member.stage = Stage::Ready;
             if let (Some(cache), Some(decoding)) = (member.cache(), &member.decoding) {

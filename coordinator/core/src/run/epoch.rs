@@ -1,14 +1,14 @@
 //! The barrier at the end of an epoch: aggregates the ranks' reports, and decides whether training continues.
 
-use scoring::Evaluation;
+use scoring::Breakdown;
 
 use super::parts::{Dataset, Share};
 use super::phase::{Pause, Phase, Training};
 use super::{Run, Work};
 use crate::calibration::Calibration;
 use crate::event::{
-    Breakdown, Command, EpochReport, EpochResult, Fact, FinishedEpoch, LossCause, Phases, Position,
-    RunError, StopReason, WorkerId,
+    Command, EpochReport, EpochResult, Fact, FinishedEpoch, LossCause, Phases, Position, RunError,
+    StopReason, WorkerId,
 };
 
 impl Run {
@@ -58,9 +58,13 @@ impl Run {
         let skipped: u64 = sums.clone().map(|sum| sum.skipped.len() as u64).sum();
         let chunks = Vec::from_iter(split.validation.chunks(self.recipe.validation_chunk));
         let chunks = Vec::from_iter(sums.clone().map(|sum| (chunks[sum.chunk as usize], sum)));
-        let summary = self.dataset.evaluator().summarize(&chunks);
-        let (loss, breakdown) = (summary.loss, summary.breakdown);
-        let validated = breakdown.samples();
+        let mut out_of_fold = reports.iter().map(|report| &*report.out_of_fold);
+        let out_of_fold = out_of_fold.find(|predictions| !predictions.samples.is_empty());
+        // Without a search, the copies of an image may lie in other folds, and give its target away.
+        let out_of_fold =
+            out_of_fold.filter(|_| self.recipe.searches_duplicates(self.dataset.len()));
+        let (loss, breakdown) = self.dataset.evaluator().validate(&chunks, out_of_fold);
+        let validated = breakdown.validation.samples;
         if validated + skipped != expected || !self.ledger.is_whole(steps) {
             let error = RunError::InconsistentEpoch {
                 epoch,
@@ -80,7 +84,7 @@ impl Run {
             epoch,
             train_loss,
             validation_loss: loss,
-            scores: summary.scores,
+            scores: breakdown.validation.scores(),
             calibration: Calibration::of(sums),
             lrs: training.lrs.clone(),
             // The throughput covers only this generation, which may have trained only part of the epoch.
@@ -103,7 +107,7 @@ impl Run {
         self.notify_all(skipped_steps(epoch, &reports));
         self.notify(Fact::EpochEnded {
             epoch: finished,
-            breakdown,
+            breakdown: Box::new(breakdown),
             ranks,
             stopping: self.history.early_stopping(),
         });
@@ -150,9 +154,7 @@ impl Run {
             temperature: epoch.calibration.map(|of| of.temperature),
             unknown_below: centroids.as_ref().map(|centroids| centroids.threshold),
             known: centroids.map_or_else(Vec::new, |centroids| centroids.directions),
-            output_stats: breakdown
-                .evaluation()
-                .map_or_else(Vec::new, Evaluation::output_stats),
+            output_stats: breakdown.validation.output_stats(),
         }
     }
 
@@ -201,6 +203,7 @@ fn is_complete(report: &EpochReport, share: &Share, dataset: &Dataset, chunk_siz
     let validation = dataset.split().map_or(&[][..], |split| &split.validation);
     report.samples == share.samples
         && chunks.eq(share.chunks.clone())
+        && dataset.evaluator().accepts_out_of_fold(&report.out_of_fold)
         && report.validation.iter().all(|sum| {
             let samples = validation.chunks(chunk_size).nth(sum.chunk as usize);
             samples.is_some_and(|samples| dataset.evaluator().accepts(samples, sum))

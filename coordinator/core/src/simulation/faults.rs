@@ -320,6 +320,7 @@ impl Cluster {
             }),
             5 => Report::EpochDone(EpochReport {
                 skipped_steps: 0,
+                out_of_fold: Default::default(),
                 generation,
                 epoch,
                 loss_sum: 0.0,

@@ -42,8 +42,9 @@ const TASKS = {
     legend: (name) => `Activation map: brighter regions raise the value of “${name}”.`,
     predict({ classes, outputs }, values) {
       const rows = outputs.map(({ std, margin }, output) => {
-        // The last digit is about a hundredth of the target's standard deviation.
-        const rounded = (number) => number.toFixed(Math.max(0, 2 - Math.floor(Math.log10(std))));
+        // The last digit is about a hundredth of the target's standard deviation, or a tenth of a smaller margin.
+        const step = Math.min(std / 100, (margin || Infinity) / 10);
+        const rounded = (number) => number.toFixed(Math.min(20, Math.max(0, -Math.floor(Math.log10(step)))));
         const value = values[output];
         const note = margin === undefined ? "" : `90 % interval: ${rounded(value - margin)} to ${rounded(value + margin)}`;
         return { output, name: classes[output], value, text: rounded(value), note };

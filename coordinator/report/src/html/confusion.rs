@@ -1,9 +1,11 @@
 //! The report's confusion section: a table of the most frequently confused classes, and the full confusion
 //! matrix as an SVG that stays readable with a hundred classes.
 
+use scoring::{ClassCounts, Confusion};
+
 use super::Section;
 use super::markup::{Cell, Html};
-use crate::figures::{ClassificationMetrics, ConfusedPair};
+use crate::assessment::Assessment;
 
 const PAIRS: usize = 50;
 /// The largest number of classes for which the matrix comes first, with large cells that show their counts.
@@ -15,23 +17,51 @@ const NAMES: usize = 132;
 /// The maximum number of characters shown of a class name.
 const LETTERS: usize = 20;
 
-pub(super) fn section(figures: &ClassificationMetrics) -> Section {
-    let mut whole = Html::default();
-    whole.note("Rows are true classes and columns are predicted classes, so correct predictions lie on the diagonal. A stronger colour means a larger share of the row.");
-    whole.push(matrix(figures));
-    let (shown, summary, folded) = match figures.classes.len() {
-        ..=FEW => (whole, "The confused pairs as a table", pairs(figures)),
-        _ => (pairs(figures), "The whole matrix", whole),
-    };
-    let body = Html::of(
-        "{}<details><summary>{}</summary>\n{}</details>\n",
-        &[&shown, &summary, &folded],
-    );
-    Section::new("confusion", "Confusion matrix", body)
+/// A confusion matrix with the names and the sizes of its classes.
+struct Matrix<'a> {
+    confusion: &'a Confusion,
+    names: &'a [String],
+    classes: Vec<ClassCounts>,
 }
 
-fn pairs(figures: &ClassificationMetrics) -> Html {
-    let mistakes = figures.mistakes();
+impl Matrix<'_> {
+    fn name(&self, class: usize) -> &str {
+        self.names.get(class).map_or("", String::as_str)
+    }
+}
+
+pub(super) fn section(results: &Assessment) -> Option<Section> {
+    let sets = results.detailed_sets();
+    let matrices =
+        Vec::from_iter(sets.filter_map(|set| Some((set, set.evaluation.confusion.as_ref()?))));
+    matrices.first()?;
+    let mut body = Html::with_note(
+        "Rows are true classes and columns are predicted classes, so correct predictions lie on the diagonal. A stronger colour means a larger share of the row.",
+    );
+    for (set, confusion) in matrices {
+        let figures = Matrix {
+            confusion,
+            names: &results.names,
+            classes: confusion.class_counts(),
+        };
+        let (shown, summary, folded) = match figures.classes.len() {
+            ..=FEW => (
+                matrix(&figures),
+                "The confused pairs as a table",
+                pairs(&figures),
+            ),
+            _ => (pairs(&figures), "The whole matrix", matrix(&figures)),
+        };
+        body.add(
+            "<h3>{}</h3>\n{}<details><summary>{}</summary>\n{}</details>\n",
+            &[&set.images(), &shown, &summary, &folded],
+        );
+    }
+    Some(Section::new("confusion", "Confusion matrix", body))
+}
+
+fn pairs(figures: &Matrix<'_>) -> Html {
+    let mistakes = figures.confusion.confused_pairs();
     let mut body = match mistakes.len() {
         0 => return Html::with_note("No image is misclassified."),
         pairs if pairs > PAIRS => Html::with_note(format!(
@@ -47,18 +77,18 @@ fn pairs(figures: &ClassificationMetrics) -> Html {
     body
 }
 
-fn row(figures: &ClassificationMetrics, mistake: &ConfusedPair) -> Vec<Cell> {
-    let share = mistake.count as f64 / figures.classes[mistake.truth].support.max(1) as f64;
+fn row(figures: &Matrix<'_>, &(truth, predicted, count): &(u32, u32, u64)) -> Vec<Cell> {
+    let share = count as f64 / figures.classes[truth as usize].support.max(1) as f64;
     vec![
-        Cell::word(figures.name(mistake.truth)),
-        Cell::word(figures.name(mistake.predicted)),
-        Cell::number(mistake.count, mistake.count as f64),
+        Cell::word(figures.name(truth as usize)),
+        Cell::word(figures.name(predicted as usize)),
+        Cell::number(count, count as f64),
         Cell::number(format!("{:.0} %", 100.0 * share), share),
     ]
 }
 
 /// Renders the confusion matrix as three SVGs, so that the class names stay visible while the cells scroll.
-fn matrix(figures: &ClassificationMetrics) -> Html {
+fn matrix(figures: &Matrix<'_>) -> Html {
     let classes = figures.classes.len();
     let cell = CELLS[usize::from(classes > FEW)];
     let side = classes * cell + 1;
@@ -69,7 +99,7 @@ fn matrix(figures: &ClassificationMetrics) -> Html {
     );
     let names = || {
         let middles = (0..).map(|class| class * cell + cell / 2 + 4);
-        middles.zip(figures.classes.iter().map(|of| name(&of.class)))
+        middles.zip(figures.names.iter().map(|class| name(class)))
     };
     html.push(drawing("columns", [side, NAMES]));
     for (middle, name) in names() {
@@ -82,7 +112,7 @@ fn matrix(figures: &ClassificationMetrics) -> Html {
         html.add(text, &[&(NAMES - 6), &middle, &name]);
     }
     html.raw("</svg>\n").push(drawing("cells", [side; 2]));
-    for (truth, counts) in figures.rows().enumerate() {
+    for (truth, counts) in figures.confusion.rows().enumerate() {
         let row = r#"<g transform="translate(0 {})"><path class="grid" d="M0 0h{}"/>"#;
         html.add(row, &[&(truth * cell), &side]);
         for (predicted, count) in counts {
@@ -104,12 +134,7 @@ fn name(class: &str) -> Html {
     Html::of(text, &[&short(class), &class])
 }
 
-fn drawn(
-    figures: &ClassificationMetrics,
-    [truth, predicted]: [usize; 2],
-    count: u64,
-    side: usize,
-) -> Html {
+fn drawn(figures: &Matrix<'_>, [truth, predicted]: [usize; 2], count: u64, side: usize) -> Html {
     let support = figures.classes[truth].support;
     let share = count as f64 / support.max(1) as f64;
     let numbered = figures.classes.len() <= FEW;

@@ -8,7 +8,8 @@ use serde_json::json;
 use super::Section;
 use super::markup::{Cell, Html};
 use crate::facts::Report;
-use crate::scores::{chart_units, descriptor, epoch_metrics, format_score, heading};
+use crate::scores::{descriptor, epoch_metrics, format_score, heading};
+use crate::wording::Wording;
 use crate::words;
 
 const FIGURES: &str = r#"<div class="pair drawn">
@@ -22,7 +23,7 @@ const FIGURES: &str = r#"<div class="pair drawn">
 
 pub(super) fn section(report: &Report) -> Option<Section> {
     let epochs = &report.run.record.epochs;
-    if epochs.is_empty() {
+    if epochs.len() < 2 {
         return None;
     }
     let best = report.run.record.best();
@@ -30,7 +31,7 @@ pub(super) fn section(report: &Report) -> Option<Section> {
     let said = words::curves(objective, epochs, best);
     let data = data(metric, epochs, best);
     let mut body = Html::of("<div id=\"curves-data\" data-run=\"{}\"></div>\n", &[&data]);
-    let [loss, unit] = chart_units(objective);
+    let [loss, unit] = Wording::of(objective).chart_units;
     body.add(FIGURES, &[&loss, &heading(metric), &unit]);
     if let Some(drawn) = &report.curves {
         body.add(

@@ -1,27 +1,26 @@
-//! The report's sections for multi-label and regression models: the metrics of each output, the plots of predicted
-//! against true values, and the worst mistakes.
+//! The report's sections on the metrics of each class, label or target, and on predicted against true values.
 
 use coordinator_core::words::count;
 use plotters::coord::ranged1d::Ranged;
 use plotters::coord::types::RangedCoordf64;
-use scoring::{Objective, OutputEvaluation};
+use scoring::OutputEvaluation;
 
 use super::Section;
 use super::markup::{Cell, Html};
-use crate::outputs::{OutputResults, notes};
-use crate::plots::{grid, range_of};
-use crate::scores::{format_number, output_columns};
-use crate::words::{capitalized, percent, presence};
+use crate::assessment::Assessment;
+use crate::plots::range_of;
+use crate::scores::output_columns;
+use crate::words::{capitalized, number, percent};
 
-pub(super) fn section(results: &OutputResults) -> Section {
-    let objective = results.objective;
+pub(super) fn section(results: &Assessment) -> Option<Section> {
+    results.detailed_sets().next()?;
+    let [noun, nouns] = results.objective.output_nouns().map(capitalized);
     let mut body = Html::default();
-    for (set, evaluation) in &results.sets {
-        let images = count(evaluation.samples as usize, &format!("{set} image")).to_string();
+    for set in results.detailed_sets() {
+        let images = set.images();
         body.add("<h3>{}</h3>\n", &[&images])
-            .note(notes(objective, set, evaluation).join(" "));
-        let noun = capitalized(objective.output_nouns()[0]);
-        let columns = output_columns(objective, &evaluation.outputs);
+            .note(results.notes(set).join(" "));
+        let columns = output_columns(results.objective, &Vec::from_iter(&set.evaluation.outputs));
         let mut headings = vec![noun.as_str()];
         let mut rows = Vec::from_iter(results.names.iter().map(|name| vec![Cell::word(name)]));
         for (heading, cells) in &columns {
@@ -32,24 +31,28 @@ pub(super) fn section(results: &OutputResults) -> Section {
         }
         body.table(&format!("Metrics on {images}"), &headings, rows, true);
     }
-    let title = match objective {
-        Objective::Regression => "Targets",
-        _ => "Labels",
-    };
-    Section::new("outputs", title, body)
+    if let Some(calibration) = results.calibration {
+        body.add(
+            "<p class=\"note\">Calibration: the expected calibration error is {} before and {} after temperature \
+             scaling, which divides the logits by {}. <code>coordinator predict</code> and exported models apply \
+             this scaling.</p>\n",
+            &[&percent(calibration.error_before), &percent(calibration.error), &number(calibration.temperature, 2)],
+        );
+    }
+    Some(Section::new("outputs", &nouns, body))
 }
 
-pub(super) fn plots(results: &OutputResults) -> Option<Section> {
+pub(super) fn plots(results: &Assessment) -> Option<Section> {
     let mut body = Html::default();
     body.note("Each point is an image. Exact predictions lie on the diagonal, and those in the band are within the 90 % margin.");
     body.raw("<div class=\"scatter\">\n");
     let mut has_points = false;
     for (at, name) in results.names.iter().enumerate() {
-        for (set, evaluation) in &results.sets {
-            if let Some(output) = evaluation.outputs.get(at)
+        for set in results.detailed_sets() {
+            if let Some(output) = set.evaluation.outputs.get(at)
                 && !output.points.is_empty()
             {
-                body.push(scatter(name, set, output));
+                body.push(scatter(name, set.kind.name(), output));
                 has_points = true;
             }
         }
@@ -94,37 +97,4 @@ fn scatter(name: &str, set: &str, output: &OutputEvaluation) -> Html {
     }
     html.raw("</svg></figure>\n");
     html
-}
-
-pub(super) fn mistakes(results: &OutputResults) -> Option<Section> {
-    let (objective, (set, evaluation)) = (results.objective, results.sets.last()?);
-    let [noun, _] = objective.output_nouns();
-    let mut body = Html::with_note(match evaluation.mistakes.len() {
-        0 => format!("No {set} image has a wrongly predicted {noun}."),
-        _ => format!(
-            "The {set} images with the highest loss on one {noun}, the worst first. {} A large error may be an \
-             error in the data, so check these images.",
-            grid::heat_map_legend(objective)
-        ),
-    });
-    body.raw("<ol class=\"worst\">\n");
-    for (mistake, (file, image)) in evaluation.mistakes.iter().zip(&results.mistakes) {
-        let name = results.names.get(mistake.output as usize)?;
-        let (predicted, truth) = (mistake.predicted, f64::from(mistake.truth));
-        let [predicted, truth] = match objective {
-            Objective::Regression => [predicted, truth].map(format_number),
-            _ => [percent(predicted), presence(truth != 0.0).to_owned()],
-        };
-        body.raw("<li>");
-        if let Some(image) = image {
-            body.thumbnail(&format!("Heat map of {name}"), &image.jpeg);
-        }
-        body.add(
-            "<dl><div><dt>{}</dt><dd><b>{}</b></dd></div><div><dt>predicted</dt><dd><b class=\"bad\">{}</b></dd></div>\
-             <div><dt>true</dt><dd><b>{}</b></dd></div></dl><p class=\"file\">{}</p></li>\n",
-            &[&noun, name, &predicted, &truth, file],
-        );
-    }
-    body.raw("</ol>\n");
-    Some(Section::new("mistakes", "Worst mistakes", body))
 }

@@ -1,22 +1,21 @@
-//! The report's first card: the run's state, a one-paragraph summary, the key metrics and links to the
+//! The report's first card: the run's state, the key metrics, the remarks on them, a summary and links to the
 //! sections.
 
 use std::fmt::Display;
 use std::path::Path;
 
-use coordinator_core::words::{count, few};
+use coordinator_core::words::count;
 use rundir::record::JournalEntry;
 use rundir::{BEST_WEIGHTS, RunState};
 use scoring::Metric;
 
 use super::Section;
 use super::markup::Html;
-use crate::accuracy::Accuracy;
-use crate::assessment::Assessment;
-use crate::facts::{Evaluation, Report};
-use crate::outputs::{OutputResults, Remark};
-use crate::scores::{format_score, format_value, qualifiers};
-use crate::words::{self, Tone, percent};
+use crate::assessment::{Assessment, EvaluatedSet};
+use crate::facts::Report;
+use crate::remarks::{Remark, WARNING};
+use crate::scores::{format_value, qualifiers};
+use crate::words::{self, Tone};
 
 /// A key figure's name, its value, and the lines below the value.
 type Figure = (String, String, String);
@@ -44,42 +43,35 @@ impl Card {
         self.figures.push((name.into(), value, aside.to_string()));
     }
 
-    fn accuracy(&mut self, name: &str, of: &Accuracy) {
-        let images = count(of.total as usize, "image");
-        let interval = of.interval_text().replace(" %", "\u{a0}%");
-        let aside = format!("of {images}; {interval}");
-        self.figure(name, percent(of.fraction()), aside);
-    }
-
-    /// Adds the balanced accuracy and the majority baseline, if the classes are unbalanced.
-    fn balance(&mut self, of: &Accuracy, image: &str) {
-        if let Some(of) = of.unbalanced() {
-            let aside = format!("mean recall on the {image}s");
-            self.figure("Balanced accuracy", percent(of.balanced_accuracy), aside);
-            let aside = "always predicting the largest class";
-            self.figure("Majority baseline", percent(of.majority_baseline), aside);
+    /// Adds the headline metric of each set, the further metrics of the main one, and the remarks.
+    fn results(&mut self, results: &Assessment) {
+        let name = |set: &EvaluatedSet, metric: Metric| {
+            format!("{} {}", words::capitalized(set.kind.name()), metric.title())
+        };
+        for set in &results.sets {
+            if let Some((metric, estimate)) = set.evaluation.headline() {
+                let images = Some(set.evaluation.samples as usize).filter(|images| *images > 0);
+                let mut aside =
+                    Vec::from_iter(images.map(|images| count(images, "image").to_string()));
+                aside.extend(qualifiers(metric, estimate));
+                self.figure(
+                    &name(set, metric),
+                    format_value(metric, estimate.value),
+                    aside.join("\n"),
+                );
+            }
         }
-    }
-
-    fn mean_f1(&mut self, judged: &Evaluation) {
-        let f1 = words::number(judged.figures.macro_average.f1, 3);
-        self.figure("Macro F1", f1, "unweighted mean over classes");
-    }
-
-    fn outputs(&mut self, results: &OutputResults) {
-        for (set, metric, estimate) in results.key_figures() {
-            let name = format!("{} {}", words::capitalized(set), metric.title());
-            let aside = qualifiers(metric, estimate).join("\n");
-            self.figure(&name, format_value(metric, estimate.value), aside);
+        if let Some(set) = results.main_set().or(results.sets.first()) {
+            for (metric, estimate) in set.evaluation.further_metrics() {
+                let aside = qualifiers(metric, estimate).join("\n");
+                self.figure(
+                    &name(set, metric),
+                    format_value(metric, estimate.value),
+                    aside,
+                );
+            }
         }
-        self.remarks.extend(results.remarks());
-    }
-
-    fn warnings(&mut self, warning: Option<String>, never_predicted: &[String]) {
-        self.remarks.extend(warning.map(|text| ("Warning", text)));
-        if !never_predicted.is_empty() {
-            self.remarks.push(("Never predicted", few(never_predicted)));
-        }
+        self.remarks = results.remarks();
     }
 }
 
@@ -87,44 +79,34 @@ pub(super) fn card(report: &Report) -> Card {
     let (title, tone) = heading(&report.run.state);
     let mut card = Card::new(title, story(report));
     card.tone = tone;
-    if let Some(of) = &report.assessment {
-        card.warnings(of.warning(), &of.never_predicted);
-        let unknown = of.unknown_note().map(|note| ("Unknown images", note));
-        card.remarks.extend(unknown);
+    if let Some(results) = &report.assessment {
+        card.results(results);
     }
-    if let Some(results) = &report.outputs {
-        card.outputs(results);
+    let record = &report.run.record;
+    let mut effort = count(record.epochs.len(), "epoch").to_string();
+    if let Some(best) = record.best() {
+        effort += &format!("\n{} images/s", words::number(best.images_per_second, 1));
     }
-    add_figures(&mut card, report);
+    card.figure(
+        "Time",
+        words::duration(record.taken().as_secs_f64()),
+        effort,
+    );
     card
 }
 
-fn evaluation(title: &str) -> Card {
-    let story = format!("The best weights of the run on {title}.");
-    Card::new("Evaluation", story)
-}
-
-pub(super) fn evaluated_outputs(title: &str, results: &OutputResults) -> Card {
-    let mut card = evaluation(title);
-    card.outputs(results);
-    card
-}
-
-pub(super) fn evaluated(title: &str, judged: &Evaluation, run: Option<&Assessment>) -> Card {
-    let (mut card, figures) = (evaluation(title), &judged.figures);
-    if let Some(refit) = run.and_then(refit) {
-        card.story = format!("The results that the run recorded on {title}. {refit}");
+pub(super) fn evaluated(title: &str, results: &Assessment) -> Card {
+    let mut card = Card::new(
+        "Evaluation",
+        format!("The best weights of the run on {title}."),
+    );
+    card.results(results);
+    if let Some((set, loss)) = results
+        .set(results.examined)
+        .and_then(|set| Some((set, set.loss?)))
+    {
+        card.figure("Loss", words::loss(loss), set.images());
     }
-    if let Some(test) = run.and_then(|run| run.test) {
-        card.accuracy("Test accuracy", &test);
-    }
-    let name = run.map_or("Accuracy", |_| "Validation accuracy");
-    card.accuracy(name, &figures.accuracy);
-    card.balance(&figures.accuracy, judged.images);
-    let images = count(figures.samples as usize, judged.images);
-    card.figure("Loss", words::loss(figures.loss), format!("of {images}"));
-    card.mean_f1(judged);
-    card.warnings(run.and_then(Assessment::warning), &figures.never_predicted);
     card
 }
 
@@ -132,10 +114,9 @@ pub(super) fn render(card: &Card, sections: &[Section]) -> Html {
     let mut html = Html::of(
         r#"<section class="card" id="now" data-tone="{}" aria-labelledby="state">
 <h2 id="state">{}</h2>
-<p class="story">{}</p>
 <dl id="figures">
 "#,
-        &[&card.tone.name(), &card.title, &card.story],
+        &[&card.tone.name(), &card.title],
     );
     for (name, value, aside) in &card.figures {
         html.add("<div><dt>{}</dt><dd>{}", &[name, value]);
@@ -148,10 +129,15 @@ pub(super) fn render(card: &Card, sections: &[Section]) -> Html {
     if !card.remarks.is_empty() {
         html.raw("<ul class=\"remarks\">\n");
         for (title, text) in &card.remarks {
-            html.add("<li><b class=\"bad\">{}:</b> {}.</li>\n", &[title, text]);
+            let item = match *title {
+                WARNING => "<li><b class=\"bad\">{}:</b> {}.</li>\n",
+                _ => "<li><b>{}:</b> {}.</li>\n",
+            };
+            html.add(item, &[title, text]);
         }
         html.raw("</ul>\n");
     }
+    html.add("<p class=\"story\">{}</p>\n", &[&card.story]);
     html.raw("<nav aria-label=\"Sections\"><ul>\n");
     for section in sections {
         let link = "<li><a href=\"#{}\">{}</a></li>\n";
@@ -173,9 +159,7 @@ fn heading(state: &RunState) -> (&'static str, Tone) {
 fn story(report: &Report) -> String {
     let sentences = [
         work(report),
-        test(report),
         outcome(report),
-        report.assessment.as_ref().and_then(refit),
         incidents(report),
         Some(end(&report.run.state)),
     ];
@@ -204,13 +188,8 @@ fn beginning(report: &Report) -> String {
         ),
     };
     format!(
-        "{model} was trained from {weights} on {} {} {} from {data}, and validated on {} others.{skipped}",
+        "{model} was trained from {weights} on {} with {} from {data}, and validated on {} others.{skipped}",
         count(split.train.len(), "image"),
-        if report.objective.has_classes() {
-            "of"
-        } else {
-            "with"
-        },
         report.objective.format_outputs(split.classes.len()),
         split.validation.len(),
     )
@@ -237,29 +216,10 @@ fn work(report: &Report) -> Option<String> {
 
 fn outcome(report: &Report) -> Option<String> {
     let best = report.run.record.best()?;
-    let metric = Metric::headline(report.objective);
+    let loss = words::loss(best.validation_loss);
     Some(format!(
-        "The best epoch is {}, with a validation loss of {} and an {} of {}.",
-        best.epoch,
-        words::loss(best.validation_loss),
-        metric.title(),
-        format_score(metric, &best.scores)
-    ))
-}
-
-fn refit(assessment: &Assessment) -> Option<String> {
-    Some(format!("With --refit, {}.", assessment.refit_note()?))
-}
-
-fn test(report: &Report) -> Option<String> {
-    let test = report.test.as_ref()?;
-    let metric = Metric::headline(report.objective);
-    Some(format!(
-        "On {}, the {} is {} and the loss {}.",
-        count(test.samples as usize, "test image"),
-        metric.title(),
-        format_score(metric, &test.scores),
-        words::loss(test.loss)
+        "The best epoch is {}, with a validation loss of {loss}.",
+        best.epoch
     ))
 }
 
@@ -302,35 +262,4 @@ fn end(state: &RunState) -> String {
         RunState::Interrupted => "It was stopped and can be resumed.".to_owned(),
         RunState::Failed(reason) => format!("It failed: {}.", words::stopped(reason)),
     }
-}
-
-fn add_figures(card: &mut Card, report: &Report) {
-    let record = &report.run.record;
-    if let Some(test) = report.test.as_ref().and_then(Accuracy::of_test) {
-        card.accuracy("Test accuracy", &test);
-    }
-    if let Some(best) = record.best() {
-        let epoch = format!("in epoch {}", best.epoch);
-        if let Some(of) = &report.assessment {
-            card.accuracy("Validation accuracy", &of.validation);
-            card.balance(&of.validation, "validation image");
-        } else if let Some(value) = best.scores.get(Metric::Accuracy) {
-            card.figure("Validation accuracy", percent(value), &epoch);
-        }
-        let loss = words::loss(best.validation_loss);
-        card.figure("Best validation loss", loss, epoch);
-    }
-    if let Some(judged) = &report.judged {
-        if let Some(top5) = judged.figures.informative_top5() {
-            let images = count(judged.figures.samples as usize, "validation image");
-            card.figure("Top-5 accuracy", percent(top5), format!("of {images}"));
-        }
-        card.mean_f1(judged);
-    }
-    if let Some(best) = record.best() {
-        let speed = words::number(best.images_per_second, 1);
-        card.figure("Throughput", speed, "images/s");
-    }
-    let time = words::duration(record.taken().as_secs_f64());
-    card.figure("Time", time, count(record.epochs.len(), "epoch"));
 }

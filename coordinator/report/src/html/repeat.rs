@@ -8,13 +8,13 @@ use rundir::{BEST_WEIGHTS, CONFIG, RunState};
 use super::markup::{Cell, Html};
 use super::{Section, home};
 use crate::facts::Report;
-use crate::words::is_relevant;
+use crate::wording::Wording;
 
 pub(super) fn settings(report: &Report) -> Section {
     let row = |(key, value): (&String, &String)| vec![Cell::word(key), Cell::word(value)];
     let settings = report.settings.iter();
     let rows = settings
-        .filter(|(key, value)| is_relevant(report.objective, key, value))
+        .filter(|(key, value)| Wording::of(report.objective).shows_setting(key, value))
         .map(row);
     let mut body = Html::default();
     body.table("Settings of the run", &["Setting", "Value"], rows, false);

@@ -7,7 +7,7 @@ use coordinator_core::words::count;
 use super::markup::{Cell, Html};
 use super::overview::Card;
 use super::{Section, outputs};
-use crate::outputs::OutputResults;
+use crate::assessment::{Assessment, EvaluatedSet, SetKind};
 use crate::scores::{format_value, qualifiers};
 use crate::survey::{Class, Image, Survey, TargetFindings};
 use crate::words;
@@ -37,49 +37,45 @@ pub(super) fn sections(survey: &Survey) -> Vec<Section> {
     });
     let wrong_labels = "Images for which a cross-validated linear probe finds another class at least 100 times as \
                         probable as the label. The most likely label errors come first.";
-    let same = "Images with nearly the same content. A training image with a duplicate in the validation or test \
-                set inflates the measured accuracy.";
-    let same = match survey.objective.has_classes() {
-        true => same,
-        false => {
-            "Images with nearly the same content. A duplicate of a training image makes a held-out set too easy."
-        }
-    };
+    let same = "Images with nearly the same content. A duplicate of a training image makes a held-out set too easy.";
     let copies = Section::new("copies", "Near-duplicates", gallery(same, copies));
     if !survey.has_features {
         return vec![copies];
     }
     let far = "Images whose features are far from those of all other images.";
     let strangers = Section::new("strangers", "Outliers", gallery(far, strangers));
-    let [first, last] = match &survey.targets {
+    let (first, last) = match &survey.targets {
         Some(findings) => targets(survey, findings),
-        None if !survey.objective.has_classes() => return vec![copies, strangers],
-        None => [
+        None if survey.classes.is_empty() => return vec![copies, strangers],
+        None => (
             Section::new("labels", "Wrong labels?", gallery(wrong_labels, wrong)),
-            classes(survey),
-        ],
+            Some(classes(survey)),
+        ),
     };
-    vec![first, copies, strangers, last]
+    [first, copies, strangers].into_iter().chain(last).collect()
 }
 
 /// Returns the sections with the probe's largest errors, and with its metrics for each label or target.
-fn targets(survey: &Survey, findings: &TargetFindings) -> [Section; 2] {
+fn targets(survey: &Survey, findings: &TargetFindings) -> (Section, Option<Section>) {
     let wrong = findings.wrong_targets.iter().map(|of| {
         let facts = [("error", of.describe(survey.objective))];
         item(slice::from_ref(&of.image), &facts)
     });
     let what = "The images on which a cross-validated linear probe has the highest loss. Check their annotations first.";
-    let results = OutputResults {
+    let results = Assessment {
         objective: survey.objective,
         names: findings.names.clone(),
-        sets: vec![("cross-validated", findings.evaluation.clone())],
-        mistakes: Vec::new(),
-        caveats: Vec::new(),
+        sets: vec![EvaluatedSet::new(
+            SetKind::CrossValidated,
+            findings.evaluation.clone(),
+            None,
+        )],
+        ..Assessment::default()
     };
-    [
+    (
         Section::new("labels", "Largest errors", gallery(what, wrong)),
         outputs::section(&results),
-    ]
+    )
 }
 
 fn gallery(what: &'static str, findings: impl ExactSizeIterator<Item = Html>) -> Html {
@@ -151,7 +147,7 @@ pub(super) fn card(title: &str, survey: &Survey) -> Card {
         let detail = format!("with a linear probe; {qualifiers}");
         card.figure(metric.title(), format_value(metric, estimate.value), detail);
     }
-    if survey.has_features && survey.objective.has_classes() {
+    if !survey.classes.is_empty() {
         card.figure("Wrong labels?", survey.wrong_labels.len().to_string(), "");
     }
     let leaking = format!("{} in training and held-out sets", survey.leaking());

@@ -2,59 +2,70 @@
 //! external resources.
 
 use coordinator_core::calibration::Calibration;
-use coordinator_core::event::{Confusion, FinishedEpoch, TestFigures};
+use coordinator_core::event::FinishedEpoch;
 use coordinator_core::schedule::GroupLrs;
 use rundir::record::{JournalEntry, JournalLine};
 use rundir::{MistakeImage, StoredRun};
-use scoring::{Metric, Objective};
+use scoring::{Confusion, Evaluated, Evaluation, Metric, Objective};
 
 use super::*;
-use crate::accuracy::Accuracy;
-use crate::facts::{Evaluation, Misclassified};
-use crate::figures::ClassificationMetrics;
+use crate::assessment::{EvaluatedSet, Example, SetKind};
 use crate::fixture;
+use crate::remarks::tests::set;
 
 const HOSTILE: &str = r#"<script>alert("1")</script>"#;
 const SETTINGS: &str = "data = \"a & 'b'\"\nseed = 7\n";
 
 /// Returns an evaluation in which 3 `crab` images are predicted as `HOSTILE`, and 1 the other way round.
-fn judged() -> Evaluation {
-    let classes = [HOSTILE, "crab"].map(str::to_owned);
+fn judged() -> Assessment {
     let mut confusion = Confusion::new(2);
-    for (truth, predicted) in [(1, 0), (0, 1), (1, 0), (1, 0), (1, 1)] {
+    for (truth, predicted) in [(1, 0), (1, 0), (1, 1)] {
         confusion.add(truth, predicted);
     }
-    let worst = |image| Misclassified {
-        file: format!("data/{HOSTILE}.jpg"),
-        truth: HOSTILE.to_owned(),
-        predicted: "crab".to_owned(),
-        loss: 2.0,
-        image,
+    for (truth, predicted) in [(0, 1), (1, 0)] {
+        confusion.record(Evaluated {
+            sample: truth,
+            truth,
+            predicted,
+            loss: 2.0,
+        });
+    }
+    let example = |thumbnail| Example {
+        path: format!("data/{HOSTILE}.jpg"),
+        thumbnail,
     };
     let image = MistakeImage {
         image: 0,
         probability: 0.75,
         jpeg: format!("/9j/{HOSTILE}"),
     };
-    Evaluation {
-        images: "validation image",
-        figures: ClassificationMetrics::of(&classes, &confusion, 0.5, 1.0).unwrap(),
-        worst: vec![worst(Some(image)), worst(None)],
+    let set = EvaluatedSet {
+        examples: vec![example(Some(image)), example(None)],
+        ..EvaluatedSet::new(SetKind::Validation, confusion.into(), Some(0.5))
+    };
+    Assessment {
+        names: vec![HOSTILE.to_owned(), "crab".to_owned()],
+        sets: vec![set],
+        data_warnings: vec![HOSTILE.to_owned()],
         calibration: Some(Calibration {
             lowest_loss: None,
             temperature: 1.4,
             error_before: 0.0625,
             error: 0.012,
         }),
+        ..Assessment::default()
     }
 }
 
-fn report(losses: &[f64], judged: Option<Evaluation>) -> Report {
+fn report(losses: &[f64], assessment: Option<Assessment>) -> Report {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("the run");
     fixture::run(&path, SETTINGS, losses, Some(("max_epochs", true)));
     let report = Report::of(StoredRun::read(&path).unwrap()).unwrap();
-    Report { judged, ..report }
+    Report {
+        assessment,
+        ..report
+    }
 }
 
 fn ids(document: &str) -> Vec<&str> {
@@ -86,7 +97,7 @@ fn names_become_no_markup_and_nothing_is_asked_from_elsewhere() {
 #[test]
 fn all_parts_are_there_in_order_and_reach_each_other() {
     let document = render(&report(&[0.5, 0.25], Some(judged())));
-    let sections = "curves rates classes confusion mistakes timing journal settings repeat";
+    let sections = "outputs confusion mistakes curves rates timing journal settings repeat";
     let mut before = 0;
     for id in sections.split(' ') {
         let at = document.find(&format!("<section class=\"card\" id=\"{id}\""));
@@ -117,12 +128,12 @@ fn all_parts_are_there_in_order_and_reach_each_other() {
 
 #[test]
 fn an_evaluation_begins_with_the_mistakes() {
-    let document = evaluation(Path::new("the run"), "4 images of <x>", &judged(), None);
+    let document = evaluation(Path::new("the run"), "4 images of <x>", &judged());
     assert!(document.contains("The best weights of the run on 4 images of &lt;x&gt;."));
     assert!(!document.contains("<script>alert"));
     assert_eq!(
         ids(&document).join(" "),
-        "main now state figures mistakes mistakes-title classes classes-title confusion confusion-title"
+        "main now state figures mistakes mistakes-title outputs outputs-title confusion confusion-title"
     );
 }
 
@@ -142,17 +153,18 @@ fn a_run_says_what_it_was_and_a_mistake_without_an_image_is_named() {
     let document = render(&report(&[0.5, 0.25], Some(judged())));
     for said in [
         "It ended because all epochs are done.",
-        "The best epoch is 2, with a validation loss of 0.2500 and an accuracy of 75.00 %.",
+        "The best epoch is 2, with a validation loss of 0.2500.",
         "the run&#39;</code>",
         "1 to 2",
-        "2 of 4 mistakes, the highest loss first.",
+        "2 of 4 mistakes on 5 validation images, the highest loss first.",
     ] {
         assert!(document.contains(said), "{said}");
     }
     assert_eq!(document.matches("class=\"file\">data/").count(), 2);
     assert_eq!(document.matches("src=\"data:image/jpeg").count(), 1);
     let document = render(&report(&[], None));
-    assert!(!document.contains("id=\"curves\"") && !document.contains("id=\"classes\""));
+    assert!(!document.contains("id=\"curves\"") && !document.contains("id=\"outputs\""));
+    assert!(!render(&report(&[0.5], None)).contains("id=\"curves\""));
 }
 
 #[test]
@@ -160,29 +172,25 @@ fn the_test_accuracy_leads_and_the_validation_accuracy_is_qualified() {
     let mut report = report(&[0.5], Some(judged()));
     let weights = "/data/cache/resnet18.safetensors".to_owned();
     report.settings.insert("pretrained".to_owned(), weights);
-    report.test = Some(TestFigures {
-        epoch: 1,
-        loss: 1.0,
-        scores: [(Metric::Accuracy, 0.73)].into(),
-        evaluation: None,
-        samples: 100,
-    });
+    let test = Evaluation::from_scores(&[(Metric::Accuracy, 0.73)].into(), 100);
     report.assessment = Some(Assessment {
-        validation: Accuracy::from_classes(&[(92, 92), (0, 8)]),
-        test: Some(Accuracy::from_fraction(0.73, 100)),
-        never_predicted: vec![HOSTILE.to_owned()],
+        names: vec!["crab".to_owned(), HOSTILE.to_owned()],
+        sets: vec![
+            EvaluatedSet::new(SetKind::Test, test, Some(1.0)),
+            set(SetKind::Validation, [(92, 92), (0, 8)]),
+        ],
         ..Assessment::default()
     });
     let document = render(&report).replace('\u{a0}', " ");
     let mut rest = document.as_str();
     for said in [
-        "from the weights in resnet18.safetensors on",
-        "<dt>Test accuracy</dt><dd>73.00 %<span class=\"aside\">of 100 images; 95 % CI 63.6 to 80.7 %",
+        "<dt>Test accuracy</dt><dd>73.00 %<span class=\"aside\">100 images</span><span class=\"aside\">95 % CI 63.6 to 80.7 %",
         "<dt>Validation accuracy</dt><dd>92.00 %",
-        "<dt>Balanced accuracy</dt><dd>50.00 %",
-        "<dt>Majority baseline</dt><dd>92.00 %",
+        "baseline 92.00 %",
+        "<dt>Validation balanced accuracy</dt><dd>50.00 %",
         "19.0 points above the test accuracy",
-        "Never predicted:</b> &lt;script&gt;",
+        "no validation image is predicted as &lt;script&gt;",
+        "from the weights in resnet18.safetensors on",
     ] {
         rest = rest.split_once(said).unwrap_or_else(|| panic!("{said}")).1;
     }
@@ -234,14 +242,18 @@ fn a_hundred_classes_fit() {
         let predicted = if wrong { sample * 13 } else { sample };
         confusion.add(sample % 102, predicted % 102);
     }
-    let judged = Evaluation {
-        images: "validation image",
-        figures: ClassificationMetrics::of(&classes, &confusion, 0.5, 1.0).unwrap(),
-        worst: Vec::new(),
-        calibration: None,
+    let evaluation = Evaluation::from(confusion).with_top5(Some(1.0));
+    let judged = Assessment {
+        names: classes,
+        sets: vec![EvaluatedSet::new(
+            SetKind::Validation,
+            evaluation,
+            Some(0.5),
+        )],
+        ..Assessment::default()
     };
     let document = render(&report(&[0.5], Some(judged)));
-    assert!(document.contains("<dt>Top-5 accuracy</dt>"));
+    assert!(document.contains("<dt>Validation top-5 accuracy</dt>"));
     assert!(document.contains("The 50 most frequent of "));
     assert!(document.len() < 200_000, "{} bytes", document.len());
 }
@@ -299,12 +311,18 @@ fn output_report(objective: Objective, truths: [f32; 4], predicted: [f32; 4]) ->
     report.objective = objective;
     report.predictions = Some(Vec::new());
     report.run.record.epochs[0].scores = evaluation.scores();
-    report.outputs = Some(OutputResults {
+    let set = EvaluatedSet {
+        examples: vec![Example {
+            path: HOSTILE.to_owned(),
+            thumbnail: None,
+        }],
+        ..EvaluatedSet::new(SetKind::Validation, evaluation.bootstrap(), Some(0.5))
+    };
+    report.assessment = Some(Assessment {
         objective,
         names: vec![HOSTILE.to_owned(), "rare".to_owned()],
-        sets: vec![("validation", evaluation)],
-        mistakes: vec![(HOSTILE.to_owned(), None)],
-        caveats: Vec::new(),
+        sets: vec![set],
+        ..Assessment::default()
     });
     let document = render(&report);
     let content = &document[document.find("<main").unwrap()..document.find("</main").unwrap()];

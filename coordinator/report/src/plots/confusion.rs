@@ -2,9 +2,9 @@
 //! as visible as large ones. Class names and counts are drawn if the cells are large enough.
 
 use anyhow::ensure;
-use coordinator_core::event::Confusion;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 use plotters::style::{FontTransform, RGBColor};
+use scoring::Confusion;
 
 use super::sheet::{self, Area, BLUE, FAINT, GREY, INK, PAPER, Point, fit, font, px, square, text};
 

@@ -11,6 +11,7 @@ use super::sheet::{
     self, Area, FAINT, GREEN, GREY, INK, PAPER, Point, SCALE, VERMILION, fit, font, px, square,
     text, width,
 };
+use crate::wording::Wording;
 
 pub const MAX_TILES: usize = 25;
 
@@ -32,7 +33,7 @@ pub struct Tile {
     pub size: u32,
     pub predicted: String,
     pub detail: Detail,
-    /// The probability of the predicted class or label, from 0 to 1. Regression does not show it.
+    /// The probability of the predicted class or label, from 0 to 1. A predicted number is not shown here.
     pub probability: f32,
 }
 
@@ -63,14 +64,15 @@ const GAP: u32 = 26;
 const MARGIN: u32 = 30;
 const HEADER: u32 = 62;
 /// The legend of the class activation maps, which the workers draw into the images.
-const LEGEND: [&str; 3] = [
-    "Brighter regions support the predicted class.",
+/// The legend's lines after the first, which depends on the task.
+const LEGEND: [&str; 2] = [
     "An unshaded image has no activation map:",
     "most models need more than 64 pixels for one.",
 ];
 const LEGEND_LINE: u32 = 18;
+const LEGEND_HEIGHT: u32 = (1 + LEGEND.len() as u32) * LEGEND_LINE;
 /// The height of the legend below the images, in pixels.
-const FOOTER: u32 = 16 + LEGEND.len() as u32 * LEGEND_LINE;
+const FOOTER: u32 = 16 + LEGEND_HEIGHT;
 /// The width of the legend's scale from dark to bright, in pixels.
 const RAMP: u32 = 36;
 /// The minimum width of the grid, so that the title fits above a single column.
@@ -92,14 +94,6 @@ fn shape(count: usize) -> (u32, u32) {
     (columns as u32, count.div_ceil(columns) as u32)
 }
 
-pub(crate) fn heat_map_legend(objective: Objective) -> &'static str {
-    match objective {
-        Objective::SingleLabel => LEGEND[0],
-        Objective::MultiLabel => "Brighter regions support the label.",
-        Objective::Regression => "Brighter regions raise the predicted value.",
-    }
-}
-
 /// Draws 1 to [`MAX_TILES`] tiles in reading order below `title`, and returns an RGB PNG.
 pub fn render(objective: Objective, title: &str, tiles: &[Tile]) -> anyhow::Result<Vec<u8>> {
     check(tiles)?;
@@ -115,7 +109,7 @@ pub fn render(objective: Objective, title: &str, tiles: &[Tile]) -> anyhow::Resu
             let top = px(MARGIN + HEADER + row * (CAPTION + IMAGE + GAP));
             draw(area, objective, tile, (left, top))?;
         }
-        let top = px(height - MARGIN - LEGEND.len() as u32 * LEGEND_LINE);
+        let top = px(height - MARGIN - LEGEND_HEIGHT);
         legend(area, objective, top)
     })
 }
@@ -166,7 +160,7 @@ fn legend(area: &Area, objective: Objective, top: i32) -> anyhow::Result<()> {
         area.draw(&Rectangle::new(corners, grey.filled()))?;
     }
     let style = font(14, GREY)?;
-    let lines = [heat_map_legend(objective), LEGEND[1], LEGEND[2]];
+    let lines = [Wording::of(objective).heat_map, LEGEND[0], LEGEND[1]];
     for (line, number) in lines.into_iter().zip(0..) {
         let y = top + px(number * LEGEND_LINE + LEGEND_LINE / 2);
         text(area, line, &style, (px(MARGIN + RAMP + 8), y))?;
@@ -213,7 +207,7 @@ fn draw(area: &Area, objective: Objective, tile: &Tile, (left, top): Point) -> a
     let image = BitMapElement::with_owned_buffer((left, image_top), (edge, edge), pixels);
     area.draw(&image.ok_or_else(|| anyhow!("an image does not fit"))?)?;
 
-    if objective == Objective::Regression {
+    if !Wording::of(objective).has_probabilities {
         return Ok(());
     }
     let chip = font(15, INK)?;
@@ -310,10 +304,11 @@ mod tests {
     #[test]
     fn the_legend_runs_from_dark_to_bright_and_fits_below_one_column() {
         let (columns, rows, pixels) = decode(&drawn(&[tile("crab", "crab")]).unwrap());
-        let y = rows - MARGIN - LEGEND.len() as u32 * LEGEND_LINE + LEGEND_LINE / 2;
+        let y = rows - MARGIN - LEGEND_HEIGHT + LEGEND_LINE / 2;
         let level = |x: u32| pixels[(y * columns + x) as usize].0;
         assert!(level(MARGIN + 1) < 100 && (220..255).contains(&level(MARGIN + RAMP - 2)));
-        for line in LEGEND {
+        let first_lines = Objective::ALL.map(|objective| Wording::of(objective).heat_map);
+        for line in first_lines.into_iter().chain(LEGEND) {
             let used = width(line, &font(14, GREY).unwrap()).unwrap();
             assert!(used <= px(MIN_WIDTH - 2 * MARGIN - RAMP - 8), "{line}");
         }

@@ -13,7 +13,7 @@ use plotters::prelude::{
 use scoring::{Metric, Objective};
 
 use super::sheet::{self, Area, FAINT, GREY, INK, PAPER, Point, SCALE, font, px};
-use crate::scores::chart_units;
+use crate::wording::Wording;
 
 pub(super) const SIZE: (u32, u32) = (1360, 600);
 /// The maximum number of epochs for which each point gets a marker. More markers would merge into a band.
@@ -87,12 +87,12 @@ pub(super) fn side_by_side(
     [losses, headlines]: [Vec<Series>; 2],
     best: Option<&FinishedEpoch>,
 ) -> anyhow::Result<Vec<u8>> {
-    let (metric, [loss_unit, unit]) = (Metric::headline(objective), chart_units(objective));
+    let (metric, [loss_unit, unit]) = (
+        Metric::headline(objective),
+        Wording::of(objective).chart_units,
+    );
     let losses = Panel {
-        caption: match objective.has_classes() {
-            true => format!("{loss_name} ({loss_unit}, nats)"),
-            false => format!("{loss_name} ({loss_unit})"),
-        },
+        caption: format!("{loss_name} ({loss_unit})"),
         lower_is_better: true,
         series: losses,
         best: best.map(|best| (best.epoch, best.validation_loss)),

@@ -7,6 +7,7 @@ use coordinator_core::event::{
     Location, LossCause, MemberInfo, Outcome, Position, Ranked, RunError, StopReason, is_retryable,
 };
 use coordinator_core::search::TrialResult;
+use coordinator_core::words::few;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::clock::rfc3339;
@@ -93,6 +94,11 @@ pub enum JournalEntry {
     TrialSample {
         train: Vec<u32>,
         validation: Vec<u32>,
+    },
+    /// Something about the data or its split bears on the run's results.
+    Warning {
+        kind: String,
+        text: String,
     },
     Trial(TrialRecord),
     RecipeChosen(DecisionRecord),
@@ -226,7 +232,7 @@ impl JournalEntry {
         })
     }
 
-    /// Converts a fact about a recovery, an automatic choice or rebalancing to a journal event.
+    /// Converts a fact about a recovery, the split, an automatic choice or rebalancing to a journal event.
     fn of_decision(fact: &Fact) -> Option<Self> {
         Some(match fact {
             Fact::Recovered {
@@ -258,6 +264,22 @@ impl JournalEntry {
             Fact::TrialSample(sample) => Self::TrialSample {
                 train: sample.train.clone(),
                 validation: sample.validation.clone(),
+            },
+            Fact::SplitNote(note) => {
+                let text = note.to_string();
+                // The console's line starts with its topic.
+                let text = text.split_once(": ").map_or(&*text, |(_, text)| text);
+                Self::Warning {
+                    kind: note.warning_kind()?.to_owned(),
+                    text: text.to_owned(),
+                }
+            }
+            Fact::NothingToTrainOn(classes) => Self::Warning {
+                kind: "untrained_classes".to_owned(),
+                text: format!(
+                    "--split random left no training images for {}",
+                    few(classes)
+                ),
             },
             Fact::TrialEnded(result) => Self::Trial(result.into()),
             Fact::RecipeChosen(decision) => Self::RecipeChosen(decision.into()),

@@ -2,10 +2,12 @@
 //! record from facts, and a run directory yields the same record. This module performs no I/O.
 
 mod clock;
+mod evaluation;
 mod event;
 mod scores;
 mod trial;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use clock::rfc3339;
@@ -15,6 +17,7 @@ use coordinator_core::event::{FinishedEpoch, StopReason};
 use coordinator_core::run::Former;
 use coordinator_core::search::{Decision, Reason, SearchState};
 use coordinator_core::split::Split;
+pub(crate) use evaluation::StoredEvaluation;
 pub(crate) use event::number_or_null;
 pub use event::{CandidateScore, JournalEntry, JournalLine};
 use jiff::Timestamp;
@@ -182,6 +185,15 @@ impl RunRecord {
                 }) => *retryable || reason == StopReason::NonFiniteLoss.label(),
                 _ => self.has_formed(),
             }
+    }
+
+    /// Returns the latest warning of each kind by its kind. A resumed run may repeat a warning.
+    pub fn warnings(&self) -> BTreeMap<String, String> {
+        let warnings = self.entries().filter_map(|entry| match entry {
+            JournalEntry::Warning { kind, text } => Some((kind.clone(), text.clone())),
+            _ => None,
+        });
+        warnings.collect()
     }
 
     /// The model that `--model auto` has chosen.

@@ -6,7 +6,7 @@ use coordinator_core::event::TestFigures;
 use scoring::{Evaluation, Metric, Objective, Scores};
 use serde::{Deserialize, Serialize};
 
-use super::number_or_null;
+use super::{StoredEvaluation, number_or_null};
 
 const TEST: &str = "test_";
 
@@ -54,17 +54,25 @@ struct Fields {
     scores: BTreeMap<String, f64>,
     samples: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    evaluation: Option<Evaluation>,
+    evaluation: Option<StoredEvaluation>,
+    /// An evaluation of classes has a key of its own, because it has another form.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    per_class: Option<StoredEvaluation>,
 }
 
 impl From<TestRecord> for Fields {
     fn from(TestRecord(test): TestRecord) -> Self {
+        let (evaluation, per_class) = match test.evaluation.as_ref().map(StoredEvaluation::from) {
+            classes @ Some(StoredEvaluation::Classes { .. }) => (None, classes),
+            outputs => (outputs, None),
+        };
         Self {
             epoch: test.epoch,
             test_loss: test.loss,
             scores: prefixed(TEST, &test.scores),
             samples: test.samples,
-            evaluation: test.evaluation,
+            evaluation,
+            per_class,
         }
     }
 }
@@ -77,12 +85,13 @@ impl TryFrom<Fields> for TestRecord {
         if test.evaluation.is_none() {
             require(TEST, &scores, Metric::Accuracy)?;
         }
+        let evaluation = test.evaluation.or(test.per_class).map(Evaluation::try_from);
         Ok(Self(TestFigures {
             epoch: test.epoch,
             loss: test.test_loss,
             scores,
             samples: test.samples,
-            evaluation: test.evaluation,
+            evaluation: evaluation.transpose().map_err(|error| error.to_string())?,
         }))
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::mpsc::Receiver;
 
 use coordinator_core::event::Position;
+use scoring::Evaluation;
 use serde_json::json;
 
 use super::large_files::{Gone, LargeFiles};
@@ -10,7 +11,7 @@ use super::{Answers, Job, Recorded};
 use crate::files::Line;
 use crate::record::{JournalEntry, JournalLine, TestRecord};
 use crate::space::Footprint;
-use crate::{FILES, Journal, RunStore, StoreError, TEST};
+use crate::{FILES, Journal, ORIGINAL_SIZE, RunStore, StoreError, TEST};
 
 /// The maximum number of journal lines per sync.
 pub(super) const LINES: usize = 1_024;
@@ -99,12 +100,29 @@ impl Thread {
                 self.footprint.check(run_dir, &checkpoints, classes)?;
                 self.store.write_split(&split)?;
             }
-            Job::Test(figures) => self.store.write_json(TEST, [json!(TestRecord(figures))])?,
-            Job::Epoch(epoch, breakdown) => {
-                self.store.write_breakdown(epoch.epoch, &breakdown)?;
-                self.store.append_epoch(*epoch)?;
+            Job::OriginalSize(size) => self.store.write_json(ORIGINAL_SIZE, [size])?,
+            Job::Test(mut figures) => {
+                let is_pending = figures
+                    .evaluation
+                    .as_ref()
+                    .is_some_and(|evaluation| evaluation.pending.is_some());
+                figures.evaluation = figures.evaluation.map(Evaluation::bootstrap);
+                self.store
+                    .write_json(TEST, [json!(TestRecord(figures.clone()))])?;
+                return Ok(is_pending.then(|| Recorded::Tested(Box::new(figures))));
             }
-            Job::Description(name, text) => self.store.write(name, text.as_bytes())?,
+            Job::Epoch(epoch, breakdown) => {
+                let (number, is_pending) = (epoch.epoch, breakdown.validation.pending.is_some());
+                let breakdown = breakdown.bootstrap();
+                self.store.write_breakdown(number, &breakdown)?;
+                self.store.append_epoch(*epoch)?;
+                return Ok(is_pending.then(|| Recorded::Validated(number, Box::new(breakdown))));
+            }
+            Job::Description(describe) => {
+                for (name, text) in describe(self.store.root()) {
+                    self.store.write(name, text.as_bytes())?;
+                }
+            }
             Job::RollBack(position) => self.roll_back(position)?,
             Job::FindCheckpoint => {
                 let newest = checkpoints.newest(self.store.epochs().len() as u32)?;

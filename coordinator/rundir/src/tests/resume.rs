@@ -1,6 +1,6 @@
 //! Tests of reopening a run directory.
 
-use coordinator_core::event::Evaluated;
+use scoring::{Confusion, Evaluated, Evaluation};
 
 use super::*;
 
@@ -115,7 +115,7 @@ fn damaged_files_are_named() {
 fn a_run_that_went_back_forgets_its_later_epochs() {
     let (_parent, mut store) = new_store();
     store.write(CONFIG, b"").unwrap();
-    let mut confusion = coordinator_core::event::Confusion::new(3);
+    let mut confusion = Confusion::new(3);
     for (sample, truth, predicted) in [(4, 2, 0), (7, 1, 1), (9, 2, 0)] {
         confusion.record(Evaluated {
             sample,
@@ -124,7 +124,7 @@ fn a_run_that_went_back_forgets_its_later_epochs() {
             loss: f64::from(sample) / 8.0,
         });
     }
-    let breakdown = Breakdown::Classes(confusion);
+    let breakdown = Breakdown::from(Evaluation::from(confusion));
     for epoch in 1..=3 {
         store.write_breakdown(epoch, &breakdown).unwrap();
         store.append_epoch(record(epoch, 0.5)).unwrap();

@@ -112,7 +112,7 @@ fn read(
     };
     let task = weight_files::metadata(file, Objective::METADATA_KEY);
     // A head of another objective is always replaced.
-    let suits = task.as_deref().unwrap_or(Objective::SingleLabel.name()) == objective.name();
+    let suits = Objective::of_weights(task.as_deref()) == Some(objective);
     let classes = classes.filter(|_| suits);
     let head = head(model, &shapes, weight_files::class_names(file)).filter(|_| suits);
     let names = head.as_ref().and_then(|head| head.names.as_deref());

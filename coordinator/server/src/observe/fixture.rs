@@ -2,11 +2,11 @@
 
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{
-    Backend, Breakdown, FinishedEpoch, MemberInfo, Phases, Precision, Ranked, StepReport,
+    Backend, FinishedEpoch, MemberInfo, Phases, Precision, Ranked, StepReport,
 };
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::{Fact, WorkerId};
-use scoring::{Objective, Predictions, Targets};
+use scoring::{Evaluation, Objective, Predictions, Targets};
 
 use super::view::RunView;
 
@@ -38,7 +38,7 @@ pub(super) fn epoch_started(epoch: u32, completed: u32, steps: u32, slices: [u32
 }
 
 /// Returns the fact that `epoch` has ended, with `best` as the best epoch so far, at a loss of 0.25.
-pub(super) fn epoch_ended(epoch: FinishedEpoch, best: u32, breakdown: Breakdown) -> Fact {
+pub(super) fn epoch_ended(epoch: FinishedEpoch, best: u32, validation: Evaluation) -> Fact {
     let best = Best {
         epoch: best,
         loss: 0.25,
@@ -49,7 +49,7 @@ pub(super) fn epoch_ended(epoch: FinishedEpoch, best: u32, breakdown: Breakdown)
             wait: epoch.epoch - best.epoch,
         },
         epoch,
-        breakdown,
+        breakdown: Box::new(validation.into()),
         ranks: Vec::new(),
     }
 }
@@ -71,7 +71,7 @@ pub(super) fn run_without_classes(objective: Objective) -> RunView {
     let mut view = RunView::new(1, 1, Default::default());
     view.objective = objective;
     view.data.classes = vec!["rust".to_owned()];
-    view.apply(&epoch_ended(epoch, 1, Breakdown::Outputs(evaluation)));
+    view.apply(&epoch_ended(epoch, 1, evaluation.bootstrap()));
     view
 }
 

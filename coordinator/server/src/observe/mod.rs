@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use common::trace::{Spans, TraceId};
-use coordinator_core::event::{Breakdown, Position};
+use coordinator_core::event::{Position, TestFigures};
 use coordinator_core::words::count;
 use coordinator_core::{Fact, WorkerId};
 pub use lr_finder::LrFinder;
@@ -34,6 +34,7 @@ pub use results::{Prediction, Predictions};
 use rundir::record::{JournalEntry, JournalLine, RunRecord};
 use rundir::tensorboard::{Entry, Settings};
 use rundir::{RunHistory, StoredRun};
+use scoring::Breakdown;
 pub use tensorboard::metric_tags;
 use tokio::sync::watch;
 
@@ -144,9 +145,9 @@ impl Observers {
         // If the file is damaged, only the details of the best epoch are missing.
         if let Some(epoch) = self.view.record.best_epoch()
             && let Ok(run) = StoredRun::read(&self.setup.run_dir)
-            && let Ok(Some(Breakdown::Outputs(evaluation))) = run.breakdown(epoch)
+            && let Ok(Some(breakdown)) = run.breakdown(epoch)
         {
-            self.view.evaluations.insert(epoch, evaluation);
+            self.view.validated(epoch, breakdown);
         }
     }
 
@@ -180,6 +181,9 @@ impl Observers {
         self.changed = true;
         self.metrics.happened(&line.entry);
         self.progress.happened(&line.entry);
+        if let JournalEntry::Warning { kind, text } = &line.entry {
+            self.view.warned(kind, text);
+        }
         // Only the newest events stay in memory, as a run may last months. The run directory has all of them.
         let events = &mut self.view.record.events;
         events.push(line);
@@ -218,6 +222,17 @@ impl Observers {
         self.changed = true;
         self.view.durable = self.view.durable.max(position);
         self.metrics.checkpoint(bytes);
+    }
+
+    /// Shows the validation results of `epoch` with the confidence intervals that the recorder has added.
+    pub fn validation_stored(&mut self, epoch: u32, breakdown: Breakdown) {
+        self.changed = true;
+        self.view.validated(epoch, breakdown);
+    }
+
+    pub fn test_stored(&mut self, figures: TestFigures) {
+        self.changed = true;
+        self.view.tested(figures);
     }
 
     pub fn predictions_drawn(&mut self, at: SystemTime) {

@@ -1,18 +1,16 @@
 //! Generates a run's model card in the format of the Hugging Face Hub
 //! (<https://huggingface.co/docs/hub/model-cards>). It performs no I/O.
 
-use coordinator_core::event::FinishedEpoch;
 use models::Model;
 use models::preprocessing::{Preprocessing, Resize};
-use report::accuracy::Accuracy;
-use report::assessment::REFITTED;
-use report::outputs::{notes, remarks};
-use report::scores::{chart_units, format_estimate, format_score, heading, output_rows};
-use report::words::{self, capitalized};
-use scoring::{Evaluation, Metric, Objective, Scores};
+use report::assessment::{Assessment, EvaluatedSet};
+use report::remarks::NEXT_STEP;
+use report::scores::{DASH, capitalized, format_value, heading, output_rows};
+use report::wording::Wording;
+use scoring::{Evaluation, Metric, Objective};
 use serde_json::json;
 
-use super::view::{RunView, Test};
+use super::view::RunView;
 
 mod hub;
 
@@ -41,6 +39,15 @@ pub struct About {
     pub settings: Vec<(String, String)>,
 }
 
+/// The extent of a run's training.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Course {
+    /// The number of training images.
+    pub(super) images: usize,
+    pub(super) epochs: usize,
+    pub(super) best_epoch: u32,
+}
+
 impl About {
     /// A Python program that classifies `image.jpg` with `model.onnx`. It reads the run's preprocessing from the
     /// model's metadata, so it is right for every run.
@@ -54,15 +61,18 @@ impl About {
         hub::config(self, &view.data.classes, outputs)
     }
 
-    pub(super) fn card(&self, view: &RunView) -> Option<String> {
-        let best = view.record.best()?;
+    pub(super) fn card(&self, results: &Assessment, course: Course) -> String {
         let text = [
-            self.front_matter(best, &view.test),
-            self.summary(best, view),
+            self.front_matter(results),
+            self.summary(results, course),
             self.usage(),
-            self.training(view.record.epochs.len()),
+            self.training(course.epochs),
         ];
-        Some(text.concat())
+        text.concat()
+    }
+
+    fn wording(&self) -> &'static Wording {
+        Wording::of(self.objective)
     }
 
     fn is_in_torchvision(&self) -> bool {
@@ -71,7 +81,7 @@ impl About {
     }
 
     /// Returns the card's YAML front matter. Strings are quoted as JSON, which is a subset of YAML.
-    fn front_matter(&self, best: &FinishedEpoch, test: &Test) -> String {
+    fn front_matter(&self, results: &Assessment) -> String {
         let metric = |kind: &str, name: &str, value: f64| {
             // A non-finite value becomes `null`, which is valid in both JSON and YAML.
             let (name, value) = (json!(name), json!(value));
@@ -79,22 +89,21 @@ impl About {
                 "          - type: {kind}\n            name: {name}\n            value: {value}\n"
             )
         };
-        let loss_name = match self.objective {
-            Objective::SingleLabel => "Cross entropy".to_owned(),
-            objective => capitalized(chart_units(objective)[0]),
-        };
-        let result = |split, scores: &Scores, loss| {
+        // Only the splits of the data set have a loss, and a name on the Hub.
+        let result = |set: &EvaluatedSet| {
+            let scores = set.evaluation.scores();
             let scores = scores.iter().map(|(of, value)| {
                 metric(of.key().trim_start_matches("top5_"), &heading(of), value)
             });
-            let metrics = scores.collect::<String>() + &metric("loss", &loss_name, loss);
-            self.result(split, &metrics)
+            let metrics =
+                scores.collect::<String>() + &metric("loss", self.wording().loss_name, set.loss?);
+            Some(self.result(set.kind.name(), &metrics))
         };
-        let mut results = result("validation", &best.scores, best.validation_loss);
-        if let Test::Made(test) = test {
-            results += &result("test", &test.scores, test.loss);
-        }
-        let (task, headline) = (self.hub_task(), Metric::headline(self.objective).key());
+        let results = String::from_iter(results.sets.iter().rev().filter_map(result));
+        let (task, headline) = (
+            self.wording().hub_task,
+            Metric::headline(self.objective).key(),
+        );
         let (library, tag) = match self.model.pretrained() {
             None => ("", ""),
             Some(_) if self.is_in_torchvision() => {
@@ -116,16 +125,8 @@ impl About {
         )
     }
 
-    /// Returns the task on the Hub, which has none for image regression.
-    fn hub_task(&self) -> &'static str {
-        match self.objective {
-            Objective::Regression => "other",
-            _ => "image-classification",
-        }
-    }
-
     fn result(&self, split: &str, metrics: &str) -> String {
-        let (task, data) = (self.hub_task(), json!(self.data));
+        let (task, data) = (self.wording().hub_task, json!(self.data));
         format!(
             "      - task:\n          type: {task}\n        dataset:\n          \
              name: {data}\n          type: imagefolder\n          split: {split}\n        \
@@ -133,24 +134,21 @@ impl About {
         )
     }
 
-    fn summary(&self, best: &FinishedEpoch, view: &RunView) -> String {
-        let mut text = format!(
-            "# {}\n\n{} fine-tuned on {}: {}, {} training images.\n\n",
+    fn summary(&self, results: &Assessment, course: Course) -> String {
+        let text = format!(
+            "# {}\n\n{} fine-tuned on {}: {}, {} training images.\n\n{}",
             escaped(&self.name),
             self.model.title(),
             escaped(&self.data),
-            self.objective.format_outputs(view.data.classes.len()),
-            view.data.images[0]
+            self.objective.format_outputs(results.names.len()),
+            course.images,
+            figures(results)
         );
-        text += &results(best, view);
-        let names: Vec<String> = view.data.classes.iter().map(|name| escaped(name)).collect();
-        if self.setting("refit") == "true" && self.setting("head") == "probe" && best.epoch == 1 {
-            text += &format!("\nWith `--refit`, {REFITTED}.\n");
-        }
+        let names: Vec<String> = results.names.iter().map(|name| escaped(name)).collect();
         text + &format!(
             "\nThe weights are from epoch {}, the best epoch according to early stopping.\n\n\
              {}, in the order of the outputs (also in `labels.txt`): {}.\n\n",
-            best.epoch,
+            course.best_epoch,
             capitalized(self.objective.output_nouns()[1]),
             names.join(", ")
         )
@@ -176,32 +174,14 @@ impl About {
             Some(_) if self.is_in_torchvision() => TORCHVISION,
             Some(_) => TIMM,
         };
-        let (returns, outputs) = match self.objective {
-            Objective::SingleLabel => (
-                "class names and probabilities",
-                "class: names, probabilities",
-            ),
-            Objective::MultiLabel => (
-                "each label's probability and whether that reaches its threshold",
-                "probabilities, labels",
-            ),
-            Objective::Regression => ("the values in the units of the training data", "values"),
-        };
-        let mut python = Self::ONNX_EXAMPLE.to_owned();
-        let mut rust = r#"let (_, names) = results["class"].try_extract_strings()?;"#.to_owned();
-        if !self.objective.has_classes() {
-            let names = Vec::from_iter(outputs.split(", "));
-            let call = r#"probabilities, names = model.run(["probabilities", "class"]"#;
-            python = python.replace(call, &format!("[{outputs}] = model.run({names:?}"));
-            rust = format!(
-                "let (_, {0}) = results[{0:?}].try_extract_tensor::<f32>()?;",
-                names[0]
-            );
-        }
+        let ([returns, outputs], [call, rust]) =
+            (self.wording().onnx_returns, self.wording().onnx_calls);
+        let python =
+            Self::ONNX_EXAMPLE.replace(Wording::of(Objective::default()).onnx_calls[0], call);
         USAGE
             .replace("{returns}", returns)
             .replace("{js_outputs}", outputs)
-            .replace("{rust_output}", &rust)
+            .replace("{rust_output}", rust)
             .replace("{library}", library)
             .replace("{resized}", &resized)
             .replace("{mean}", &format!("{:?}", preprocessing.mean.0))
@@ -212,7 +192,7 @@ impl About {
             .replace("{browser_limits}", &self.browser_limits())
     }
 
-    pub(super) fn setting(&self, name: &str) -> &str {
+    fn setting(&self, name: &str) -> &str {
         let found = self.settings.iter().find(|(key, _)| key == name);
         found.map_or("", |(_, value)| value)
     }
@@ -250,8 +230,7 @@ impl About {
              | setting | value |\n|---|---|\n"
         );
         let settings = self.settings.iter();
-        for (key, value) in
-            settings.filter(|(key, value)| words::is_relevant(self.objective, key, value))
+        for (key, value) in settings.filter(|(key, value)| self.wording().shows_setting(key, value))
         {
             text += &format!("| {} | {} |\n", escaped(key), escaped(value));
         }
@@ -259,53 +238,61 @@ impl About {
     }
 }
 
-/// Returns the headline figure, the table of the sets, and the table of the labels or targets.
-fn results(best: &FinishedEpoch, view: &RunView) -> String {
-    let (objective, names) = (view.objective, &view.data.classes);
-    let validated = view
-        .best_evaluation()
-        .map(|best| best.samples)
-        .or(view.data.validated)
-        .unwrap_or(view.data.images[1] as u64);
-    let mut sets = vec![("validation", validated, &best.scores, best.validation_loss)];
-    if let Test::Made(test) = &view.test {
-        sets.push(("test", test.samples, &test.scores, test.loss));
+/// Returns the headline figure with the remarks on it, the table of the sets, and those of the outputs.
+fn figures(results: &Assessment) -> String {
+    let (objective, names) = (results.objective, &results.names);
+    let mut text = String::new();
+    if let Some(set) = results.sets.first() {
+        text += &format!(
+            "**{}: {}.**\n\n",
+            heading(Metric::headline(objective)),
+            set.headline()
+        );
     }
-    let (metric, (set, total, scores, _)) = (Metric::headline(objective), sets[sets.len() - 1]);
-    let evaluation = view.leading_evaluation().map(|(_, evaluation)| evaluation);
-    let fraction = scores.get(Metric::Accuracy).unwrap_or(f64::NAN);
-    let counted = Accuracy::from_fraction(fraction, total);
-    let headline = match evaluation.and_then(|evaluation| evaluation.metrics.get(&metric)) {
-        Some(estimate) => format!("{} on the {set} images", format_estimate(metric, estimate)),
-        // After a resume, the size of the split may include corrupt images, which the accuracy leaves out.
-        None if (counted.fraction() - fraction).abs() < 1e-9 => {
-            words::measured(&counted, &format!("{set} image"))
-        }
-        None => format!("{} of the {set} images", format_score(metric, scores)),
-    };
+    for (title, remark) in results
+        .remarks()
+        .iter()
+        .filter(|(title, _)| *title != NEXT_STEP)
+    {
+        text += &format!("**{title}:** {}.\n\n", escaped(remark));
+    }
     let metrics = Metric::all_of(objective).iter();
     let titles = ["set", "images"]
         .into_iter()
         .chain(metrics.clone().map(|metric| metric.title()));
     let mut rows = vec![Vec::from_iter(titles.chain(["loss"]).map(str::to_owned))];
-    for (set, images, scores, loss) in sets {
-        let cells = metrics.clone().map(|metric| match metric {
-            Metric::Top5Accuracy if names.len() <= 5 => words::DASH.to_owned(),
-            _ => format_score(*metric, scores),
+    for EvaluatedSet {
+        kind,
+        evaluation,
+        loss,
+        ..
+    } in &results.sets
+    {
+        let cells = metrics.clone().map(|metric| {
+            let is_trivial = *metric == Metric::Top5Accuracy && names.len() <= 5;
+            Some(format_value(
+                *metric,
+                evaluation.value(*metric).filter(|_| !is_trivial)?,
+            ))
         });
-        let row = [set.to_owned(), images.to_string()]
+        let images = (evaluation.samples > 0).then(|| evaluation.samples.to_string());
+        let row = [Some(kind.name().to_owned()), images]
             .into_iter()
             .chain(cells);
-        rows.push(row.chain([format!("{loss:.4}")]).collect());
+        let row = row.chain([loss.map(|loss| format!("{loss:.4}"))]);
+        rows.push(
+            row.map(|cell| cell.unwrap_or_else(|| DASH.to_owned()))
+                .collect(),
+        );
     }
-    let mut text = format!("**{}: {headline}.**\n\n{}", heading(metric), table(&rows));
-    if let Some(evaluation) = evaluation {
-        let table = table(&output_rows(objective, names, evaluation));
-        let notes = notes(objective, set, evaluation).join(" ");
-        text += &format!("\nOn the {set} images:\n\n{table}\n{notes}\n");
-        for (title, remark) in remarks(objective, names, set, evaluation) {
-            text += &format!("\n**{title}:** {}.\n", escaped(&remark));
-        }
+    text += &table(&rows);
+    for set in results.detailed_sets() {
+        let table = table(&output_rows(objective, names, &set.evaluation, usize::MAX));
+        text += &format!(
+            "\nOn {}:\n\n{table}\n{}\n",
+            set.images(),
+            results.notes(set).join(" ")
+        );
     }
     text
 }
@@ -340,12 +327,19 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use coordinator_core::Fact;
-    use coordinator_core::event::{Breakdown, Confusion, TestFigures};
+    use coordinator_core::event::{FinishedEpoch, TestFigures};
     use coordinator_core::split::Split;
     use rundir::record::RunRecord;
+    use scoring::Confusion;
 
     use super::*;
     use crate::observe::fixture::{epoch_ended, run_without_classes};
+
+    const COURSE: Course = Course {
+        images: 3,
+        epochs: 1,
+        best_epoch: 1,
+    };
 
     fn text(facts: &[Fact]) -> Option<String> {
         let about = About {
@@ -371,7 +365,7 @@ mod tests {
         for fact in facts.iter() {
             view.apply(fact);
         }
-        about.card(&view)
+        Some(about.card(view.results.as_ref()?, COURSE))
     }
 
     fn facts() -> Vec<Fact> {
@@ -396,7 +390,7 @@ mod tests {
                     test: vec![5],
                 },
             },
-            epoch_ended(epoch, 1, Breakdown::Classes(confusion)),
+            epoch_ended(epoch, 1, confusion.into()),
         ]
     }
 
@@ -408,9 +402,9 @@ mod tests {
             model: Model::TINY,
             ..About::default()
         };
-        let card = about.card(&run_without_classes(objective)).unwrap();
+        let card = about.card(&run_without_classes(objective).results.unwrap(), COURSE);
         let parts = [
-            "**MAE: 1.250 (95 % CI",
+            "**MAE: 1.250 on 4 validation images (95 % CI",
             "| rust | 1.250 | 0.5000 | 1.500 |",
             "does not beat the baseline",
             "[values] = model.run([\"values\"]",
@@ -428,10 +422,6 @@ mod tests {
         }
         let card = text(&facts).unwrap();
         assert!(card.contains("50.00 % of 2 validation images"), "{card}");
-        // A resumed run knows only the size of the validation set, and not how many of its images are corrupt.
-        facts.reverse();
-        let card = text(&facts).unwrap();
-        assert!(card.contains("50.00 % of the validation images"), "{card}");
     }
 
     #[test]

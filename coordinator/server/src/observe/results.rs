@@ -2,24 +2,25 @@
 //! summary on the console.
 
 use std::fmt;
+use std::path::Path;
 
 use coordinator_core::event::{FinishedEpoch, Outcome, StopReason};
 use report::assessment::Assessment;
-use report::outputs::{OutputResults, misses_baseline};
 use report::plots::{curves, grid};
-use report::scores::format_number;
 use report::timing::StepTime;
+use report::wording::Wording;
 use report::words;
 use rundir::tensorboard::{Axis, EntryValue};
 use rundir::{
     CURVES, HUB_CONFIG, Job, LR_FINDER, LargeFile, MISTAKES, MODEL_CARD, PREDICTIONS, Render,
-    StoredRun,
+    StoredRun, WARNINGS, Warnings,
 };
-use scoring::Objective;
 
+use super::model_card::Course;
 use super::{LrFinder, Observers, mistakes};
 use crate::observe::console::Summary;
 use crate::observe::metrics::{self, RunState};
+use crate::observe::view::Test;
 
 #[derive(Clone, PartialEq, Default)]
 pub struct Predictions {
@@ -70,11 +71,11 @@ impl Observers {
         files
     }
 
-    /// Returns the jobs that write a run's plots and, unless it has failed, its model card and timm's `config.json`.
+    /// Returns the jobs that write a run's plots and, unless it has failed, the files that describe its model.
     pub fn final_files(&self, outcome: &Outcome) -> Vec<Job> {
         let image = |name, render: Render| Job::File(LargeFile::Image(name, render));
-        let (about, view, mut jobs) = (&self.setup.card, &self.view, Vec::new());
-        if !view.record.epochs.is_empty() {
+        let (view, mut jobs) = (&self.view, Vec::new());
+        if view.record.epochs.len() > 1 {
             let stop = match outcome {
                 Ok(reason) => words::stopped(reason.label()),
                 Err(_) => "failed",
@@ -87,11 +88,40 @@ impl Observers {
         let sweep = self.setup.lr_finder.as_ref().and_then(LrFinder::draw);
         jobs.extend(sweep.map(|render| image(LR_FINDER, render)));
         if outcome.is_ok() {
-            let (card, config) = (about.card(view), about.config(view));
-            jobs.extend(card.map(|text| Job::Description(MODEL_CARD, text)));
-            jobs.extend(config.map(|text| Job::Description(HUB_CONFIG, text)));
+            jobs.extend(self.description());
         }
         jobs
+    }
+
+    /// Returns the job that writes the warnings, the model card and timm's `config.json`, if there are best weights.
+    fn description(&self) -> Option<Job> {
+        let (about, view) = (self.setup.card.clone(), &self.view);
+        let (epoch, seen) = (view.record.best_epoch()?, view.results.clone()?);
+        let (config, images, epochs) = (
+            about.config(view),
+            view.data.images[0],
+            view.record.epochs.len(),
+        );
+        Some(Job::Description(Box::new(move |run_dir| {
+            let results = stored_results(run_dir).unwrap_or(seen);
+            let warnings = serde_json::json!(Warnings {
+                epoch,
+                warnings: results.warnings()
+            });
+            let card = about.card(
+                &results,
+                Course {
+                    images,
+                    epochs,
+                    best_epoch: epoch,
+                },
+            );
+            let files = [(WARNINGS, format!("{warnings}\n")), (MODEL_CARD, card)];
+            files
+                .into_iter()
+                .chain(config.map(|text| (HUB_CONFIG, text)))
+                .collect()
+        })))
     }
 
     pub fn finds_lr(&self) -> bool {
@@ -127,27 +157,20 @@ impl Observers {
     fn summarise(&mut self, reason: StopReason, files: Vec<String>) {
         let record = &self.view.record;
         let objective = self.view.objective;
-        // The summary falls back to the plain figures if the run directory cannot be read.
-        let stored = StoredRun::read(&self.setup.run_dir).ok();
-        let assessment = stored.as_ref().and_then(|run| Assessment::read(run).ok()?);
-        let stored = stored.filter(|_| !objective.has_classes());
-        let outputs = stored.and_then(|run| OutputResults::read(&run).ok()?);
         self.progress.summary(&Summary {
             objective,
-            outputs,
             reason,
             epochs: record.epochs.len() as u32,
             patience: self.setup.about.patience,
             lower_lrs: self.setup.lower_lrs.clone(),
-            best: record.best().cloned(),
+            best_epoch: record.best().map(|best| best.epoch),
             improves: improves(&record.epochs),
             diverged: self.has_diverged(),
-            test: self.view.test.clone(),
-            assessment,
+            is_test_missed: self.view.test == Test::Missed,
+            results: stored_results(&self.setup.run_dir).or_else(|| self.view.results.clone()),
             seconds: (self.before + self.began.elapsed()).as_secs_f64(),
             steps: StepTime::of(&record.epochs),
             program: program(),
-            is_auto: self.setup.card.setting("recipe") == "auto",
             demo: self.setup.card.is_demo,
             weights_advice: self.setup.card.weights_advice.clone(),
             unused_gpus: self.setup.unused_gpus.clone(),
@@ -158,14 +181,13 @@ impl Observers {
 
     /// Whether the best validation loss is more than twice that of uniform guessing, or of predicting the mean.
     fn has_diverged(&self) -> bool {
-        let chance = match self.view.objective {
-            Objective::SingleLabel => (self.view.data.classes.len() as f64).ln(),
-            Objective::MultiLabel => std::f64::consts::LN_2,
-            Objective::Regression => 1.0,
-        };
+        let chance = self
+            .view
+            .objective
+            .chance_loss(self.view.data.classes.len());
         // A few extreme targets can raise the loss of a useful model.
         let evaluation = self.view.best_evaluation();
-        let is_useless = evaluation.is_none_or(|best| misses_baseline(&best.metrics));
+        let is_useless = evaluation.is_none_or(|best| best.weakness().is_some());
         let best = self.view.record.best();
         is_useless && best.is_some_and(|best| best.validation_loss > 2.0 * chance)
     }
@@ -178,17 +200,8 @@ impl Observers {
         let (name, value) = (data.classes.get(output)?, f64::from(prediction.probability));
         let best = self.view.best_evaluation();
         let threshold = best.and_then(|best| best.outputs.get(output)?.stats.threshold);
-        let is_predicted = value >= threshold.unwrap_or(scoring::OutputStats::DEFAULT_THRESHOLD);
-        let presence = |is_present| words::presence(is_present).to_owned();
-        let (predicted, truth, is_right) = match self.view.objective {
-            Objective::Regression => (format_number(value), format_number(truth), None),
-            _ if truth.is_nan() => (presence(is_predicted), "not known".into(), None),
-            _ => (
-                presence(is_predicted),
-                presence(truth != 0.0),
-                Some(is_predicted == (truth != 0.0)),
-            ),
-        };
+        let (predicted, truth, is_right) =
+            (Wording::of(self.view.objective).caption)(value, truth, threshold);
         // The name comes last, because a long caption is cut off.
         let caption = format!("{predicted} ({name})");
         Some((caption, grid::Detail::Target(truth, is_right)))
@@ -214,6 +227,11 @@ impl Observers {
         };
         predictions.predictions.into_iter().map(tile).collect()
     }
+}
+
+/// Assesses the best weights in the run directory. If that cannot be read, callers fall back to the view's results.
+fn stored_results(run_dir: &Path) -> Option<Assessment> {
+    Assessment::read(&StoredRun::read(run_dir).ok()?).ok()?
 }
 
 /// Whether the last epoch's validation loss is at least 5 % below that of every earlier epoch.

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::words::count;
-use report::outputs::{LISTED, notes, remarks};
-use report::scores::{self, chart_units, descriptor, epoch_metrics};
+use report::assessment::SetKind;
+use report::scores::{self, LISTED, descriptor, epoch_metrics};
+use report::wording::Wording;
 use report::words::{self, EventDescription};
 use rundir::record::{JournalLine, TestRecord, prefixed};
 use scoring::{Metric, Scores};
@@ -151,29 +152,28 @@ fn keyed(scores: &Scores) -> BTreeMap<String, f64> {
     prefixed("validation_", &shown.collect())
 }
 
-/// Formats the best weights' results for the live page, unless the run has classes.
+/// Formats the best weights' results for the live page.
 fn outputs(view: &RunView) -> Option<Value> {
-    let (objective, names) = (view.objective, &view.data.classes);
-    let (set, evaluation) = view.leading_evaluation()?;
-    let metric = Metric::headline(objective);
-    let headline = evaluation.metrics.get(&metric).map(|estimate| {
-        let value = scores::format_estimate(metric, estimate);
-        format!("The {set} {} is {value}.", metric.title())
-    });
-    let remarks = remarks(objective, names, set, evaluation)
+    let (results, objective) = (view.results.as_ref()?, view.objective);
+    let (set, title) = (results.main_set()?, Metric::headline(objective).title());
+    let headline = format!("The {title} is {}.", results.sets.first()?.headline());
+    let remarks = results
+        .remarks()
         .into_iter()
         .map(|(title, text)| format!("{title}: {text}."));
-    let mut notes = notes(objective, set, evaluation);
-    notes.extend((names.len() > LISTED).then_some("The report has the remaining rows."));
-    let validation = view
-        .best_evaluation()
-        .and_then(|best| best.metrics.get(&metric));
+    let mut notes = vec![format!("The table is that of {}.", set.images())];
+    notes.extend(results.notes(set));
+    notes.extend(
+        (results.names.len() > LISTED)
+            .then(|| format!("It lists the {LISTED} weakest; the report has all.")),
+    );
+    let validation = results.set(SetKind::Validation)?.evaluation.headline();
     Some(json!({
         "title": words::capitalized(objective.output_nouns()[1]),
-        "summary": Vec::from_iter(headline.into_iter().chain(remarks)).join(" "),
+        "summary": Vec::from_iter([headline].into_iter().chain(remarks)).join(" "),
         "notes": notes.join(" "),
-        "rows": scores::output_rows(objective, &names[..names.len().min(LISTED)], evaluation),
-        "qualifiers": validation.map(|estimate| scores::qualifiers(metric, estimate).join("\n")),
+        "rows": scores::output_rows(objective, &results.names, &set.evaluation, LISTED),
+        "qualifiers": validation.map(|(metric, estimate)| scores::qualifiers(metric, estimate).join("\n")),
     }))
 }
 
@@ -203,8 +203,8 @@ impl Status {
             task: view.objective.name(),
             display: json!({
                 "metrics": Vec::from_iter(epoch_metrics(view.objective).map(descriptor)),
-                "units": chart_units(view.objective),
-                "predictions": words::predictions(view.objective),
+                "units": Wording::of(view.objective).chart_units,
+                "predictions": Wording::of(view.objective).predictions,
                 "outputs": outputs(view),
             }),
             about: about.clone(),

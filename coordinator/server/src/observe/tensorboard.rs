@@ -4,10 +4,11 @@
 use std::time::Instant;
 
 use coordinator_core::Fact;
-use coordinator_core::event::{Confusion, FinishedEpoch};
+use coordinator_core::event::FinishedEpoch;
 use report::plots::confusion;
 use rundir::record::prefixed;
 use rundir::tensorboard::{Axis, Entry, EntryValue, Settings};
+use scoring::Confusion;
 use scoring::{Metric, Objective};
 
 use super::epoch_progress::CompletedStep;
@@ -101,7 +102,7 @@ impl TensorBoard {
                 self.epoch = u64::from(epoch.epoch);
                 let is_best = view.record.best_epoch() == Some(epoch.epoch);
                 let mut entries = scalars(epoch);
-                let confusion = breakdown.confusion().filter(|_| is_best);
+                let confusion = breakdown.validation.confusion.as_ref().filter(|_| is_best);
                 entries.extend(
                     confusion.map(|confusion| matrix(epoch.epoch, &view.data.classes, confusion)),
                 );
@@ -174,7 +175,6 @@ fn scalars(of: &FinishedEpoch) -> Vec<Entry> {
 
 #[cfg(test)]
 mod tests {
-    use coordinator_core::event::Breakdown;
     use coordinator_core::schedule::GroupLrs;
 
     use super::*;
@@ -256,7 +256,7 @@ mod tests {
             lrs: GroupLrs::uniform(["stem", "fc"], 0.0),
             ..FinishedEpoch::default()
         };
-        let breakdown = Breakdown::Classes(Confusion::new(2));
+        let breakdown = Confusion::new(2).into();
         let shown = resumed.apply(&epoch_ended(epoch, 1, breakdown));
         assert_eq!(
             shown[..2],

@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::{Instant, SystemTime};
 
-use coordinator_core::event::{
-    Breakdown, MemberInfo, Position, Precision, Ranked, StepReport, TestFigures, WaitReason,
-};
+use coordinator_core::event::{MemberInfo, Position, Precision, Ranked, StepReport, TestFigures, WaitReason};
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::{Fact, WorkerId};
+use report::assessment::Assessment;
 use rundir::record::RunRecord;
-use scoring::{Evaluation, Objective, Targets};
+use scoring::{Breakdown, Evaluation, Objective, Targets};
 use serde::Serialize;
 
 use super::epoch_progress::{CompletedStep, EpochProgress};
@@ -22,8 +21,12 @@ use crate::net::clock::unix_seconds;
 pub(crate) struct RunView {
     pub(super) objective: Objective,
     pub(super) record: RunRecord,
-    /// Without classes, the validation results of the epochs that were the best, to which a run may roll back.
-    pub(super) evaluations: BTreeMap<u32, Evaluation>,
+    /// The validation results of the epochs that were the best, to which a run may roll back.
+    breakdowns: BTreeMap<u32, Breakdown>,
+    /// The journal's warnings by their kind. `record` keeps only the newest events.
+    warnings: BTreeMap<String, String>,
+    /// The results of the best weights, without the remarks that need the run directory.
+    pub(super) results: Option<Assessment>,
     pub(super) epochs: u32,
     pub(super) data: Data,
     pub(super) state: RunState,
@@ -57,8 +60,6 @@ pub(super) struct Data {
     pub(super) targets: Vec<Targets>,
     /// The numbers of training, validation and test images.
     pub(super) images: [usize; 3],
-    /// The number of validation images that could be decoded, once this coordinator has finished an epoch.
-    pub(super) validated: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -97,7 +98,7 @@ impl WorkerView {
 }
 
 #[derive(Debug, Clone, PartialEq, Default)]
-pub enum Test {
+pub(super) enum Test {
     /// The run has no test set, or is still training.
     #[default]
     None,
@@ -108,6 +109,7 @@ pub enum Test {
 impl RunView {
     pub(crate) fn new(epochs: u32, expected: usize, record: RunRecord) -> Self {
         Self {
+            warnings: record.warnings(),
             record,
             epochs,
             expected,
@@ -146,12 +148,12 @@ impl RunView {
                     labels: labels.clone(),
                     targets: targets.clone(),
                     images: [&split.train, &split.validation, &split.test].map(Vec::len),
-                    validated: None,
-                }
+                };
+                self.assess();
             }
             Fact::EpochEnded {
                 epoch, breakdown, ..
-            } => self.validated(epoch.epoch, breakdown),
+            } => self.validated(epoch.epoch, Breakdown::clone(breakdown)),
             Fact::Joined {
                 member,
                 members,
@@ -192,32 +194,53 @@ impl RunView {
                 }
             }
             Fact::Step { rank, report } => self.step(*rank, report),
-            Fact::Tested(figures) => self.test = Test::Made(figures.clone()),
+            Fact::Tested(figures) => self.tested(figures.clone()),
             Fact::TestMissed => self.test = Test::Missed,
-            Fact::RolledBack { position, .. } => self.durable = self.durable.min(*position),
+            Fact::RolledBack { position, .. } => {
+                self.durable = self.durable.min(*position);
+                self.assess();
+            }
             _ => {}
         }
     }
 
-    fn validated(&mut self, epoch: u32, breakdown: &Breakdown) {
-        self.data.validated = Some(breakdown.samples());
-        if let Some(evaluation) = breakdown.evaluation()
-            && self.record.best_epoch() == Some(epoch)
-        {
-            self.evaluations.insert(epoch, evaluation.clone());
+    /// Takes the validation results of an epoch. They come again once they have their confidence intervals.
+    pub(super) fn validated(&mut self, epoch: u32, breakdown: Breakdown) {
+        if self.record.best_epoch() == Some(epoch) || self.breakdowns.contains_key(&epoch) {
+            self.breakdowns.insert(epoch, breakdown);
+            self.assess();
         }
+    }
+
+    pub(super) fn tested(&mut self, figures: TestFigures) {
+        self.test = Test::Made(figures);
+        self.assess();
+    }
+
+    pub(super) fn warned(&mut self, kind: &str, text: &str) {
+        self.warnings.insert(kind.to_owned(), text.to_owned());
+        self.assess();
+    }
+
+    fn assess(&mut self) {
+        let test = match &self.test {
+            Test::Made(test) => Some(test.clone()),
+            Test::None | Test::Missed => None,
+        };
+        self.results = self.record.best().map(|best| Assessment {
+            names: self.data.classes.clone(),
+            data_warnings: self.warnings.values().cloned().collect(),
+            ..Assessment::new(
+                self.objective,
+                best,
+                self.breakdowns.get(&best.epoch).cloned(),
+                test,
+            )
+        });
     }
 
     pub(super) fn best_evaluation(&self) -> Option<&Evaluation> {
-        self.evaluations.get(&self.record.best_epoch()?)
-    }
-
-    /// Returns the name and the evaluation of the test set, or else of the validation set. A run with classes has none.
-    pub(super) fn leading_evaluation(&self) -> Option<(&'static str, &Evaluation)> {
-        match &self.test {
-            Test::Made(test) => Some(("test", test.evaluation.as_ref()?)),
-            _ => Some(("validation", self.best_evaluation()?)),
-        }
+        Some(&self.breakdowns.get(&self.record.best_epoch()?)?.validation)
     }
 
     pub(super) fn enter(&mut self, state: RunState) {

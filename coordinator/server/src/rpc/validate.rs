@@ -117,13 +117,13 @@ fn scanned(m: &v1::Scanned, objective: Objective) -> Result<(), Status> {
             "Scanned.files.target_outputs exceeds the number of outputs, {classes}"
         )));
     }
-    // For an objective without classes, the labels number the strata.
-    let labels = if objective.has_classes() {
-        classes
-    } else {
-        MAX_FILES as u32
+    // A label that is no class numbers a stratum.
+    let is_valid = |label: u32| {
+        objective
+            .class_of(label)
+            .map_or(label < MAX_FILES as u32, |class| class < classes)
     };
-    if let Some(file) = m.files.iter().find(|file| file.label >= labels) {
+    if let Some(file) = m.files.iter().find(|file| !is_valid(file.label)) {
         let label = file.label;
         return Err(invalid(format!(
             "Scanned.files.label is {label}, but the number of classes is {classes}"

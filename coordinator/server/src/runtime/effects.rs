@@ -117,6 +117,14 @@ impl Effects {
 
     pub(super) fn recorded(&mut self, recorded: Recorded) -> Option<Event> {
         match recorded {
+            Recorded::Validated(epoch, breakdown) => {
+                self.observers.validation_stored(epoch, *breakdown);
+                None
+            }
+            Recorded::Tested(figures) => {
+                self.observers.test_stored(*figures);
+                None
+            }
             Recorded::Best { epoch } => Some(Event::BestStored { epoch }),
             Recorded::Checkpoint {
                 position,

@@ -239,6 +239,7 @@ fn epoch(plan: &v1::EpochPlan) -> Up {
         validation: plan.validation.iter().map(sum).collect(),
         phases: Some(v1::PhaseSeconds::default()),
         skipped_steps: 0,
+        out_of_fold: None,
     })
 }
 

@@ -127,6 +127,7 @@ impl<S: State> Control<S> {
             phases: progress.phases,
             // Only the training thread sees the gradients, so it adds this number.
             skipped_steps: 0,
+            out_of_fold: Default::default(),
         };
         Some(Task::Report(Report::EpochDone(report)))
     }

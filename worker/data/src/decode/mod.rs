@@ -94,11 +94,11 @@ pub fn decode_bytes(bytes: &[u8], transform: Transform) -> Result<Vec<u8>, Decod
     Ok(pixels)
 }
 
-/// Returns the number of pixels that an image file has before it is resized.
-pub(crate) fn area(bytes: &[u8], preprocessing: Preprocessing) -> Result<u64, DecodeError> {
+/// Returns the width and the height that an image file has before it is resized.
+pub(crate) fn size(bytes: &[u8], preprocessing: Preprocessing) -> Result<[u32; 2], DecodeError> {
     let (Original::Rgb(Image { width, height, .. }) | Original::Planes(_, width, height)) =
         original(bytes, preprocessing)?;
-    Ok(u64::from(width) * u64::from(height))
+    Ok([width, height])
 }
 
 fn original(bytes: &[u8], preprocessing: Preprocessing) -> Result<Original, DecodeError> {

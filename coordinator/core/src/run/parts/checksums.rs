@@ -122,7 +122,7 @@ mod tests {
         let expected = SplitNote::ConflictingLabels {
             images: 2,
             example,
-            has_classes: true,
+            suggests_multi_label: true,
         };
         assert!(expected.to_string().ends_with("give --task multi-label"));
         assert_eq!(conflicts([6, 7, 8, 7, 9], &[(2, 4)]), Some(expected));

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use protocol::calibration::every;
+use scoring::Evaluator;
 
 use super::checksums::Checksums;
-use super::evaluator::Evaluator;
 use super::inherited::EarlierSets;
 use super::related::{RelatedImages, given_groups_across};
 use super::sets::Files;
@@ -294,11 +294,10 @@ impl Dataset {
     }
 
     fn listing(&self) -> Files<'_> {
-        let has_classes = self.objective.has_classes();
         Files {
             all: &self.files,
             checksums: &self.checksums.known,
-            classes: if has_classes { &self.classes } else { &[] },
+            classes: self.objective.classes(&self.classes),
             bad: &self.bad,
         }
     }
@@ -308,26 +307,26 @@ impl Dataset {
         self.files.get(sample as usize).map_or(0, |file| file.label)
     }
 
-    /// Returns the balanced class weights of the `train` samples, and the total weight of each batch.
+    /// Returns the balanced weights of the classes or labels of the `train` samples, and the total weight of each
+    /// batch. A sample without a class has the weight 1.
     pub(crate) fn class_weights<'a>(
         &self,
         train: &[u32],
         batches: impl Iterator<Item = &'a [u32]>,
     ) -> ClassWeights {
-        if !self.objective.has_classes() {
-            let rows = train.iter().map(|at| &self.files[*at as usize].targets);
-            return ClassWeights {
-                of_classes: scoring::positive_weights(rows, self.classes.len()),
-                of_batches: batches.map(|batch| batch.len() as f64).collect(),
-            };
-        }
-        let label = |sample: &u32| self.files.get(*sample as usize).map(|file| file.label);
-        let of_classes = balanced(self.classes.len(), train.iter().filter_map(label));
-        let weight = |sample: &u32| of_classes.get(label(sample)? as usize).copied();
+        let class = |sample: &u32| self.objective.class_of(self.label(*sample));
+        let classes = self.objective.classes(&self.classes).len();
+        let of_classes = balanced(classes, train.iter().filter_map(class));
+        let weight = |sample: &u32| {
+            class(sample).map_or(Some(1.0), |class| of_classes.get(class as usize).copied())
+        };
         let of_batches = batches.map(|batch| batch.iter().filter_map(weight).sum());
+        let rows = train.iter().map(|at| &self.files[*at as usize].targets);
+        let of_labels =
+            scoring::positive_weights(rows, self.objective.target_count(self.classes.len()));
         ClassWeights {
             of_batches: of_batches.collect(),
-            of_classes,
+            of_classes: [of_classes, of_labels].concat(),
         }
     }
 
@@ -420,7 +419,8 @@ impl Dataset {
     }
 
     fn split_fact(&self) -> Option<Fact> {
-        let with_targets = self.files.iter().filter(|_| !self.objective.has_classes());
+        let targets = self.objective.targets(&self.classes);
+        let with_targets = self.files.iter().filter(|_| !targets.is_empty());
         Some(Fact::SplitReady {
             targets: with_targets.map(|file| file.targets.clone()).collect(),
             fingerprint: self.fingerprint.clone().unwrap_or_default(),

@@ -3,7 +3,6 @@
 
 mod checksums;
 mod dataset;
-mod evaluator;
 mod inherited;
 mod limits;
 mod local_workers;

@@ -92,7 +92,7 @@ impl<'a> RelatedImages<'a> {
             let identical: BTreeSet<u32> = identical.into_iter().map(|(image, _)| image).collect();
             let mut near = related(split, &mut self.joined(&duplicates.pairs()));
             near.retain(|(image, _)| !identical.contains(image));
-            crossing(self.files, &near, origin).map(SplitNote::DuplicatesCross)
+            crossing(self.files, split, &near, origin).map(SplitNote::DuplicatesCross)
         });
         let named = given_groups_across(self.files, split, origin);
         named.into_iter().chain(near).collect()
@@ -112,7 +112,7 @@ pub(super) fn given_groups_across(
     origin: SplitOrigin,
 ) -> Option<SplitNote> {
     files.iter().find_map(|file| file.group)?;
-    crossing(files, &related(split, &mut given(files)), origin).map(SplitNote::GroupsCross)
+    crossing(files, split, &related(split, &mut given(files)), origin).map(SplitNote::GroupsCross)
 }
 
 fn given(files: &[DataFile]) -> Groups {
@@ -130,11 +130,21 @@ fn related(split: &Split, groups: &mut Groups) -> Vec<Pair> {
     split.held_out().filter_map(pair).collect()
 }
 
-fn crossing(files: &[DataFile], related: &[Pair], origin: SplitOrigin) -> Option<Crossing> {
+fn crossing(
+    files: &[DataFile],
+    split: &Split,
+    related: &[Pair],
+    origin: SplitOrigin,
+) -> Option<Crossing> {
     let (held_out, trained) = related.first()?;
     let (held_out, trained) = (&files[*held_out as usize], &files[*trained as usize]);
     let is_given = held_out.part == Part::Test && origin != SplitOrigin::Stored;
+    let test = BTreeSet::from_iter(&split.test);
     Some(Crossing {
+        tested: related
+            .iter()
+            .filter(|(image, _)| test.contains(image))
+            .count(),
         images: related.len(),
         held_out: held_out.path.clone(),
         trained: trained.path.clone(),

@@ -3,9 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use scoring::Metric;
+use scoring::{Evaluator, Metric};
 
-use super::evaluator::Evaluator;
 use crate::event::{TestFigures, ValidationSum, WorkerId};
 use crate::shard::Chunk;
 
@@ -120,15 +119,16 @@ impl TestSet {
             return None;
         }
         let samples = self.chunks.iter().map(|chunk| &chunk.samples[..]);
-        let summary = evaluator.summarize(&Vec::from_iter(samples.zip(self.sums.values())));
+        let (loss, mut evaluation) =
+            evaluator.test(&Vec::from_iter(samples.zip(self.sums.values())));
         // The format of a test result has no top-5 accuracy.
-        let is_kept = |(metric, _): &(Metric, _)| *metric != Metric::Top5Accuracy;
-        (summary.breakdown.samples() > 0).then(|| TestFigures {
+        evaluation.metrics.remove(&Metric::Top5Accuracy);
+        (evaluation.samples > 0).then(|| TestFigures {
             epoch,
-            loss: summary.loss,
-            scores: summary.scores.iter().filter(is_kept).collect(),
-            evaluation: summary.breakdown.evaluation().cloned(),
-            samples: summary.breakdown.samples(),
+            loss,
+            scores: evaluation.scores(),
+            samples: evaluation.samples,
+            evaluation: Some(evaluation),
         })
     }
 }

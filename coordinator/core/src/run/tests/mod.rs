@@ -275,6 +275,7 @@ impl Bench {
             validation: vec![correct_chunk(0, 2, loss)],
             phases: Phases::default(),
             skipped_steps: 0,
+            out_of_fold: Default::default(),
         };
         self.report(0, Report::EpochDone(report))
     }

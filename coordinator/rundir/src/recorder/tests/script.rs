@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use coordinator_core::Fact;
 use coordinator_core::early_stopping::{EarlyStopping, EarlyStoppingState, Rule};
-use coordinator_core::event::{Breakdown, FinishedEpoch, Position};
+use coordinator_core::event::{FinishedEpoch, Position};
 
 use crate::checkpoints::kept;
 use crate::record::{JournalEntry, JournalLine, RunRecord};
@@ -40,7 +40,7 @@ pub(super) fn checkpoint_job(position: Position, state: &[u8]) -> Job {
 }
 
 pub(super) fn epoch_job(epoch: u32, validation_loss: f64) -> Job {
-    let breakdown = Breakdown::Classes(Default::default());
+    let breakdown = Box::default();
     Job::Epoch(Box::new(finished(epoch, validation_loss)), breakdown)
 }
 
@@ -129,7 +129,7 @@ impl Script {
         epochs.push(finished(epoch, loss));
         self.record.apply(&Fact::EpochEnded {
             epoch: finished(epoch, loss),
-            breakdown: Breakdown::Classes(Default::default()),
+            breakdown: Box::default(),
             ranks: Vec::new(),
             stopping: standing(&epochs),
         });

@@ -5,23 +5,22 @@ use std::time::Instant;
 
 use coordinator_core::event::{FinishedEpoch, StopReason};
 use coordinator_core::search::Decision;
-use coordinator_core::words::{count, few};
+use coordinator_core::words::count;
 use input::text::{printable, quoted};
 use models::Model;
-use report::accuracy::Accuracy;
-use report::assessment::Assessment;
-use report::outputs::{LISTED, OutputResults, notes};
-use report::scores::{format_estimate, format_number, format_score, outputs_table};
+use report::assessment::{Assessment, SetKind};
+use report::remarks::NEXT_STEP;
+use report::scores::{LISTED, format_estimate, format_number, format_score, outputs_table};
 use report::timing::StepTime;
 use report::trials;
-use report::words::{DASH, duration, measured, percent, retry};
+use report::wording::Wording;
+use report::words::{DASH, duration, retry};
 use rundir::record::CandidateScore;
 use rundir::tensorboard::TENSORBOARD;
 use rundir::{BAD_FILES, BEST_WEIGHTS, CONFIG, LOGS, METRICS, MISTAKES, PREDICTIONS, REPORT};
 use scoring::{Metric, Objective, Scores};
 
 use crate::observe::epoch_progress::CompletedStep;
-use crate::observe::view::Test;
 
 const BAR: usize = 8;
 
@@ -41,18 +40,14 @@ pub struct Summary {
     pub epochs: u32,
     pub patience: u32,
     pub lower_lrs: String,
-    /// Whether the run has `--recipe auto`.
-    pub is_auto: bool,
-    pub best: Option<FinishedEpoch>,
+    pub best_epoch: Option<u32>,
     /// Whether the last epoch's validation loss was clearly lower than that of all earlier epochs.
     pub improves: bool,
     /// Whether the best validation loss is far above that of random guessing.
     pub diverged: bool,
-    pub test: Test,
-    /// What qualifies the accuracy, if the run directory could be read.
-    pub assessment: Option<Assessment>,
-    /// The counterpart of `assessment` for a run without classes.
-    pub outputs: Option<OutputResults>,
+    pub is_test_missed: bool,
+    /// The results of the best weights, if there are any.
+    pub results: Option<Assessment>,
     pub seconds: f64,
     pub steps: Option<StepTime>,
     /// The coordinator's executable, as the user typed it (`argv[0]`).
@@ -260,33 +255,26 @@ pub(super) fn decision(objective: Objective, decision: &Decision) -> String {
 
 pub(super) fn summary(summary: &Summary) -> String {
     let mut text = format!("\n{}\n", stopped(summary));
-    let has_classes = summary.objective.has_classes();
-    let better = if has_classes {
-        "more accurate"
-    } else {
-        "better"
-    };
-    text.extend(summary.outputs.as_ref().map(output_results));
     let mut lines = results(summary);
     if let Some(advice) = &summary.weights_advice {
-        let random = format!("random weights: pretrained ones are usually {better} ({advice})");
-        lines.push(("began with", random));
+        let random = format!("random weights: pretrained ones are usually better ({advice})");
+        lines.push(("began with".to_owned(), random));
     }
-    lines.push(("time", duration(summary.seconds)));
+    lines.push(("time".to_owned(), duration(summary.seconds)));
     let steps = summary.steps.map(|steps| steps.to_string());
-    lines.extend(steps.map(|steps| ("training steps", steps)));
-    lines.extend(summary.unused_gpus.clone().map(|gpus| ("unused", gpus)));
+    lines.extend(steps.map(|steps| ("training steps".to_owned(), steps)));
+    lines.extend(
+        summary
+            .unused_gpus
+            .clone()
+            .map(|gpus| ("unused".to_owned(), gpus)),
+    );
     for (name, value) in lines {
         text.push_str(&format!("  {name:<16} {value}\n"));
     }
+    text.extend(summary.results.as_ref().and_then(table));
     text.push_str(&format!("  results          {}", summary.run_dir.display()));
     for (name, meaning) in OUTPUT_FILES {
-        let meaning = match (name, has_classes) {
-            (REPORT, false) => "a report with curves, all metrics and the worst mistakes",
-            (PREDICTIONS, false) => "validation images with their predictions and heat maps",
-            (METRICS, false) => "losses, metrics and times, one line per epoch",
-            _ => meaning,
-        };
         if summary.files.iter().any(|file| file == name) {
             text.push_str(&format!("\n    {name:<16} {meaning}"));
         }
@@ -294,10 +282,6 @@ pub(super) fn summary(summary: &Summary) -> String {
     for (arguments, meaning) in next(summary) {
         let program = quoted(&summary.program);
         text.push_str(&format!("\n{meaning}:\n  {program} {arguments}"));
-    }
-    if !summary.is_auto && !summary.demo && summary.reason.is_complete() {
-        text += "\n--recipe auto chooses the model and the hyperparameters by trials, which is usually ";
-        text += better;
     }
     text
 }
@@ -310,14 +294,11 @@ fn next(summary: &Summary) -> Vec<(String, &'static str)> {
         return vec![(format!("--resume {run}"), "to continue this run")];
     }
     let mut next = Vec::new();
-    if summary.best.is_some() {
-        let purpose = match summary.objective.has_classes() {
-            true => "to classify an image",
-            false => "to apply the model to an image",
-        };
+    if summary.best_epoch.is_some() {
+        let purpose = Wording::of(summary.objective).purpose;
         next.push((format!("predict {run} photo.jpg"), purpose));
     }
-    if summary.diverged && summary.best.is_some() {
+    if summary.diverged && summary.best_epoch.is_some() {
         let again = "to train again with a tenth of the learning rates, because the loss is far worse than chance";
         let config = quoted(&summary.run_dir.join(CONFIG).to_string_lossy());
         next.push((
@@ -336,102 +317,76 @@ fn next(summary: &Summary) -> Vec<(String, &'static str)> {
     next
 }
 
-/// Formats the first set's table of labels or targets, the overall metrics, and the remarks on them.
-fn output_results(results: &OutputResults) -> String {
-    let (objective, names) = (results.objective, &results.names);
-    let mut lines = Vec::new();
-    if let Some((set, evaluation)) = results.sets.first() {
-        let images = count(evaluation.samples as usize, &format!("{set} image")).to_string();
-        lines.push(format!("The best weights on {images}:"));
-        let table = outputs_table(objective, &names[..names.len().min(LISTED)], evaluation);
-        lines.extend(table.lines().map(str::to_owned));
-        lines
-            .extend((names.len() > LISTED).then(|| format!("{REPORT} lists all {}.", names.len())));
-        let notes = notes(objective, set, evaluation);
-        lines.extend(notes.into_iter().map(str::to_owned));
-        lines.push(String::new());
-    }
-    for (set, metric, estimate) in results.key_figures() {
-        let name = match metric {
-            Metric::Coverage => format!("{set} {}", metric.key()),
-            _ => format!("{set} {}", metric.title()),
-        };
-        lines.push(format!("{name:<16} {}", format_estimate(metric, estimate)));
-    }
-    for (name, text) in results.remarks() {
-        lines.push(format!("{:<16} {}", name.to_lowercase(), printable(&text)));
-    }
-    lines
-        .iter()
-        .map(|line| format!("  {line}").trim_end().to_owned() + "\n")
-        .collect()
+/// Formats the table of the classes, labels or targets, between empty lines.
+fn table(results: &Assessment) -> Option<String> {
+    let set = results.main_set()?;
+    let table = outputs_table(results.objective, &results.names, &set.evaluation, LISTED);
+    let text = format!(
+        "On {}:\n{table}{}",
+        set.images(),
+        results.notes(set).join("\n")
+    );
+    Some(
+        text.lines()
+            .fold("\n".to_owned(), |all, line| all + "  " + line + "\n")
+            + "\n",
+    )
 }
 
 /// Returns the summary's lines on the quality of the best weights, each as a name and a value. The test set leads.
-fn results(summary: &Summary) -> Vec<(&'static str, String)> {
-    let Some(best) = &summary.best else {
+fn results(summary: &Summary) -> Vec<(String, String)> {
+    let (Some(results), Some(epoch)) = (&summary.results, summary.best_epoch) else {
         let none = "none yet: they are saved after the first epoch with a finite loss";
-        return vec![("weights", none.to_owned())];
+        return vec![("weights".to_owned(), none.to_owned())];
     };
-    let mut lines = Vec::new();
-    match &summary.test {
-        Test::None => {}
-        Test::Made(test) => {
-            let accuracy = Accuracy::of_test(test);
-            lines.extend(accuracy.map(|accuracy| ("test accuracy", measured(&accuracy, "image"))));
-            lines.push(("test loss", format!("{:.4}", test.loss)));
+    let missed = "not evaluated: no worker remained, or --grace expired";
+    let mut lines = Vec::from_iter(
+        summary
+            .is_test_missed
+            .then(|| ("test".to_owned(), missed.to_owned())),
+    );
+    let title = Metric::headline(summary.objective).title();
+    for set in &results.sets {
+        let (name, headline) = (set.kind.name(), set.headline());
+        lines.push(match set.kind {
+            SetKind::Validation => (title.to_owned(), format!("{headline}, after epoch {epoch}")),
+            SetKind::CrossValidated => (name.to_owned(), format!("{title} {headline}")),
+            _ => (format!("{name} {title}"), headline),
+        });
+        if results.main_set().is_some_and(|main| main.kind == set.kind) {
+            let further = set.evaluation.further_metrics();
+            lines.extend(further.map(|(metric, estimate)| {
+                (
+                    String::new(),
+                    format!("{} {}", metric.title(), format_estimate(metric, estimate)),
+                )
+            }));
         }
-        Test::Missed => {
-            let missed = "not evaluated: no worker remained, or --grace expired";
-            lines.push(("test", missed.to_owned()));
-        }
-    }
-    let assessment = summary.assessment.as_ref();
-    let metric = Metric::headline(summary.objective);
-    let score = match assessment {
-        Some(of) => measured(&of.validation, "validation image"),
-        None => format_score(metric, &best.scores) + " of the validation images",
-    };
-    let epoch = best.epoch;
-    lines.push(match summary.outputs {
-        Some(_) => ("best epoch", epoch.to_string()),
-        None => (metric.title(), format!("{score}, after epoch {epoch}")),
-    });
-    if let Some(of) = assessment.and_then(|of| of.validation.unbalanced()) {
-        let [balanced, baseline] = [of.balanced_accuracy, of.majority_baseline].map(percent);
-        let value = format!(
-            "balanced accuracy {balanced}, majority baseline {baseline}, on the validation images"
+        lines.extend(
+            set.loss
+                .map(|loss| (format!("{name} loss"), format!("{loss:.4}"))),
         );
-        lines.push(("class imbalance", value));
     }
-    lines.push(("validation loss", format!("{:.4}", best.validation_loss)));
-    if let Some(of) = assessment {
-        let never = &of.never_predicted;
-        for (name, text) in [
-            ("refit", of.refit_note()),
-            ("never predicted", (!never.is_empty()).then(|| few(never))),
-            ("warning", of.warning()),
-            ("unknown images", of.unknown_note()),
-        ] {
-            lines.extend(text.map(|text| (name, printable(&text))));
-        }
-    }
+    // The commands at the end say how to go on after the demo or an interruption.
+    let advises = summary.reason.is_complete() && !summary.demo;
+    let remarks = results
+        .remarks()
+        .into_iter()
+        .filter(|(title, _)| advises || *title != NEXT_STEP);
+    lines.extend(remarks.map(|(title, text)| (title.to_lowercase(), printable(&text))));
     lines
 }
 
 /// The output files that the summary lists, with their descriptions. Files that few users need are omitted.
 const OUTPUT_FILES: [(&str, &str); 9] = [
-    (
-        REPORT,
-        "a report with curves, per-class metrics and the worst mistakes",
-    ),
+    (REPORT, "a report with all metrics and the worst mistakes"),
     (BEST_WEIGHTS, "the trained weights"),
     (
         PREDICTIONS,
-        "validation images with predicted and true classes",
+        "validation images with their predictions and heat maps",
     ),
     (MISTAKES, "the images of the worst mistakes, for the report"),
-    (METRICS, "losses, accuracy and times, one line per epoch"),
+    (METRICS, "losses, metrics and times, one line per epoch"),
     (
         TENSORBOARD,
         "logs for `tensorboard --logdir`, per epoch and (in `steps`) per step",

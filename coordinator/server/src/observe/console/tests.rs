@@ -1,16 +1,13 @@
 //! Tests of the console's messages, and of its output to a pipe.
 
 use coordinator_core::event::{StopReason, TestFigures};
-use report::accuracy::Accuracy;
 use report::assessment::Assessment;
-use report::outputs::OutputResults;
 use report::timing::StepTime;
-use scoring::Metric;
+use scoring::{Breakdown, Confusion, Evaluation, Metric};
 
 use super::*;
 use crate::assert_contains;
 use crate::observe::fixture::run_without_classes;
-use crate::observe::view::Test;
 
 fn display(out: impl Write + Send + 'static) -> Progress {
     let screen = MultiProgress::with_draw_target(ProgressDrawTarget::hidden());
@@ -118,25 +115,28 @@ fn the_clock_moves_while_a_step_is_long() {
     );
 }
 
+fn assessed(breakdown: Option<Breakdown>, test: Option<TestFigures>) -> Assessment {
+    let best = FinishedEpoch {
+        epoch: 5,
+        validation_loss: 0.208,
+        scores: [(Metric::Accuracy, 0.951)].into(),
+        ..FinishedEpoch::default()
+    };
+    Assessment::new(Objective::SingleLabel, &best, breakdown, test)
+}
+
 fn ended() -> Summary {
     Summary {
         objective: Objective::SingleLabel,
-        outputs: None,
         reason: StopReason::Patience,
         epochs: 8,
         patience: 3,
-        is_auto: true,
         lower_lrs: "uniform=1e-4".to_owned(),
-        best: Some(FinishedEpoch {
-            epoch: 5,
-            validation_loss: 0.208,
-            scores: [(Metric::Accuracy, 0.951)].into(),
-            ..FinishedEpoch::default()
-        }),
+        best_epoch: Some(5),
         improves: true,
         diverged: false,
-        test: Test::None,
-        assessment: None,
+        is_test_missed: false,
+        results: Some(assessed(None, None)),
         seconds: 211.0,
         steps: None,
         program: "target/release/coordinator".to_owned(),
@@ -162,16 +162,17 @@ fn the_summary_says_why_how_good_and_where() {
          target/release/coordinator --workers 2 --data DIR"
     );
     let says = |end: &Summary, expected| assert_contains(&format::summary(end), &[expected]);
-    end.test = Test::Made(TestFigures {
+    let test = TestFigures {
         epoch: 5,
         loss: 0.25,
         scores: [(Metric::Accuracy, 0.9375)].into(),
         evaluation: None,
         samples: 16,
-    });
+    };
+    end.results = Some(assessed(None, Some(test)));
     says(
         &end,
-        "3 epochs\n  test accuracy    93.75 % of 16 images (95 % CI 71.7 to 98.9 %)\n  test loss        0.2500\n  accuracy  ",
+        "3 epochs\n  test accuracy    93.75 % of 16 test images (95 % CI 71.7 to 98.9 %)\n  test loss        0.2500\n  accuracy  ",
     );
     end.steps = Some(StepTime {
         compute: 50.0,
@@ -191,9 +192,9 @@ fn the_summary_says_why_how_good_and_where() {
     end.diverged = true;
     let line = "coordinator --config runs/one/config.toml --layer-lr uniform=1e-4\n";
     says(&end, line);
-    end.test = Test::Missed;
+    end.is_test_missed = true;
     says(&end, "\n  test             not evaluated: no worker");
-    (end.reason, end.epochs, end.best) = (StopReason::Interrupted, 1, None);
+    (end.reason, end.epochs, end.best_epoch) = (StopReason::Interrupted, 1, None);
     says(&end, "interrupted after 1 epoch\n");
     says(&end, "none yet");
     says(&end, "\n  target/release/coordinator --resume runs/one");
@@ -204,25 +205,25 @@ fn the_summary_says_why_how_good_and_where() {
 
 #[test]
 fn a_model_that_always_predicts_the_largest_class_is_shown_as_such() {
-    let assessment = Assessment {
-        validation: Accuracy::from_classes(&[(80, 80), (0, 4)]),
-        never_predicted: vec!["faulty\n".to_owned()],
-        next_step: "try more",
-        ..Assessment::default()
+    let confusion = Confusion::recorded(2, [(0, 0, 80), (1, 0, 4)], Vec::new()).unwrap();
+    let results = Assessment {
+        names: vec!["sound".to_owned(), "faulty\n".to_owned()],
+        ..assessed(Some(Evaluation::from(confusion).into()), None)
     };
     let text = format::summary(&Summary {
-        assessment: Some(assessment),
+        results: Some(results),
         ..ended()
     });
     assert_eq!(
-        text.lines().skip(2).take(5).collect::<Vec<_>>(),
+        text.lines().skip(2).take(7).collect::<Vec<_>>(),
         [
-            "  accuracy         95.24 % of 84 validation images (95 % CI 88.4 to 98.1 %), after epoch 5",
-            "  class imbalance  balanced accuracy 50.00 %, majority baseline 95.24 %, on the validation images",
+            "  accuracy         95.24 % of 84 validation images (95 % CI 88.4 to 98.1 %; baseline 95.24 %), after epoch 5",
+            "                   balanced accuracy 50.00 % (baseline 50.00 %)",
+            "                   F1 48.78 %",
             "  validation loss  0.2080",
-            "  never predicted  faulty\\n",
-            "  warning          the validation accuracy may look too good: always predicting the largest class does as well; \
-             the validation balanced accuracy is not clearly above chance (50.0 %): try more",
+            "  warning          the validation accuracy may look too good: always predicting the largest class does as well",
+            "  warning          the validation balanced accuracy is not clearly above chance (50.0 %)",
+            "  warning          no validation image is predicted as faulty\\n",
         ]
     );
 }
@@ -291,28 +292,24 @@ fn a_terminal_that_takes_no_output_misses_only_progress() {
 #[test]
 fn a_multi_label_summary_has_a_row_for_each_label() {
     let objective = Objective::MultiLabel;
-    let view = run_without_classes(objective);
-    let outputs = OutputResults {
-        objective,
+    let results = Assessment {
         names: vec!["rust\n".to_owned()],
-        sets: vec![("validation", view.best_evaluation().unwrap().clone())],
-        ..OutputResults::default()
+        ..run_without_classes(objective).results.unwrap()
     };
     let files = ["report.html", "predictions.png", "metrics.jsonl"]
         .map(str::to_owned)
         .into();
     let text = format::summary(&Summary {
         objective,
-        outputs: Some(outputs),
+        results: Some(results),
         files,
         demo: false,
-        is_auto: false,
         ..ended()
     });
     for said in [
         "Label        AP  Baseline    AUROC  Precision    Recall       F1  Threshold  Support",
         "rust\\n  83.33 %   50.00 %  75.00 %    66.67 %  100.00 %  80.00 %     0.5000        2",
-        "validation mAP   83.33 % (95 % CI ",
+        "mAP              83.33 % on 4 validation images (95 % CI ",
         "does not clearly beat the baseline",
     ] {
         assert!(text.contains(said), "{said} in {text}");

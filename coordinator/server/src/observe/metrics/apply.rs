@@ -56,7 +56,7 @@ impl Metrics {
             Fact::EpochEnded {
                 breakdown, ranks, ..
             } => {
-                let validated = breakdown.samples();
+                let validated = breakdown.validation.samples;
                 add(&series.samples_total, &[VALIDATION], validated as f64);
                 for (rank, phases) in ranks.iter().enumerate() {
                     let labels = [&rank.to_string(), VALIDATION];

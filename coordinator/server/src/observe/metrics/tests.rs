@@ -3,8 +3,7 @@
 use coordinator_core::Fact;
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
 use coordinator_core::event::{
-    BadFile, Breakdown, Confusion, FinishedEpoch, Location, LossCause, Phases, Position,
-    StepReport, StopReason,
+    BadFile, FinishedEpoch, Location, LossCause, Phases, Position, StepReport, StopReason,
 };
 use prometheus::TextEncoder;
 use rundir::record::{JournalEntry, RunRecord};
@@ -156,7 +155,7 @@ const PHASES: Phases = Phases {
 fn facts_of_a_run() -> Vec<Fact> {
     let path = "a/1.jpg".to_owned();
     let error = "empty".to_owned();
-    let mut confusion = Confusion::new(2);
+    let mut confusion = scoring::Confusion::new(2);
     (0..20).for_each(|at| confusion.add(at % 2, 0));
     let epoch = FinishedEpoch {
         epoch: 2,
@@ -202,7 +201,7 @@ fn facts_of_a_run() -> Vec<Fact> {
         step(1),
         Fact::EpochEnded {
             epoch,
-            breakdown: Breakdown::Classes(confusion),
+            breakdown: Box::new(scoring::Evaluation::from(confusion).into()),
             ranks: vec![PHASES; 2],
             stopping: EarlyStoppingState { best, wait: 1 },
         },

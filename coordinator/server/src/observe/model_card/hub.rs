@@ -40,7 +40,7 @@ pub(super) fn config(
             "classifier": architecture.classifier,
         },
     });
-    if !about.objective.has_classes() {
+    if about.objective != Objective::default() {
         config[Objective::METADATA_KEY] = json!(about.objective.name());
         config[OutputStats::METADATA_KEY] = json!(outputs);
     }

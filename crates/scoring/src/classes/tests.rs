@@ -23,7 +23,7 @@ struct Recorded {
 
 /// Computes the metrics from the values that a worker reports per image: the cross-entropy loss, the
 /// predicted class and whether the label is in the top 5.
-fn figures(recorded: &Recorded) -> ClassificationMetrics {
+fn figures(recorded: &Recorded) -> (f64, Evaluation) {
     let mut confusion = Confusion::new(7);
     let (mut losses, mut found) = (0.0, 0.0);
     for (&truth, row) in recorded.truth.iter().zip(&recorded.probabilities) {
@@ -33,9 +33,11 @@ fn figures(recorded: &Recorded) -> ClassificationMetrics {
         losses -= row[truth].ln();
         found += f64::from(u8::from(ranked[..5].contains(&truth)));
     }
-    let names: Vec<String> = (0..7).map(|class| format!("class {class}")).collect();
     let samples = recorded.truth.len() as f64;
-    ClassificationMetrics::of(&names, &confusion, losses / samples, found / samples).unwrap()
+    (
+        losses / samples,
+        Evaluation::from(confusion).with_top5(Some(found / samples)),
+    )
 }
 
 #[track_caller]
@@ -46,53 +48,53 @@ fn near(found: f64, expected: f64) {
 #[test]
 fn figures_are_those_of_scikit_learn() {
     let recorded: Recorded = serde_json::from_str(include_str!("recorded.json")).unwrap();
-    let figures = figures(&recorded);
-    assert_eq!(figures.samples, 24);
+    let (loss, evaluation) = figures(&recorded);
+    assert_eq!(evaluation.samples, 24);
     let counts = |row: &Vec<u64>| -> Vec<(usize, u64)> {
         let counts = row.iter().copied().enumerate();
         counts.filter(|(_, count)| *count > 0).collect()
     };
     let rows: Vec<_> = recorded.confusion.iter().map(counts).collect();
-    assert_eq!(figures.rows().collect::<Vec<_>>(), rows);
-    near(figures.loss, recorded.loss);
-    near(figures.top1_accuracy, recorded.top1);
-    near(figures.top5_accuracy, recorded.top5);
+    assert_eq!(
+        Vec::from_iter(evaluation.confusion.as_ref().unwrap().rows()),
+        rows
+    );
+    let value = |metric| evaluation.value(metric).unwrap();
+    near(loss, recorded.loss);
+    near(value(Metric::Accuracy), recorded.top1);
+    near(value(Metric::Top5Accuracy), recorded.top5);
     // `balanced_accuracy_score` is the mean recall of the classes that have samples.
     let [_, recalls, _, supports] = &recorded.each;
-    near(figures.balanced_accuracy, recalls.iter().sum::<f64>() / 6.0);
+    near(
+        value(Metric::BalancedAccuracy),
+        recalls.iter().sum::<f64>() / 6.0,
+    );
     let largest = supports.iter().copied().fold(0.0, f64::max);
-    near(figures.majority_baseline, largest / 24.0);
-    for (class, of) in figures.classes.iter().enumerate() {
-        let [precision, recall, f1, support] = &recorded.each;
-        near(of.figures.precision, precision[class]);
-        near(of.figures.recall, recall[class]);
-        near(of.figures.f1, f1[class]);
-        near(of.support as f64, support[class]);
+    near(
+        evaluation.metrics[&Metric::Accuracy].baseline.unwrap(),
+        largest / 24.0,
+    );
+    for (index, metric) in [Metric::Precision, Metric::Recall, Metric::F1]
+        .into_iter()
+        .enumerate()
+    {
+        for (class, output) in evaluation.outputs.iter().enumerate() {
+            near(output.metrics[&metric].value, recorded.each[index][class]);
+            near(output.positives.unwrap() as f64, supports[class]);
+        }
+        near(value(metric), recorded.r#macro[index]);
+        near(evaluation.weighted_mean(metric), recorded.weighted[index]);
     }
-    for (found, expected) in [
-        (figures.macro_average, recorded.r#macro),
-        (figures.weighted_average, recorded.weighted),
-    ] {
-        near(found.precision, expected[0]);
-        near(found.recall, expected[1]);
-        near(found.f1, expected[2]);
-    }
+    let recorded_metrics = Vec::from_iter(evaluation.scores().iter().map(|(metric, _)| metric));
+    assert_eq!(recorded_metrics, [Metric::Accuracy, Metric::Top5Accuracy]);
 }
 
 #[test]
 fn mistakes_are_in_the_order_of_their_number() {
-    let names = ["a", "b", "c"].map(str::to_owned);
     let mut confusion = Confusion::new(3);
     for (truth, predicted) in [(0, 1), (2, 0), (2, 0), (1, 1)] {
         confusion.add(truth, predicted);
     }
-    let of = |confusion| ClassificationMetrics::of(&names, &confusion, 0.5, 1.0);
-    let figures = of(confusion).unwrap();
-    let mistake = |truth, predicted, count| ConfusedPair {
-        truth,
-        predicted,
-        count,
-    };
-    assert_eq!(figures.mistakes(), [mistake(2, 0, 2), mistake(0, 1, 1)]);
-    assert_eq!(of(Confusion::new(3)), None);
+    assert_eq!(confusion.confused_pairs(), [(2, 0, 2), (0, 1, 1)]);
+    assert_eq!(Evaluation::from(Confusion::new(3)).headline(), None);
 }

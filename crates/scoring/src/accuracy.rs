@@ -3,9 +3,6 @@
 
 use std::fmt;
 
-use coordinator_core::event::TestFigures;
-use scoring::Metric;
-
 /// The 97.5th percentile of the standard normal distribution, which gives a two-sided 95 % interval.
 const Z: f64 = 1.959_963_984_540_054;
 /// Classes are unbalanced if the largest has at least this many times the images of the smallest.
@@ -62,12 +59,6 @@ impl Accuracy {
         }
     }
 
-    /// Returns the test accuracy, if the run has classes.
-    pub fn of_test(test: &TestFigures) -> Option<Self> {
-        let fraction = test.scores.get(Metric::Accuracy)?;
-        Some(Self::from_fraction(fraction, test.samples))
-    }
-
     /// Returns the accuracy from 0 to 1, which is 0 without images.
     pub fn fraction(&self) -> f64 {
         self.correct as f64 / self.total.max(1) as f64
@@ -85,7 +76,7 @@ impl Accuracy {
     }
 
     /// Formats the interval as `95 % CI 86.8 to 95.3 %`.
-    pub fn interval_text(&self) -> String {
+    fn interval_text(&self) -> String {
         let [low, high] = self.interval().map(|bound| 100.0 * bound);
         format!("95 % CI {low:.1} to {high:.1} %")
     }
@@ -93,14 +84,6 @@ impl Accuracy {
     /// Returns the balanced accuracy and the majority baseline if the classes are unbalanced.
     pub fn unbalanced(&self) -> Option<Balance> {
         self.balance.filter(|balance| balance.is_unbalanced)
-    }
-
-    /// Whether this accuracy is significantly higher than `other`, which was measured on other images: the 95 %
-    /// interval of the difference (Newcombe's hybrid score interval, 1998) lies above zero.
-    pub fn is_significantly_above(&self, other: &Self) -> bool {
-        let ([low, _], [_, high]) = (self.interval(), other.interval());
-        let margin = (self.fraction() - low).hypot(high - other.fraction());
-        self.fraction() - other.fraction() > margin
     }
 }
 
@@ -158,13 +141,5 @@ mod tests {
         );
         assert_eq!(Accuracy::from_classes(&[(2, 2), (3, 3)]).unbalanced(), None);
         assert_eq!(Accuracy::from_fraction(149.0 / 162.0, 162).correct, 149);
-    }
-
-    #[test]
-    fn a_gap_is_significant_only_with_enough_images() {
-        assert!(of(92, 100).is_significantly_above(&of(73, 100)));
-        assert!(!of(73, 100).is_significantly_above(&of(92, 100)));
-        assert!(!of(11, 12).is_significantly_above(&of(9, 12)));
-        assert!(!of(8, 8).is_significantly_above(&of(0, 0)));
     }
 }

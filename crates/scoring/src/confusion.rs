@@ -1,9 +1,12 @@
 //! The confusion matrix of an evaluation, and its worst mistakes. Counts are integers, so they do not depend
 //! on which rank evaluated which samples, or in which order.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The maximum number of [`Confusion::mistakes`] that are kept.
+use crate::accuracy::Accuracy;
+
+/// The maximum number of mistakes that an evaluation keeps.
 pub const MISTAKES: usize = 24;
 
 /// The true class, the predicted class and the loss of one evaluated sample.
@@ -15,6 +18,14 @@ pub struct Evaluated {
     /// The class with the highest probability.
     pub predicted: u32,
     pub loss: f64,
+}
+
+/// The numbers of images that have a class, that are predicted as it, and that are both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ClassCounts {
+    pub support: u64,
+    pub predicted: u64,
+    pub correct: u64,
 }
 
 /// A sparse confusion matrix, together with the misclassified samples that have the highest loss.
@@ -98,6 +109,53 @@ impl Confusion {
     pub fn correct(&self) -> u64 {
         let diagonal = self.counts().filter(|(row, column, _)| row == column);
         diagonal.map(|(_, _, count)| count).sum()
+    }
+
+    pub fn class_counts(&self) -> Vec<ClassCounts> {
+        let mut classes = vec![ClassCounts::default(); self.classes as usize];
+        for (truth, predicted, count) in self.counts() {
+            classes[truth as usize].support += count;
+            classes[predicted as usize].predicted += count;
+            if truth == predicted {
+                classes[truth as usize].correct = count;
+            }
+        }
+        classes
+    }
+
+    pub fn accuracy(&self) -> Accuracy {
+        let classes = self.class_counts().into_iter();
+        Accuracy::from_classes(&Vec::from_iter(
+            classes.map(|class| (class.correct, class.support)),
+        ))
+    }
+
+    /// Returns the classes that have images but are the prediction for none.
+    pub fn never_predicted(&self) -> impl Iterator<Item = usize> {
+        let classes = self.class_counts().into_iter().enumerate();
+        classes.filter_map(|(index, class)| {
+            (class.support > 0 && class.predicted == 0).then_some(index)
+        })
+    }
+
+    /// Returns the [`counts`](Self::counts) off the diagonal, the most frequent first. Ties stay in class order.
+    pub fn confused_pairs(&self) -> Vec<(u32, u32, u64)> {
+        let mut pairs = Vec::from_iter(
+            self.counts()
+                .filter(|(truth, predicted, _)| truth != predicted),
+        );
+        pairs.sort_by_key(|(.., count)| Reverse(*count));
+        pairs
+    }
+
+    /// Returns for each true class the `(predicted class, count)` pairs with a non-zero count.
+    pub fn rows(&self) -> impl Iterator<Item = Vec<(usize, u64)>> {
+        let mut counts = self.counts().peekable();
+        (0..self.classes).map(move |class| {
+            let row = std::iter::from_fn(|| counts.next_if(|(truth, ..)| *truth == class));
+            row.map(|(_, predicted, count)| (predicted as usize, count))
+                .collect()
+        })
     }
 }
 

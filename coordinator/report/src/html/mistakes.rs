@@ -1,0 +1,107 @@
+//! The report's sections on the worst mistakes and on the sample predictions.
+
+use data_encoding::BASE64;
+use scoring::Mistake;
+
+use super::Section;
+use super::markup::Html;
+use crate::assessment::{Assessment, Example, SetKind};
+use crate::facts::Report;
+use crate::wording::Wording;
+use crate::words::{self, percent};
+
+pub(super) fn section(results: &Assessment) -> Option<Section> {
+    let set = results.set(results.examined)?;
+    let (evaluation, images) = (&set.evaluation, set.images());
+    evaluation.outputs.first()?;
+    let mistakes = evaluation.mistakes.iter().zip(&set.examples);
+    let wrong =
+        (evaluation.confusion.as_ref()).map(|confusion| confusion.samples() - confusion.correct());
+    let which = match (mistakes.len(), wrong) {
+        (0, None | Some(0)) => {
+            let body = Html::with_note(format!("There is no mistake on {images}."));
+            return Some(Section::new("mistakes", "Worst mistakes", body));
+        }
+        (shown, Some(wrong)) if shown as u64 != wrong => format!("{shown} of {wrong} mistakes"),
+        (_, Some(_)) => "All mistakes".to_owned(),
+        (_, None) => "The worst mistakes".to_owned(),
+    };
+    let origin = match set.kind {
+        SetKind::CrossValidated => {
+            " The heat maps are those of the saved weights, which have seen the training images."
+        }
+        _ => "",
+    };
+    let mut body = Html::with_note(format!(
+        "{which} on {images}, the highest loss first. {}{origin} A large error may be an error in the data, so check \
+         these images.",
+        Wording::of(results.objective).heat_map
+    ));
+    body.raw("<ol class=\"worst\">\n");
+    for (mistake, example) in mistakes {
+        body.push(item(results, mistake, example));
+    }
+    body.raw("</ol>\n");
+    Some(Section::new("mistakes", "Worst mistakes", body))
+}
+
+fn item(results: &Assessment, mistake: &Mistake, example: &Example) -> Html {
+    let wording = Wording::of(results.objective);
+    let name = |output: u32| {
+        results
+            .names
+            .get(output as usize)
+            .cloned()
+            .unwrap_or_default()
+    };
+    let [noun, _] = results.objective.output_nouns();
+    let mut html = Html::default();
+    html.raw("<li>");
+    if let Some(thumbnail) = &example.thumbnail {
+        html.thumbnail(&wording.mistake(mistake, &results.names), &thumbnail.jpeg);
+    }
+    let (value, truth, _) = (wording.caption)(mistake.predicted, mistake.truth.into(), None);
+    let value = if wording.has_probabilities {
+        percent(mistake.predicted)
+    } else {
+        value
+    };
+    let (predicted, facts) = match mistake.confused_with {
+        Some(other) => (
+            name(other),
+            [
+                ("labelled", name(mistake.output)),
+                ("its probability", value),
+            ],
+        ),
+        None => (value, [("true", truth), (noun, name(mistake.output))]),
+    };
+    html.add(
+        "<dl><div><dt>predicted</dt><dd><b class=\"bad\">{}</b></dd></div>",
+        &[&predicted],
+    );
+    for (term, text) in facts {
+        html.add("<div><dt>{}</dt><dd><b>{}</b></dd></div>", &[&term, &text]);
+    }
+    html.add(
+        "<div><dt>loss</dt><dd>{}</dd></div></dl><p class=\"file\">{}</p></li>\n",
+        &[&words::loss(mistake.loss), &example.path],
+    );
+    html
+}
+
+pub(super) fn predictions(report: &Report) -> Option<Section> {
+    let Wording {
+        predictions,
+        heat_map,
+        ..
+    } = Wording::of(report.objective);
+    let drawn = BASE64.encode(report.predictions.as_ref()?);
+    let body = Html::of(
+        r#"<p class="note">{}. {} A heat map needs images of more than 64 pixels.</p>
+<div class="scroll drawing" tabindex="0" role="region" aria-label="Predictions"><img alt="{}" src="data:image/png;base64,{}"></div>
+"#,
+        &[predictions, heat_map, predictions, &drawn],
+    );
+    Some(Section::new("predictions", "Predictions", body))
+}

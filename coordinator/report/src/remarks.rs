@@ -1,0 +1,291 @@
+//! Puts into words what qualifies an [`Assessment`]: its warnings, its other remarks, and the notes below its tables.
+
+use coordinator_core::words::{count, few};
+use scoring::{Doubt, FEW_PER_LABEL, Metric};
+
+use crate::assessment::{Assessment, Detection, EvaluatedSet, SetKind};
+use crate::scores::{format_number, format_value, percent};
+use crate::wording::Wording;
+
+/// A line below the figures, as a title and a text that starts in lower case.
+pub type Remark = (&'static str, String);
+
+pub const WARNING: &str = "Warning";
+pub const NEXT_STEP: &str = "Next step";
+
+const REFITTED: &str = "the validation figures are those of the probe on the training images alone; the saved \
+    weights, and any test figures, are those of its refit on the validation images too";
+
+impl Assessment {
+    /// Returns the warnings, what else limits the model or its figures, and the next step.
+    pub fn remarks(&self) -> Vec<Remark> {
+        let others = [
+            self.is_refitted.then(|| ("Refit", REFITTED.to_owned())),
+            self.unknown_images().map(|text| ("Unknown images", text)),
+            (self.training.as_ref()).map(|training| (NEXT_STEP, training.next_step(self))),
+        ];
+        let warnings = self.warnings().into_iter().map(|text| (WARNING, text));
+        warnings.chain(others.into_iter().flatten()).collect()
+    }
+
+    /// Returns every reason not to take the figures at face value.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.data_warnings.clone();
+        let title = Metric::headline(self.objective).title();
+        for set in &self.sets {
+            let reasons = self.optimism(set).join("; ");
+            let name = set.kind.name();
+            warnings.extend(
+                (!reasons.is_empty())
+                    .then(|| format!("the {name} {title} may look too good: {reasons}")),
+            );
+            warnings.extend(self.weakness(set).map(|doubt| self.describe(&doubt, set)));
+        }
+        for set in self.detailed_sets() {
+            let doubts = set.evaluation.output_doubts();
+            warnings.extend(doubts.iter().map(|doubt| self.describe(doubt, set)));
+        }
+        warnings
+    }
+
+    /// Returns why `set` suggests that the model has learned nothing. A few validation images suggest nothing where
+    /// more were cross-validated.
+    pub(crate) fn weakness(&self, set: &EvaluatedSet) -> Option<Doubt> {
+        let is_outweighed = set.kind == SetKind::Validation
+            && set.evaluation.has_few_images()
+            && self.set(SetKind::CrossValidated).is_some();
+        set.evaluation.weakness().filter(|_| !is_outweighed)
+    }
+
+    /// Returns the set that puts the result of `set` to the test, because its images may be less like the training images.
+    fn reference(&self, set: &EvaluatedSet) -> Option<&EvaluatedSet> {
+        match set.kind {
+            SetKind::Test | SetKind::Other => None,
+            SetKind::Validation => self.set(SetKind::Test),
+            SetKind::CrossValidated => self.set(SetKind::Test).or(self.set(SetKind::Validation)),
+        }
+    }
+
+    fn optimism(&self, set: &EvaluatedSet) -> Vec<String> {
+        let test = self.reference(set);
+        let doubts = set.evaluation.optimism(test.map(|test| &test.evaluation));
+        let mut reasons = Vec::from_iter(doubts.iter().map(|doubt| self.describe(doubt, set)));
+        reasons.extend(match set.kind {
+            SetKind::Validation => self.leaks.describe(0, set.evaluation.samples),
+            SetKind::Test => self.leaks.describe(1, set.evaluation.samples),
+            SetKind::CrossValidated => self.leaks.describe_across_folds(),
+            SetKind::Other => Vec::new(),
+        });
+        reasons
+    }
+
+    fn describe(&self, doubt: &Doubt, set: &EvaluatedSet) -> String {
+        let (metric, name) = (Metric::headline(self.objective), set.kind.name());
+        let title = metric.title();
+        let named = |outputs: &[usize]| {
+            few(&Vec::from_iter(
+                outputs.iter().filter_map(|output| self.names.get(*output)),
+            ))
+        };
+        match doubt {
+            Doubt::BetterThanTest { gap } => {
+                let gap = match metric.is_fraction() {
+                    true => format!("{:.1} points above", 100.0 * gap),
+                    false => format!("{} below", format_number(*gap)),
+                };
+                let reference = self.reference(set).map_or("", |other| other.kind.name());
+                format!(
+                    "it is {gap} the {reference} {title}, more than chance explains, so its images probably resemble the \
+                     training images more than new ones do"
+                )
+            }
+            Doubt::MajorityDoesAsWell => {
+                "always predicting the largest class does as well".to_owned()
+            }
+            Doubt::FewImages { bound } => {
+                let worse = if metric.lower_is_better() {
+                    "high"
+                } else {
+                    "low"
+                };
+                let bound = bound.map(|bound| match metric.is_fraction() {
+                    true => format!("{:.0} %", 100.0 * bound),
+                    false => format_value(metric, bound),
+                });
+                let effect = bound
+                    .map(|bound| format!(", so the true {title} may be as {worse} as {bound}"));
+                let images = count(set.evaluation.samples as usize, "image");
+                format!("it rests on only {images}{}", effect.unwrap_or_default())
+            }
+            Doubt::NotAboveChance { metric, chance } => {
+                format!(
+                    "the {name} {} is not clearly above chance ({:.1} %)",
+                    metric.title(),
+                    100.0 * chance
+                )
+            }
+            Doubt::MissesBaseline => {
+                format!("the {name} {title} does not beat the baseline, which ignores the images")
+            }
+            Doubt::NearBaseline => format!(
+                "the {name} {title} does not clearly beat the baseline, which lies within its confidence interval"
+            ),
+            Doubt::OutputsMissBaseline(outputs) => {
+                format!(
+                    "the {name} {title} does not beat the baseline for {}",
+                    named(outputs)
+                )
+            }
+            Doubt::NeverPredicted(outputs) => {
+                format!("no {name} image is predicted as {}", named(outputs))
+            }
+            Doubt::FewPerLabel(outputs) => format!(
+                "the figures for {} are unreliable, with fewer than {FEW_PER_LABEL} positive or negative \
+                 {name} images",
+                named(outputs)
+            ),
+            Doubt::Absent(outputs) => format!(
+                "no {name} image has {}, which the {title} therefore leaves out",
+                named(outputs)
+            ),
+            Doubt::WithoutNegatives(outputs) => {
+                format!(
+                    "no {name} image is known to lack {}, which the means therefore leave out",
+                    named(outputs)
+                )
+            }
+        }
+    }
+
+    /// Says where the detection of unknown images is off, and why.
+    fn unknown_images(&self) -> Option<String> {
+        Some(match &self.detection {
+            Detection::On => return None,
+            Detection::Except(classes) => format!(
+                "not detected among the images predicted as {}, for lack of validation images",
+                few(classes)
+            ),
+            Detection::TooFewImages => "not detected, because no class has two validation images".to_owned(),
+            Detection::NoCentroids => {
+                "not detected, because the weights have no class centroids, whose size is limited to 2 MiB".to_owned()
+            }
+        })
+    }
+
+    /// Returns the sentences that explain the table of the classes, labels or targets of `set`.
+    pub fn notes(&self, set: &EvaluatedSet) -> Vec<String> {
+        let (evaluation, mut notes) = (&set.evaluation, Vec::new());
+        if set.kind == SetKind::CrossValidated && self.set(SetKind::Validation).is_some() {
+            notes.push("These are the validation images, and the training images as predicted by probes that were fitted without them.");
+        }
+        notes.push(Wording::of(self.objective).baseline);
+        let outputs = || evaluation.outputs.iter();
+        let has_tuned = matches!(set.kind, SetKind::Validation | SetKind::CrossValidated);
+        if has_tuned && outputs().any(|output| output.stats.threshold.is_some()) {
+            notes.push(
+                "Precision, recall and F1 are optimistic: these images chose the thresholds.",
+            );
+        }
+        if evaluation.metrics.contains_key(&Metric::Mae) {
+            notes.push(
+                match outputs().all(|output| output.stats.margin.is_some()) {
+                    true => "A prediction ± its margin should contain 90 % of the true values.",
+                    false => "A prediction interval needs at least 9 validation images.",
+                },
+            );
+            notes.extend((outputs().len() > 1).then_some(
+                "The overall metrics are means over the targets, whatever their units.",
+            ));
+        }
+        let mut notes = Vec::from_iter(notes.into_iter().map(str::to_owned));
+        if evaluation.is_unbalanced() {
+            let [precision, recall, f1] = [Metric::Precision, Metric::Recall, Metric::F1]
+                .map(|metric| percent(evaluation.weighted_mean(metric)));
+            notes.push(format!(
+                "Weighted by support, precision is {precision}, recall {recall} and F1 {f1}."
+            ));
+        }
+        notes
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use scoring::Confusion;
+
+    use super::*;
+
+    /// Returns a set of two classes with these `(correct, total)` images.
+    pub(crate) fn set(kind: SetKind, [first, second]: [(u64, u64); 2]) -> EvaluatedSet {
+        let cells = [
+            (0, 0, first.0),
+            (0, 1, first.1 - first.0),
+            (1, 1, second.0),
+            (1, 0, second.1 - second.0),
+        ];
+        let confusion = Confusion::recorded(2, cells, Vec::new()).unwrap();
+        EvaluatedSet::new(kind, confusion.into(), Some(0.5))
+    }
+
+    pub(crate) fn assessed(sets: &[(SetKind, [(u64, u64); 2])]) -> Assessment {
+        Assessment {
+            names: vec!["ant".to_owned(), "bee".to_owned()],
+            sets: sets
+                .iter()
+                .map(|(kind, counts)| set(*kind, *counts))
+                .collect(),
+            ..Assessment::default()
+        }
+    }
+
+    #[test]
+    fn each_reason_is_named() {
+        let warnings = |validation, test: Option<_>, duplicates| {
+            let test = test.map(|counts| (SetKind::Test, counts));
+            let mut assessment = assessed(&Vec::from_iter(
+                test.into_iter().chain([(SetKind::Validation, validation)]),
+            ));
+            assessment.leaks.duplicates = duplicates;
+            assessment.warnings().join("\n")
+        };
+        let good = [(45, 50); 2];
+        #[rustfmt::skip]
+        let cases = [
+            (warnings([(75, 81), (74, 81)], Some([(907, 1242), (907, 1243)]), [0, 0]), "validation accuracy may look too good: it is 19.0 points above the test"),
+            (warnings(good, None, [12, 0]), "validation accuracy may look too good: 12 of its 100 images are copies of training images"),
+            (warnings(good, Some([(23, 25); 2]), [0, 1]), "test accuracy may look too good: 1 of its 50 images is a copy"),
+            (warnings([(4, 4); 2], None, [0, 0]), "only 8 images, so the true accuracy may be as low as 68 %"),
+            (warnings([(90, 90), (0, 10)], None, [0, 0]), "always predicting the largest class"),
+            (warnings([(90, 90), (0, 10)], None, [0, 0]), "no validation image is predicted as bee"),
+            (warnings([(28, 50), (27, 50)], None, [0, 0]), "validation accuracy is not clearly above chance (50.0 %)"),
+            (warnings([(88, 90), (1, 10)], None, [0, 0]), "validation balanced accuracy is not clearly above chance"),
+        ];
+        for (found, expected) in cases {
+            assert!(found.contains(expected), "{expected} in {found}");
+        }
+        assert_eq!(warnings(good, Some([(44, 50); 2]), [0, 0]), "");
+    }
+
+    #[test]
+    fn cross_validation_outweighs_only_a_small_validation_set() {
+        let warnings = |validation| {
+            let mut assessment = assessed(&[
+                (SetKind::CrossValidated, [(450, 500); 2]),
+                (SetKind::Validation, validation),
+            ]);
+            assessment.examined = SetKind::CrossValidated;
+            assessment.warnings()
+        };
+        assert_eq!(warnings([(2, 2), (1, 2)]), [""; 0]);
+        let [gap, chance] = &warnings([(25, 50); 2])[..] else {
+            panic!("two warnings")
+        };
+        assert!(gap.contains(
+            "cross-validated accuracy may look too good: it is 40.0 points above the validation"
+        ));
+        assert_eq!(
+            chance,
+            "the validation accuracy is not clearly above chance (50.0 %)"
+        );
+    }
+}

@@ -1,0 +1,59 @@
+//! An evaluation as JSON. That of classes is stored as its confusion matrix, from which all its figures follow.
+
+use anyhow::Context;
+use scoring::{Confusion, Evaluated, Evaluation};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum StoredEvaluation {
+    Outputs(Evaluation),
+    Classes {
+        /// The number of classes. `labels.txt` lists their names in label order.
+        classes: u32,
+        /// The non-zero entries of the confusion matrix, as (true class, predicted class, count).
+        confusion: Vec<(u32, u32, u64)>,
+        /// The worst misclassifications as (image, true class, predicted class, loss), highest loss first. An
+        /// image is identified by its zero-based line in `files.jsonl`.
+        #[serde(default)]
+        mistakes: Vec<(u32, u32, u32, f64)>,
+    },
+}
+
+impl From<&Evaluation> for StoredEvaluation {
+    fn from(evaluation: &Evaluation) -> Self {
+        let Some(confusion) = &evaluation.confusion else {
+            return Self::Outputs(evaluation.clone());
+        };
+        let mistake = |image: &Evaluated| (image.sample, image.truth, image.predicted, image.loss);
+        Self::Classes {
+            classes: confusion.classes(),
+            confusion: confusion.counts().collect(),
+            mistakes: confusion.mistakes().iter().map(mistake).collect(),
+        }
+    }
+}
+
+impl TryFrom<StoredEvaluation> for Evaluation {
+    type Error = anyhow::Error;
+
+    fn try_from(stored: StoredEvaluation) -> anyhow::Result<Self> {
+        let (classes, counts, mistakes) = match stored {
+            StoredEvaluation::Outputs(evaluation) => return Ok(evaluation),
+            StoredEvaluation::Classes {
+                classes,
+                confusion,
+                mistakes,
+            } => (classes, confusion, mistakes),
+        };
+        let mistake = |(sample, truth, predicted, loss)| Evaluated {
+            sample,
+            truth,
+            predicted,
+            loss,
+        };
+        let confusion =
+            Confusion::recorded(classes, counts, mistakes.into_iter().map(mistake).collect());
+        Ok(confusion.context("a class index is out of range")?.into())
+    }
+}

@@ -1,0 +1,195 @@
+//! Checks the workers' results for the chunks of a validation or test set, and reduces them to an evaluation. Chunks
+//! are taken in order and in `f64`, so the metrics do not depend on the world size.
+
+use std::iter::zip;
+
+use protocol::{DataFile, Objective, OutOfFold, OutputStats, Targets, ValidationSum};
+
+use crate::confusion::{Confusion, Evaluated};
+use crate::evaluation::Evaluation;
+use crate::moments::{moments, standardization};
+use crate::predictions::Predictions;
+
+/// A chunk's samples, and a result that the [`Evaluator`] accepts for them.
+pub type ChunkResult<'a> = (&'a [u32], &'a ValidationSum);
+
+#[derive(Debug)]
+pub struct Evaluator<'a> {
+    pub objective: Objective,
+    pub files: &'a [DataFile],
+    /// The number of the model's outputs.
+    pub outputs: usize,
+    /// The samples of the training set.
+    pub train: &'a [u32],
+}
+
+/// The evaluations at the end of an epoch.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Breakdown {
+    pub validation: Evaluation,
+    /// For a linear probe, the evaluation of the validation images together with the out-of-fold predictions for the
+    /// training images.
+    pub cross_validated: Option<Evaluation>,
+}
+
+impl From<Evaluation> for Breakdown {
+    fn from(validation: Evaluation) -> Self {
+        Self {
+            validation,
+            cross_validated: None,
+        }
+    }
+}
+
+impl Breakdown {
+    /// Returns the samples of the worst mistakes in the evaluation with the most images, the worst first.
+    pub fn worst_samples(&self) -> Vec<u32> {
+        let fullest = self.cross_validated.as_ref().unwrap_or(&self.validation);
+        fullest
+            .mistakes
+            .iter()
+            .map(|mistake| mistake.sample)
+            .collect()
+    }
+
+    /// Applies [`Evaluation::bootstrap`] to both evaluations.
+    #[must_use]
+    pub fn bootstrap(self) -> Self {
+        Self {
+            validation: self.validation.bootstrap(),
+            cross_validated: self.cross_validated.map(Evaluation::bootstrap),
+        }
+    }
+}
+
+impl Evaluator<'_> {
+    /// Returns whether `sum` is a possible result for the samples of `chunk`.
+    pub fn accepts(&self, chunk: &[u32], sum: &ValidationSum) -> bool {
+        let evaluated = sum.evaluated(chunk).len();
+        if evaluated + sum.skipped.len() != chunk.len() {
+            return false;
+        }
+        if !self.objective.has_classes() {
+            return sum.outputs.len() == evaluated * self.outputs
+                && [0, self.outputs].contains(&sum.output_stats.len());
+        }
+        let classified = self.classified((chunk, sum));
+        let correct = classified.filter(|one| one.truth == one.predicted).count();
+        let is_class = |class: &u32| (*class as usize) < self.outputs;
+        [sum.predicted.len(), sum.losses.len()] == [evaluated; 2]
+            && sum.predicted.iter().all(is_class)
+            && (correct..=evaluated).contains(&(sum.top5_correct as usize))
+    }
+
+    /// Returns whether `out_of_fold` is empty, or a possible result for distinct training samples.
+    pub fn accepts_out_of_fold(&self, OutOfFold { samples, sum }: &OutOfFold) -> bool {
+        if samples.is_empty() {
+            return true;
+        }
+        let mut train = self.train.to_vec();
+        train.sort_unstable();
+        samples.is_sorted_by(|one, next| one < next)
+            && samples
+                .iter()
+                .all(|sample| train.binary_search(sample).is_ok())
+            && sum.skipped.is_empty()
+            && self.accepts(samples, sum)
+    }
+
+    /// Returns the validation loss and the evaluations of an epoch. The thresholds or prediction intervals are tuned on
+    /// all predictions that there are.
+    pub fn validate(
+        &self,
+        chunks: &[ChunkResult<'_>],
+        out_of_fold: Option<&OutOfFold>,
+    ) -> (f64, Breakdown) {
+        let stats = self.training_stats();
+        let calibrate = |predictions: &Predictions<'_>| predictions.calibrate(&stats);
+        let cross_validated = out_of_fold.map(|OutOfFold { samples, sum }| {
+            let pooled = [&[(&samples[..], sum)], chunks].concat();
+            self.evaluate(&pooled, &stats, calibrate).1
+        });
+        let cross_validated = cross_validated.filter(|pooled| pooled.headline().is_some());
+        let (loss, validation) =
+            self.evaluate(chunks, &stats, |predictions| match &cross_validated {
+                Some(pooled) => predictions.evaluate_tuned(&pooled.output_stats()),
+                None => calibrate(predictions),
+            });
+        let breakdown = Breakdown {
+            validation,
+            cross_validated,
+        };
+        (loss, breakdown)
+    }
+
+    /// Returns the loss and the evaluation of a test set, whose chunks bring the thresholds or prediction intervals of
+    /// their weights.
+    pub fn test(&self, chunks: &[ChunkResult<'_>]) -> (f64, Evaluation) {
+        let stored = chunks.first().map(|(_, sum)| &sum.output_stats);
+        let stored = stored.filter(|stats| !stats.is_empty());
+        let stats = stored.cloned().unwrap_or_else(|| self.training_stats());
+        self.evaluate(chunks, &stats, |predictions| predictions.evaluate(&stats))
+    }
+
+    /// Returns the mean loss and the evaluation. `evaluate_rows` applies if the chunks hold rows of outputs.
+    fn evaluate(
+        &self,
+        chunks: &[ChunkResult<'_>],
+        stats: &[OutputStats],
+        evaluate_rows: impl FnOnce(&Predictions<'_>) -> Evaluation,
+    ) -> (f64, Evaluation) {
+        if self.objective.has_classes() {
+            return self.evaluate_classes(chunks);
+        }
+        let samples = chunks.iter().flat_map(|(chunk, sum)| sum.evaluated(chunk));
+        let predictions = Predictions {
+            objective: self.objective,
+            samples: samples
+                .map(|sample| (sample, self.targets(sample)))
+                .collect(),
+            outputs: &Vec::from_iter(chunks.iter().map(|(_, sum)| &sum.outputs[..])).concat(),
+        };
+        (predictions.loss(stats), evaluate_rows(&predictions))
+    }
+
+    fn classified(&self, (chunk, sum): ChunkResult<'_>) -> impl Iterator<Item = Evaluated> {
+        let results = zip(sum.evaluated(chunk), &sum.predicted).zip(&sum.losses);
+        results.map(|((sample, &predicted), &loss)| Evaluated {
+            sample,
+            truth: self.files[sample as usize].label,
+            predicted,
+            loss,
+        })
+    }
+
+    fn evaluate_classes(&self, chunks: &[ChunkResult<'_>]) -> (f64, Evaluation) {
+        let mut confusion = Confusion::new(self.outputs as u32);
+        for sample in chunks.iter().flat_map(|chunk| self.classified(*chunk)) {
+            confusion.record(sample);
+        }
+        let samples = confusion.samples() as f64;
+        let mean = |value: fn(&ValidationSum) -> f64| {
+            chunks.iter().map(|(_, sum)| value(sum)).sum::<f64>() / samples
+        };
+        let top5 = mean(|sum| sum.top5_correct.into());
+        let evaluation = Evaluation::from(confusion).with_top5(Some(top5));
+        (mean(ValidationSum::loss_sum), evaluation)
+    }
+
+    /// Returns each target's mean in the training set, with the standard deviation of the workers' loss.
+    fn training_stats(&self) -> Vec<OutputStats> {
+        let targets = self.objective.target_count(self.outputs);
+        if targets == 0 {
+            return Vec::new();
+        }
+        let train = self.train.iter().map(|sample| self.targets(*sample));
+        let means = moments(train, targets).into_iter().map(|stats| stats.mean);
+        let both = means.zip(standardization(self.files, targets));
+        both.map(|(mean, all)| OutputStats { mean, ..all })
+            .collect()
+    }
+
+    fn targets(&self, sample: u32) -> &Targets {
+        &self.files[sample as usize].targets
+    }
+}

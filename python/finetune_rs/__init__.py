@@ -8,7 +8,7 @@
 Importing the package loads only the standard library.
 """
 
-from .errors import CommandError, DataError, ExportError, FinetuneError, SettingsError, StopTraining
+from .errors import CommandError, DataError, ExportError, FinetuneError, ResultWarning, SettingsError, StopTraining
 from .models import export_model
 from .predictor import MultiLabelPrediction, Prediction, RegressionPrediction
 from .run import Run
@@ -22,6 +22,7 @@ __all__ = [
     "MultiLabelPrediction",
     "Prediction",
     "RegressionPrediction",
+    "ResultWarning",
     "Run",
     "SettingsError",
     "StopTraining",

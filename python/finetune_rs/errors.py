@@ -29,3 +29,7 @@ class DataError(CommandError):
 
 class StopTraining(Exception):
     """An `on_epoch` callback raises this to stop the run with a checkpoint. Training then returns normally."""
+
+
+class ResultWarning(UserWarning):
+    """A figure of a run or an evaluation should not be taken at face value."""

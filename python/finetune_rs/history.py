@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from .errors import StopTraining
+from .errors import ResultWarning, StopTraining
 from .process import Command
 from .programs import flags
 
@@ -44,6 +44,13 @@ def follow(directory: Path, settings: Mapping[str, object], on_epoch: Callback |
             print(f"To continue in Python, call Run({str(directory)!r}).resume().", file=sys.stderr)
         raise
     _warn_about_skipped_images(directory / "bad-files.jsonl")
+    for text in read_warnings(directory):
+        warnings.warn(text, ResultWarning, stacklevel=3)
+
+
+def read_warnings(directory: Path) -> list[str]:
+    file = directory / "warnings.json"
+    return list(json.loads(file.read_bytes())["warnings"]) if file.is_file() else []
 
 
 def _warn_about_skipped_images(file: Path) -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
 
 from . import history, inputs, models
-from .errors import DataError, FinetuneError
+from .errors import DataError, FinetuneError, ResultWarning
 from .history import Callback, Metrics
 from .images import is_single
 from .keywords import EmbedOptions, EvaluateOptions, ExportOptions, PredictOptions, ResumeSettings
@@ -58,6 +58,11 @@ class Run:
         return history.read(self.path)
 
     @property
+    def warnings(self) -> list[str]:
+        """The reasons not to take the results at face value, as of the last time that the run ended."""
+        return history.read_warnings(self.path)
+
+    @property
     def classes(self) -> list[str]:
         """The names of the classes, labels or targets, in the order of the model's outputs."""
         return list(json.loads(models.metadata(self._weights())["classes"]))
@@ -75,7 +80,10 @@ class Run:
     def evaluate(self, data: Any = None, **options: Unpack[EvaluateOptions]) -> dict[str, Any]:
         """Returns the metrics on the validation set or on `data`. `options` are those of `coordinator evaluate`."""
         given = self._with_files({"data": data, **options, "json": True})
-        return dict(json.loads("\n".join(_output(self._command("evaluate", given)))))
+        results = dict(json.loads("\n".join(_output(self._command("evaluate", given)))))
+        for text in results["warnings"]:
+            warnings.warn(text, ResultWarning, stacklevel=2)
+        return results
 
     @with_keywords(ExportOptions)
     def export(self, output: StrPath, **options: Unpack[ExportOptions]) -> Path:

@@ -148,6 +148,15 @@ def test_a_data_set_of_relative_paths_trains_as_its_frame_does(photos, has_split
         ft.train(data, **TINY)
 
 
+def test_a_warning_about_the_results_is_raised_and_kept(photos):
+    with pytest.warns(ft.ResultWarning, match="validation accuracy") as caught:
+        run = ft.train(photos, verbose=False, **TINY)
+    assert {warning.filename for warning in caught} == {__file__}
+    assert [str(warning.message) for warning in caught] == ft.Run(run.path).warnings
+    with pytest.warns(ft.ResultWarning, match="validation accuracy"):
+        assert run.evaluate()["warnings"] == run.warnings
+
+
 def test_missing_files_raise_a_warning_and_decimal_classes_stay(photos):
     paths = sorted(photos.glob("*/*"))
     frame = pd.DataFrame({"path": paths, "label": [float(COLOURS.index(path.parent.name)) for path in paths]})

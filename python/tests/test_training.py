@@ -47,7 +47,9 @@ def test_the_callback_receives_the_probe_that_replaces_fine_tuning(tmp_path, mon
 
 def test_folders_need_only_the_standard_library(photos):
     code = f"import sys, finetune_rs as ft; ft.train(sys.argv[1], **{TINY}).predict(sys.argv[2])"
-    subprocess.run([sys.executable, "-S", "-Werror", "-c", code, photos, photos / "red/0.png"], check=True)
+    # So few images get a warning about the result, but no other.
+    flags = ["-S", "-Werror", "-Wignore:the validation accuracy", "-Wignore:no validation image"]
+    subprocess.run([sys.executable, *flags, "-c", code, photos, photos / "red/0.png"], check=True)
     assert not programs()
 
 

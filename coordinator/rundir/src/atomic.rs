@@ -92,7 +92,8 @@ pub(super) fn sweep(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-pub(super) fn is_partial(name: &str) -> bool {
+/// Returns whether `name` is that of a temporary file or directory.
+pub fn is_partial(name: &str) -> bool {
     name.starts_with(PARTIAL)
 }
 

@@ -20,6 +20,13 @@ pub enum StoreError {
         "the run in {path} is still active: another coordinator is using it; stop that coordinator first"
     )]
     Active { path: PathBuf },
+    #[error(
+        "the file system of {path} cannot {operation}, which a run needs; if it is a mounted bucket, name the bucket itself, as in --run-dir s3://BUCKET/PATH"
+    )]
+    Unsuitable {
+        path: PathBuf,
+        operation: &'static str,
+    },
     #[error("cannot read {path}: {source}")]
     Read { path: PathBuf, source: io::Error },
     #[error("{path} is damaged: {what}; restore it from a backup or start a new run")]

@@ -20,6 +20,7 @@ mod images;
 pub mod journal;
 mod lineage;
 mod lock;
+mod mount;
 mod output;
 pub mod record;
 mod recorder;
@@ -33,6 +34,7 @@ use std::iter::zip;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+pub use atomic::is_partial;
 pub use blob::Blob;
 pub use breakdowns::{EPOCHS, MistakeImage};
 pub use checkpoints::{Checkpoints, Newest};
@@ -156,6 +158,7 @@ impl RunStore {
         let lock = Lock::take(root)?;
         // Check again: another coordinator may have held the lock in the meantime.
         check_unused(root)?;
+        mount::check(root)?;
         let clear = || -> io::Result<()> {
             atomic::sweep(root)?;
             for name in LEFTOVERS {

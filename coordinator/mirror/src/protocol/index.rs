@@ -1,0 +1,105 @@
+//! The index of a run in a bucket, and its transitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// The name of the index.
+pub(crate) const INDEX: &str = "mirror.json";
+/// The folder of the staged objects, each of which is named `TERM-SERIAL`.
+pub(crate) const STAGED: &str = ".staged";
+
+/// Identifies the contents of a file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Content {
+    pub(crate) bytes: u64,
+    /// The XXH3 hash in hexadecimal, or the ETag of an object that another program has uploaded.
+    pub(crate) checksum: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    #[serde(flatten)]
+    pub(crate) content: Content,
+    /// The object that has the contents, as long as the object with the file's own name may not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) staged: Option<String>,
+}
+
+pub(crate) type Files = BTreeMap<String, Entry>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Index {
+    /// Counts the writes, so that no two have the same ETag.
+    pub(crate) revision: u64,
+    /// Counts the writers.
+    pub(crate) term: u64,
+    /// The random id of the last writer.
+    pub(crate) writer: String,
+    /// Whether that writer holds the lease.
+    pub(crate) held: bool,
+    /// The id of the local directory from which the last writer copies.
+    pub(crate) source: String,
+    pub(crate) files: Files,
+    /// The names that the writer is about to delete.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) removing: BTreeSet<String>,
+    /// The names that a former writer may still delete. Files with these names stay staged.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) contested: BTreeSet<String>,
+}
+
+impl Index {
+    /// Returns the index with which `writer` begins the next term.
+    pub(super) fn taken_by(&self, writer: &str, source: &str) -> Self {
+        Self {
+            revision: self.revision + 1,
+            term: self.term + 1,
+            writer: writer.to_owned(),
+            held: true,
+            source: source.to_owned(),
+            contested: &self.contested | &self.removing,
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn commit(&mut self, files: &Files) {
+        let former = std::mem::replace(&mut self.files, files.clone());
+        self.removing.extend(former.into_keys());
+        self.removing.retain(|name| !files.contains_key(name));
+    }
+
+    /// Records that the committed files are published.
+    pub(super) fn settle(&mut self) {
+        self.removing.clear();
+        for (name, entry) in &mut self.files {
+            if !self.contested.contains(name) {
+                entry.staged = None;
+            }
+        }
+    }
+
+    pub(super) fn staged_name(&self, serial: u64) -> String {
+        format!("{STAGED}/{}-{serial}", self.term)
+    }
+
+    /// Returns those of the `staged` objects that nobody needs. The objects of later terms are left to their writers.
+    pub(super) fn garbage(&self, mut staged: Vec<String>) -> Vec<String> {
+        let needed = BTreeSet::from_iter(
+            self.files
+                .values()
+                .filter_map(|entry| entry.staged.as_ref()),
+        );
+        let term = |name: &str| {
+            let (term, _) = name
+                .strip_prefix(STAGED)?
+                .strip_prefix('/')?
+                .split_once('-')?;
+            term.parse::<u64>().ok()
+        };
+        staged.retain(|name| {
+            !needed.contains(name) && term(name).is_some_and(|term| term <= self.term)
+        });
+        staged
+    }
+}

@@ -1,0 +1,143 @@
+//! Copies snapshots of a run to the store.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use bucket::Error;
+use futures_util::{StreamExt, stream};
+use rundir::CONFIG;
+use rundir::checkpoints::{LATEST, MANIFEST};
+
+use super::{Content, Entry, Files, Index, Lease, LeaseError, Store};
+
+const AT_ONCE: usize = 16;
+
+/// The files of a run at one moment.
+pub(crate) trait Snapshot {
+    fn files(&self) -> &BTreeMap<String, Content>;
+    async fn read(&self, name: &str) -> Result<Vec<u8>, Error>;
+}
+
+pub(crate) struct Writer<'a, S> {
+    lease: &'a Lease<'a, S>,
+    serial: u64,
+    /// The files that are staged and not committed yet, so that a repeated attempt skips them.
+    uploaded: Files,
+    /// Whether the last commit is published, and no other staged object is left.
+    is_tidy: bool,
+}
+
+/// Returns whether a file declares others complete, and is therefore published after them and removed before them.
+fn comes_last(name: &str) -> bool {
+    let last = name.rsplit('/').next();
+    last.is_some_and(|last| [MANIFEST, LATEST, CONFIG].contains(&last))
+}
+
+/// Performs all `requests`, even if one fails, so that none is still under way afterwards.
+async fn all(
+    requests: impl Iterator<Item: Future<Output = Result<(), Error>>>,
+) -> Result<(), Error> {
+    let results = stream::iter(requests).buffer_unordered(AT_ONCE);
+    results.collect::<Vec<_>>().await.into_iter().collect()
+}
+
+impl<'a, S: Store> Writer<'a, S> {
+    pub(crate) fn new(lease: &'a Lease<'a, S>) -> Self {
+        Self {
+            lease,
+            serial: 0,
+            uploaded: Files::new(),
+            is_tidy: false,
+        }
+    }
+
+    /// Makes `snapshot` the state of the run, all at once, and calls `committed` as soon as it is. After the `last`
+    /// snapshot, it releases the lease. After an error, the next call may bring a newer snapshot.
+    pub(crate) async fn mirror(
+        &mut self,
+        snapshot: &impl Snapshot,
+        last: bool,
+        committed: impl FnOnce(),
+    ) -> Result<(), LeaseError> {
+        let was_tidy = std::mem::take(&mut self.is_tidy);
+        let files = self.stage(snapshot).await?;
+        let index = self.lease.update(|index| index.commit(&files)).await?;
+        self.uploaded.clear();
+        committed();
+        if !was_tidy {
+            // This takes the source from any copy that a former writer may still request.
+            self.sweep(&index).await?;
+        }
+        self.publish(&index).await?;
+        let settle = |index: &mut Index| {
+            index.settle();
+            index.held = !last;
+        };
+        self.sweep(&self.lease.update(settle).await?).await?;
+        self.is_tidy = true;
+        Ok(())
+    }
+
+    /// Uploads the files that the store lacks, and returns the entries of all.
+    async fn stage(&mut self, snapshot: &impl Snapshot) -> Result<Files, Error> {
+        let index = self.lease.index().await;
+        let (mut files, mut missing) = (Files::new(), Vec::new());
+        for (name, content) in snapshot.files() {
+            let mut known = [&index.files, &self.uploaded]
+                .into_iter()
+                .filter_map(|files| files.get(name));
+            if let Some(entry) = known.find(|entry| entry.content == *content) {
+                files.insert(name.clone(), entry.clone());
+            } else {
+                self.serial += 1;
+                missing.push((name, content, index.staged_name(self.serial)));
+            }
+        }
+        let (store, uploaded) = (self.lease.store, &RefCell::new(&mut self.uploaded));
+        all(missing
+            .iter()
+            .map(|&(name, content, ref staged)| async move {
+                store.write(staged, snapshot.read(name).await?).await?;
+                let entry = Entry {
+                    content: content.clone(),
+                    staged: Some(staged.clone()),
+                };
+                uploaded.borrow_mut().insert(name.clone(), entry);
+                Ok(())
+            }))
+        .await?;
+        let entry = |(name, ..): &(&String, _, _)| {
+            Some(((*name).clone(), self.uploaded.get(*name)?.clone()))
+        };
+        files.extend(missing.iter().filter_map(entry));
+        Ok(files)
+    }
+
+    /// Makes the objects with the files' own names an ordinary run directory, for other programs.
+    async fn publish(&self, index: &Index) -> Result<(), Error> {
+        let store = self.lease.store;
+        for last in [false, true] {
+            let files = index
+                .files
+                .iter()
+                .filter(|(name, _)| comes_last(name) == last);
+            all(files.filter_map(|(name, entry)| Some(store.copy(entry.staged.as_ref()?, name))))
+                .await?;
+        }
+        for last in [true, false] {
+            let names = index
+                .removing
+                .iter()
+                .filter(|name| comes_last(name) == last);
+            all(names.map(|name| store.delete(name))).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the staged objects that `index` does not need, which the store must have just confirmed.
+    async fn sweep(&self, index: &Index) -> Result<(), Error> {
+        let store = self.lease.store;
+        let garbage = index.garbage(store.staged().await?);
+        all(garbage.iter().map(|name| store.delete(name))).await
+    }
+}

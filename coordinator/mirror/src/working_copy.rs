@@ -1,0 +1,111 @@
+//! The local directory in which a run that is kept in a bucket works.
+
+use std::fs::{self, File, TryLockError};
+use std::path::{Path, PathBuf};
+
+use bucket::cache::LocalCopy;
+use bucket::{Bucket, Error, Url};
+use rundir::CONFIG;
+use rundir::journal::EVENTS;
+
+use crate::MirrorError;
+use crate::protocol::Index;
+use crate::store::committed_files;
+
+/// The extension of the file that holds the copy's id.
+const ID: &str = "id";
+
+#[derive(Debug, Clone)]
+pub struct WorkingCopy {
+    copy: LocalCopy,
+    pub(crate) url: Url,
+}
+
+impl WorkingCopy {
+    pub fn new(cache_dir: &Path, url: &Url) -> Self {
+        Self {
+            copy: LocalCopy::new(cache_dir, url, "work"),
+            url: url.clone(),
+        }
+    }
+
+    pub fn directory(&self) -> PathBuf {
+        self.copy.directory()
+    }
+
+    /// Keeps other coordinators of this machine out until the returned file is closed.
+    pub(crate) fn lock(&self) -> Result<File, MirrorError> {
+        let file = self.copy.create()?;
+        match file.try_lock() {
+            Err(TryLockError::WouldBlock) => Err(MirrorError::Active(self.url.clone())),
+            // On a file system without locks, the lease still protects the bucket.
+            _ => Ok(file),
+        }
+    }
+
+    /// Returns the id by which an index names this copy as its source. A copy whose journal is shorter than that in
+    /// `index` has none: it is incomplete, or comes from an older image of the disk.
+    pub(crate) fn id(&self, index: &Index) -> Option<String> {
+        let journal = self.directory().join(EVENTS).metadata().ok()?;
+        let uploaded = index
+            .files
+            .get(EVENTS)
+            .map_or(0, |entry| entry.content.bytes);
+        let id = fs::read_to_string(self.copy.note(ID)).ok();
+        id.filter(|id| !id.is_empty() && journal.len() >= uploaded)
+    }
+
+    /// Replaces the directory with the run in `index`. A file that somebody has deleted or damaged in the bucket
+    /// is treated as it is in any run directory.
+    pub(crate) async fn restore(&self, bucket: &Bucket, index: &Index) -> Result<(), Error> {
+        let id = self.copy.note(ID);
+        fs::write(&id, "").map_err(Error::local(&id))?;
+        self.copy.clear()?;
+        // Without settings, the files are the leftovers of a failed start.
+        if index.files.contains_key(CONFIG) {
+            let files = self.copy.prune(committed_files(index).collect())?;
+            self.copy.download(bucket, files, drop).await?;
+            // The id must not outlast the files if the power fails.
+            for path in index.files.keys().map(|name| self.directory().join(name)) {
+                if let Ok(file) = File::open(&path) {
+                    file.sync_all().map_err(Error::local(&path))?;
+                }
+            }
+        }
+        fs::write(&id, &index.source).map_err(Error::local(&id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::{Content, Entry};
+
+    #[test]
+    fn a_copy_that_is_behind_the_bucket_is_not_continued() {
+        let (cache, url) = (
+            tempfile::tempdir().unwrap(),
+            Url::of("s3://b/a").unwrap().unwrap(),
+        );
+        let copy = WorkingCopy::new(cache.path(), &url);
+        let _lock = copy.lock().unwrap();
+        assert!(matches!(copy.lock(), Err(MirrorError::Active(_))));
+        fs::write(copy.copy.note(ID), "one").unwrap();
+        let mut index = Index::default();
+        let content = Content {
+            bytes: 2,
+            checksum: String::new(),
+        };
+        index.files.insert(
+            EVENTS.to_owned(),
+            Entry {
+                content,
+                staged: None,
+            },
+        );
+        for (journal, expected) in [("a", None), ("ab", Some("one")), ("abc", Some("one"))] {
+            fs::write(copy.directory().join(EVENTS), journal).unwrap();
+            assert_eq!(copy.id(&index).as_deref(), expected);
+        }
+    }
+}

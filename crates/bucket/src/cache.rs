@@ -1,0 +1,359 @@
+//! Local copies of objects. Each URL has a folder of its own below `CACHE_DIR/buckets`:
+//!
+//! ```text
+//! HASH/PURPOSE/NAME/…    the files, where NAME is the last part of the URL
+//! HASH/PURPOSE.jsonl     the version of each file
+//! HASH/url               the URL
+//! ```
+
+use std::collections::{HashMap, HashSet};
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::ops::Range;
+use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::transport::AT_ONCE;
+use crate::url::is_plain;
+use crate::{Bucket, Error, Kind, Object, Url, Version};
+
+const BUCKETS: &str = "buckets";
+const URL: &str = "url";
+/// The number of bytes in one request for a large object.
+const PIECE: u64 = 8 << 20;
+/// The number of pieces of one object that are requested at once.
+const PIECES_AT_ONCE: usize = 8;
+/// The time for which a download that has begun waits for the store to return.
+const PATIENCE: Duration = Duration::from_secs(180);
+
+/// A file that a [`LocalCopy`] should have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Wanted {
+    pub name: String,
+    /// The name of the object that has the file's contents.
+    pub object: String,
+    pub bytes: u64,
+    /// A text that changes whenever the contents do.
+    pub version: String,
+    /// Whether to download only the header of this safetensors file, and to leave its tensors zero.
+    pub header_only: bool,
+}
+
+impl From<Object> for Wanted {
+    fn from(object: Object) -> Self {
+        let modified = || format!("{:?}", object.modified);
+        Self {
+            version: object.version.etag.clone().unwrap_or_else(modified),
+            object: object.name.clone(),
+            name: object.name,
+            bytes: object.bytes,
+            header_only: false,
+        }
+    }
+}
+
+/// Returns the URL of which `directory` is a copy, or else `directory` itself. Messages show this.
+pub fn origin(directory: &Path) -> PathBuf {
+    let folder = directory.ancestors().nth(2);
+    let folder = folder.filter(|folder| {
+        folder
+            .parent()
+            .is_some_and(|above| above.ends_with(BUCKETS))
+    });
+    let url = folder.and_then(|folder| fs::read_to_string(folder.join(URL)).ok());
+    url.map_or_else(|| directory.to_owned(), PathBuf::from)
+}
+
+/// A directory that holds the objects below a URL, or some of them.
+#[derive(Debug, Clone)]
+pub struct LocalCopy {
+    url: Url,
+    /// The folder `HASH/PURPOSE`.
+    folder: PathBuf,
+}
+
+impl LocalCopy {
+    /// Names the copy, without creating it. Copies for different purposes do not affect each other.
+    pub fn new(cache_dir: &Path, url: &Url, purpose: &str) -> Self {
+        let hash = twox_hash::XxHash3_64::oneshot(url.to_string().as_bytes());
+        let folder = cache_dir
+            .join(BUCKETS)
+            .join(format!("{hash:016x}"))
+            .join(purpose);
+        let url = url.clone();
+        Self { url, folder }
+    }
+
+    pub fn directory(&self) -> PathBuf {
+        self.folder.join(self.url.name())
+    }
+
+    /// Returns the path of a file that describes the copy, and lies outside its directory.
+    pub fn note(&self, extension: &str) -> PathBuf {
+        self.folder.with_extension(extension)
+    }
+
+    /// Creates the copy's directory, and returns the file whose lock guards it.
+    pub fn create(&self) -> Result<File, Error> {
+        let create = || {
+            fs::create_dir_all(self.directory())?;
+            let url = self.folder.with_file_name(URL);
+            if !fs::read_to_string(&url).is_ok_and(|text| text == self.url.to_string()) {
+                fs::write(url, self.url.to_string())?;
+            }
+            File::options()
+                .create(true)
+                .append(true)
+                .open(self.note("lock"))
+        };
+        create().map_err(Error::local(&self.folder))
+    }
+
+    /// Removes all files.
+    pub fn clear(&self) -> Result<(), Error> {
+        let clear = || {
+            File::create(self.note("jsonl"))?;
+            fs::remove_dir_all(&self.folder)?;
+            fs::create_dir_all(self.directory())
+        };
+        clear().map_err(Error::local(&self.folder))
+    }
+
+    /// Removes the files that are not `wanted`, and returns those that are missing or outdated. The caller holds the
+    /// lock.
+    pub fn prune(&self, wanted: Vec<Wanted>) -> Result<Vec<Wanted>, Error> {
+        if let Some(file) = wanted.iter().find(|file| !is_plain(&file.name)) {
+            let message = format!("{:?} is not a file of {}", file.name, self.url);
+            return Err(Error::new(Kind::Refused, message));
+        }
+        let text = fs::read_to_string(self.note("jsonl")).unwrap_or_default();
+        let lines = text
+            .lines()
+            .filter_map(|line| serde_json::from_str(line).ok());
+        let versions: HashMap<String, String> = lines.collect();
+        let directory = self.directory();
+        let (current, missing): (Vec<_>, Vec<_>) = wanted.into_iter().partition(|file| {
+            let metadata = || directory.join(&file.name).metadata();
+            versions.get(&file.name) == Some(&file.version)
+                && metadata().is_ok_and(|metadata| metadata.len() == file.bytes)
+        });
+        // An outdated file stays until it is replaced, because another command may be reading it.
+        let kept = current.iter().chain(&missing);
+        let kept = kept.map(|file| directory.join(&file.name)).collect();
+        remove_others(&self.folder, &kept)
+            .and_then(|_| fs::create_dir_all(&directory))
+            .and_then(|()| {
+                fs::write(
+                    self.note("jsonl"),
+                    String::from_iter(current.iter().map(line)),
+                )
+            })
+            .map_err(Error::local(&directory))?;
+        Ok(missing)
+    }
+
+    /// Downloads `files`, each of which appears only once it is complete. Calls `progress` with the bytes of each.
+    /// Returns the files whose object was deleted or replaced in the meantime. The caller holds the lock.
+    pub async fn download(
+        &self,
+        bucket: &Bucket,
+        files: Vec<Wanted>,
+        mut progress: impl FnMut(u64),
+    ) -> Result<Vec<Wanted>, Error> {
+        let path = self.note("jsonl");
+        let versions = File::options().create(true).append(true).open(&path);
+        let mut versions = versions.map_err(Error::local(&path))?;
+        let requests = Requests {
+            bucket,
+            permits: Semaphore::new(AT_ONCE),
+        };
+        let downloads = files.into_iter().map(|file| async {
+            let result = self.download_one(&requests, &file).await;
+            (file, result)
+        });
+        let mut downloads = stream::iter(downloads).buffer_unordered(AT_ONCE);
+        let mut gone = Vec::new();
+        while let Some((file, result)) = downloads.next().await {
+            match result {
+                Ok(()) => {
+                    versions
+                        .write_all(line(&file).as_bytes())
+                        .map_err(Error::local(&path))?;
+                    progress(file.bytes);
+                }
+                Err(error) if matches!(error.kind, Kind::NotFound | Kind::Conflict) => {
+                    gone.push(file)
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(gone)
+    }
+
+    async fn download_one(&self, requests: &Requests<'_>, file: &Wanted) -> Result<(), Error> {
+        let path = self.directory().join(&file.name);
+        let failed = &Error::local(&path);
+        let first = if file.header_only { 64 << 10 } else { PIECE };
+        let range = (file.bytes > first).then_some(0..first);
+        let (start, object) = requests.read(&file.object, range, None).await?;
+        let header = start.first_chunk().filter(|_| file.header_only);
+        let end = header.map_or(u64::MAX, |length| {
+            u64::from_le_bytes(*length).saturating_add(8)
+        });
+        let end = end.min(object.bytes);
+
+        let mut partial = tempfile::Builder::new();
+        let partial = partial.permissions(Permissions::from_mode(0o666));
+        let partial = partial.tempfile_in(&self.folder).map_err(failed)?;
+        let target = partial.as_file();
+        target.write_all_at(&start, 0).map_err(failed)?;
+        let version = Some(&object.version);
+        let offsets = (start.len() as u64..end).step_by(PIECE as usize);
+        let pieces = stream::iter(offsets).map(Ok);
+        let piece = |offset: u64| async move {
+            let range = Some(offset..end.min(offset + PIECE));
+            let (bytes, _) = requests.read(&file.object, range, version).await?;
+            target.write_all_at(&bytes, offset).map_err(failed)
+        };
+        pieces
+            .try_for_each_concurrent(PIECES_AT_ONCE, piece)
+            .await?;
+        target
+            .set_len(object.bytes)
+            .and_then(|()| target.set_modified(object.modified))
+            .and_then(|()| path.parent().map_or(Ok(()), fs::create_dir_all))
+            .map_err(failed)?;
+        partial
+            .persist(&path)
+            .map(drop)
+            .map_err(|error| failed(error.error))
+    }
+}
+
+fn line(file: &Wanted) -> String {
+    format!("{}\n", serde_json::json!([file.name, file.version]))
+}
+
+/// Removes the files below `folder` that are not `kept`, and the folders that this leaves empty. Returns whether
+/// anything is left.
+fn remove_others(folder: &Path, kept: &HashSet<PathBuf>) -> io::Result<bool> {
+    let mut is_needed = false;
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let (path, is_folder) = (entry.path(), entry.file_type()?.is_dir());
+        let stays = match is_folder {
+            true => remove_others(&path, kept)?,
+            false => kept.contains(&path),
+        };
+        match (stays, is_folder) {
+            (true, _) => is_needed = true,
+            (false, true) => fs::remove_dir(path)?,
+            (false, false) => fs::remove_file(path)?,
+        }
+    }
+    Ok(is_needed)
+}
+
+/// The requests of one download, of which a limited number are in flight and in memory.
+struct Requests<'a> {
+    bucket: &'a Bucket,
+    permits: Semaphore,
+}
+
+impl Requests<'_> {
+    async fn read(
+        &self,
+        name: &str,
+        range: Option<Range<u64>>,
+        version: Option<&Version>,
+    ) -> Result<(Bytes, Object), Error> {
+        // The semaphore is never closed.
+        let _permit = self.permits.acquire().await;
+        let give_up = Instant::now() + PATIENCE;
+        loop {
+            match self.bucket.read(name, range.clone(), version).await {
+                Err(error) if error.kind == Kind::Unavailable && Instant::now() < give_up => {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Brings the copy up to date, and returns the names of the files that this has downloaded.
+    async fn refresh(copy: &LocalCopy, bucket: &Bucket) -> Vec<String> {
+        let objects = bucket.list("").await.unwrap().into_iter();
+        let missing = copy.prune(objects.map(Wanted::from).collect()).unwrap();
+        let names = missing.iter().map(|file| file.name.clone()).collect();
+        assert_eq!(copy.download(bucket, missing, drop).await.unwrap(), []);
+        names
+    }
+
+    #[tokio::test]
+    async fn only_what_has_changed_is_downloaded_again() {
+        let (cache, bucket) = (
+            tempfile::tempdir().unwrap(),
+            Bucket::in_memory("s3://b/set"),
+        );
+        let copy = LocalCopy::new(cache.path(), bucket.url(), "data");
+        copy.create().unwrap();
+        let mut large = vec![1; 2 * PIECE as usize];
+        large.extend([2, 3]);
+        for (name, bytes) in [
+            ("a", &[][..]),
+            ("a/b +%20é", b"one"),
+            ("c/d", b""),
+            ("e", &large),
+        ] {
+            bucket.write(name, bytes.to_vec()).await.unwrap();
+        }
+        assert_eq!(refresh(&copy, &bucket).await, ["a/b +%20é", "c/d", "e"]);
+        assert!(fs::read(copy.directory().join("e")).unwrap() == large);
+        assert_eq!(refresh(&copy, &bucket).await, [""; 0]);
+
+        bucket.write("a/b +%20é", b"two".to_vec()).await.unwrap();
+        bucket.delete("c/d").await.unwrap();
+        assert_eq!(refresh(&copy, &bucket).await, ["a/b +%20é"]);
+        assert_eq!(
+            fs::read(copy.directory().join("a/b +%20é")).unwrap(),
+            b"two"
+        );
+        assert!(!copy.directory().join("c").exists());
+        assert_eq!(origin(&copy.directory()), Path::new("s3://b/set"));
+    }
+
+    #[test]
+    fn no_name_leads_out_of_the_copy() {
+        let (cache, url) = (
+            tempfile::tempdir().unwrap(),
+            Url::of("s3://b/set").unwrap().unwrap(),
+        );
+        let copy = LocalCopy::new(cache.path(), &url, "data");
+        copy.create().unwrap();
+        for name in ["../a", "a/../../b", "/a", ""] {
+            let file = Wanted {
+                name: name.to_owned(),
+                object: "a".to_owned(),
+                bytes: 0,
+                version: String::new(),
+                header_only: false,
+            };
+            assert_eq!(
+                copy.prune(vec![file]).unwrap_err().kind,
+                Kind::Refused,
+                "{name}"
+            );
+        }
+    }
+}

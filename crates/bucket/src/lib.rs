@@ -1,0 +1,70 @@
+//! Object storage: S3, Google Cloud Storage and Azure Blob Storage, through the `object_store` crate.
+//!
+//! [`Bucket`] reads and writes the objects below a [`Url`]. [`cache`] keeps local copies of objects, and [`data`]
+//! uses it for data sets. This crate knows nothing about run directories.
+
+mod aws;
+pub mod cache;
+pub mod data;
+mod error;
+mod profile;
+mod store;
+mod transport;
+mod url;
+
+use std::process::Command;
+
+pub use error::{Error, Kind};
+pub use store::{Bucket, Object, Version};
+pub use url::{Url, is_url};
+
+/// The environment variables that hold secrets, or lead to them.
+const CREDENTIALS: [&str; 16] = [
+    "AWS_ACCESS_KEY_ID",
+    "AWS_SECRET_ACCESS_KEY",
+    "AWS_SESSION_TOKEN",
+    "AWS_TOKEN",
+    "AWS_PROFILE",
+    "AWS_SHARED_CREDENTIALS_FILE",
+    "AWS_CONFIG_FILE",
+    "AWS_WEB_IDENTITY_TOKEN_FILE",
+    "AWS_CONTAINER_",
+    "AWS_SSE_CUSTOMER_KEY",
+    "AZURE_",
+    "IDENTITY_",
+    "GOOGLE_APPLICATION_CREDENTIALS",
+    "GOOGLE_BEARER_TOKEN",
+    "GOOGLE_SERVICE_ACCOUNT",
+    "SERVICE_ACCOUNT",
+];
+
+/// Removes the credentials from the environment of a child process, if this process has opened a bucket.
+/// Otherwise they are not meant for this program, and a script that wraps the child may need them.
+pub fn withhold_credentials(command: &mut Command) {
+    if !store::was_opened() {
+        return;
+    }
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if CREDENTIALS.iter().any(|start| text.starts_with(start)) {
+            command.env_remove(&name);
+        }
+    }
+}
+
+/// Runs `task` to its end on a thread of its own, so that the caller may itself be inside a runtime.
+pub fn block_on<T: Send, E: From<Error> + Send>(
+    task: impl AsyncFnOnce() -> Result<T, E> + Send,
+) -> Result<T, E> {
+    let run = || {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_time().build();
+        let runtime = runtime.map_err(|error| Error::new(Kind::Local, error))?;
+        let result = runtime.block_on(task());
+        // A request that is no longer awaited must not delay the caller.
+        runtime.shutdown_background();
+        result
+    };
+    let joined = std::thread::scope(|scope| scope.spawn(run).join());
+    joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}

@@ -150,6 +150,7 @@ fn collect<A>(
 
 fn command(program: &Path, arguments: &[OsString], threads: usize) -> Command {
     let mut command = Command::new(program);
+    bucket::withhold_credentials(&mut command);
     command.args(arguments);
     command.args(["--threads", &threads.to_string()]);
     // By default, idle OpenMP threads spin and take CPU time from other programs.

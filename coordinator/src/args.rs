@@ -22,6 +22,7 @@ use crate::predict::PredictArgs;
 use crate::report::ReportArgs;
 use crate::runs::RunsArgs;
 use crate::shell::{CompletionsArgs, ManArgs};
+use crate::transfer::{DownloadArgs, UploadArgs};
 
 /// Fine-tunes an image classifier with data-parallel worker processes under one coordinator.
 ///
@@ -160,6 +161,10 @@ pub enum Command {
     Runs(RunsArgs),
     /// Compare the settings and results of several runs, and plot their curves
     Compare(CompareArgs),
+    /// Download a run from a bucket, and print its local directory
+    Download(DownloadArgs),
+    /// Upload the results that a run could not write to its bucket
+    Upload(UploadArgs),
     /// Probe a running coordinator for a container health check (exit code 0 or 1)
     Health(HealthArgs),
     /// Print a shell completion script
@@ -185,9 +190,8 @@ fn after_help() -> String {
   coordinator check --data DIR                   check the data and settings without training
   coordinator check --data DIR --images          find label errors, near-duplicates and outliers
   coordinator --workers 2 --no-spawn --listen 0.0.0.0:7000 --token-file FILE
-                                                 wait for workers started elsewhere with
-                                                 `worker --coordinator http://HOST:7000
-                                                 --token-file FILE`
+                                                 wait for workers started elsewhere with `worker
+                                                 --coordinator http://HOST:7000 --token-file FILE`
   coordinator --config runs/A/config.toml        repeat a run
   coordinator --resume latest                    resume the newest run
   coordinator evaluate latest                    show per-class metrics and frequent mistakes

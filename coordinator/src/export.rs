@@ -16,7 +16,7 @@ use rundir::{StoreError, check_output, write_output};
 
 use crate::error;
 use crate::latest::note_skipped_run;
-use crate::output::{print, printable_path};
+use crate::output::{output_folder, print, printable_path};
 
 #[derive(Debug, Clone, clap::Args)]
 // A fixed width keeps a narrow terminal from wrapping the lines of the Python example.
@@ -114,7 +114,7 @@ impl ExportArgs {
         }
         let run = find::existing(&self.run, Needs::Weights)?;
         note_skipped_run(&self.run, &run);
-        let output = self.output(&run);
+        let output = self.output(output_folder(&self.run, &run));
         check_output(&output, self.force)?;
         let path = find::best_weights(&run)?;
         let unusable =

@@ -7,7 +7,8 @@ use input::text::printable;
 
 /// Prints a note on stderr if `name` resolved to `run` only because a newer run has no weights.
 pub(crate) fn note_skipped_run(name: &Path, run: &Path) {
-    if let Ok(newest) = find::run(name, Needs::Nothing)
+    if !bucket::is_url(name)
+        && let Ok(newest) = find::run(name, Needs::Nothing)
         && newest != run
     {
         let (run, newest) = (run.display(), newest.display());

@@ -23,6 +23,7 @@ pub mod runs;
 pub mod shell;
 pub mod start_worker;
 pub mod survey;
+pub mod transfer;
 
 #[cfg(test)]
 #[path = "../tests/fixture/run_directory.rs"]

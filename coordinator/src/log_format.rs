@@ -14,6 +14,7 @@ pub fn is_json(arguments: &[OsString], variable: impl Fn(&str) -> Option<OsStrin
         return json;
     }
     let file = match last_value(arguments, "--resume") {
+        Some(name) if bucket::is_url(&name) => None,
         Some(name) => {
             let run = find::run(Path::new(&name), Needs::Progress);
             run.ok().map(|run| run.join(CONFIG))

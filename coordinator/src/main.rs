@@ -48,6 +48,8 @@ fn execute(command: Command, json: bool) -> Result<ProcessExit, Failure> {
         Command::Report(arguments) => arguments.run().map(done)?,
         Command::Runs(arguments) => arguments.run().map(done)?,
         Command::Compare(arguments) => arguments.run().map(done)?,
+        Command::Download(arguments) => arguments.run().map(done)?,
+        Command::Upload(arguments) => block_on(arguments.run(), json)?,
         Command::Completions(arguments) => arguments.run(Cli::command()).map(done)?,
         Command::Man(arguments) => arguments.run(Cli::shown()).map(done)?,
         Command::Health(arguments) => return Ok(arguments.run()),

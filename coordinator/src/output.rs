@@ -26,6 +26,16 @@ pub(crate) fn print(text: &str) -> Result<(), Failure> {
     }
 }
 
+/// Returns the folder of a command's default output: the directory of the run that the user calls `name`, or the
+/// current one for a run in a bucket, which only its coordinator writes.
+pub(crate) fn output_folder<'a>(name: &Path, run: &'a Path) -> &'a Path {
+    if bucket::is_url(name) {
+        Path::new("")
+    } else {
+        run
+    }
+}
+
 pub(crate) fn printable_path(path: impl AsRef<Path>) -> String {
     printable(&path.as_ref().to_string_lossy())
 }

@@ -12,7 +12,7 @@ use report::facts::Report;
 use report::html;
 use rundir::{REPORT, StoredRun, check_output, write_output};
 
-use crate::output::{print, printable_path};
+use crate::output::{output_folder, print, printable_path};
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -43,10 +43,11 @@ Examples:
 impl ReportArgs {
     pub fn run(self) -> Result<(), Failure> {
         let run = find::existing(&self.run, Needs::Epochs)?;
-        let output = self.output.unwrap_or_else(|| run.join(REPORT));
-        let force = self.force || output == run.join(REPORT);
+        let default = output_folder(&self.run, &run).join(REPORT);
+        let output = self.output.unwrap_or_else(|| default.clone());
+        let force = self.force || output == default;
         check_output(&output, force)?;
-        let report = Report::of(StoredRun::read(&run)?)?;
+        let report = Report::of(StoredRun::read(&run)?)?.located_at(bucket::cache::origin(&run));
         write_output(&output, html::render(&report).as_bytes(), force)?;
         print(&format!("report: {}\n", printable_path(output)))
     }

@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 
 use coordinator::app::exit::Failure;
-use coordinator_config::DEFAULT_RUNS;
+use coordinator::app::remote;
+use coordinator_config::{DEFAULT_RUNS, RunConfig};
 use input::text::printable;
 use jiff::Timestamp;
+use mirror::read::{self, LocalRun};
 use report::assessment::{Assessment, SetKind};
 use report::scores::{epoch_metrics, format_interval, format_value};
 use rundir::{RunState, StoreError, StoredRun, run_directories};
@@ -34,19 +36,38 @@ impl RunsArgs {
     /// Prints one line per run, newest first. The line of an unreadable run gives the reason.
     pub fn run(self) -> Result<(), Failure> {
         let found = |path: PathBuf| (path.clone(), StoredRun::read(&path));
-        let mut runs = Vec::from_iter(run_directories(&self.folder)?.into_iter().map(found));
+        let url = remote::url(&self.folder)?;
+        let mut runs = match &url {
+            Some(url) => Vec::from_iter(
+                read::runs(url, &RunConfig::cache_dir())?
+                    .into_iter()
+                    .map(downloaded),
+            ),
+            None => Vec::from_iter(run_directories(&self.folder)?.into_iter().map(found)),
+        };
         let began = |(_, run): &Found| Some(run.as_ref().ok()?.record.began()?.to_owned());
         runs.sort_by_key(|found| std::cmp::Reverse(began(found)));
         if self.json {
             let lines = runs.iter().map(|found| format!("{}\n", object(found)));
             print(&lines.collect::<String>())
         } else if runs.is_empty() {
-            let folder = std::path::absolute(&self.folder).unwrap_or(self.folder);
+            let absolute = std::path::absolute(&self.folder).ok();
+            let folder = absolute.filter(|_| url.is_none()).unwrap_or(self.folder);
             print(&format!("no runs in {}\n", printable_path(folder)))
         } else {
             print(&listed(&runs, Timestamp::now()))
         }
     }
+}
+
+fn downloaded(copy: LocalRun) -> Found {
+    let run = StoredRun::read(&copy.directory).map(|mut run| {
+        if copy.is_active && run.record.outcome().is_none() {
+            run.state = RunState::Running;
+        }
+        run
+    });
+    (bucket::cache::origin(&copy.directory), run)
 }
 
 fn listed(runs: &[Found], now: Timestamp) -> String {

@@ -278,6 +278,9 @@ class TrainSettings(Settings, total=False):
     """TOML file with settings."""
     resume_if_exists: bool | None
     """Resume the run in --run-dir if it exists, otherwise start it there."""
+    upload_timeout: int | None
+    """For a run in a bucket: how long to retry the upload of the results while the store is unavailable. Command-line
+    default: `600`."""
 
 
 class ResumeSettings(Settings, total=False):

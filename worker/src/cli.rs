@@ -39,7 +39,7 @@ pub struct Cli {
     pub token_file: Option<PathBuf>,
 
     /// Data directory, archive, shards or CSV image list on this machine. `demo` generates the demo data set,
-    /// and `coordinator` downloads the images from the coordinator [default: the coordinator's --data]
+    /// `coordinator` downloads the images from the coordinator, and a URL such as `s3://BUCKET/photos` from a bucket [default: the coordinator's --data]
     #[arg(long, value_name = "DIR|FILE|demo|coordinator", env = "FINETUNE_DATA")]
     pub data: Option<String>,
 
@@ -56,7 +56,7 @@ pub struct Cli {
     )]
     pub cache_dir: PathBuf,
 
-    /// With --data coordinator: refuse a data set that needs more than this in --cache-dir, in MiB, before
+    /// With --data coordinator or a URL: refuse a data set that needs more than this in --cache-dir, in MiB, before
     /// downloading any of it [default: no limit]
     #[arg(long, value_name = "MIB")]
     pub download_limit: Option<u64>,

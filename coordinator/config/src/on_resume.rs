@@ -172,7 +172,7 @@ impl RunConfig {
 
     /// Returns the command that resumes the run with unchanged settings.
     pub fn resume_command(&self) -> String {
-        let directory = quoted(&self.run_dir.to_string_lossy());
+        let directory = quoted(&bucket::cache::origin(&self.run_dir).to_string_lossy());
         format!("coordinator --resume {directory}")
     }
 

@@ -62,6 +62,9 @@ pub struct RunConfig {
     pub no_spawn: bool,
 
     /// Run directory to create, for weights, checkpoints, metrics and reports
+    ///
+    /// With a URL such as `s3://BUCKET/runs/a`, the run works in a local directory and is copied to the bucket in
+    /// the background, so that another machine can resume it
     #[arg(long, value_name = "DIR", default_value = "runs/TIME", help_heading = RUN)]
     pub run_dir: PathBuf,
 
@@ -80,7 +83,7 @@ pub struct RunConfig {
     /// how they are read. A .zip or .tar file of such a folder is read without unpacking. WebDataset .tar shards
     /// and Hugging Face .parquet files are given as one file, as their folder, or in brace notation, such as
     /// `train-{000..123}.tar` in quotes. `demo` is a built-in data set, on which a smaller ResNet18 trains unless you
-    /// pass --model or --pretrained
+    /// pass --model or --pretrained. Data at a URL such as `s3://BUCKET/photos` is downloaded before training
     #[arg(long, value_name = "DIR|FILE|demo", default_value = "demo", hide_default_value = true,
         help_heading = DATA)]
     pub data: DataSource,

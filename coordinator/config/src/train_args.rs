@@ -1,10 +1,12 @@
 //! The arguments of `coordinator train`: where the settings come from, and whether a run is resumed.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
 
 use super::given::Given;
+use super::values::seconds;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Run")]
@@ -29,6 +31,10 @@ pub struct TrainArgs {
         conflicts_with = "resume"
     )]
     pub resume_if_exists: bool,
+
+    /// For a run in a bucket: how long to retry the upload of the results while the store is unavailable
+    #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = seconds(0..=u32::MAX.into()))]
+    pub upload_timeout: Duration,
 
     /// Instead of training, cross-validate a linear probe on the pretrained features in K folds, for a data
     /// set that is too small for a split. Prints the accuracy, and writes no run directory

@@ -1,7 +1,7 @@
 //! The content of a report, read from the run directory and free of markup.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use coordinator_config::Given;
 use models::Model;
@@ -36,6 +36,12 @@ pub fn settings(run: &StoredRun) -> Result<BTreeMap<String, String>, StoreError>
 }
 
 impl Report {
+    /// Makes the report's commands name the run by `location`, such as its URL, instead of the directory that was read.
+    pub fn located_at(mut self, location: PathBuf) -> Self {
+        self.run.path = location;
+        self
+    }
+
     pub fn of(run: StoredRun) -> Result<Self, StoreError> {
         let skipped = run.file(BAD_FILES)?.unwrap_or_default();
         Ok(Self {

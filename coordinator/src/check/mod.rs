@@ -14,11 +14,13 @@ use coordinator::app::exit_code::ExitCode;
 use coordinator::app::find::{self, Needs};
 use coordinator::app::lineage;
 use coordinator::app::open::Request;
+use coordinator::app::remote;
 use coordinator::app::reserved::Reserved;
 use coordinator::app::spec;
 use coordinator::app::weight_check;
 use coordinator_config::{DEFAULT_RUNS, RunConfig, Setting};
 use coordinator_core::words::count;
+use mirror::WorkingCopy;
 use report::survey::Survey;
 use serde::Serialize;
 
@@ -42,9 +44,16 @@ struct Report {
 pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     let resume = arguments.resume.as_ref();
     let resume = resume.map(|name| find::run(name, Needs::Progress));
-    let (config, settings) = (arguments.config.clone(), arguments.settings.clone());
+    let config = arguments.config.as_deref().map(remote::config_file);
+    let (config, settings) = (config.transpose()?, arguments.settings.clone());
     let mut request = Request::load(config, resume.transpose()?, settings)?;
     let resumed = request.resumed()?;
+    let url = remote::url(&request.config.run_dir)?;
+    if let Some(url) = &url {
+        mirror::read::check_new(url)?;
+        // The free space that matters is that of the working copy.
+        request.config.run_dir = WorkingCopy::new(&RunConfig::cache_dir(), url).directory();
+    }
     let mut notes = std::mem::take(&mut request.notes);
     notes.append(&mut request.changes);
     if let Some(run) = &resumed {
@@ -55,7 +64,7 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     drop(Reserved::take(&request, &mut |line| notes.push(line.to_owned())).await?);
     let config = &request.config;
     // A default run directory that already exists is no conflict, because the run would pick a free name.
-    if resumed.is_none() && (config.run_dir_asked || !config.run_dir.exists()) {
+    if resumed.is_none() && url.is_none() && (config.run_dir_asked || !config.run_dir.exists()) {
         rundir::check_new(&config.run_dir)?;
     }
     let mut recipe = spec::recipe(config);

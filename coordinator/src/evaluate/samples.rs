@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::ValueEnum;
 use coordinator::app::exit::Failure;
 use coordinator::app::find::FindError;
+use coordinator::app::remote::download_data;
 use coordinator_config::{RunConfig, resolve_path};
 use coordinator_core::split::Set;
 use coordinator_core::words::{count, few};
@@ -75,7 +76,9 @@ impl Samples {
             // The weights have been fitted to the validation images too.
             split.train.append(&mut split.validation);
         }
-        let own = source(&stored)?;
+        let data = data.map(|data| download_data(data, false)).transpose()?;
+        let data = data.as_deref();
+        let own = source(&stored, data.is_none())?;
         let other = data.filter(|data| !same(data, &own.data));
         let manifest = match other {
             Some(data) => read_other(data, &own.layout, &split.classes),
@@ -241,7 +244,8 @@ fn recognize(manifest: &mut Manifest, run: &RunFiles, chosen: Option<SplitChoice
     copies
 }
 
-fn source(run: &StoredRun) -> Result<Source, Failure> {
+/// Returns the location of the run's own data. Data in a bucket is downloaded if it `is_needed`.
+fn source(run: &StoredRun, is_needed: bool) -> Result<Source, Failure> {
     let settings = report::facts::settings(run)?;
     let there = |path: &str| PathBuf::from(resolve_path(&run.settings, &run.path, path));
     let setting = |key: &str| settings.get(key).map(|path| there(path));
@@ -252,7 +256,15 @@ fn source(run: &StoredRun) -> Result<Source, Failure> {
     };
     let layout = settings::values::<Layout>(|key| settings.get(key).cloned());
     let mut source = RunConfig::source_at(&data, settings::read(layout).map_err(error::data)?);
-    source.validation = setting("validation");
+    let validation = setting("validation");
+    source.validation = validation.as_deref().map(RunConfig::local_data);
+    for data in [Some(data), validation]
+        .iter()
+        .flatten()
+        .filter(|_| is_needed)
+    {
+        download_data(data, false)?;
+    }
     Ok(source)
 }
 

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use coordinator::app::exit::Failure;
+use coordinator::app::remote::download_data;
 use coordinator_config::RunConfig;
 use dataset::image_file::ImageFile;
 use dataset::manifest::{
@@ -82,6 +83,7 @@ impl ImageArgs {
         let (mut images, mut found, mut empty) = (Vec::new(), SkippedFiles::default(), Vec::new());
         let plain = |path: &OsStr| ImageFile::Plain(to_text(path));
         for path in &self.paths {
+            let path = &download_data(path, false)?;
             let before = images.len();
             if path.as_os_str() == STANDARD_INPUT {
                 for line in std::io::stdin().lock().split(b'\n') {

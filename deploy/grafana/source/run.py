@@ -130,7 +130,9 @@ SPEED = row(
         "A step that grows old without a validation means that the run hangs. A crash of everything repeats the work "
         "since the last checkpoint.",
         Q("time() - (finetune_last_step_timestamp_seconds > 0)", "step"),
-        Q("time() - (finetune_checkpoint_last_success_timestamp_seconds > 0)", "checkpoint"), min=0,
+        Q("time() - (finetune_checkpoint_last_success_timestamp_seconds > 0)", "checkpoint"),
+        Q("time() - (finetune_bucket_checkpoint_timestamp_seconds > 0)", "checkpoint in the bucket"),
+        Q("finetune_bucket_lag_seconds", "waiting for upload"), min=0,
     ),
     graph(
         "Steps that a crash would repeat", "none",

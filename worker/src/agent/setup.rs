@@ -1,6 +1,7 @@
 //! Builds a worker's setup: the source of its images, the address at which peers reach it, and the preflight
 //! warnings.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -43,6 +44,18 @@ pub(super) fn cache(cli: &Cli) -> Result<Arc<MachineCache>, AgentError> {
     let cache = shared.map_or_else(|| MachineCache::create(cli.cache_bytes()), Ok);
     let failed = |error| AgentError::Training(format!("cannot create the image cache: {error}"));
     cache.map(Arc::new).map_err(failed)
+}
+
+/// Downloads the data that `cli` names by a URL, and replaces the URL with the path of the copy.
+pub fn download_data(cli: &mut Cli) -> Result<(), bucket::Error> {
+    let say = |line: &str| tracing::info!("{}", input::text::printable(line));
+    let download =
+        |data: &Path| bucket::data::download(data, &cli.cache_dir, cli.download_limit, &say);
+    if let Some(data) = &mut cli.data {
+        *data = download(data.as_ref())?.to_string_lossy().into_owned();
+    }
+    cli.validation = cli.validation.as_deref().map(download).transpose()?;
+    Ok(())
 }
 
 /// Builds the setup from the worker's flags and the settings that the coordinator sent.

@@ -1,6 +1,7 @@
 //! Assembles a run: starts the gRPC server, the HTTP server, the launcher and the driver. This module makes
 //! no training decisions.
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use common::trace::{Spans, TraceId};
 use coordinator_config::{RunConfig, layer_lr};
 use coordinator_core::words::count;
 use dataset::machine_cache::MachineCache;
+use mirror::Watch;
 use rundir::record::RunRecord;
 use rundir::{Recorder, space::Footprint};
 use tokio::net::{TcpListener, UnixListener};
@@ -65,6 +67,7 @@ pub(super) async fn build(
     opened: OpenedRun,
     trace: TraceId,
     mut progress: Progress,
+    uploads: Option<Watch>,
 ) -> Result<Running, Failure> {
     let config = &request.config;
     let access = reserved.access;
@@ -92,21 +95,21 @@ pub(super) async fn build(
         logs: opened.store.root().join(rundir::LOGS),
         placement: reserved.placement,
         log_format: config.log_format,
-        environment: reserved.cache.iter().map(MachineCache::variable).collect(),
+        environment: worker_variables(config, reserved.cache.as_ref()),
     });
     let (launcher, processes) = spec.map(Launcher::new).unzip();
     if launcher.is_none() {
-        let workers = count(config.workers, "worker");
-        let hint = connection_hint(access.scheme(), address, access.worker_flags());
-        progress.say(&format!("waiting for {workers}{hint}"));
+        progress.say(&waiting_line(config, &access, address));
     }
     // Without a launcher, the sender is dropped: this coordinator starts no process.
     let processes = processes.unwrap_or_else(|| mpsc::unbounded_channel().1);
     let (interrupts, from_signals) = mpsc::unbounded_channel();
+    stop_if_replaced(uploads.clone(), interrupts.clone());
     watch_signals(interrupts, launcher.as_ref().map(Launcher::children))?;
 
     let setup = setup(config, &opened, local_url(access.scheme(), address))?;
     let (mut observers, status) = Observers::new(setup, metrics, progress);
+    observers.uploads = uploads;
     let endpoint = config.otlp_endpoint.as_deref();
     let traces = endpoint.and_then(|endpoint| observers.begin_traces(endpoint, trace));
     if let Some(history) = &opened.history {
@@ -137,6 +140,31 @@ pub(super) async fn build(
             metrics_linger: config.metrics_linger,
         },
     })
+}
+
+/// Leads local workers to their shared cache, and to this machine's copy of data in a bucket.
+fn worker_variables(config: &RunConfig, cache: Option<&MachineCache>) -> Vec<(OsString, OsString)> {
+    let mut variables = Vec::from_iter(cache.map(MachineCache::variable));
+    if let Some(source) = config.source().filter(|_| config.has_data_in_bucket()) {
+        variables.push(("FINETUNE_DATA".into(), source.data.into()));
+        variables.extend(
+            source
+                .validation
+                .map(|path| ("FINETUNE_VALIDATION".into(), path.into())),
+        );
+    }
+    variables
+}
+
+/// Interrupts the run when another coordinator takes it over in its bucket.
+fn stop_if_replaced(uploads: Option<Watch>, interrupts: mpsc::UnboundedSender<()>) {
+    if let Some(uploads) = uploads {
+        tokio::spawn(async move {
+            uploads.lost().await;
+            // Sending fails only if the run has already ended.
+            let _ = interrupts.send(());
+        });
+    }
 }
 
 /// Returns the data set fingerprint with which a resumed run started, or an empty string if there is none.
@@ -174,7 +202,7 @@ fn setup(config: &RunConfig, opened: &OpenedRun, url: String) -> Result<Setup, F
             run: run_name(config),
             workers_expected: config.wanted_workers(),
             patience: config.patience,
-            run_directory: config.run_dir.display().to_string(),
+            run_directory: bucket::cache::origin(&config.run_dir).display().to_string(),
             coordinator_url: url,
         },
         epochs: config.epochs,
@@ -244,6 +272,12 @@ fn worker_socket(config: &RunConfig) -> Result<Option<(WorkerSocket, UnixListene
         }
         bound => Ok(Some(bound?)),
     }
+}
+
+fn waiting_line(config: &RunConfig, access: &Access, address: SocketAddr) -> String {
+    let workers = count(config.workers, "worker");
+    let hint = connection_hint(access.scheme(), address, access.worker_flags());
+    format!("waiting for {workers}{hint}")
 }
 
 /// Returns the hint on how to connect workers to a `--no-spawn` coordinator. For a wildcard address it has a

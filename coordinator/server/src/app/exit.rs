@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use coordinator_config::ConfigError;
 use coordinator_core::event::{Outcome, ProcessStatus, RunError, StopReason};
 use input::text::printable;
+use mirror::MirrorError;
 use rundir::{OutputError, StoreError};
 
 use crate::app::exit_code::ExitCode;
@@ -110,6 +111,12 @@ impl From<LibtorchError> for Failure {
             LibtorchError::Unusable(_) => Self::new(ExitCode::Environment, error),
             LibtorchError::Download(_) => Self::fetch(error),
         }
+    }
+}
+
+impl From<MirrorError> for Failure {
+    fn from(error: MirrorError) -> Self {
+        Self::new(ExitCode::of_bucket(&error, ExitCode::RunDirectory), error)
     }
 }
 

@@ -1,6 +1,8 @@
 //! The coordinator's exit codes, for scripts and orchestrators. `--help` prints the variants' doc comments.
 
+use bucket::Kind;
 use clap::ValueEnum;
+use mirror::MirrorError;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 #[repr(u8)]
@@ -25,7 +27,7 @@ pub enum ExitCode {
     Internal = 9,
     /// the loss became infinite or NaN
     NonFiniteLoss = 10,
-    /// a download failed; the same command resumes it
+    /// a download or an upload failed; the same command resumes it
     Fetch = 11,
     /// an output file already exists or cannot be written
     Output = 12,
@@ -34,6 +36,15 @@ pub enum ExitCode {
 }
 
 impl ExitCode {
+    /// Returns the exit code of `error`, given the code for objects that cannot be used.
+    pub(super) fn of_bucket(error: &MirrorError, unusable: Self) -> Self {
+        match error {
+            MirrorError::Bucket(error) if error.kind == Kind::Invalid => Self::Usage,
+            error if error.is_temporary() => Self::Fetch,
+            _ => unusable,
+        }
+    }
+
     pub fn code(self) -> u8 {
         self as u8
     }

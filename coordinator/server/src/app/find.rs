@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use coordinator_config::DEFAULT_RUNS;
+use coordinator_config::{DEFAULT_RUNS, RunConfig};
+use mirror::MirrorError;
+use mirror::read::{self, Part};
 use rundir::{BEST_WEIGHTS, CONFIG, StoreError, StoredRun, run_directories};
 
 use crate::app::exit_code::ExitCode;
@@ -27,6 +29,8 @@ pub enum Needs {
 pub enum FindError {
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error(transparent)]
+    Bucket(#[from] MirrorError),
     #[error("there is no run in {folder}; name the directory of a run")]
     NoRuns { folder: PathBuf },
     #[error("the run in {run} has no weights yet: it writes {BEST_WEIGHTS} after its first epoch")]
@@ -39,6 +43,7 @@ impl FindError {
     pub fn code(&self) -> ExitCode {
         match self {
             Self::NoWeights { .. } => ExitCode::Weights,
+            Self::Bucket(error) => ExitCode::of_bucket(error, ExitCode::RunDirectory),
             _ => ExitCode::RunDirectory,
         }
     }
@@ -55,9 +60,23 @@ impl Needs {
     }
 }
 
-/// Resolves `name` to a run directory, without checking that the directory exists.
+/// Resolves `name` to a run directory, without checking that the directory exists. Of a run in a bucket, it
+/// downloads what the command needs.
 pub fn run(name: &Path, needs: Needs) -> Result<PathBuf, FindError> {
-    run_below(name, needs, Path::new(DEFAULT_RUNS))
+    let Some(url) = bucket::Url::of(name).map_err(MirrorError::from)? else {
+        return run_below(name, needs, Path::new(DEFAULT_RUNS));
+    };
+    let cache_dir = RunConfig::cache_dir();
+    let part = match needs {
+        Needs::Weights => Part::Weights,
+        _ => Part::Records,
+    };
+    match read::run(&url, &cache_dir, part) {
+        Err(error @ MirrorError::NoRun(_)) if needs == Needs::Weights => {
+            Ok(read::file(&url, &cache_dir)?.ok_or(error)?)
+        }
+        found => Ok(found?.directory),
+    }
 }
 
 /// Resolves `name` to a run directory, and fails if the directory does not exist.
@@ -71,7 +90,7 @@ pub fn existing(name: &Path, needs: Needs) -> Result<PathBuf, FindError> {
 }
 
 pub fn best_weights(run: &Path) -> Result<PathBuf, FindError> {
-    let (weights, path) = (run.join(BEST_WEIGHTS), run.to_owned());
+    let (weights, path) = (run.join(BEST_WEIGHTS), bucket::cache::origin(run));
     match (run.join(CONFIG).is_file(), weights.is_file()) {
         (_, true) => Ok(weights),
         (true, false) => Err(FindError::NoWeights { run: path }),
@@ -81,7 +100,9 @@ pub fn best_weights(run: &Path) -> Result<PathBuf, FindError> {
 
 /// Resolves a `--pretrained` value to a weights file. The name of a run resolves to that run's best weights.
 pub fn initial_weights(name: &Path) -> Result<PathBuf, FindError> {
-    if name.is_dir() || (name.as_os_str() == LATEST && !name.exists()) {
+    if bucket::is_url(name) {
+        initial_weights(&run(name, Needs::Weights)?)
+    } else if name.is_dir() || (name.as_os_str() == LATEST && !name.exists()) {
         best_weights(&run(name, Needs::Weights)?)
     } else {
         Ok(name.to_owned())

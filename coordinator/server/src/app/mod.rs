@@ -12,6 +12,7 @@ mod foreign_rank;
 pub mod lineage;
 mod model_source;
 pub mod open;
+pub mod remote;
 pub mod reserved;
 pub mod run;
 mod signals;

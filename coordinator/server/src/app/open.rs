@@ -17,7 +17,7 @@ use crate::app::continuation::{Continuation, exports_note};
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
 use crate::app::find::{self, Needs};
-use crate::app::{lineage, model_source, spec};
+use crate::app::{lineage, model_source, remote, spec};
 
 pub(super) enum Startup {
     Run(Box<Request>),
@@ -104,6 +104,12 @@ impl Request {
         let own_file = file.clone().filter(|_| resume.is_none());
         let mut settings = model_source::resolve(Sources::of_process(own_file, settings))?;
         let listen_asked = settings.has("listen");
+        let saved = resume.as_ref().map(|directory| directory.join(CONFIG));
+        let sources = Sources::of_process(saved.or(file.clone()), settings.clone());
+        // The defaults depend on the data. Invalid settings are reported below.
+        if let Ok(asked) = sources.merged() {
+            remote::download_data_sets(&asked)?;
+        }
         let mut changes = Vec::new();
         let (loaded, resume) = match resume {
             None => (load_new(Sources::of_process(file, settings))?, None),
@@ -305,7 +311,8 @@ fn ended(record: &RunRecord, now: &RunConfig, saved: &RunConfig) -> Option<Strin
     let reason = record.end()?;
     let epochs: Vec<_> = record.epochs.iter().map(Into::into).collect();
     let missing = Continuation { now, saved }.missing(reason, &epochs)?;
-    let (directory, reason) = (now.run_dir.display(), reason.label());
+    let (directory, reason) = (bucket::cache::origin(&now.run_dir), reason.label());
+    let directory = directory.display();
     Some(format!(
         "the run in {directory} has ended ({reason}): {missing}"
     ))

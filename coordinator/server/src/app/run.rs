@@ -19,6 +19,7 @@ use coordinator_config::{LogFormat, TrainArgs};
 use coordinator_core::event::{Outcome, RunError, StopReason, is_retryable};
 use dataset::machine_cache::MachineCache;
 use input::text::printable;
+use mirror::Session;
 use report::facts::Report;
 use rundir::{FALLBACK, REPORT, StoredRun, write_output};
 use tokio::sync::mpsc;
@@ -29,7 +30,7 @@ use crate::app::exit::{Failure, exit_status};
 use crate::app::exit_code::ExitCode;
 use crate::app::open::{self, Request, Startup};
 use crate::app::reserved::Reserved;
-use crate::app::{chosen, foreign_rank, weights};
+use crate::app::{chosen, foreign_rank, remote, weights};
 use crate::launcher::{LauncherEvent, prepare_libtorch};
 use crate::observe::Observers;
 use crate::observe::console::Progress;
@@ -45,7 +46,22 @@ const SILENT_LINGER: Duration = Duration::from_secs(2);
 
 /// Starts or resumes the run that `arguments` describe. `json` selects the log format until the settings are
 /// loaded.
-pub async fn run(arguments: TrainArgs, json: bool) -> Result<ExitCode, Failure> {
+pub async fn run(mut arguments: TrainArgs, json: bool) -> Result<ExitCode, Failure> {
+    let mut mirror = remote::open(&mut arguments, json).await?;
+    let patience = arguments.upload_timeout;
+    let result = run_locally(arguments, json, &mut mirror).await;
+    match mirror {
+        Some(session) => remote::close(session, result, patience, json).await,
+        None => result,
+    }
+}
+
+/// Performs the run in its local directory. If it gets as far as training, it also finishes the `mirror`.
+async fn run_locally(
+    arguments: TrainArgs,
+    json: bool,
+    mirror: &mut Option<Session>,
+) -> Result<ExitCode, Failure> {
     let mut request = match Request::of(arguments.clone())? {
         Startup::Run(request) => *request,
         Startup::Nothing(line) => {
@@ -62,7 +78,7 @@ pub async fn run(arguments: TrainArgs, json: bool) -> Result<ExitCode, Failure> 
     let progress = Progress::new(json).map_err(Failure::internal)?;
     let level = if json { "info" } else { "warn" };
     let logs = logging::init(json, level, progress.log_writer()).map_err(Failure::internal)?;
-    match perform(&mut request, arguments, progress, &logs).await {
+    match perform(&mut request, arguments, progress, &logs, mirror).await {
         // Log the final error as JSON, like the lines before it.
         Err(failure) if json => {
             tracing::error!("{}", failure.message);
@@ -77,12 +93,17 @@ async fn perform(
     arguments: TrainArgs,
     mut progress: Progress,
     logs: &LogTrace,
+    mirror: &mut Option<Session>,
 ) -> Result<ExitCode, Failure> {
     if let Some(warning) = foreign_rank::warning(|name| std::env::var(name).ok()) {
         progress.say(&warning);
     }
     request.find_data()?;
-    let flags = arguments.settings.clone();
+    let (flags, patience) = (arguments.settings.clone(), arguments.upload_timeout);
+    let uploads = mirror.as_ref().map(Session::watch);
+    if uploads.is_some() && request.resume.is_some() {
+        weights::replace_missing(&request.config, &mut progress);
+    }
     let head = weights::prepare(request, arguments, &mut progress)?;
     request.notes.iter().for_each(|note| progress.say(note));
     // Reserve before creating the run directory, so that a run that cannot start leaves none behind.
@@ -97,7 +118,8 @@ async fn perform(
     let trace = TraceId::of_run(&opened.run_id);
     logs.set(trace);
     tracing::info!("run {}, trace {trace}", opened.run_id);
-    let mut running = build::build(request, reserved, opened, trace, progress).await?;
+    let mut running =
+        build::build(request, reserved, opened, trace, progress, uploads.clone()).await?;
     if let Some(head) = head {
         let kind = request.config.training.head;
         let [_, noun] = request.config.layout.objective().output_nouns();
@@ -114,6 +136,9 @@ async fn perform(
         let page = running.services.admin.address();
         let (mut interrupts, cache) = running.hand_over().await?;
         let opened = chosen::open(request, flags.clone())?;
+        if uploads.is_some() {
+            weights::replace_missing(&request.config, &mut progress);
+        }
         request.config.metrics_listen = page;
         request.notes.iter().for_each(|note| progress.say(note));
         let mut reserved = Reserved::take(request, &mut |_| {}).await?;
@@ -121,14 +146,14 @@ async fn perform(
         reserved.cache = cache
             .filter(|cache| cache.clear_images().is_ok())
             .or(reserved.cache);
-        running = build::build(request, reserved, opened, trace, progress).await?;
+        running = build::build(request, reserved, opened, trace, progress, uploads.clone()).await?;
         // A signal may have arrived before the training stage installed its handler.
         if interrupts.try_recv().is_ok() {
             running.driver.interrupt();
         }
         outcome = running.driver.drive(&mut running.inputs).await;
     }
-    running.finish(outcome).await
+    running.finish(outcome, mirror.take(), patience).await
 }
 
 impl Running {
@@ -166,8 +191,14 @@ impl Running {
         Ok((inputs.interrupts, services.cache))
     }
 
-    /// Stops the worker processes, waits until all results are on disk, and shuts down the servers.
-    async fn finish(self, outcome: Outcome) -> Result<ExitCode, Failure> {
+    /// Stops the worker processes, waits until all results are on disk and in the bucket, and shuts down the
+    /// servers.
+    async fn finish(
+        self,
+        outcome: Outcome,
+        mirror: Option<Session>,
+        patience: Duration,
+    ) -> Result<ExitCode, Failure> {
         let Self {
             mut driver,
             mut inputs,
@@ -205,10 +236,22 @@ impl Running {
         if let Some(warning) = chosen::unsaved_fallback_warning(observers.run_dir()) {
             observers.say(warning);
         }
+        let uploaded = match mirror {
+            Some(session) => observers.await_upload(session, patience).await,
+            None => Ok(()),
+        };
         observers.ended(&outcome, files(observers.run_dir()));
-        let completed =
-            flushed.is_ok() && outcome.as_ref().is_ok_and(|reason| reason.is_complete());
+        let completed = flushed.is_ok()
+            && uploaded.is_ok()
+            && outcome.as_ref().is_ok_and(|reason| reason.is_complete());
         services.close(completed, &mut inputs, observers).await;
+        match uploaded {
+            // The error of the run matters more.
+            Err(error) if outcome.is_err() || flushed.is_err() => {
+                observers.say(&printable(&format!("warning: {error}")))
+            }
+            uploaded => uploaded?,
+        }
         match (&outcome, flushed) {
             (Ok(_), Err(message)) => Err(Failure {
                 code: ExitCode::RunDirectory,
@@ -245,7 +288,8 @@ fn write_report(run_dir: &Path) -> anyhow::Result<()> {
     if stored.record.epochs.is_empty() {
         return Ok(());
     }
-    let text = report::html::render(&Report::of(stored)?);
+    let report = Report::of(stored)?.located_at(bucket::cache::origin(run_dir));
+    let text = report::html::render(&report);
     Ok(write_output(&run_dir.join(REPORT), text.as_bytes(), true)?)
 }
 

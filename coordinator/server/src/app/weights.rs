@@ -6,7 +6,8 @@ pub(super) mod head;
 use std::path::Path;
 
 use coordinator_config::TrainArgs;
-use coordinator_config::{AutoWeights, LogFormat, Selection, fetch_command};
+use coordinator_config::{AutoWeights, LogFormat, RunConfig, Selection, fetch_command};
+use rundir::Checkpoints;
 
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
@@ -52,6 +53,24 @@ pub(super) fn prepare(
         }
     }
     Ok(weight_check::look(&request.config, None)?.head)
+}
+
+/// Downloads the default weights again if a run that has moved to this machine names them. It needs them only if it
+/// has no checkpoint, so a failure is left to the workers to report.
+pub(super) fn replace_missing(config: &RunConfig, progress: &mut Progress) {
+    let model = config.training.model;
+    if let (Some(file), Some(default), None) =
+        (&config.pretrained, model.pretrained(), &config.selection)
+        && file.ends_with(default.file_name())
+        && !file.exists()
+        && Checkpoints::open(&config.run_dir).bytes() == 0
+    {
+        progress.say(&format!("weights: downloaded once to {}", file.display()));
+        let folder = file.parent().unwrap_or(Path::new(""));
+        if let Err(error) = fetch::weights(model, folder, config.log_format == LogFormat::Json) {
+            progress.say(&format!("weights: {error}"));
+        }
+    }
 }
 
 /// Downloads and checks the weights of the candidates of `--model auto` or `--recipe auto`. A candidate without

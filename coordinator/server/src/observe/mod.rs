@@ -21,6 +21,7 @@ mod traces;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -28,7 +29,9 @@ use common::trace::{Spans, TraceId};
 use coordinator_core::event::{Position, TestFigures};
 use coordinator_core::words::count;
 use coordinator_core::{Fact, WorkerId};
+use input::text::printable;
 pub use lr_finder::LrFinder;
+use mirror::{MirrorError, Session, Watch};
 pub use model_card::About;
 pub use results::{Prediction, Predictions};
 use rundir::record::{JournalEntry, JournalLine, RunRecord};
@@ -81,6 +84,10 @@ pub struct Observers {
     tensorboard: Option<TensorBoard>,
     exits: BTreeMap<u32, WorkerExit>,
     class_note: Option<ClassNote>,
+    /// The uploads of a run that is kept in a bucket.
+    pub(crate) uploads: Option<Watch>,
+    /// Whether the bucket has the results.
+    is_uploaded: bool,
 }
 
 impl Observers {
@@ -112,6 +119,8 @@ impl Observers {
             tensorboard: tensorboard.map(|settings| TensorBoard::new(settings, resumed)),
             exits: BTreeMap::new(),
             class_note: None,
+            uploads: None,
+            is_uploaded: false,
         };
         (observers, shown)
     }
@@ -195,7 +204,31 @@ impl Observers {
     /// line. Call this a few times per second.
     pub fn tick(&mut self, joined: usize, healthy: usize) {
         self.publish(joined, healthy);
+        if let Some(uploads) = &self.uploads {
+            self.metrics.show_uploads(uploads);
+            for line in uploads.take_notices() {
+                self.progress.say(&printable(&line));
+            }
+        }
         self.progress.tick();
+    }
+
+    /// Waits for the upload of the results, while the console and the metrics follow it.
+    pub async fn await_upload(
+        &mut self,
+        session: Session,
+        patience: Duration,
+    ) -> Result<(), MirrorError> {
+        let uploads = session.watch();
+        let mut upload = pin!(session.finish(patience, |line| self.progress.say(&printable(line))));
+        loop {
+            let ended = tokio::time::timeout(Duration::from_secs(1), &mut upload).await;
+            self.metrics.show_uploads(&uploads);
+            if let Ok(result) = ended {
+                self.is_uploaded = result.is_ok();
+                return result;
+            }
+        }
     }
 
     fn publish(&mut self, joined: usize, healthy: usize) {

@@ -174,7 +174,10 @@ impl Observers {
             demo: self.setup.card.is_demo,
             weights_advice: self.setup.card.weights_advice.clone(),
             unused_gpus: self.setup.unused_gpus.clone(),
-            run_dir: self.setup.run_dir.clone(),
+            run_dir: match self.is_uploaded {
+                true => bucket::cache::origin(&self.setup.run_dir),
+                false => self.setup.run_dir.clone(),
+            },
             files,
         });
     }

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::{Instant, SystemTime};
 
-use coordinator_core::event::{MemberInfo, Position, Precision, Ranked, StepReport, TestFigures, WaitReason};
+use coordinator_core::event::{
+    MemberInfo, Position, Precision, Ranked, StepReport, TestFigures, WaitReason,
+};
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::{Fact, WorkerId};
 use report::assessment::Assessment;

@@ -9,6 +9,7 @@ mod table;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
+use std::time::UNIX_EPOCH;
 
 use coordinator_config::RunConfig;
 use coordinator_core::event::OutageCause;
@@ -131,6 +132,15 @@ impl Metrics {
         let at = &series.checkpoint_last_success_timestamp_seconds;
         set(at, &[], unix_seconds());
         set(&series.checkpoint_bytes, &[], bytes as f64);
+    }
+
+    pub fn show_uploads(&self, uploads: &mirror::Watch) {
+        let written = uploads
+            .checkpoint()
+            .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        let (series, written) = (&self.series, written.unwrap_or_default().as_secs_f64());
+        set(&series.bucket_checkpoint_timestamp_seconds, &[], written);
+        set(&series.bucket_lag_seconds, &[], uploads.lag().as_secs_f64());
     }
 
     pub fn data_sent(&self, bytes: u64) {

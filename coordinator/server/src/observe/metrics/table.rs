@@ -125,6 +125,11 @@ table! {
         "Size of the last checkpoint, in bytes. 0 before the first checkpoint.";
     checkpoint_lag_steps: Gauge []
         "Number of steps since the last durable checkpoint. They would be repeated if all processes crashed now.";
+    bucket_checkpoint_timestamp_seconds: Gauge []
+        "Unix time at which the newest checkpoint in the run's bucket was written. 0 before the first one, and for a \
+         local run.";
+    bucket_lag_seconds: Gauge []
+        "Time for which changes of the run have been waiting for their upload to its bucket. 0 for a local run.";
     run_state: Gauge ["state"]
         "1 for the run's current state, and 0 for the others. The states are `waiting`, `preparing`, `training`, \
          `validating`, `finishing`, `finished` and `failed`.";

@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+from . import buckets
 from .errors import ResultWarning, StopTraining
 from .process import Command
 from .programs import flags
@@ -20,14 +21,21 @@ def read(directory: Path) -> list[Metrics]:
     return [_flatten(json.loads(line)) for line in _lines(directory)]
 
 
-def follow(directory: Path, settings: Mapping[str, object], on_epoch: Callback | None, verbose: bool) -> None:
-    """Trains the run in `directory`, and passes each new epoch to `on_epoch`."""
-    seen = _lines(directory)
+def follow(run: Path | str, settings: Mapping[str, object], on_epoch: Callback | None, verbose: bool) -> None:
+    """Trains the run in a directory or at a URL, and passes each new epoch to `on_epoch`."""
+    directory = run if isinstance(run, Path) else buckets.working_directory(run)
+    earlier = run if isinstance(run, Path) else buckets.records(run)
+    seen = _lines(earlier) if earlier else []
+    # The working directory may still hold an older state, until the coordinator has restored it.
+    stale = _lines(directory)
 
     def poll() -> None:
         if on_epoch is None:
             return
         lines = _lines(directory)
+        if lines == stale:
+            return
+        stale.clear()
         if seen and lines and _learning_rates(lines[0]) != _learning_rates(seen[0]):
             # The auto recipe has replaced its fine-tuning with a linear probe, whose epochs count from 1 again.
             seen.clear()
@@ -41,7 +49,7 @@ def follow(directory: Path, settings: Mapping[str, object], on_epoch: Callback |
         pass
     except KeyboardInterrupt:
         if (directory / "config.toml").is_file():
-            print(f"To continue in Python, call Run({str(directory)!r}).resume().", file=sys.stderr)
+            print(f"To continue in Python, call Run({str(run)!r}).resume().", file=sys.stderr)
         raise
     _warn_about_skipped_images(directory / "bad-files.jsonl")
     for text in read_warnings(directory):

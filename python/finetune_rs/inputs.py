@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from . import shards, tables
+from . import buckets, shards, tables
 from .errors import DataError
 from .images import as_file, is_single
 from .tables import Usage
@@ -55,6 +55,8 @@ def is_data_set(images: Any) -> bool:
     if not isinstance(images, str | os.PathLike):
         return isinstance(images, Mapping) or tables.is_table(images) or shards.is_dataset(images)
     path = Path(images)
+    if buckets.is_url(images):
+        return True
     # A path that passes through a file names a folder in an archive.
     return os.path.isdir(images) or path.suffix.lower() in _COLLECTIONS or any(map(Path.is_file, path.parents))
 
@@ -66,7 +68,7 @@ def image_source(images: Any, path_column: object, *, may_skip: bool = False) ->
     The coordinator skips an empty row, which shifts the later results. That is an error, or with `may_skip` a warning.
     """
     if isinstance(images, str | os.PathLike):
-        yield os.path.abspath(images), {}
+        yield str(images) if buckets.is_url(images) else os.path.abspath(images), {}
         return
     with tempfile.TemporaryDirectory(prefix="finetune-") as folder:
         path = Path(folder, "data.parquet" if shards.is_dataset(images) else "list.csv")

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
 
-from . import history, inputs, models
+from . import buckets, history, inputs, models
 from .errors import DataError, FinetuneError, ResultWarning
 from .history import Callback, Metrics
 from .images import is_single
@@ -37,15 +37,20 @@ _COMMAND_OPTIONS = ("path_column", "workers", "worker_binary")
 
 
 class Run:
-    """A run in a directory, from Python or from the command line. `"latest"` is the newest run in `runs/`."""
+    """A run in a directory, from Python or from the command line. `"latest"` is the newest run in `runs/`.
+
+    A run in a bucket is named by its URL, such as `"s3://bucket/runs/a"`. `path` is then a local copy of its results,
+    which is downloaded when it is first needed.
+    """
 
     def __init__(self, path: StrPath) -> None:
         if path == "latest":
             if not (runs := Command(["runs", "--json"]).wait()):
                 raise FinetuneError(f"there is no run in {Path('runs').absolute()}; name the directory of a run")
             path = json.loads(runs[0])["run"]
-        self.path = Path(path).absolute()
-        if not (self.path / "config.toml").is_file():
+        self.url = str(path) if buckets.is_url(path) else None
+        self._path = None if self.url else Path(path).absolute()
+        if not (self._records() / "config.toml").is_file():
             raise FinetuneError(f"{self.path} is not a run directory: it has no config.toml")
         self._module: Module | None = None
         self._predictor: Predictor | None = None
@@ -53,9 +58,20 @@ class Run:
         self._lock = threading.RLock()
 
     @property
+    def path(self) -> Path:
+        """The run directory."""
+        if self._path is None:
+            self._path = buckets.download(str(self.url), "results")
+        return self._path
+
+    @path.setter
+    def path(self, path: Path) -> None:
+        self._path = path
+
+    @property
     def history(self) -> list[Metrics]:
         """The metrics of each finished epoch."""
-        return history.read(self.path)
+        return history.read(self._records())
 
     @property
     def warnings(self) -> list[str]:
@@ -73,7 +89,12 @@ class Run:
     ) -> Self:
         """Continues from the last checkpoint, and returns this run. A larger `epochs` continues a finished run."""
         self.close()
-        history.follow(self.path, {**self._with_files(settings), "resume": self.path}, on_epoch, verbose)
+        run = self.url or self.path
+        try:
+            history.follow(run, {**self._with_files(settings), "resume": run}, on_epoch, verbose)
+        finally:
+            if self.url:
+                self._path = None
         return self
 
     @with_keywords(EvaluateOptions)
@@ -150,6 +171,9 @@ class Run:
             if self._predictor is not None:
                 self._predictor.close()
 
+    def _records(self) -> Path:
+        return buckets.download(self.url, "records") if self.url else self.path
+
     def _weights(self) -> Path:
         weights = self.path / "best.safetensors"
         if not weights.is_file():
@@ -159,11 +183,13 @@ class Run:
     def _with_files(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         if not inputs.in_memory(settings):
             return dict(settings)
-        task = models.metadata(self.path / "best.safetensors").get("task", "single-label")
-        labels = self.path / "labels.txt"
+        records = self._records()
+        task = models.metadata(records / "best.safetensors").get("task", "single-label")
+        labels = records / "labels.txt"
         has_decimals = labels.is_file() and re.search(rb"^-?\d+\.0$", labels.read_bytes(), re.MULTILINE) is not None
-        named = named_columns(merged({"config": self.path / "config.toml"}))
-        return inputs.with_data_files(settings, self.path.parent / INPUTS, Usage(task, named, has_decimals))
+        named = named_columns(merged({"config": records / "config.toml"}))
+        parent = Path("runs").absolute() if self.url else self.path.parent
+        return inputs.with_data_files(settings, parent / INPUTS, Usage(task, named, has_decimals))
 
     def _predict_with_command(self, images: Any, options: Mapping[str, Any]) -> list[object]:
         with inputs.image_source(images, options.get("path_column")) as (source, variables):
@@ -191,11 +217,11 @@ class Run:
     def __fspath__(self) -> str:
         return str(self.path)
 
-    def __reduce__(self) -> tuple[type[Self], tuple[Path]]:
-        return type(self), (self.path,)
+    def __reduce__(self) -> tuple[type[Self], tuple[StrPath]]:
+        return type(self), (self.url or self.path,)
 
     def __repr__(self) -> str:
-        return f"Run({str(self.path)!r})"
+        return f"Run({str(self.url or self.path)!r})"
 
     def _repr_html_(self) -> str | None:
         """Shows the report in a notebook. The frame keeps its styles and scripts apart from the notebook's."""

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from . import history, inputs, models
+from . import buckets, history, inputs, models
 from .console import Console
 from .history import Callback
 from .keywords import TrainSettings
@@ -56,19 +56,23 @@ def train(
         keywords["pretrained"] = "auto" if is_pretrained or module is not None else "none"
     unwritten = [*inputs.in_memory(keywords), "resume_if_exists", *(["model"] if module is not None else [])]
     given = merged({key: value for key, value in keywords.items() if key not in unwritten} | {"reserve": True})
-    directory = Path(given.get("run_dir") or given["reserved"]).absolute()
+    named = given.get("run_dir") or given["reserved"]
+    url = named if buckets.is_url(named) else None
+    directory = Path(named).absolute()
+    folder = (Path("runs").absolute() if url else directory.parent) / INPUTS
     try:
         usage = Usage(given.get("task", "single-label"), named_columns(given))
-        keywords = inputs.with_data_files(keywords, directory.parent / INPUTS, usage)
+        keywords = inputs.with_data_files(keywords, folder, usage)
         if module is not None:
-            keywords["model"] = _model_file(module, is_pretrained, given, directory.parent / INPUTS, Console(verbose))
+            keywords["model"] = _model_file(module, is_pretrained, given, folder, Console(verbose))
         given |= {key: str(keywords[key]) for key in ("data", "model") if key in keywords}
-        history.follow(directory, {**_defaults(given), **keywords, "run_dir": directory}, on_epoch, verbose)
+        run_dir = url or directory
+        history.follow(run_dir, {**_defaults(given), **keywords, "run_dir": run_dir}, on_epoch, verbose)
     finally:
         if "reserved" in given:
             with contextlib.suppress(OSError):
                 directory.rmdir()  # It is empty only if the run did not start.
-    run = Run(directory)
+    run = Run(url or directory)
     run._module = module
     return run
 
@@ -111,7 +115,8 @@ def _channels(text: str) -> list[float] | None:
 
 def _classifier_in(weights: str, module: Module) -> str | None:
     """Returns the layer of `module` at which an earlier run put its head, if `weights` are those of such a run."""
-    path = Run(weights).path if weights == "latest" else Path(weights)
+    is_run_url = buckets.is_url(weights) and not weights.endswith((".safetensors", ".pth"))
+    path = Run(weights).path if weights == "latest" or is_run_url else Path(weights)
     metadata = models.metadata(path / "best.safetensors" if path.is_dir() else path)
     architecture = json.loads(metadata.get("architecture", "{}"))
     name = architecture.get("cut", {}).get("layer") or architecture.get("classifier")

@@ -30,7 +30,7 @@ RATE = "--layer-lr=uniform=1e-4"
 # Alerts that fire in no run here, and why; deploy/prometheus/tests/firing.yml tests them.
 ONLY_BY_RULE_TEST = {"FinetuneGpuXid": "no GPU", "FinetuneDataWait": "the demo set is in memory",
                      "FinetuneCheckpointTooOld": "no failing disk", "FinetuneDiskTooSlow": "no slow disk",
-                     "FinetuneDriverOverloaded": "few workers"}
+                     "FinetuneDriverOverloaded": "few workers", "FinetuneBucketBehind": "no bucket"}
 # With times of seconds these fire in any run on two busy cores.
 SENSITIVE = {"FinetuneStraggler", "FinetuneDataWait", "FinetuneCheckpointTooOld"}
 

@@ -169,6 +169,19 @@ groups:
             between the workers and the coordinator. A --checkpoint-every of more than two epochs also
             causes this alert.
 
+      - alert: FinetuneBucketBehind
+        # The age of the checkpoint in the bucket also grows during a long epoch, in which nothing waits.
+        expr: finetune_bucket_lag_seconds > 300
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Changes of {{ $labels.instance }} have waited {{ $value | humanizeDuration }} for their upload"
+          description: The last checkpoint in the bucket is at least that old. Training continues; if the coordinator's machine were lost now, the run would resume from that checkpoint.
+          runbook: >
+            The log of the coordinator has a warning with the cause. Check the store, the network to it,
+            and whether the credentials have expired.
+
       - alert: FinetuneDiskTooSlow
         # Otherwise a few records wait for less than a second.
         expr: min_over_time(finetune_recorder_queue_length[2m]) > 50

@@ -127,6 +127,13 @@ tests:
     promql_expr_test:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 20m, exp_samples: [] }
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 27m, exp_samples: [{ labels: 'ALERTS{alertname="FinetuneCheckpointTooOld", alertstate="firing", severity="warning", job="finetune", instance="c:9095"}', value: 1 }] }
+  # An outage of the bucket. One of three minutes is no reason for an alert.
+  - interval: 1m
+    input_series:
+      - { series: 'finetune_bucket_lag_seconds{job="finetune", instance="c:9095"}', values: '0+60x3 0 0+60x20' }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 10m, exp_samples: [] }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 13m, exp_samples: [{ labels: 'ALERTS{alertname="FinetuneBucketBehind", alertstate="firing", severity="warning", job="finetune", instance="c:9095"}', value: 1 }] }
   # A disk that does not keep up. A burst of records, and a queue that is drained now and then, are normal.
   - interval: 1m
     input_series:

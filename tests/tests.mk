@@ -132,6 +132,25 @@ judge-test: setup ## Plant faults in the files of a real run, and in a running s
 	cargo build $(TESTED)
 	$(TOOLS) python3 tests/judge/test_judge.py --programs $(TARGET)/release
 
+SEAWEEDFS := 4.18
+WEED ?= $(or $(shell command -v weed),$(abspath $(TARGET))/seaweedfs/bin/weed)
+
+# ONLY= names a class or a test of scenarios.py.
+.PHONY: bucket-test
+bucket-test: setup ## Lose machines and requests of runs in a real S3 server (ONLY= KILLS=20 OUTAGE=120 SEED= WEED=)
+	@if test -x "$(WEED)"; then :; \
+	elif conda=$$(command -v micromamba || command -v conda); then \
+	    "$$conda" create --yes --quiet --prefix $(abspath $(TARGET))/seaweedfs --override-channels \
+	        --channel conda-forge seaweedfs=$(SEAWEEDFS); \
+	else echo "missing: SeaweedFS; install it, micromamba or conda, or name its program with WEED=" >&2; exit 1; fi
+	cargo build $(TESTED)
+	WEED="$(WEED)" KILLS="$(KILLS)" OUTAGE="$(OUTAGE)" SEED="$(SEED)" \
+	    $(TOOLS) python3 tests/bucket/scenarios.py --programs $(TARGET)/release $(ONLY)
+
+.PHONY: bucket-short-test
+bucket-short-test:
+	$(MAKE) --no-print-directory bucket-test ONLY=Short
+
 ##@ Tests of monitoring
 
 # Both come from npm and have no dependencies.
@@ -199,7 +218,7 @@ timm-test: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Load a run of each model fam
 LINTED := benchmarks/speed/inference.py benchmarks/speed/input_pipeline.py benchmarks/speed/regression.py \
     benchmarks/speed/step.py deploy/wheel/backend.py deploy/dist/package/own_wheel.py benchmarks/accuracy tests/tools \
     tests/deploy/engine tests/deploy/k8s tests/compat worker/tests/fixtures/record_families.py \
-    tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py
+    tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py tests/bucket
 # Tests that are linted only.
 LINTED_TESTS := tests/deploy/check/compiler_wrapper.py tests/export/awkward.py tests/export/contract.py \
     tests/export/tasks.py

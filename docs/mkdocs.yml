@@ -60,6 +60,7 @@ nav:
           - guides/docker.md
           - guides/kubernetes.md
           - guides/slurm.md
+          - guides/spot-instances.md
       - Problems:
           - guides/improving-accuracy.md
           - guides/troubleshooting.md
@@ -93,6 +94,7 @@ nav:
       - Operations:
           - reference/workers.md
           - reference/libtorch.md
+          - reference/object-storage.md
           - Prometheus metrics: reference/metrics.md
           - reference/alerts.md
   - Development:

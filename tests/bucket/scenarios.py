@@ -250,7 +250,7 @@ class Commands(Scenario):
             (["export", self.url], "model.onnx: ", True),
             (["predict", self.url, image], image.name, True),
             (["embed", f"{self.url}/{BEST}", image, "--output=features.npy"], "features.npy", True),
-            (["evaluate", self.url, "--data", image.parents[1], "--part=validation"], "top-1", True),
+            (["evaluate", self.url, "--data", image.parents[1], "--part=validation"], "macro average", True),
         ]
         for command, expected, needs_weights in cases:
             with self.subTest(command[0]):

@@ -89,8 +89,9 @@ impl Cli {
 }
 
 /// The flags that most runs need. `-h` shows only these, and `--help` shows them first.
-const FIRST: [&str; 10] = [
+const FIRST: [&str; 11] = [
     "data",
+    "task",
     "workers",
     "epochs",
     "global-batch",
@@ -182,21 +183,12 @@ environment overrides the file, and the file overrides the default.
 fn after_help() -> String {
     let mut text = String::from(
         "Examples:
-  coordinator --workers 2                        train on the built-in demo set with two workers
-  coordinator fetch caltech101                   download Caltech101 once
-  coordinator --workers 4                        then train on it, with one GPU per worker
-  coordinator --workers 2 --data DIR --epochs 3  train on your own images in DIR/<class>/*
-  coordinator --data DIR --folds 5               cross-validate a linear probe on a small data set
-  coordinator check --data DIR                   check the data and settings without training
-  coordinator check --data DIR --images          find label errors, near-duplicates and outliers
-  coordinator --workers 2 --no-spawn --listen 0.0.0.0:7000 --token-file FILE
-                                                 wait for workers started elsewhere with `worker
-                                                 --coordinator http://HOST:7000 --token-file FILE`
-  coordinator --config runs/A/config.toml        repeat a run
-  coordinator --resume latest                    resume the newest run
-  coordinator evaluate latest                    show per-class metrics and frequent mistakes
-  coordinator predict latest photo.jpg           classify an image
-  coordinator export latest                      export the best weights as an ONNX model
+  coordinator --workers 2 --data demo                     train on the built-in demo set
+  coordinator --workers auto --data photos --recipe auto  train on photos/CLASS/* (recommended)
+  coordinator --data ages.csv --task regression --recipe auto
+                                                          predict numbers instead of classes
+  coordinator --resume latest                             resume the newest run
+  coordinator predict latest photo.jpg                    classify an image
 
 Exit codes (* = retryable: the same command or --resume may succeed without any other change):
 ",
@@ -236,7 +228,7 @@ mod tests {
         for flag in all.filter(|flag| *flag != "help") {
             assert!(flags(&settings).iter().any(|shown| shown == flag), "{flag}");
         }
-        assert!(short.lines().count() <= 24, "{short}");
+        assert!(short.lines().count() <= 27, "{short}");
         let words = settings.split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(words.contains("[default: random; recipe transfer: soft]"));
         let run = [
@@ -254,6 +246,7 @@ mod tests {
         assert!(help.contains("  train ") && help.contains("130* interrupted"));
         assert!(help.find("Commands:") < help.find("Options:"), "{help}");
         assert!(help.lines().count() < 60, "{help}");
+        assert_eq!(help.matches("\n  coordinator ").count(), 5, "{help}");
     }
 
     #[test]

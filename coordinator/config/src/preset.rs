@@ -232,7 +232,9 @@ pub(super) fn help() -> String {
 /// that names the choice.
 pub(super) fn choose(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) -> Option<Preset> {
     if !draft.training.model.is_resnet() {
-        notes.push("recipe: finetune (--recipe probe stops after the linear probe)".to_owned());
+        notes.push(
+            "recipe: finetune (--recipe auto chooses the hyperparameters by trials)".to_owned(),
+        );
         return Some(Preset::Finetune);
     }
     if draft.data == DataSource::Demo {
@@ -249,7 +251,8 @@ pub(super) fn choose(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) 
         "batches this large may need gradient accumulation".to_owned()
     } else {
         notes.push(
-            "recipe: transfer (--recipe strong trains all layers, and takes longer)".to_owned(),
+            "recipe: transfer (--recipe auto is usually more accurate, and takes longer)"
+                .to_owned(),
         );
         return Some(Preset::Transfer);
     };

@@ -1,6 +1,7 @@
 //! Prints the journal and the current state of a run.
 
 use coordinator_core::Fact;
+use coordinator_core::event::FinishedEpoch;
 use coordinator_core::event::{StopReason, WaitReason};
 use coordinator_core::words::count;
 use report::{trials, words};
@@ -75,10 +76,17 @@ impl Progress {
                 }
             }
             Fact::EpochEnded { epoch, .. } => {
-                let is_best = view.record.best_epoch() == Some(epoch.epoch);
+                let is_best = view.record.best_epoch() == Some(epoch.epoch)
+                    && has_lowest_loss(epoch, &view.record.epochs);
                 self.epoch(epoch, view.epochs, is_best);
             }
             _ => {}
         }
     }
+}
+
+/// Returns whether none of `epochs` has a lower validation loss than `epoch`. Until early stopping starts, a run keeps
+/// the weights of each epoch, even if its loss is higher.
+pub(super) fn has_lowest_loss(epoch: &FinishedEpoch, epochs: &[FinishedEpoch]) -> bool {
+    !(epochs.iter()).any(|other| other.validation_loss < epoch.validation_loss)
 }

@@ -87,6 +87,17 @@ fn lines_say_what_happens() {
 }
 
 #[test]
+fn a_loss_that_rose_is_not_the_best_so_far() {
+    let epochs =
+        [(1, 0.5), (2, 0.7), (3, 0.6), (4, 0.4)].map(|(epoch, validation_loss)| FinishedEpoch {
+            validation_loss,
+            ..row(epoch)
+        });
+    let marks = [0, 1, 2, 3].map(|last| apply::has_lowest_loss(&epochs[last], &epochs[..=last]));
+    assert_eq!(marks, [true, false, false, true]);
+}
+
+#[test]
 fn the_clock_moves_while_a_step_is_long() {
     let (pipe, writer) = io::pipe().unwrap();
     let mut progress = display(writer);

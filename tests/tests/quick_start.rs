@@ -36,7 +36,12 @@ fn the_commands_of_the_readme_train_resume_evaluate_predict_and_export() {
             ("FINETUNE_THREADS_PER_WORKER", "1"),
             ("FINETUNE_GRACE", "300"),
         ]);
-        printed(&mut command, 0);
+        let output = printed(&mut command, 0).concat();
+        if arguments.contains(&"auto") {
+            for line in ["metrics: ", "page: ", "data: "] {
+                assert_eq!(output.matches(line).count(), 1, "{line}in {output}");
+            }
+        }
     }
     let [selected, resumed] = &sorted(&here.join("runs"))[..] else {
         panic!("the README starts two runs");

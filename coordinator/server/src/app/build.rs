@@ -190,7 +190,8 @@ fn start_admin(
     // Print the metrics URL first, because scripts take the first address in the output for it.
     let metrics = format!("metrics: http://{address}/metrics (for Prometheus)");
     let page = format!("page:    http://{address}/ (this run, live in a browser)");
-    [metrics, page].iter().for_each(|line| observers.say(line));
+    observers.say_once(metrics);
+    observers.say_once(page);
     Ok(admin)
 }
 

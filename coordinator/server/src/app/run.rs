@@ -105,7 +105,10 @@ async fn perform(
         weights::replace_missing(&request.config, &mut progress);
     }
     let head = weights::prepare(request, arguments, &mut progress)?;
-    request.notes.iter().for_each(|note| progress.say(note));
+    request
+        .notes
+        .iter()
+        .for_each(|note| progress.say_once(note.clone()));
     // Reserve before creating the run directory, so that a run that cannot start leaves none behind.
     let reserved = Reserved::take(request, &mut |line| progress.say(line)).await?;
     if let Some(program) = &reserved.worker_program {
@@ -140,7 +143,10 @@ async fn perform(
             weights::replace_missing(&request.config, &mut progress);
         }
         request.config.metrics_listen = page;
-        request.notes.iter().for_each(|note| progress.say(note));
+        request
+            .notes
+            .iter()
+            .for_each(|note| progress.say_once(note.clone()));
         let mut reserved = Reserved::take(request, &mut |_| {}).await?;
         // The features of the trials serve a chosen probe. The images are decoded again, at the chosen size.
         reserved.cache = cache

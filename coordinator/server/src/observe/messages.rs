@@ -50,7 +50,7 @@ pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
             console.say("warning: the run ends without an evaluation of its test images")
         }
         Fact::SplitReady { classes, split, .. } => {
-            console.say(&data(view.objective, classes.len(), split))
+            console.say_once(data(view.objective, classes.len(), split))
         }
         Fact::GroupFormed {
             ranks,
@@ -61,7 +61,7 @@ pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
         Fact::EpochStarted { slices, .. } => {
             let on_gpus = view.workers.iter().any(|of| of.device.starts_with("cuda"));
             if let Some(warning) = too_small(slices, on_gpus) {
-                console.warn(warning);
+                console.say_once(warning);
             }
         }
         Fact::StepsSkipped { epoch, steps } => console.say(&format!(
@@ -72,21 +72,21 @@ pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
         Fact::Stopping(StopReason::NonFiniteLoss) if view.precision == Some(Precision::Fp16) => {
             console.say(OVERFLOW)
         }
-        Fact::Warned { host, warning } => console.warn(format!("on {host}: {warning}")),
+        Fact::Warned { host, warning } => console.say_once(format!("on {host}: {warning}")),
         Fact::TooManyThreads {
             host,
             workers,
             threads,
             processors,
-        } => console.warn(too_many_threads(host, *workers, *threads, *processors)),
-        Fact::SlowTransport { hosts, obstacle } => console.warn(slow_transport(hosts, *obstacle)),
-        Fact::NothingToTrainOn(classes) => console.warn(printable(&nothing_to_train_on(classes))),
-        Fact::SplitNote(note) => console.warn(printable(&note.to_string())),
+        } => console.say_once(too_many_threads(host, *workers, *threads, *processors)),
+        Fact::SlowTransport { hosts, obstacle } => console.say_once(slow_transport(hosts, *obstacle)),
+        Fact::NothingToTrainOn(classes) => console.say_once(printable(&nothing_to_train_on(classes))),
+        Fact::SplitNote(note) => console.say_once(printable(&note.to_string())),
         Fact::Repeated {
             images,
             trained,
             other,
-        } => console.warn(printable(&format!(
+        } => console.say_once(printable(&format!(
             "{} to validate or test on are among the training images, such as {other} ({trained}): \
              the {} counts them as new",
             count(*images, "image"),

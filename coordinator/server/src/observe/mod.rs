@@ -277,6 +277,11 @@ impl Observers {
         self.progress.say(line);
     }
 
+    /// Prints a line, unless an earlier stage of the run has printed it.
+    pub fn say_once(&mut self, line: String) {
+        self.progress.say_once(line);
+    }
+
     /// Returns the console for the training that follows a choice of `--model auto` or `--recipe auto`.
     pub fn next_console(&self) -> std::io::Result<Progress> {
         self.progress.successor()

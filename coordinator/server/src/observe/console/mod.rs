@@ -43,7 +43,8 @@ pub struct Progress {
     /// The wall time of the last epoch, including validation. After a regrouping, only the last generation
     /// counts.
     epoch_seconds: Option<f64>,
-    warnings: BTreeSet<String>,
+    /// The lines that are not to be repeated.
+    said_once: BTreeSet<String>,
 }
 
 impl Progress {
@@ -59,9 +60,13 @@ impl Progress {
     }
 
     /// Creates a console with the same destination, for the training that follows model selection (`--model
-    /// auto`).
+    /// auto`). It does not repeat the lines that are printed only once, except in the log, which programs read.
     pub fn successor(&self) -> io::Result<Self> {
-        Self::with(Out::new(self.sentences), self.bars.clone())
+        let mut successor = Self::with(Out::new(self.sentences), self.bars.clone())?;
+        if !self.sentences {
+            successor.said_once.clone_from(&self.said_once);
+        }
+        Ok(successor)
     }
 
     fn with(out: Out, bars: MultiProgress) -> io::Result<Self> {
@@ -84,7 +89,7 @@ impl Progress {
             activity: None,
             last_line: Instant::now(),
             epoch_seconds: None,
-            warnings: BTreeSet::new(),
+            said_once: BTreeSet::new(),
         })
     }
 
@@ -105,12 +110,12 @@ impl Progress {
         self.lines.send(Line::Log(line));
     }
 
-    /// Prints a warning, unless it was printed before. Duplicates come from workers on the same machine, from
-    /// workers that rejoin, and from each new generation.
-    pub(super) fn warn(&mut self, line: String) {
-        if !self.warnings.contains(&line) {
+    /// Prints a line, unless it was printed before. Duplicates come from workers on the same machine, from workers
+    /// that rejoin, from each new generation, and from the stages of `--recipe auto`.
+    pub fn say_once(&mut self, line: String) {
+        if !self.said_once.contains(&line) {
             self.say(&line);
-            self.warnings.insert(line);
+            self.said_once.insert(line);
         }
     }
 

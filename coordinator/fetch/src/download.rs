@@ -30,6 +30,8 @@ pub(super) struct Client {
     /// Waits between two attempts.
     pub(super) sleep: Box<dyn Fn(Duration)>,
     pub(super) quiet: bool,
+    /// Whether a successful download takes a single line, as it does within a run.
+    pub(super) brief: bool,
 }
 
 impl Client {
@@ -47,6 +49,7 @@ impl Client {
             attempts,
             sleep: Box::new(std::thread::sleep),
             quiet,
+            brief: false,
         }
     }
 
@@ -149,7 +152,13 @@ impl Download<'_> {
     /// Downloads `url` into the partial file and verifies its checksum.
     fn complete(&self, url: &str) -> Result<(), Failed> {
         let Self { source, part, .. } = self;
-        self.client.say(&format!("fetching {url}"));
+        self.client.say(&match self.client.brief {
+            true => format!(
+                "weights: downloading {url} once (licence {})",
+                source.licence
+            ),
+            false => format!("fetching {url}"),
+        });
         let resumed = part.exists();
         self.transfer(url)?;
         let mut wrong = source.mismatch(part)?;

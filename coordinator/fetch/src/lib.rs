@@ -114,7 +114,10 @@ pub fn timm_repository(name: &str, folder: &Path, quiet: bool) -> Result<(), Err
 }
 
 fn impatient_client(quiet: bool) -> Client {
-    Client::new(2, Duration::from_secs(5), quiet)
+    Client {
+        brief: true,
+        ..Client::new(2, Duration::from_secs(5), quiet)
+    }
 }
 
 fn variable(name: &str) -> Option<String> {
@@ -165,7 +168,9 @@ fn obtain_exactly(source: &Source, place: &Path, client: &Client) -> Result<Path
     } else {
         download::download(source, &file, client)?;
         let (checksum, licence) = (&source.checksum, source.licence);
-        say(format!("{name} is complete, {checksum}, licence {licence}"));
+        if !client.brief {
+            say(format!("{name} is complete, {checksum}, licence {licence}"));
+        }
     }
     if !is_archive {
         return Ok(file);

@@ -68,6 +68,7 @@ fn client() -> Client {
         attempts: 3,
         sleep: Box::new(drop),
         quiet: true,
+        brief: false,
     }
 }
 

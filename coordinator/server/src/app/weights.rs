@@ -3,10 +3,11 @@
 
 pub(super) mod head;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use coordinator_config::TrainArgs;
 use coordinator_config::{AutoWeights, LogFormat, RunConfig, Selection, fetch_command};
+use models::Model;
 use rundir::Checkpoints;
 
 use crate::app::exit::Failure;
@@ -33,11 +34,8 @@ pub(super) fn prepare(
     }
     let config = &request.config;
     if let (AutoWeights::Download, Some(file)) = (config.auto_weights, &config.pretrained) {
-        let to = file.display();
-        progress.say(&format!("weights: downloaded once to {to}"));
-        let folder = file.parent().unwrap_or(Path::new(""));
         let json = config.log_format == LogFormat::Json;
-        match fetch::weights(config.training.model, folder, json) {
+        match download(config.training.model, file, json, progress) {
             Ok(fetched) if fetched == *file => request.config.auto_weights = AutoWeights::Settled,
             // The fallback has another file name, which `--pretrained auto` now finds.
             Ok(_) => *request = Request::load(arguments.config, None, arguments.settings)?,
@@ -85,9 +83,7 @@ fn prepare_candidates(
         let model = candidate.training.model;
         if let (AutoWeights::Download, Some(file)) = (candidate.auto_weights, &candidate.pretrained)
         {
-            progress.say(&format!("weights: downloaded once to {}", file.display()));
-            let fetched = fetch::weights(model, file.parent().unwrap_or(Path::new("")), json);
-            candidate.pretrained = fetched
+            candidate.pretrained = download(model, file, json, progress)
                 .inspect_err(|error| progress.say(&format!("weights: {error}")))
                 .ok();
         }
@@ -106,6 +102,19 @@ fn prepare_candidates(
     };
     let line = format!("{option} needs pretrained weights: `{fetch}` downloads them");
     Err(Failure::new(ExitCode::Weights, line))
+}
+
+/// Downloads the weights of `model` to `file`. The download prints a line of its own, except with `json` logs.
+fn download(
+    model: Model,
+    file: &Path,
+    json: bool,
+    progress: &mut Progress,
+) -> anyhow::Result<PathBuf> {
+    if json {
+        progress.say(&format!("weights: downloaded once to {}", file.display()));
+    }
+    fetch::weights(model, file.parent().unwrap_or(Path::new("")), json)
 }
 
 /// Builds the request for `arguments` with random initialisation, because pretrained weights are unavailable.

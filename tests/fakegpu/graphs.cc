@@ -85,6 +85,7 @@ cudaError_t cudaGraphGetNodes(cudaGraph_t graph, cudaGraphNode_t*, size_t* out) 
 
 cudaError_t cudaGraphInstantiateWithFlags(
     cudaGraphExec_t* out, cudaGraph_t graph, unsigned long long) {
+  fake::trace("instantiate", "graph");
   *out = reinterpret_cast<cudaGraphExec_t>(new Graph(*reinterpret_cast<Graph*>(graph)));
   return cudaSuccess;
 }

@@ -143,6 +143,19 @@ impl FakeGpu {
         std::fs::read_to_string(file).unwrap_or_default()
     }
 
+    /// Returns the [traces](Self::trace) of all processes, including those that have ended.
+    pub fn traces(&self) -> String {
+        let files = crate::sorted(self.exchange.path()).into_iter();
+        let pids = files.filter_map(|file| {
+            file.file_name()?
+                .to_str()?
+                .strip_prefix("trace.")?
+                .parse()
+                .ok()
+        });
+        pids.map(|pid| self.trace(pid)).collect()
+    }
+
     /// Like [`prepare`](Self::prepare), but a fake GPU computes with the CPU's kernels, also in CUDA graphs.
     pub fn prepare_to_compute(&self, command: &mut Command, visible: &str) {
         self.prepare(command, visible);

@@ -58,6 +58,20 @@ fn assert_equal(replayed: &Ended, eager: &Ended) {
     Baseline::from(eager).assert_within(replayed, EXACT);
 }
 
+/// Trains with CUDA graphs, and checks that they also ran in a later step than the one that was captured.
+fn finish_with_replays(gpu: &FakeGpu, flags: &str) -> Ended {
+    let count = |call: &str| gpu.traces().matches(call).count();
+    let replays = || count("launch graph") - count("instantiate graph");
+    let before = replays();
+    let ended = start_with(gpu, flags, true, &[("FAKEGPU_TRACE", "1")]).finish();
+    assert!(
+        replays() > before,
+        "no graph was replayed: {}",
+        ended.said()
+    );
+    ended
+}
+
 /// Compares runs of each number of `workers`, from random "pretrained" weights of `model` if there is one.
 fn compare(model: Option<&str>, flags: &str, workers: &[usize]) {
     let Some(gpu) = FakeGpu::new() else { return };
@@ -67,9 +81,8 @@ fn compare(model: Option<&str>, flags: &str, workers: &[usize]) {
     for workers in workers {
         let flags = format!("{flags} {weights} --workers={workers}");
         println!("{flags}");
-        let [replayed, eager] =
-            [true, false].map(|captures| start(&gpu, &flags, captures).finish());
-        assert_equal(&replayed, &eager);
+        let replayed = finish_with_replays(&gpu, &flags);
+        assert_equal(&replayed, &start(&gpu, &flags, false).finish());
     }
 }
 

@@ -88,6 +88,11 @@ fn a_kill_and_a_resume_change_no_bit(model: &str, further: &[&str]) {
     Baseline::from(&undisturbed).assert_within(&stopped.resume(&[]).finish(), EXACT);
 }
 
+#[test]
+fn a_kill_and_a_resume_change_no_bit_of_convnext() {
+    a_kill_and_a_resume_change_no_bit("convnext_tiny", &[]);
+}
+
 /// MobileNet has channel counts that are not multiples of 16, which the fused BatchNorm needs.
 #[test]
 fn a_kill_and_a_resume_change_no_bit_of_mobilenet_with_synchronized_batch_norm() {
@@ -190,11 +195,6 @@ fn a_run_that_is_killed_while_it_selects_chooses_when_it_is_resumed() {
 
 mod slow {
     use super::*;
-
-    #[test]
-    fn a_kill_and_a_resume_change_no_bit_of_convnext() {
-        a_kill_and_a_resume_change_no_bit("convnext_tiny", &[]);
-    }
 
     #[test]
     fn a_kill_and_a_resume_change_no_bit_of_a_vit_in_micro_batches() {

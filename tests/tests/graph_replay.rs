@@ -148,6 +148,12 @@ fn a_model_with_depthwise_convolutions() {
     compare_model("mobilenetv3_large_100", 2);
 }
 
+/// The all-reduce depends on the parameters' strides, so a model without BatchNorm has two workers too.
+#[test]
+fn the_first_choice_of_the_auto_recipe() {
+    compare_model("convnext_tiny", 2);
+}
+
 #[test]
 fn a_regroup_captures_anew() {
     let Some(gpu) = FakeGpu::new() else { return };
@@ -252,10 +258,8 @@ mod slow {
         compare_recipe("notebook", &[1, 2]);
     }
 
-    /// The all-reduce depends on the parameters' strides, so a model without BatchNorm has two workers too.
     #[test]
     fn every_other_family() {
-        compare_model("convnext_tiny", 2);
         compare_model("efficientnet_b0", 1);
         compare_model("vit_small_patch14_dinov2", 1);
     }

@@ -66,8 +66,9 @@ impl Run {
         if generation == self.generation
             && matches!(self.phase, Phase::Assembling(_))
             && let Some(member) = self.members.get_mut(worker)
-            && member.assignment.take().is_some()
+            && member.assignment.is_some()
         {
+            member.assignment = None;
             member.retained = retained;
         }
     }

@@ -124,7 +124,8 @@ pub(super) fn width(text: &str, style: &TextStyle) -> anyhow::Result<i32> {
 pub(super) fn fit(text: &str, style: &TextStyle, room: i32) -> anyhow::Result<String> {
     let mut shown = text.to_owned();
     let mut short: Vec<char> = text.chars().collect();
-    while width(&shown, style)? > room && short.pop().is_some() {
+    while width(&shown, style)? > room && !short.is_empty() {
+        short.pop();
         shown = short.iter().collect::<String>().trim_end().to_owned() + "…";
     }
     Ok(shown)

@@ -19,9 +19,10 @@ pub fn of(config: &RunConfig) -> Lineage {
     let mut weights = first.unwrap_or(config).pretrained.clone();
     let (mut lineage, mut visited) = (Lineage::default(), BTreeSet::new());
     while let Some(file) = weights.take().and_then(|file| file.canonicalize().ok()) {
-        if !is_of_a_run(&file) || !visited.insert(file.clone()) {
+        if !is_of_a_run(&file) || visited.contains(&file) {
             break;
         }
+        visited.insert(file.clone());
         let classes = weight_files::class_names(&file).unwrap_or_default();
         let Some(run) = add_run(&mut lineage, &file) else {
             lineage.untraced_classes.extend(classes);

@@ -53,8 +53,11 @@ impl Effects {
             return;
         };
         let sent = outbox.send(command);
-        if (last || sent.is_err())
-            && let Some(outbox) = self.sessions.remove(&worker)
+        if sent.is_ok() && !last {
+            return;
+        }
+        let ended = self.sessions.remove(&worker);
+        if let Some(outbox) = ended
             && sent == Err(NotReading)
         {
             outbox.evict();

@@ -378,7 +378,8 @@ impl Manifest {
             let fits = below.split('/').all(plain)
                 && (file.label as usize) < labels
                 && file.targets.fits(classes.len());
-            if !fits || !seen.insert(below.to_owned()) {
+            let is_new = seen.insert(below.to_owned());
+            if !fits || !is_new {
                 return Err(ManifestError::NotAnImage(file.path.clone()));
             }
         }

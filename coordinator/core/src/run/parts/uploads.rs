@@ -96,8 +96,11 @@ impl BestWeights {
     /// Invalidates the stored weights if their epoch was just repeated with a different `loss`, as happens
     /// with other settings or workers. Returns whether it did.
     pub(crate) fn outdate(&mut self, epoch: u32, loss: f64) -> bool {
-        let outdated = self.stored == Some(epoch)
-            && (self.undone.take()).is_some_and(|before| before.to_bits() != loss.to_bits());
+        if self.stored != Some(epoch) {
+            return false;
+        }
+        let undone_loss = self.undone.take();
+        let outdated = undone_loss.is_some_and(|before| before.to_bits() != loss.to_bits());
         if outdated {
             self.stored = None;
         }

@@ -78,24 +78,24 @@ fn new_split(
         return Ok(None);
     };
     let published = source.read().map_err(error::data)?;
-    let (mut recipe, images) = (spec::recipe(config), published.files.len());
-    recipe.inherited = lineage::of(config).used_images();
+    let (mut run_spec, images) = (spec::run_spec(config), published.files.len());
+    run_spec.inherited = lineage::of(config).used_images();
     // A run that streams draws its split before it finds a corrupt file.
-    let streams = images >= recipe.streams_from;
+    let streams = images >= run_spec.streams_from;
     let bad = found.unreadable.iter().filter(|_| !streams);
     let files = Files {
         all: &published.files,
-        checksums: &lineage::checksums(&recipe.inherited, &published),
+        checksums: &lineage::checksums(&run_spec.inherited, &published),
         classes: found.objective.classes(&published.classes),
         bad: &bad.map(|of| (of.image as u32, of.error.clone())).collect(),
     };
-    if files.origin(&recipe) != SplitOrigin::Stratified || images != assigned.files.len() {
+    if files.origin(&run_spec) != SplitOrigin::Stratified || images != assigned.files.len() {
         return Ok(None);
     }
-    let duplicates = recipe
+    let duplicates = run_spec
         .searches_duplicates(images)
         .then(|| pass::duplicates(found));
-    let sets = files.divide_with(&recipe, duplicates.as_ref());
+    let sets = files.divide_with(&run_spec, duplicates.as_ref());
     let split = sets.map_err(error::data)?.split;
     let mut parts = vec![Part::Any; images];
     for (part, set) in [

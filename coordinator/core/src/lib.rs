@@ -26,4 +26,4 @@ mod fixtures;
 mod simulation;
 
 pub use event::{Action, Command, Event, Fact, Outcome, RunError, WorkerId};
-pub use run::{Recipe, Run};
+pub use run::{Run, RunSpec};

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use coordinator::app::exit::Failure;
 use coordinator::app::lineage;
 use coordinator_config::RunConfig;
-use coordinator_core::Recipe;
+use coordinator_core::RunSpec;
 use coordinator_core::event::{DataError, DataFile, DataFolder, Difference, ListedFile, Part};
 use coordinator_core::run::Files;
 use dataset::image_file::ImageFile;
@@ -87,7 +87,7 @@ impl Class {
 
 pub(super) fn look(
     config: &RunConfig,
-    recipe: &Recipe,
+    spec: &RunSpec,
     resumed: Option<&StoredRun>,
 ) -> Result<Data, Failure> {
     let source = config.source();
@@ -100,7 +100,7 @@ pub(super) fn look(
             if let (Some(run), Some(split)) = (resumed, &split) {
                 same_files(split, run.files()?, &manifest).map_err(error::data)?;
             }
-            let found = divide(manifest, recipe, split).map_err(error::data)?;
+            let found = divide(manifest, spec, split).map_err(error::data)?;
             (Some(found), None)
         }
         Err(ManifestError::NotFound { .. }) if demo => {
@@ -153,15 +153,15 @@ fn same_files(
 
 fn divide(
     manifest: Manifest,
-    recipe: &Recipe,
+    spec: &RunSpec,
     resumed: Option<rundir::Split>,
 ) -> Result<Found, DataError> {
-    let (all, objective) = (&manifest.files, recipe.objective);
+    let (all, objective) = (&manifest.files, spec.objective);
     let reason = |sample| Some((sample, reason(&manifest.image(sample)?)?));
     let bad: BTreeMap<u32, String> = (0..all.len() as u32).filter_map(reason).collect();
     let path = |sample: &u32| all[*sample as usize].path.clone();
     if let Some((sample, error)) = bad.first_key_value()
-        && recipe.strict_data
+        && spec.strict_data
     {
         return Err(DataError::Strict {
             path: path(sample),
@@ -173,14 +173,14 @@ fn divide(
         Some(split) => ("as the run has it".to_owned(), split, Vec::new()),
         None => {
             // A run that streams draws its split before it finds a corrupt file.
-            let (streams, none) = (all.len() >= recipe.streams_from, BTreeMap::new());
+            let (streams, none) = (all.len() >= spec.streams_from, BTreeMap::new());
             let files = Files {
                 all,
-                checksums: &lineage::checksums(&recipe.inherited, &manifest),
+                checksums: &lineage::checksums(&spec.inherited, &manifest),
                 classes: manifest.class_names(),
                 bad: if streams { &none } else { &bad },
             };
-            let sets = files.divide(recipe)?;
+            let sets = files.divide(spec)?;
             let paths = |set: &[u32]| set.iter().map(path).collect();
             let split = rundir::Split {
                 duplicates: Vec::new(),
@@ -191,7 +191,7 @@ fn divide(
                 test: paths(&sets.split.test),
             };
             let untrained = sets.untrained.iter().map(ToString::to_string).collect();
-            (method(all, recipe), split, untrained)
+            (method(all, spec), split, untrained)
         }
     };
     let groups: HashSet<u32> = all.iter().filter_map(|file| file.group).collect();
@@ -275,12 +275,12 @@ fn values(manifest: &Manifest) -> Vec<Values> {
     described.collect()
 }
 
-fn method(all: &[DataFile], recipe: &Recipe) -> String {
+fn method(all: &[DataFile], spec: &RunSpec) -> String {
     let named = |part| all.iter().any(|file| file.part == part);
     if named(Part::Validation) {
         return "as the data says".to_owned();
     }
-    let method = match recipe.division.method {
+    let method = match spec.division.method {
         coordinator_core::split::Method::Stratified => "stratified",
         coordinator_core::split::Method::Random => "random",
     };
@@ -289,7 +289,7 @@ fn method(all: &[DataFile], recipe: &Recipe) -> String {
     } else {
         ""
     };
-    format!("{method}, seed {}{test}", recipe.seed)
+    format!("{method}, seed {}{test}", spec.seed)
 }
 
 /// Returns why the file cannot be decoded, or `None` if its first bytes look like an image.
@@ -305,7 +305,7 @@ fn reason(file: &ImageFile) -> Option<String> {
 pub(super) mod tests {
     use std::path::Path;
 
-    use coordinator::app::spec::recipe;
+    use coordinator::app::spec::run_spec;
 
     use super::*;
 
@@ -329,7 +329,7 @@ pub(super) mod tests {
 
     pub(in crate::check) fn found(root: &Path, settings: &str) -> Result<Found, Failure> {
         let config = config(root, settings);
-        look(&config, &recipe(&config), None).map(|data| data.found.unwrap())
+        look(&config, &run_spec(&config), None).map(|data| data.found.unwrap())
     }
 
     #[test]
@@ -350,7 +350,7 @@ pub(super) mod tests {
         assert_eq!(found.notes.len(), 1, "{:?}", found.notes);
         assert_eq!(found.method, "stratified, seed 42");
         let config = config(&root.path().join("none"), "no-spawn = true");
-        let data = look(&config, &recipe(&config), None).unwrap();
+        let data = look(&config, &run_spec(&config), None).unwrap();
         assert!(data.absent.unwrap().contains("other machines"));
     }
 }

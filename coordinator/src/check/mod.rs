@@ -67,9 +67,9 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     if resumed.is_none() && url.is_none() && (config.run_dir_asked || !config.run_dir.exists()) {
         rundir::check_new(&config.run_dir)?;
     }
-    let mut recipe = spec::recipe(config);
-    recipe.inherited = lineage::of(config).used_images();
-    let mut data = data::look(config, &recipe, resumed.as_ref())?;
+    let mut run_spec = spec::run_spec(config);
+    run_spec.inherited = lineage::of(config).used_images();
+    let mut data = data::look(config, &run_spec, resumed.as_ref())?;
     let room = room::of(config, data.found.as_ref())?;
     let weights = weight_check::look(config, data.found.as_ref().map(|found| found.classes.len()))?;
     let images = match arguments.images {

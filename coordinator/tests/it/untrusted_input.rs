@@ -182,7 +182,7 @@ fn encoded(message: Up) -> Vec<u8> {
 pub(super) fn run_of(batch: usize, workers: u64) -> Run {
     let file =
         format!("data = 'x'\nno-spawn = true\nglobal-batch = {batch}\nepochs = 2\nmax-workers = 2");
-    let mut run = Run::new(spec::recipe(&load(file.as_bytes(), None).unwrap()));
+    let mut run = Run::new(spec::run_spec(&load(file.as_bytes(), None).unwrap()));
     for worker in 0..workers {
         let event = Event::Joined {
             worker: WorkerId(worker),

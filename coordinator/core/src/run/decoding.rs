@@ -23,18 +23,18 @@ impl Run {
         } else {
             // A resumed run also waits for the spares: the workers that hold the state may be the last to
             // rejoin.
-            let spares = if self.resumed { self.recipe.spares } else { 0 };
-            reached >= self.recipe.workers + spares
+            let spares = if self.resumed { self.spec.spares } else { 0 };
+            reached >= self.spec.workers + spares
         };
-        let waited = self.resumed && self.now >= self.recipe.rejoin_timeout;
-        reached >= self.recipe.min_workers && (all || waited && !staying().any(behind))
+        let waited = self.resumed && self.now >= self.spec.rejoin_timeout;
+        reached >= self.spec.min_workers && (all || waited && !staying().any(behind))
     }
 
     /// Returns whether the remaining local ranks can never provide the minimum number of workers.
     fn can_never_have_enough(&self) -> bool {
         let members = self.members.values().filter(|member| !member.draining);
         self.local_workers.are_launched()
-            && members.count() + self.vacant_local_ranks() < self.recipe.min_workers
+            && members.count() + self.vacant_local_ranks() < self.spec.min_workers
     }
 
     /// Returns whether training has not started yet because more workers are needed.
@@ -50,13 +50,13 @@ impl Run {
     /// Fails the run once external workers have been missing for the start timeout. The time that workers take to
     /// list and decode their images does not count.
     pub(super) fn start_in_time(&mut self) {
-        let Some(timeout) = self.recipe.start_timeout else {
+        let Some(timeout) = self.spec.start_timeout else {
             return;
         };
         let required = if self.resumed {
-            self.recipe.min_workers
+            self.spec.min_workers
         } else {
-            self.recipe.workers
+            self.spec.workers
         };
         if self.local_workers.are_launched()
             || self.members.len() >= required
@@ -136,7 +136,7 @@ impl Run {
 
     pub(super) fn order_decoding(&mut self, worker: WorkerId, samples: Vec<u32>) {
         let (threads, streams) = (self.threads_to_decode(worker), self.streams());
-        let signatures = self.dataset.needs_signatures(&self.recipe);
+        let signatures = self.dataset.needs_signatures(&self.spec);
         let Some(member) = self.members.get_mut(worker) else {
             return;
         };
@@ -151,7 +151,7 @@ impl Run {
             streams,
             signatures,
             threads,
-            has_peers: self.recipe.max_workers > 1,
+            has_peers: self.spec.max_workers > 1,
         };
         self.send(worker, command);
     }
@@ -195,7 +195,7 @@ impl Run {
         if let Err(error) = self.dataset.check_usable(&prepared.bad) {
             return self.expel(worker, RefusalReason::Data(error));
         }
-        if self.dataset.needs_signatures(&self.recipe) {
+        if self.dataset.needs_signatures(&self.spec) {
             self.dataset.learn_signatures(decoded, prepared.signatures);
         }
         // Only the worker with the first image counts, so that the order of the reports does not matter.
@@ -268,7 +268,7 @@ impl Run {
         self.notify_all(files);
         if self.dataset.split().is_none() {
             let report = |fact| self.out.push(Action::Notify(fact));
-            match self.dataset.make_split(&self.recipe, report) {
+            match self.dataset.make_split(&self.spec, report) {
                 Ok(sample) => self.search_state.sample = sample,
                 Err(error) => return self.fail(RunError::Data(error)),
             }

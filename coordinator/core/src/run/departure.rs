@@ -90,7 +90,7 @@ impl Run {
 
     /// Returns whether enough members are available to fill every rank, because spares replace the lost ones.
     fn is_full(&self) -> bool {
-        self.members.filter(Member::is_available).count() >= self.recipe.max_workers
+        self.members.filter(Member::is_available).count() >= self.spec.max_workers
     }
 
     fn report_loss(&mut self, lost: &Member, worker: WorkerId, at: Location, cause: LossCause) {
@@ -222,7 +222,7 @@ impl Run {
     /// Returns whether `worker` holds a state that would be lost with it, and if so requests its upload.
     fn is_needed(&mut self, worker: WorkerId) -> bool {
         // Until a model is selected, workers hold a placeholder with random weights, which must never be saved.
-        if self.recipe.search.is_some() {
+        if self.spec.search.is_some() {
             return false;
         }
         if self.must_upload_best(worker) {

@@ -26,7 +26,7 @@ impl Run {
         else {
             return;
         };
-        let chunk_size = self.recipe.validation_chunk;
+        let chunk_size = self.spec.validation_chunk;
         if !is_complete(&report, &assignment.share, &self.dataset, chunk_size) {
             // The worker has a bug, which a restart would not fix.
             self.local_workers.close(member.local_rank);
@@ -56,13 +56,12 @@ impl Run {
         let (steps, expected) = (training.steps, split.validation.len() as u64);
         let sums = reports.iter().flat_map(|report| &report.validation);
         let skipped: u64 = sums.clone().map(|sum| sum.skipped.len() as u64).sum();
-        let chunks = Vec::from_iter(split.validation.chunks(self.recipe.validation_chunk));
+        let chunks = Vec::from_iter(split.validation.chunks(self.spec.validation_chunk));
         let chunks = Vec::from_iter(sums.clone().map(|sum| (chunks[sum.chunk as usize], sum)));
         let mut out_of_fold = reports.iter().map(|report| &*report.out_of_fold);
         let out_of_fold = out_of_fold.find(|predictions| !predictions.samples.is_empty());
         // Without a search, the copies of an image may lie in other folds, and give its target away.
-        let out_of_fold =
-            out_of_fold.filter(|_| self.recipe.searches_duplicates(self.dataset.len()));
+        let out_of_fold = out_of_fold.filter(|_| self.spec.searches_duplicates(self.dataset.len()));
         let (loss, breakdown) = self.dataset.evaluator().validate(&chunks, out_of_fold);
         let validated = breakdown.validation.samples;
         if validated + skipped != expected || !self.ledger.is_whole(steps) {
@@ -143,7 +142,7 @@ impl Run {
         improved: bool,
         reports: &[EpochReport],
     ) -> EpochResult {
-        let chunk_size = self.recipe.validation_chunk;
+        let chunk_size = self.spec.validation_chunk;
         let centroids = improved
             .then(|| self.dataset.class_centroids(reports, chunk_size))
             .flatten();
@@ -182,7 +181,7 @@ impl Run {
         if self.pause == Some(Pause::Regroup) {
             self.abort_generation(0);
         } else {
-            if let Some(change) = self.balance.rebalance(self.recipe.global_batch) {
+            if let Some(change) = self.balance.rebalance(self.spec.global_batch) {
                 let epoch = self.position.epoch;
                 self.notify(Fact::Rebalanced { epoch, change });
             }

@@ -24,9 +24,7 @@ impl Run {
     pub(super) fn on_interrupt(&mut self) {
         match &mut self.phase {
             Phase::Finishing(finishing) => {
-                finishing
-                    .deadline
-                    .get_or_insert(self.now + self.recipe.grace);
+                finishing.deadline.get_or_insert(self.now + self.spec.grace);
             }
             _ => self.stop_early(StopReason::Interrupted),
         }
@@ -56,7 +54,7 @@ impl Run {
         let is_interrupted = self.pause == Some(Pause::Stop(StopReason::Interrupted));
         self.phase = Phase::Finishing(Finishing {
             reason,
-            deadline: is_interrupted.then(|| self.now + self.recipe.grace),
+            deadline: is_interrupted.then(|| self.now + self.spec.grace),
             rejoin_by: self.now,
             settled: CheckpointLookup::NotYet,
             waits: None,
@@ -70,7 +68,7 @@ impl Run {
         self.history.best()?;
         let test = &self.dataset.split()?.test;
         let wanted = reason != StopReason::Interrupted && !test.is_empty();
-        let chunks = || validation_chunks(test, self.recipe.validation_chunk, 0, &Shares::equal(1));
+        let chunks = || validation_chunks(test, self.spec.validation_chunk, 0, &Shares::equal(1));
         wanted.then(|| TestSet::new(chunks()))
     }
 
@@ -94,7 +92,7 @@ impl Run {
             CheckpointLookup::Found(_) if missing => {
                 // The best weights are lost, so training continues in order to reproduce them.
                 self.pause = None;
-                let absent = self.recipe.workers.saturating_sub(self.members.len());
+                let absent = self.spec.workers.saturating_sub(self.members.len());
                 return self.abort_generation(absent);
             }
             _ => {}
@@ -136,7 +134,7 @@ impl Run {
         let outcome = if !self.best_is_stored() {
             Err(RunError::BestWeightsLost {
                 epoch: self.best_epoch(),
-                grace: self.recipe.grace,
+                grace: self.spec.grace,
             })
         } else if !misses_test || !finishing.reason.is_complete() {
             Ok(finishing.reason)
@@ -331,7 +329,7 @@ impl Run {
             return;
         };
         if is_external {
-            finishing.rejoin_by = self.now + self.recipe.rejoin_timeout;
+            finishing.rejoin_by = self.now + self.spec.rejoin_timeout;
         }
         if finishing.awaited_since(worker).is_some() {
             finishing.waits.get_or_insert_default().remove(&worker);

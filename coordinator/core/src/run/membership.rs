@@ -49,7 +49,7 @@ impl Run {
         self.notify(Fact::Joined {
             member: info,
             members: self.members.len() - usize::from(former.is_some()),
-            expected: self.recipe.wanted(),
+            expected: self.spec.wanted(),
         });
         if let Some(former) = former {
             self.release(former, LossCause::NewSession);
@@ -71,7 +71,7 @@ impl Run {
             return Err(RefusalReason::HostQuarantined { losses, within });
         }
         // Places are reserved for local workers, even if they join later.
-        let limit = self.recipe.max_workers + self.recipe.spares;
+        let limit = self.spec.max_workers + self.spec.spares;
         if self.members.len() + self.vacant_local_ranks() >= limit {
             return Err(RefusalReason::RunFull { limit });
         }
@@ -87,7 +87,7 @@ impl Run {
         let joined = member.joined;
         self.measure(Work::Start, joined);
         let accepted = self.compare(&host, &scan);
-        match accepted.and_then(|()| Ok(self.dataset.adopt(&mut scan, self.recipe.objective)?)) {
+        match accepted.and_then(|()| Ok(self.dataset.adopt(&mut scan, self.spec.objective)?)) {
             Ok(None) => {}
             Ok(Some(split)) => {
                 self.notify_all(self.dataset.groups_across_stored_split());
@@ -105,10 +105,10 @@ impl Run {
                 };
             }
         }
-        if self.recipe.precision == Some(Precision::Bf16) && !scan.native_bf16 {
+        if self.spec.precision == Some(Precision::Bf16) && !scan.native_bf16 {
             scan.warnings.push(SLOW_BF16.to_owned());
         }
-        if self.recipe.precision == Some(Precision::Fp16) && !scan.on_gpu {
+        if self.spec.precision == Some(Precision::Fp16) && !scan.on_gpu {
             scan.warnings.push(SLOW_FP16.to_owned());
         }
         for warning in std::mem::take(&mut scan.warnings) {
@@ -154,7 +154,7 @@ impl Run {
             self.refuse(info, reason);
         }
         if has_other_files && self.waits_for_workers() {
-            let missing = self.recipe.wanted().saturating_sub(self.members.len());
+            let missing = self.spec.wanted().saturating_sub(self.members.len());
             let missing = missing.max(1);
             self.notify(Fact::Waiting(WaitReason::SameFiles { missing }));
         }

@@ -28,11 +28,11 @@ mod launch;
 mod membership;
 mod parts;
 mod phase;
-mod recipe;
 mod regroup;
 mod rendezvous;
 mod resume;
 mod searching;
+mod spec;
 mod stall;
 mod streaming;
 mod threads;
@@ -51,8 +51,8 @@ use parts::{
     Outage,
 };
 use phase::{Pause, Phase};
-pub use recipe::{Cadence, DivisionSetting, Quarantine, Recipe};
 pub use resume::{Former, Resumed, early_stopping_after};
+pub use spec::{Cadence, DivisionSetting, Quarantine, RunSpec};
 
 use crate::balance::Balance;
 use crate::early_stopping::EarlyStoppingState;
@@ -69,7 +69,7 @@ pub type Now = Duration;
 /// The coordinator's state machine, and the single source of truth about a run.
 #[derive(Debug)]
 pub struct Run {
-    recipe: Recipe,
+    spec: RunSpec,
     phase: Phase,
     members: Members,
     local_workers: LocalWorkers,
@@ -117,25 +117,25 @@ pub struct Run {
 
 impl Run {
     /// Creates a new run that waits for its workers.
-    pub fn new(recipe: Recipe) -> Self {
+    pub fn new(spec: RunSpec) -> Self {
         Self {
             phase: Phase::Gathering,
             members: Members::default(),
-            local_workers: LocalWorkers::new(recipe.local_ranks, recipe.max_restarts, false),
+            local_workers: LocalWorkers::new(spec.local_ranks, spec.max_restarts, false),
             dataset: Dataset::default(),
-            history: History::new(recipe.stopping, recipe.budget, &[]),
+            history: History::new(spec.stopping, spec.budget, &[]),
             search_state: SearchState::default(),
             mistakes: BTreeMap::new(),
             ledger: Ledger::default(),
             best_weights: BestWeights::new(None),
-            checkpoints: Checkpoints::new(recipe.checkpoints, None),
+            checkpoints: Checkpoints::new(spec.checkpoints, None),
             outage: None,
             short_since: None,
             failures: Failures::default(),
-            hosts: Hosts::new(recipe.quarantine),
+            hosts: Hosts::new(spec.quarantine),
             obstacles: BTreeSet::new(),
-            limits: Limits::new(recipe.stall_timeout, recipe.grace),
-            balance: Balance::new(recipe.balance),
+            limits: Limits::new(spec.stall_timeout, spec.grace),
+            balance: Balance::new(spec.balance),
             generation: 0,
             position: Position::start_of(1),
             pause: None,
@@ -146,7 +146,7 @@ impl Run {
             before: Duration::ZERO,
             now: Now::ZERO,
             out: Vec::new(),
-            recipe,
+            spec,
         }
     }
 
@@ -330,8 +330,8 @@ impl Run {
     /// Returns the number of training samples per epoch, or 0 before the split is known. A learning rate
     /// sweep has a fixed number of steps, whatever the size of the training set.
     fn samples_of_an_epoch(&self) -> usize {
-        match self.recipe.schedule.decay {
-            Decay::Sweep => SWEEP_STEPS * self.recipe.global_batch,
+        match self.spec.schedule.decay {
+            Decay::Sweep => SWEEP_STEPS * self.spec.global_batch,
             Decay::Constant | Decay::Step { .. } | Decay::Cosine => self.dataset.train_len(),
         }
     }
@@ -339,18 +339,18 @@ impl Run {
     /// Returns the number of steps that the linear probe is fitted to, if `epoch` is the probe's.
     fn steps_of_probe(&self, epoch: u32) -> Option<u32> {
         let steps =
-            protocol::steps_of_head(self.steps_of_an_epoch() as usize, self.recipe.global_batch);
-        (epoch == 1 && self.recipe.schedule.probes_first).then_some(steps as u32)
+            protocol::steps_of_head(self.steps_of_an_epoch() as usize, self.spec.global_batch);
+        (epoch == 1 && self.spec.schedule.probes_first).then_some(steps as u32)
     }
 
     /// Returns the number of training samples in the current epoch. That of a linear probe ends with the last
     /// fitted image, unless a time limit needs its duration to plan further epochs, or a stored run is past that image.
     fn samples_of_this_epoch(&self) -> usize {
-        let (all, budget) = (self.samples_of_an_epoch(), self.recipe.budget);
+        let (all, budget) = (self.samples_of_an_epoch(), self.spec.budget);
         let is_timed = budget.time.is_some() && budget.epochs > 1;
         match self.steps_of_probe(self.position.epoch) {
             Some(steps) if !is_timed && self.position.completed <= steps => {
-                all.min(steps as usize * self.recipe.global_batch)
+                all.min(steps as usize * self.spec.global_batch)
             }
             _ => all,
         }
@@ -358,6 +358,6 @@ impl Run {
 
     fn steps_of_an_epoch(&self) -> u32 {
         let samples = self.samples_of_an_epoch();
-        samples.div_ceil(self.recipe.global_batch) as u32
+        samples.div_ceil(self.spec.global_batch) as u32
     }
 }

@@ -100,9 +100,9 @@ impl Run {
         }
         let ready = self.next_ranks();
         let since = self.now.saturating_sub(assembling.since);
-        let waited = since >= self.recipe.rejoin_timeout && !self.awoke_lately();
+        let waited = since >= self.spec.rejoin_timeout && !self.awoke_lately();
         // Do not wait indefinitely for an external client that never reports its data.
-        let patience = self.recipe.stall_timeout;
+        let patience = self.spec.stall_timeout;
         let behind = |member: &&Member| {
             let reports = member.stage > Stage::Joined || member.local_rank.is_some();
             let new = self.now.saturating_sub(member.joined) < patience;
@@ -110,8 +110,8 @@ impl Run {
         };
         let coming = self.vacant_local_ranks() + self.members.values().filter(behind).count();
         let missing = assembling.absent + coming;
-        let enough = ready.len() >= self.recipe.min_workers;
-        let complete = missing == 0 || waited || ready.len() == self.recipe.max_workers;
+        let enough = ready.len() >= self.spec.min_workers;
+        let complete = missing == 0 || waited || ready.len() == self.spec.max_workers;
         if enough && complete && !self.awaits_newer_state(&ready) {
             return Assembled::Ready(ready);
         }
@@ -119,7 +119,7 @@ impl Run {
         if !enough && coming == 0 && (waited || !others_start) {
             return Assembled::TooFew;
         }
-        let missing = missing.max(self.recipe.min_workers.saturating_sub(ready.len()));
+        let missing = missing.max(self.spec.min_workers.saturating_sub(ready.len()));
         Assembled::NotYet(WaitReason::Workers { missing })
     }
 
@@ -133,7 +133,7 @@ impl Run {
         };
         let mut ready = Vec::from_iter(self.members.iter().filter_map(preference));
         ready.sort_unstable();
-        ready.truncate(self.recipe.max_workers);
+        ready.truncate(self.spec.max_workers);
         ready.into_iter().map(|(_, _, id)| id).collect()
     }
 
@@ -159,7 +159,7 @@ impl Run {
     pub(super) fn too_few(&mut self) {
         self.fail(RunError::TooFewWorkers {
             ready: self.members.filter(Member::is_available).count(),
-            required: self.recipe.min_workers,
+            required: self.spec.min_workers,
             last: self.failures.last.clone().map(Box::new),
         });
     }

@@ -87,7 +87,7 @@ impl Run {
         let native_bf16 = self.all_scans(|scan| scan.native_bf16);
         let reliable_fp16 = self.all_scans(|scan| scan.on_gpu && !scan.unreliable_fp16);
         let fastest = Precision::fastest(native_bf16, reliable_fp16);
-        self.recipe.precision.unwrap_or(fastest)
+        self.spec.precision.unwrap_or(fastest)
     }
 
     pub(super) fn on_store_listening(&mut self, worker: WorkerId, generation: u64, address: &str) {
@@ -134,7 +134,7 @@ impl Run {
         if self.members.assigned().all(|(_, _, rank)| rank.in_group) {
             self.initialized = true;
             self.report_group();
-            if self.recipe.search.is_some() {
+            if self.spec.search.is_some() {
                 self.become_searching();
             } else {
                 self.start_epoch();

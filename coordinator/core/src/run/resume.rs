@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::parts::{BestWeights, Checkpoints, Dataset, History, LocalWorkers, SplitPaths};
-use super::{Recipe, Run};
+use super::{Run, RunSpec};
 use crate::budget::ValidatedEpoch;
 use crate::early_stopping::EarlyStoppingState;
 use crate::event::{Fact, ListedFile, Position, StopReason};
@@ -42,34 +42,34 @@ pub struct Former {
 
 /// Returns the early stopping state after `epochs`, and the reason to stop training if there is one.
 pub fn early_stopping_after(
-    recipe: &Recipe,
+    spec: &RunSpec,
     epochs: &[ValidatedEpoch],
 ) -> (EarlyStoppingState, Option<StopReason>) {
-    let history = History::new(recipe.stopping, recipe.budget, epochs);
+    let history = History::new(spec.stopping, spec.budget, epochs);
     (history.early_stopping(), history.end())
 }
 
 impl Run {
     /// Creates a run whose `former` coordinators have not trained anything.
-    pub fn inherit(recipe: Recipe, former: Former) -> Self {
-        let (count, max_restarts) = (recipe.local_ranks, recipe.max_restarts);
+    pub fn inherit(spec: RunSpec, former: Former) -> Self {
+        let (count, max_restarts) = (spec.local_ranks, spec.max_restarts);
         Self {
             local_workers: LocalWorkers::new(count, max_restarts, !former.ended),
             before: former.taken,
-            ..Self::new(recipe)
+            ..Self::new(spec)
         }
     }
 
     /// Creates a run that continues from `resumed`, or from a later state if reconnecting workers retain one.
-    pub fn resume(mut recipe: Recipe, resumed: Resumed) -> Self {
+    pub fn resume(mut spec: RunSpec, resumed: Resumed) -> Self {
         if let (Some(time), Some(decision), None) = (
-            &mut recipe.budget.time,
+            &mut spec.budget.time,
             &resumed.search_state.provisional,
-            &recipe.search,
+            &spec.search,
         ) {
             *time = time.saturating_sub(Duration::from_secs(decision.fallback_seconds));
         }
-        let mut history = History::new(recipe.stopping, recipe.budget, &resumed.epochs);
+        let mut history = History::new(spec.stopping, spec.budget, &resumed.epochs);
         let best = history.best().map(|best| best.epoch);
         if let Some(stored) = resumed.best_epoch
             && (best.unwrap_or(0) + 1..=history.epochs()).contains(&stored)
@@ -89,11 +89,11 @@ impl Run {
             dataset: Dataset::remembered(resumed.fingerprint, resumed.split, resumed.files),
             generation: resumed.generation,
             best_weights,
-            checkpoints: Checkpoints::new(recipe.checkpoints, resumed.checkpoint),
+            checkpoints: Checkpoints::new(spec.checkpoints, resumed.checkpoint),
             initialized: true,
             stepped: resumed.checkpoint.is_some() || !resumed.epochs.is_empty(),
             resumed: true,
-            ..Self::inherit(recipe, resumed.former)
+            ..Self::inherit(spec, resumed.former)
         }
     }
 

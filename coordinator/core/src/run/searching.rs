@@ -14,7 +14,7 @@ impl Run {
         if self.search_state.sample.is_none() {
             // The journal has lost the sample that was drawn with the split.
             self.search_state.results.clear();
-            self.search_state.sample = self.dataset.trial_sample(&self.recipe, None);
+            self.search_state.sample = self.dataset.trial_sample(&self.spec, None);
             self.notify_all(self.search_state.sample.clone().map(Fact::TrialSample));
         }
         self.phase = Phase::Searching(BTreeMap::new());
@@ -29,7 +29,7 @@ impl Run {
         if self.members.draining_ranks() > 0 {
             return self.abort_generation(0);
         }
-        let (Some(space), Some(job)) = (&self.recipe.search, self.job()) else {
+        let (Some(space), Some(job)) = (&self.spec.search, self.job()) else {
             return;
         };
         let fact = match search::next(space, &job, &self.search_state.results) {
@@ -55,10 +55,10 @@ impl Run {
             test: split.test.len(),
             sample: [sample.train.len(), sample.validation.len()],
             on_gpu: self.all_scans(|scan| scan.on_gpu),
-            time: self.recipe.budget.time.map(|total| TimeLimit {
+            time: self.spec.budget.time.map(|total| TimeLimit {
                 total,
                 left: total.saturating_sub(self.before + self.now),
-                workers: self.recipe.workers,
+                workers: self.spec.workers,
             }),
         })
     }
@@ -67,7 +67,7 @@ impl Run {
     fn start_trial(&mut self, trial: Trial) {
         let (Phase::Searching(running), Some(space), Some(sample), Some(split)) = (
             &mut self.phase,
-            &self.recipe.search,
+            &self.spec.search,
             &self.search_state.sample,
             self.dataset.split(),
         ) else {
@@ -83,7 +83,7 @@ impl Run {
             return;
         };
         running.insert(reporter, trial.clone());
-        let command = space.command(&trial, [sample, split], self.recipe.seed, self.generation);
+        let command = space.command(&trial, [sample, split], self.spec.seed, self.generation);
         match trial.is_collective() {
             true => self.send_ranks(&command),
             false => self.send(reporter, command),
@@ -102,7 +102,7 @@ impl Run {
             let local_rank = self.members.local_rank(worker);
             self.local_workers.reset_restarts(local_rank);
             let result = TrialResult { trial, score };
-            let search = self.recipe.search.as_ref().zip(self.job());
+            let search = self.spec.search.as_ref().zip(self.job());
             let overview = search.and_then(|(space, job)| search::overview(space, &job, &result));
             self.search_state.results.push(result.clone());
             self.notify(Fact::TrialEnded(result));
@@ -112,7 +112,7 @@ impl Run {
 
     /// Returns whether this state machine may end with a choice of other settings than its own.
     pub fn has_fallback(&self) -> bool {
-        self.recipe.search.is_none() && self.search_state.provisional.is_some()
+        self.spec.search.is_none() && self.search_state.provisional.is_some()
     }
 
     /// Makes a provisional decision final, now that its fine-tuning has stopped for `reason`. Returns the reason for

@@ -97,7 +97,7 @@ impl Run {
     fn is_late(&self, activity: Activity, since: Now) -> bool {
         let limit = self.limits.of(Work::of(activity));
         let limit = match self.phase {
-            Phase::Finishing(_) => limit.max(self.recipe.grace),
+            Phase::Finishing(_) => limit.max(self.spec.grace),
             _ => limit,
         };
         self.now.saturating_sub(since) >= limit
@@ -105,7 +105,7 @@ impl Run {
 
     /// Restarts the local workers whose processes are running but did not join in time.
     fn restart_late(&mut self) {
-        for local_rank in 0..self.recipe.local_ranks {
+        for local_rank in 0..self.spec.local_ranks {
             if self.needs_workers()
                 && self.members.with_local_rank(local_rank).is_none()
                 && let Some(started) = self.local_workers.started_at(local_rank)

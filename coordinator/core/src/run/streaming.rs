@@ -13,7 +13,7 @@ const REPORTED_AT_ONCE: usize = 10;
 
 impl Run {
     pub(super) fn streams(&self) -> bool {
-        self.dataset.len() >= self.recipe.streams_from
+        self.dataset.len() >= self.spec.streams_from
     }
 
     /// Records the checksums and the corrupt files of a batch. A file that has changed fails the run, because
@@ -43,7 +43,7 @@ impl Run {
             let is_read =
                 at.is_some_and(|at| decoded.checksums.get(at).is_some_and(Option::is_some));
             self.dataset
-                .skip(sample, error, is_read, self.recipe.strict_data)?;
+                .skip(sample, error, is_read, self.spec.strict_data)?;
         }
         Ok(())
     }

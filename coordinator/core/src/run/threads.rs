@@ -16,7 +16,7 @@ impl Run {
     ) -> BTreeMap<WorkerId, u32> {
         let reported = |id| Some((id, processors(self.members.get(id)?)?));
         let (ids, processors): (Vec<_>, Vec<_>) = workers.filter_map(reported).unzip();
-        let threads = match self.recipe.threads_per_worker {
+        let threads = match self.spec.threads_per_worker {
             Some(threads) => vec![threads; ids.len()],
             None => shares(&processors),
         };
@@ -28,7 +28,7 @@ impl Run {
     pub(super) fn threads_to_decode(&self, worker: WorkerId) -> u32 {
         let own = self.members.get(worker).and_then(machine);
         let beside = |member: &Member| member.is_assigned() && machine(member) == own;
-        let chosen = self.recipe.threads_per_worker.is_some();
+        let chosen = self.spec.threads_per_worker.is_some();
         let trains = matches!(self.phase, Phase::Training(_));
         if trains && !chosen && self.members.find(beside).is_some() {
             return 1;

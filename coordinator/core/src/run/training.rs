@@ -26,14 +26,14 @@ impl Run {
         };
         let (epoch, completed) = (self.position.epoch, self.position.completed);
         // A learning rate sweep cycles through the training set until it has enough steps.
-        let rounds = (epoch..).flat_map(|round| epoch_order(&split.train, self.recipe.seed, round));
+        let rounds = (epoch..).flat_map(|round| epoch_order(&split.train, self.spec.seed, round));
         let order: Vec<u32> = rounds.take(self.samples_of_this_epoch()).collect();
-        let batch = self.recipe.global_batch;
+        let batch = self.spec.global_batch;
         let steps = order.len().div_ceil(batch) as u32;
         let left = order.get(completed as usize * batch..).unwrap_or_default();
         let granted = steps.min(completed + self.limits.steps_ahead());
         let epochs = self.history.expected();
-        let (schedule, number) = (&self.recipe.schedule, epoch);
+        let (schedule, number) = (&self.spec.schedule, epoch);
         let scheduled = Epoch {
             number,
             of: epochs,
@@ -42,18 +42,18 @@ impl Run {
         let lrs = schedule.lrs(scheduled);
         let lr_factors = (completed..steps).map(|step| schedule.step_factor(scheduled, step));
         let lr_factors: Vec<f64> = lr_factors.collect();
-        let class_weights = if self.recipe.balance_classes {
+        let class_weights = if self.spec.balance_classes {
             self.dataset.class_weights(&split.train, left.chunks(batch))
         } else {
             ClassWeights::default()
         };
         let generation = self.generation;
         let shares = self.balance.shares();
-        let slices = shares.in_groups(self.recipe.grouping);
+        let slices = shares.in_groups(self.spec.grouping);
         for (id, assignment) in self.members.assignments_mut() {
             let rank = assignment.rank as usize;
             let shard = shard(left, batch, rank, &slices);
-            let chunk = self.recipe.validation_chunk;
+            let chunk = self.spec.validation_chunk;
             let validation = validation_chunks(&split.validation, chunk, rank, shares);
             let first = validation.first().map_or(0, |chunk| chunk.index);
             assignment.completed = completed;
@@ -131,7 +131,7 @@ impl Run {
     /// Returns whether the membership must change: a rank is draining, or a ready worker fits into the
     /// generation.
     fn has_other_members(&self) -> bool {
-        let has_room = self.members.world_size() < self.recipe.max_workers;
+        let has_room = self.members.world_size() < self.spec.max_workers;
         let mut members = self.members.values();
         members.any(|member| match member.is_assigned() {
             true => member.draining,
@@ -148,7 +148,7 @@ impl Run {
         if self.position != Position::start_of(1) || self.ledger.end() > 0 {
             return;
         }
-        let total = protocol::steps_of_head(training.steps as usize, self.recipe.global_batch);
+        let total = protocol::steps_of_head(training.steps as usize, self.spec.global_batch);
         let done = done.min(total);
         match (self.pause, self.history.best()) {
             (Some(Pause::Stop(reason)), None) if done < total => self.close(Ok(reason), true),
@@ -173,7 +173,7 @@ impl Run {
         self.stepped = true;
         let (rank, finite) = (assignment.rank, report.loss_sum.is_finite());
         // The steps of a linear probe only compute a loss, and say nothing about the time of a training step.
-        if !(self.recipe.schedule.probes_first && report.epoch == 1) {
+        if !(self.spec.schedule.probes_first && report.epoch == 1) {
             self.limits.observe(Work::Step, report.seconds / steps);
             self.balance
                 .observe(rank, report.samples, report.busy_seconds());

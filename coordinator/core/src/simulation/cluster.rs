@@ -156,7 +156,7 @@ impl Cluster {
             record: Vec::new(),
         };
         if verbose {
-            eprintln!("seed {seed}: {:#?}", cluster.scenario.recipe);
+            eprintln!("seed {seed}: {:#?}", cluster.scenario.spec);
         }
         cluster.begin();
         cluster.start_by_hand();
@@ -206,7 +206,7 @@ impl Cluster {
                 self.end_process(pid, true);
             }
         }
-        for _ in 0..self.scenario.recipe.workers {
+        for _ in 0..self.scenario.spec.workers {
             self.supervise();
         }
         // Workers that hang are evicted later, after ten stall timeouts at most.

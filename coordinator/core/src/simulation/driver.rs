@@ -29,17 +29,17 @@ impl Cluster {
 
     pub(super) fn begin(&mut self) {
         self.incarnations += 1;
-        let recipe = self.scenario.recipe.clone();
+        let spec = self.scenario.spec.clone();
         let run = match self.disk.resumed() {
             Some(resumed) => {
                 self.count("resumed coordinators");
-                Run::resume(recipe, resumed)
+                Run::resume(spec, resumed)
             }
             None => {
                 self.disk.epochs.clear();
                 match self.incarnations {
-                    1 => Run::new(recipe),
-                    _ => Run::inherit(recipe, self.disk.former()),
+                    1 => Run::new(spec),
+                    _ => Run::inherit(spec, self.disk.former()),
                 }
             }
         };

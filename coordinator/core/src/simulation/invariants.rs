@@ -186,7 +186,7 @@ impl Cluster {
     fn check_start(&self, position: Position, validation_losses: &[f64], rolled_back: bool) {
         let steps = self.scenario.reference.steps;
         let known = validation_losses.len() as u32;
-        let best = Reference::replay(&self.scenario.recipe, validation_losses).best;
+        let best = Reference::replay(&self.scenario.spec, validation_losses).best;
         let Some(coordinator) = &self.coordinator else {
             return;
         };
@@ -248,13 +248,13 @@ impl Cluster {
         self.check(whole, "the ledger holds each step once", summary);
         let mut losses = validation_losses;
         losses.push(summary.validation_loss);
-        let stopping = Reference::replay(&self.scenario.recipe, &losses);
+        let stopping = Reference::replay(&self.scenario.spec, &losses);
         let invariant = "early stopping counts every epoch";
         self.check(stopping == told, invariant, (summary, stopping, told));
     }
 
     pub(super) fn check_slices(&self, change: &Rebalanced) {
-        let batch = self.scenario.recipe.global_batch;
+        let batch = self.scenario.spec.global_batch;
         let whole = change.samples.iter().sum::<u32>() as usize == batch;
         let all = whole && !change.samples.contains(&0) && change.samples.len() > 1;
         let what = format_args!("{change:?} of {batch}");

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use protocol::SplitMix64;
 
-use crate::Recipe;
+use crate::RunSpec;
 use crate::budget::ValidatedEpoch;
 use crate::early_stopping::{EarlyStopping, EarlyStoppingState};
 use crate::event::{Position, StopReason};
@@ -116,12 +116,12 @@ pub(super) struct Reference {
 }
 
 impl Reference {
-    pub(super) fn new(recipe: &Recipe, usable: &[Labelled], poison: Option<Position>) -> Self {
-        let split = (recipe.division)
-            .draw(usable, recipe.seed)
+    pub(super) fn new(spec: &RunSpec, usable: &[Labelled], poison: Option<Position>) -> Self {
+        let split = (spec.division)
+            .draw(usable, spec.seed)
             .expect("there are enough samples");
         let mut reference = Self {
-            steps: split.train.len().div_ceil(recipe.global_batch) as u32,
+            steps: split.train.len().div_ceil(spec.global_batch) as u32,
             batches: Vec::new(),
             marks: Vec::new(),
             validation_losses: Vec::new(),
@@ -130,10 +130,10 @@ impl Reference {
             split,
         };
         let mut state = State::fresh();
-        let mut stopping = EarlyStopping::new(recipe.stopping);
-        for epoch in 1..=recipe.budget.epochs {
-            let order = epoch_order(&reference.split.train, recipe.seed, epoch);
-            let batches = Vec::from_iter(order.chunks(recipe.global_batch).map(<[u32]>::to_vec));
+        let mut stopping = EarlyStopping::new(spec.stopping);
+        for epoch in 1..=spec.budget.epochs {
+            let order = epoch_order(&reference.split.train, spec.seed, epoch);
+            let batches = Vec::from_iter(order.chunks(spec.global_batch).map(<[u32]>::to_vec));
             let mut marks = vec![state.mark];
             for batch in &batches {
                 state.apply(batch);
@@ -187,8 +187,8 @@ impl Reference {
     }
 
     /// Returns the early stopping state after epochs with these validation losses.
-    pub(super) fn replay(recipe: &Recipe, validation_losses: &[f64]) -> EarlyStoppingState {
-        let mut stopping = EarlyStopping::new(recipe.stopping);
+    pub(super) fn replay(spec: &RunSpec, validation_losses: &[f64]) -> EarlyStoppingState {
+        let mut stopping = EarlyStopping::new(spec.stopping);
         for (loss, epoch) in validation_losses.iter().zip(1..) {
             stopping.observe(epoch, *loss);
         }

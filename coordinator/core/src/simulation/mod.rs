@@ -137,10 +137,10 @@ fn play_with_pauses(target: Target, grace: u64, stall_timeout: u64) -> Tally {
     for seed in 0..300 {
         let play = |before: Option<u64>| {
             let mut scenario = Scenario::new(seed, true);
-            scenario.recipe.grace = Duration::from_secs(grace);
-            scenario.recipe.stall_timeout = Duration::from_secs(stall_timeout);
-            scenario.recipe.rejoin_timeout = Duration::from_secs(90);
-            scenario.recipe.quarantine = None;
+            scenario.spec.grace = Duration::from_secs(grace);
+            scenario.spec.stall_timeout = Duration::from_secs(stall_timeout);
+            scenario.spec.rejoin_timeout = Duration::from_secs(90);
+            scenario.spec.quarantine = None;
             let mut cluster = Cluster::of(seed, scenario, false);
             cluster.pause = before.map(|before| Pause {
                 target,

@@ -38,7 +38,7 @@ impl Cluster {
 
     /// Returns the milliseconds of silence after which either side closes a session: a ping is sent after 2 s.
     pub(super) fn longest_silence(&self) -> u64 {
-        2_000 + self.scenario.recipe.grace.as_millis() as u64
+        2_000 + self.scenario.spec.grace.as_millis() as u64
     }
 
     fn delay(&mut self) -> u64 {

@@ -34,7 +34,7 @@ impl Cluster {
     /// Checks that no epoch starts after the run's time budget is spent.
     pub(super) fn check_time_is_left(&self) {
         let last = self.coordinator.as_ref().and_then(|c| c.epochs.last());
-        if let (Some(last), Some(time)) = (last, self.scenario.recipe.budget.time) {
+        if let (Some(last), Some(time)) = (last, self.scenario.spec.budget.time) {
             let taken = last.run_seconds;
             let invariant = "a run keeps to its time";
             let what = format_args!("{taken} s of {time:?}");
@@ -47,7 +47,7 @@ impl Cluster {
         let (epochs, reference) = (&self.disk.epochs, &self.scenario.reference);
         let another = epochs.iter().rev().filter_map(|epoch| epoch.seconds);
         let another = another.take(2).fold(0.0, f64::max);
-        let (Some(time), Some(last)) = (self.scenario.recipe.budget.time, epochs.last()) else {
+        let (Some(time), Some(last)) = (self.scenario.spec.budget.time, epochs.last()) else {
             self.fail("only time that is limited is up", epochs);
         };
         let over = last.run_seconds + another >= time.as_secs_f64();
@@ -93,7 +93,7 @@ impl Cluster {
     /// those of a later epoch that the stopped run has not yet repeated.
     fn check_best(&self) {
         let losses = losses(&self.disk.epochs);
-        let Some(best) = Reference::replay(&self.scenario.recipe, &losses).best else {
+        let Some(best) = Reference::replay(&self.scenario.spec, &losses).best else {
             return;
         };
         let right = self.disk.best.is_some_and(|(epoch, mark)| {
@@ -154,10 +154,10 @@ impl Cluster {
 
     fn check_failure(&self, error: &RunError) {
         let invariants = &self.invariants;
-        let recipe = &self.scenario.recipe;
-        let restartable = recipe.local_ranks > 0
+        let spec = &self.scenario.spec;
+        let restartable = spec.local_ranks > 0
             && invariants.left == 0
-            && invariants.losses <= recipe.max_restarts
+            && invariants.losses <= spec.max_restarts
             && !invariants.early_crash;
         let allowed = match error {
             RunError::TooFewWorkers { .. } => {
@@ -172,7 +172,7 @@ impl Cluster {
                         && process.session.is_some_and(|sid| self.sessions[sid].scanned)
                         && process.frozen.is_none_or(|until| until < self.now)
                 });
-                let enough = there.count() >= recipe.min_workers;
+                let enough = there.count() >= spec.min_workers;
                 !enough
                     && !restartable
                     && (invariants.early_crash

@@ -158,8 +158,8 @@ impl Cluster {
 
     /// Starts all workers, if the run has no launcher.
     pub(super) fn start_by_hand(&mut self) {
-        if self.scenario.recipe.local_ranks == 0 {
-            for _ in 0..self.scenario.recipe.wanted() {
+        if self.scenario.spec.local_ranks == 0 {
+            for _ in 0..self.scenario.spec.wanted() {
                 self.spawn(Kind::Normal, None, None);
             }
         }
@@ -196,7 +196,7 @@ impl Cluster {
                 };
                 self.after(delay, Item::Local(parent, exited));
             }
-            (None, _) if self.scenario.recipe.local_ranks == 0 && !self.one_in(4) => {
+            (None, _) if self.scenario.spec.local_ranks == 0 && !self.one_in(4) => {
                 self.after_between(100, 4_000, Item::Supervise);
             }
             _ => {}
@@ -209,7 +209,7 @@ impl Cluster {
             p.alive && p.kind == Kind::Normal && p.frozen != Some(u64::MAX) && !p.is_draining()
         };
         let running = self.processes.iter().filter(usable).count();
-        if running < self.scenario.recipe.wanted() && self.scenario.recipe.local_ranks == 0 {
+        if running < self.scenario.spec.wanted() && self.scenario.spec.local_ranks == 0 {
             self.spawn(Kind::Normal, None, None);
         }
     }

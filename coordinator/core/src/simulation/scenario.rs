@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::{Grouping, SplitMix64};
 
 use super::lineage::Reference;
-use crate::Recipe;
+use crate::RunSpec;
 use crate::budget::Budget;
 use crate::early_stopping::Rule;
 use crate::event::DataFile;
@@ -14,7 +14,7 @@ use crate::run::{Cadence, Quarantine, tests};
 use crate::split::Labelled;
 
 pub(super) struct Scenario {
-    pub(super) recipe: Recipe,
+    pub(super) spec: RunSpec,
     pub(super) files: Vec<DataFile>,
     /// The indices of the files that fail to decode.
     pub(super) bad: Vec<u32>,
@@ -33,18 +33,18 @@ pub(super) struct Scenario {
 
 impl Scenario {
     pub(super) fn streams(&self) -> bool {
-        self.files.len() >= self.recipe.streams_from
+        self.files.len() >= self.spec.streams_from
     }
 
     pub(super) fn new(seed: u64, quiet: bool) -> Self {
         let mut random = SplitMix64::keyed(&[seed, 0x5363_656e]);
         let mut between = |low: u64, high: u64| low + random.below(high - low + 1);
-        let mut recipe = recipe(seed, &mut between);
+        let mut spec = spec(seed, &mut between);
         // Ghost BatchNorm needs larger batches: these have one to three groups.
         let is_ghost = between(0, 9) == 0;
         if is_ghost {
-            (recipe.grouping, recipe.global_batch) = (Grouping::GHOST, between(16, 56) as usize);
-            recipe.validation_chunk *= 4;
+            (spec.grouping, spec.global_batch) = (Grouping::GHOST, between(16, 56) as usize);
+            spec.validation_chunk *= 4;
         }
         let count = between(12, if is_ghost { 240 } else { 48 }) as u32;
         let file = |n| data_file(format!("a/{n}.jpg"), 0, None);
@@ -55,7 +55,7 @@ impl Scenario {
         };
         // A run that streams keeps a corrupt file in its split.
         let streams = between(0, 2) == 0;
-        recipe.streams_from = if streams { 0 } else { usize::MAX };
+        spec.streams_from = if streams { 0 } else { usize::MAX };
         let usable = (0..count).filter(|n| streams || !bad.contains(n));
         let usable: Vec<Labelled> = usable.map(|n| (n, 0)).collect();
         let averages = between(0, 1) == 0;
@@ -71,13 +71,13 @@ impl Scenario {
         let life = [120, 400, 900][between(0, 2) as usize];
         let mut faults: Vec<u64> = (0..faults).map(|_| between(1, life)).collect();
         faults.sort_unstable();
-        recipe.division.test = [0.0, 0.2][between(0, 1) as usize];
-        recipe.balance = between(0, 1) == 0 && !is_ghost;
-        recipe.budget.time =
+        spec.division.test = [0.0, 0.2][between(0, 1) as usize];
+        spec.balance = between(0, 1) == 0 && !is_ghost;
+        spec.budget.time =
             (between(0, 4) == 0).then(|| Duration::from_millis(between(100, 30_000)));
         Self {
-            reference: Reference::new(&recipe, &usable, poison),
-            recipe,
+            reference: Reference::new(&spec, &usable, poison),
+            spec,
             files,
             bad,
             averages,
@@ -89,13 +89,13 @@ impl Scenario {
     }
 }
 
-fn recipe(seed: u64, between: &mut impl FnMut(u64, u64) -> u64) -> Recipe {
+fn spec(seed: u64, between: &mut impl FnMut(u64, u64) -> u64) -> RunSpec {
     let workers = between(1, 4) as usize;
     let max_workers = workers + between(0, 2) as usize;
     let spares = between(0, 3).saturating_sub(1) as usize;
     let launched = between(0, 2) > 0;
     let local_ranks = if launched { workers + spares } else { 0 };
-    Recipe {
+    RunSpec {
         min_workers: if between(0, 2) > 0 {
             1
         } else {
@@ -128,6 +128,6 @@ fn recipe(seed: u64, between: &mut impl FnMut(u64, u64) -> u64) -> Recipe {
             patience: between(1, 4) as u32,
             min_delta: 0.0,
         },
-        ..tests::recipe(workers, local_ranks as u32)
+        ..tests::spec(workers, local_ranks as u32)
     }
 }

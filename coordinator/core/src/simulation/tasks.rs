@@ -71,7 +71,7 @@ impl Cluster {
         let ring = ring.unwrap_or_else(|| {
             let incarnation = self.session_of(pid).map_or(0, |of| of.incarnation);
             let world_size = assignment.world_size;
-            let fits = world_size as usize <= self.scenario.recipe.max_workers;
+            let fits = world_size as usize <= self.scenario.spec.max_workers;
             self.check(fits, "spares wait", world_size);
             self.rings
                 .push(Ring::new(incarnation, generation, world_size));
@@ -176,7 +176,7 @@ impl Cluster {
     /// Checks that a slice of `local` samples consists of whole ghost groups, if the run has such groups. One group
     /// also has the remainder of the `global` batch.
     fn check_groups(&mut self, local: usize, global: usize) {
-        let size = self.scenario.recipe.grouping.size();
+        let size = self.scenario.spec.grouping.size();
         if size > 1 && local == 0 {
             self.count("slices without a ghost group");
         } else if size > 1 && local < global {

@@ -42,7 +42,7 @@ pub(super) fn open(request: &mut Request, flags: Given) -> Result<OpenedRun, Fai
     request.resume = Some(Resume::unchanged(request.config.clone()));
     resumed.former.ended = true;
     Ok(OpenedRun {
-        run: Run::resume(spec::recipe(&request.config), resumed),
+        run: Run::resume(spec::run_spec(&request.config), resumed),
         run_id: run_id.to_owned(),
         journal: Journal::open(store.root())?,
         history: Some(history),

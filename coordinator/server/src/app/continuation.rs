@@ -24,7 +24,7 @@ impl Continuation<'_> {
             let other = self.now.training_differs(self.saved);
             return (!other).then(|| words::retry(&self.now.run_dir, &self.now.lower_lrs()));
         }
-        let (standing, end) = early_stopping_after(&spec::recipe(self.now), epochs);
+        let (standing, end) = early_stopping_after(&spec::run_spec(self.now), epochs);
         let EarlyStoppingState { wait, .. } = standing;
         match end {
             None => None,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use coordinator_config::{Given, Loaded, Preset, RunConfig, Setting, Sources, TrainArgs};
 use coordinator_core::event::{Position, StopReason};
-use coordinator_core::{Recipe, Run};
+use coordinator_core::{Run, RunSpec};
 use dataset::manifest::exists;
 use rundir::record::{JournalEntry, RunRecord};
 use rundir::{
@@ -226,7 +226,7 @@ fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), F
         now.flags
             .set("pretrained", weights.as_deref().unwrap_or("none"));
     }
-    if let (Preset::Auto, Some(lrs)) = (saved.recipe, saved.saved.text("layer-lr"))
+    if let (Preset::Auto, Some(lrs)) = (saved.run_spec, saved.saved.text("layer-lr"))
         && is_auto("layer-lr")
     {
         // The same holds for the learning rate that the recipe has chosen.
@@ -296,9 +296,9 @@ fn create(config: &mut RunConfig) -> Result<OpenedRun, Failure> {
     // Write `config.toml` last, because its presence marks a complete run directory.
     store.write(CONFIG, config.to_toml().as_bytes())?;
     Ok(OpenedRun {
-        run: Run::new(Recipe {
+        run: Run::new(RunSpec {
             inherited: lineage.used_images(),
-            ..spec::recipe(config)
+            ..spec::run_spec(config)
         }),
         store,
         journal,
@@ -341,20 +341,20 @@ fn resume(config: &RunConfig, from: &Resume) -> Result<OpenedRun, Failure> {
             "{directory} does not name its run (events.jsonl has no `started` line); start a new run"
         ))
     })?;
-    let mut recipe = spec::recipe(config);
+    let mut run_spec = spec::run_spec(config);
     let run = match history.resumed.clone() {
         Some(mut resumed) => {
             if !from.changed.is_empty() {
                 // The recorded trials ran with the former settings.
                 resumed.search_state.results.clear();
             }
-            Run::resume(recipe, resumed)
+            Run::resume(run_spec, resumed)
         }
         // The data set was never split, so no training took place.
         None => {
             store.truncate_epochs(0)?;
-            recipe.inherited = stored.lineage()?.unwrap_or_default().used_images();
-            Run::inherit(recipe, history.record.former())
+            run_spec.inherited = stored.lineage()?.unwrap_or_default().used_images();
+            Run::inherit(run_spec, history.record.former())
         }
     };
     // On a busy machine, an epoch's last checkpoint may be written before the epoch is validated.

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use coordinator_config::{self as config, AutoWeights, DataSource, RunConfig, Selection};
-use coordinator_core::Recipe;
+use coordinator_core::RunSpec;
 use coordinator_core::budget::Budget;
 use coordinator_core::early_stopping::Rule;
 use coordinator_core::event::Precision;
@@ -127,8 +127,8 @@ fn search(config: &RunConfig) -> Option<Space> {
     })
 }
 
-pub fn recipe(config: &RunConfig) -> Recipe {
-    Recipe {
+pub fn run_spec(config: &RunConfig) -> RunSpec {
+    RunSpec {
         workers: config.workers,
         local_ranks: config.local_workers() as u32,
         min_workers: config.min_workers,

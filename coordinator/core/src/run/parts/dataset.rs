@@ -9,7 +9,7 @@ use super::checksums::Checksums;
 use super::inherited::EarlierSets;
 use super::related::{RelatedImages, given_groups_across};
 use super::sets::Files;
-use crate::Recipe;
+use crate::RunSpec;
 use crate::class_weights::{ClassWeights, balanced};
 use crate::event::{
     BadFile, DataError, DataFile, DataFolder, Difference, EpochReport, Fact, ListedFile, Objective,
@@ -201,8 +201,8 @@ impl Dataset {
     }
 
     /// Returns whether the workers must send the signatures of the images that they decode.
-    pub(crate) fn needs_signatures(&self, recipe: &Recipe) -> bool {
-        self.split.is_none() && recipe.searches_duplicates(self.files.len())
+    pub(crate) fn needs_signatures(&self, spec: &RunSpec) -> bool {
+        self.split.is_none() && spec.searches_duplicates(self.files.len())
     }
 
     pub(crate) fn learn_signatures(&mut self, samples: &[u32], signatures: Vec<Option<Signature>>) {
@@ -351,12 +351,12 @@ impl Dataset {
     /// training images, and duplicates between the sets. Returns the sample of the trials, if the run has any.
     pub(crate) fn make_split(
         &mut self,
-        recipe: &Recipe,
+        spec: &RunSpec,
         mut report: impl FnMut(Fact),
     ) -> Result<Option<Split>, DataError> {
         let bad = Vec::from_iter(self.bad.keys().map(|sample| self.bad_file(*sample)));
         if let Some(BadFile { path, error }) = bad.first() {
-            if recipe.strict_data {
+            if spec.strict_data {
                 let (path, error, files) = (path.clone(), error.clone(), bad.len());
                 return Err(DataError::Strict { path, error, files });
             }
@@ -364,12 +364,12 @@ impl Dataset {
         }
         let duplicates = self.find_duplicates();
         let files = self.listing();
-        let sets = files.divide_with(recipe, duplicates.as_ref())?;
+        let sets = files.divide_with(spec, duplicates.as_ref())?;
         let images = self.files.len();
-        if recipe.division.method == Method::Stratified && !recipe.searches_duplicates(images) {
+        if spec.division.method == Method::Stratified && !spec.searches_duplicates(images) {
             report(Fact::SplitNote(SplitNote::NotSearched {
-                streams: images >= recipe.streams_from,
-                origin: files.origin(recipe),
+                streams: images >= spec.streams_from,
+                origin: files.origin(spec),
             }));
         }
         for note in sets.notes {
@@ -382,7 +382,7 @@ impl Dataset {
         self.duplicate_pairs = RelatedImages::new(&self.files, duplicates.as_ref()).pairs();
         // A resumed run cannot draw the sample again, as it does not search for duplicates. So the sample is
         // recorded before the split.
-        let sample = self.trial_sample(recipe, duplicates.as_ref());
+        let sample = self.trial_sample(spec, duplicates.as_ref());
         self.duplicates()
             .into_iter()
             .chain(self.conflicts(duplicates.as_ref()))
@@ -395,16 +395,16 @@ impl Dataset {
     /// Draws the images of the trials, if the run has a search.
     pub(crate) fn trial_sample(
         &self,
-        recipe: &Recipe,
+        spec: &RunSpec,
         duplicates: Option<&Duplicates>,
     ) -> Option<Split> {
         let label = |sample| self.label(sample);
-        if let Strategy::Model { .. } = recipe.search.as_ref()?.strategy {
-            return Some(sample::draw_for_model(self.split()?, label, recipe.seed));
+        if let Strategy::Model { .. } = spec.search.as_ref()?.strategy {
+            return Some(sample::draw_for_model(self.split()?, label, spec.seed));
         }
         let related = RelatedImages::new(&self.files, duplicates);
-        let earlier = EarlierSets::new(&self.files, &self.checksums.known, &recipe.inherited);
-        let seed = recipe.seed;
+        let earlier = EarlierSets::new(&self.files, &self.checksums.known, &spec.inherited);
+        let seed = spec.seed;
         let regroup = |plain: &Split| {
             let split = related.regroup(plain, seed, &mut Vec::new()).ok()?;
             // Images that have trained the initial weights cannot validate a trial either.

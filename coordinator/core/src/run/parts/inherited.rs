@@ -132,31 +132,31 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::Recipe;
+    use crate::RunSpec;
     use crate::fixtures::{data_file, insects, listed_file};
     use crate::run::Sets;
-    use crate::run::tests::recipe;
+    use crate::run::tests::spec;
     use crate::split::Method;
 
     /// Splits the images with the checksums `contents`, whose names depend on `recipe.seed`. With `pairs`, each image
     /// from 100 on is in the group of the one 100 below it.
-    fn divide(contents: &[u64], recipe: &Recipe, pairs: bool) -> Sets {
+    fn divide(contents: &[u64], spec: &RunSpec, pairs: bool) -> Sets {
         let file = |content: &u64| {
             let label = (content % 2) as u32;
             let group = pairs.then_some((content % 100) as u32);
-            data_file(format!("{}-{content}", recipe.seed), label, group)
+            data_file(format!("{}-{content}", spec.seed), label, group)
         };
         let all = Vec::from_iter(contents.iter().map(file));
         let checksums = Vec::from_iter(contents.iter().copied().map(Checksum::new));
         let mut files = insects(&all);
         files.checksums = &checksums;
-        files.divide(recipe).unwrap()
+        files.divide(spec).unwrap()
     }
 
-    fn inherit(recipe: &mut Recipe, contents: impl IntoIterator<Item = u64>, set: Set) {
+    fn inherit(spec: &mut RunSpec, contents: impl IntoIterator<Item = u64>, set: Set) {
         for content in contents {
             let file = listed_file(format!("old-{content}"), 0, content);
-            recipe.inherited.add(&file, set);
+            spec.inherited.add(&file, set);
         }
     }
 
@@ -165,13 +165,13 @@ mod tests {
         fn images_keep_their_set_through_a_chain_of_runs_with_added_and_renamed_files(
             added in prop::collection::vec((0_u64..30, any::<u64>(), any::<bool>()), 1..5),
         ) {
-            let (mut recipe, mut images, mut earlier) = (recipe(1, 0), 20, Split::default());
-            recipe.division.test = 0.1;
+            let (mut spec, mut images, mut earlier) = (spec(1, 0), 20, Split::default());
+            spec.division.test = 0.1;
             for (more, seed, is_random) in added {
                 images += more;
-                recipe.seed = seed;
-                recipe.division.method = if is_random { Method::Random } else { Method::Stratified };
-                let mut split = divide(&Vec::from_iter(1..=images), &recipe, false).split;
+                spec.seed = seed;
+                spec.division.method = if is_random { Method::Random } else { Method::Stratified };
+                let mut split = divide(&Vec::from_iter(1..=images), &spec, false).split;
                 prop_assert!(split.samples().collect::<BTreeSet<_>>().into_iter().eq(0..images as u32));
                 if more >= 10 {
                     prop_assert!(split.validation.len() > earlier.validation.len());
@@ -179,7 +179,7 @@ mod tests {
                 for set in [Set::Train, Set::Validation, Set::Test] {
                     let now = split.set_mut(set);
                     prop_assert!(earlier.set_mut(set).iter().all(|sample| now.contains(sample)), "{:?}", set);
-                    inherit(&mut recipe, now.iter().map(|sample| u64::from(*sample) + 1), set);
+                    inherit(&mut spec, now.iter().map(|sample| u64::from(*sample) + 1), set);
                 }
                 earlier = split;
             }
@@ -188,41 +188,41 @@ mod tests {
 
     #[test]
     fn a_changed_file_keeps_the_set_of_its_path_unless_the_earlier_image_has_moved() {
-        let mut recipe = recipe(1, 0);
+        let mut spec = spec(1, 0);
         for content in 1..=20 {
-            let earlier = listed_file(format!("{}-{content}", recipe.seed), 0, content + 20);
+            let earlier = listed_file(format!("{}-{content}", spec.seed), 0, content + 20);
             let set = if content <= 3 {
                 Set::Validation
             } else {
                 Set::Train
             };
-            recipe.inherited.add(&earlier, set);
+            spec.inherited.add(&earlier, set);
         }
-        let saved_again = divide(&Vec::from_iter(1..=20), &recipe, false);
+        let saved_again = divide(&Vec::from_iter(1..=20), &spec, false);
         assert_eq!(saved_again.split.validation, [0, 1, 2]);
-        let moved = divide(&Vec::from_iter(1..=40), &recipe, false);
+        let moved = divide(&Vec::from_iter(1..=40), &spec, false);
         assert_eq!(moved.notes, [SplitNote::Inherited { kept: 20, new: 20 }]);
     }
 
     #[test]
     fn a_new_image_joins_the_set_of_its_group() {
-        let mut recipe = recipe(1, 0);
-        inherit(&mut recipe, 1..=8, Set::Train);
-        inherit(&mut recipe, 9..=10, Set::Validation);
-        let sets = divide(&Vec::from_iter((1..=10).chain(101..=110)), &recipe, true);
+        let mut spec = spec(1, 0);
+        inherit(&mut spec, 1..=8, Set::Train);
+        inherit(&mut spec, 9..=10, Set::Validation);
+        let sets = divide(&Vec::from_iter((1..=10).chain(101..=110)), &spec, true);
         assert_eq!(sets.split.validation, [8, 9, 18, 19]);
         assert_eq!(sets.notes, [SplitNote::Inherited { kept: 10, new: 10 }]);
     }
 
     #[test]
     fn the_earlier_test_set_stays_unless_the_user_asks_for_none() {
-        let (mut recipe, contents) = (recipe(1, 0), Vec::from_iter(1..=12));
-        inherit(&mut recipe, 1..=8, Set::Train);
-        inherit(&mut recipe, 9..=10, Set::Validation);
-        inherit(&mut recipe, 11..=12, Set::Test);
-        assert_eq!(divide(&contents, &recipe, false).split.test, [10, 11]);
-        recipe.division_asked = vec![crate::run::DivisionSetting::TestFraction];
-        let split = divide(&contents, &recipe, false).split;
+        let (mut spec, contents) = (spec(1, 0), Vec::from_iter(1..=12));
+        inherit(&mut spec, 1..=8, Set::Train);
+        inherit(&mut spec, 9..=10, Set::Validation);
+        inherit(&mut spec, 11..=12, Set::Test);
+        assert_eq!(divide(&contents, &spec, false).split.test, [10, 11]);
+        spec.division_asked = vec![crate::run::DivisionSetting::TestFraction];
+        let split = divide(&contents, &spec, false).split;
         assert_eq!((split.train.len(), split.test.len()), (10, 0));
     }
 
@@ -231,11 +231,11 @@ mod tests {
         let paired = |from, to| (from..=to).chain(100 + from..=100 + to);
         for (held_out, fraction, test_images) in [(Set::Validation, 0.125, 8), (Set::Test, 0.0, 0)]
         {
-            let mut recipe = recipe(1, 0);
-            (recipe.division.validation, recipe.division.test) = (0.25, fraction);
-            inherit(&mut recipe, paired(1, 8), Set::Train);
-            inherit(&mut recipe, paired(9, 20), held_out);
-            let Sets { split, notes, .. } = divide(&Vec::from_iter(paired(1, 20)), &recipe, true);
+            let mut spec = spec(1, 0);
+            (spec.division.validation, spec.division.test) = (0.25, fraction);
+            inherit(&mut spec, paired(1, 8), Set::Train);
+            inherit(&mut spec, paired(9, 20), held_out);
+            let Sets { split, notes, .. } = divide(&Vec::from_iter(paired(1, 20)), &spec, true);
             assert_eq!(split.train, Vec::from_iter((0..8).chain(20..28)));
             assert_eq!(
                 (split.test.len(), split.held_out().count()),
@@ -253,20 +253,20 @@ mod tests {
 
     #[test]
     fn one_held_out_image_of_each_class_suffices_for_a_new_test_set() {
-        let mut recipe = recipe(1, 0);
-        recipe.division.test = 0.1;
-        inherit(&mut recipe, 1..=8, Set::Train);
-        inherit(&mut recipe, 9..=10, Set::Validation);
-        let split = divide(&Vec::from_iter(1..=10), &recipe, false).split;
+        let mut spec = spec(1, 0);
+        spec.division.test = 0.1;
+        inherit(&mut spec, 1..=8, Set::Train);
+        inherit(&mut spec, 9..=10, Set::Validation);
+        let split = divide(&Vec::from_iter(1..=10), &spec, false).split;
         assert_eq!((split.validation, split.test), (vec![9], vec![8]));
     }
 
     #[test]
     fn without_other_images_the_split_is_drawn_anew_with_a_warning() {
-        let (mut recipe, contents) = (recipe(1, 0), Vec::from_iter(1..=12));
-        let plain = divide(&contents, &recipe, false).split;
-        inherit(&mut recipe, 1..=12, Set::Train);
-        let sets = divide(&contents, &recipe, false);
+        let (mut spec, contents) = (spec(1, 0), Vec::from_iter(1..=12));
+        let plain = divide(&contents, &spec, false).split;
+        inherit(&mut spec, 1..=12, Set::Train);
+        let sets = divide(&contents, &spec, false);
         assert_eq!(sets.split, plain);
         assert!(
             matches!(sets.notes[..], [SplitNote::TrainedBefore { images: 3, .. }]),

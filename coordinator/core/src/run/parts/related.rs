@@ -157,7 +157,7 @@ mod tests {
     use super::*;
     use crate::fixtures::{data_file, insects};
     use crate::run::Sets;
-    use crate::run::tests::recipe;
+    use crate::run::tests::spec;
     use crate::split::Method;
 
     /// Returns 48 files, of which the first 24 are of the class `ant` and the others of `bee`.
@@ -170,9 +170,9 @@ mod tests {
         method: Method,
         found: Option<&Duplicates>,
     ) -> Result<Sets, DataError> {
-        let mut recipe = recipe(1, 0);
-        recipe.division.method = method;
-        insects(all).divide_with(&recipe, found)
+        let mut spec = spec(1, 0);
+        spec.division.method = method;
+        insects(all).divide_with(&spec, found)
     }
 
     fn stratified(all: &[DataFile], found: Option<&Duplicates>) -> Sets {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::inherited::EarlierSets;
 use super::related::RelatedImages;
-use crate::Recipe;
+use crate::RunSpec;
 use crate::event::{Checksum, DataError, DataFile, Part, SplitNote, SplitOrigin, Untrained};
 use crate::run::DivisionSetting;
 use crate::split::{Division, Duplicates, Labelled, Method, Split};
@@ -35,13 +35,13 @@ pub struct Files<'a> {
 
 impl Files<'_> {
     /// Returns the training, validation and test sets of a run with this recipe that knows of no duplicates.
-    pub fn divide(&self, recipe: &Recipe) -> Result<Sets, DataError> {
-        self.divide_with(recipe, None)
+    pub fn divide(&self, spec: &RunSpec) -> Result<Sets, DataError> {
+        self.divide_with(spec, None)
     }
 
     /// Returns what decides which images a new run validates on.
-    pub fn origin(&self, recipe: &Recipe) -> SplitOrigin {
-        match recipe.division.method {
+    pub fn origin(&self, spec: &RunSpec) -> SplitOrigin {
+        match spec.division.method {
             _ if self.count(Part::Validation) > 0 => SplitOrigin::Data,
             Method::Random => SplitOrigin::Random,
             Method::Stratified => SplitOrigin::Stratified,
@@ -51,15 +51,15 @@ impl Files<'_> {
     /// Like [`divide`](Self::divide), with the result of a search for duplicates if there was one.
     pub fn divide_with(
         &self,
-        recipe: &Recipe,
+        spec: &RunSpec,
         duplicates: Option<&Duplicates>,
     ) -> Result<Sets, DataError> {
         let related = RelatedImages::new(self.all, duplicates);
-        let origin = self.origin(recipe);
-        let earlier = EarlierSets::new(self.all, self.checksums, &recipe.inherited);
+        let origin = self.origin(spec);
+        let earlier = EarlierSets::new(self.all, self.checksums, &spec.inherited);
         let mut notes = Vec::new();
         let (validates, tests) = (self.count(Part::Validation) > 0, self.count(Part::Test) > 0);
-        self.check_settings(recipe)?;
+        self.check_settings(spec)?;
         let to_train = self.good(|part| matches!(part, Part::Any | Part::Train));
         let lacking = self.lacking(&to_train);
         if !lacking.is_empty() {
@@ -73,18 +73,16 @@ impl Files<'_> {
                 test: Vec::new(),
             }
         } else {
-            let test = if tests { 0.0 } else { recipe.division.test };
+            let test = if tests { 0.0 } else { spec.division.test };
             let division = Division {
                 test,
-                ..recipe.division
+                ..spec.division
             };
             let draw = |samples: &[Labelled], notes: &mut Vec<SplitNote>| {
-                self.draw(samples, division, recipe.seed, &related, notes)
+                self.draw(samples, division, spec.seed, &related, notes)
             };
             // The earlier test set gives way to one that the data defines, and to `--test-fraction 0`.
-            let is_asked = recipe
-                .division_asked
-                .contains(&DivisionSetting::TestFraction);
+            let is_asked = spec.division_asked.contains(&DivisionSetting::TestFraction);
             let keeps_test = !tests && (test > 0.0 || !is_asked);
             let draw_new = |new: &[Labelled]| draw(new, &mut Vec::new()).ok();
             let kept = earlier.split(&to_train, keeps_test, || related.groups(), draw_new);
@@ -171,9 +169,9 @@ impl Files<'_> {
     }
 
     /// Rejects explicit split settings that conflict with a split that the data set already defines.
-    fn check_settings(&self, recipe: &Recipe) -> Result<(), DataError> {
+    fn check_settings(&self, spec: &RunSpec) -> Result<(), DataError> {
         let (validation, test) = (self.count(Part::Validation), self.count(Part::Test));
-        for &setting in &recipe.division_asked {
+        for &setting in &spec.division_asked {
             if validation > 0 || test > 0 && setting == DivisionSetting::TestFraction {
                 return Err(DataError::AlreadyDivided {
                     setting,
@@ -226,7 +224,7 @@ impl Files<'_> {
 mod tests {
     use super::*;
     use crate::fixtures::{data_file, insects};
-    use crate::run::tests::recipe;
+    use crate::run::tests::spec;
 
     /// Builds a file list from (part, label, count) triples, in the given order.
     fn files(of: &[(Part, u32, usize)]) -> Vec<DataFile> {
@@ -242,14 +240,14 @@ mod tests {
     fn divide(
         all: &[DataFile],
         bad: &[u32],
-        change: impl FnOnce(&mut Recipe),
+        change: impl FnOnce(&mut RunSpec),
     ) -> Result<Sets, DataError> {
-        let mut recipe = recipe(1, 0);
-        change(&mut recipe);
+        let mut spec = spec(1, 0);
+        change(&mut spec);
         let bad = bad.iter().map(|at| (*at, "is empty".to_owned())).collect();
         let mut files = insects(all);
         files.bad = &bad;
-        files.divide(&recipe)
+        files.divide(&spec)
     }
 
     const DIVIDED: [(Part, u32, usize); 5] = [
@@ -303,7 +301,7 @@ mod tests {
             (&tested, TestFraction, true),
             (&[(Part::Any, 0, 9), (Part::Any, 1, 9)], Split, false),
         ] {
-            let ask = |recipe: &mut Recipe| recipe.division_asked = vec![setting];
+            let ask = |spec: &mut RunSpec| spec.division_asked = vec![setting];
             let flag = format!("--{}", setting.name());
             let result = divide(&files(all), &[], ask);
             let names_flag = result.is_err_and(|error| error.to_string().contains(&flag));
@@ -334,9 +332,9 @@ mod tests {
     fn a_class_that_a_random_split_leaves_nothing_of_is_reported() {
         let all = files(&[(Part::Any, 0, 9), (Part::Any, 1, 1)]);
         let took_all = (0..99).find_map(|seed| {
-            let sets = divide(&all, &[], |recipe| {
-                recipe.division.method = Method::Random;
-                recipe.seed = seed;
+            let sets = divide(&all, &[], |spec| {
+                spec.division.method = Method::Random;
+                spec.seed = seed;
             });
             let sets = sets.unwrap();
             (!sets.split.train.contains(&9)).then_some(sets.untrained)
@@ -347,7 +345,7 @@ mod tests {
         };
         assert_eq!(took_all, Some(vec![bee]));
         for seed in 0..99 {
-            let sets = divide(&all, &[], |recipe| recipe.seed = seed).unwrap();
+            let sets = divide(&all, &[], |spec| spec.seed = seed).unwrap();
             assert!(sets.split.train.contains(&9) && sets.untrained.is_empty());
         }
     }

@@ -18,10 +18,10 @@ fn listed(checksums: [u64; 8]) -> Vec<ListedFile> {
 /// Returns a run that two workers have joined: resumed with the file list `files`, or new if that is `None`.
 fn gathered(local_ranks: u32, files: Option<Vec<ListedFile>>) -> Bench {
     let run = match files {
-        None => Run::new(recipe(2, local_ranks)),
+        None => Run::new(spec(2, local_ranks)),
         files => {
             let past = resumed(&[], None, None);
-            Run::resume(recipe(2, local_ranks), Resumed { files, ..past })
+            Run::resume(spec(2, local_ranks), Resumed { files, ..past })
         }
     };
     let mut bench = Bench::new(run);
@@ -105,7 +105,7 @@ fn a_run_that_can_go_on_without_a_worker_refuses_it() {
     // A new process joins workers that retain the run's state.
     let past = resumed(&[], None, None);
     let files = Some(listed(SAME));
-    let mut bench = Bench::new(Run::resume(recipe(2, 2), Resumed { files, ..past }));
+    let mut bench = Bench::new(Run::resume(spec(2, 2), Resumed { files, ..past }));
     let mut holder = retaining(1);
     holder.state.prepared = true;
     bench.join_with(0, Some(0), holder);
@@ -124,7 +124,7 @@ fn to_decode(actions: &[Action]) -> Vec<(u64, Vec<u32>)> {
 
 #[test]
 fn the_workers_of_one_launcher_decode_each_image_once() {
-    let mut bench = Bench::new(Run::new(recipe(3, 0)));
+    let mut bench = Bench::new(Run::new(spec(3, 0)));
     let with = |cache| Scan { cache, ..scan() };
     bench.join_with(0, None, with(7));
     bench.join_with(1, None, with(9));
@@ -144,9 +144,9 @@ fn the_workers_of_one_launcher_decode_each_image_once() {
 
 /// Returns a run that streams and has split its data, with one worker.
 fn streaming() -> Bench {
-    let mut bench = Bench::new(Run::new(Recipe {
+    let mut bench = Bench::new(Run::new(RunSpec {
         streams_from: 8,
-        ..recipe(1, 0)
+        ..spec(1, 0)
     }));
     assert_eq!(to_decode(&bench.join(0, None)), [(0, vec![])]);
     bench.read(0, &[]);
@@ -187,9 +187,9 @@ fn a_file_that_changes_or_becomes_unreadable_ends_a_run_that_streams() {
 
 #[test]
 fn a_sweep_goes_round_the_training_set_until_it_has_its_steps() {
-    let mut recipe = recipe(1, 0);
-    recipe.schedule.decay = Decay::Sweep;
-    let mut bench = Bench::new(Run::new(recipe));
+    let mut spec = spec(1, 0);
+    spec.schedule.decay = Decay::Sweep;
+    let mut bench = Bench::new(Run::new(spec));
     bench.gather(1);
     let formed = bench.form_group();
     let [(0, Command::Plan(plan))] = sent(&formed)[..] else {
@@ -211,9 +211,9 @@ fn mixed_precision_is_warned_of_where_it_is_slow() {
         (Some(Precision::Fp16), true, true),
         (None, false, false),
     ] {
-        let (mut recipe, mut scan) = (recipe(1, 0), scan());
-        (recipe.precision, scan.native_bf16) = (precision, native_bf16);
-        let joined = Bench::new(Run::new(recipe)).join_with(0, None, scan);
+        let (mut spec, mut scan) = (spec(1, 0), scan());
+        (spec.precision, scan.native_bf16) = (precision, native_bf16);
+        let joined = Bench::new(Run::new(spec)).join_with(0, None, scan);
         let warns = |action: &Action| matches!(action, Action::Notify(Fact::Warned { .. }));
         assert_eq!(joined.iter().any(warns), warned, "{precision:?} {joined:?}");
     }
@@ -222,11 +222,11 @@ fn mixed_precision_is_warned_of_where_it_is_slow() {
 #[test]
 fn one_gpu_with_unreliable_fp16_makes_the_automatic_precision_fp32() {
     for (unreliable_fp16, expected) in [(false, Precision::Fp16), (true, Precision::Fp32)] {
-        let recipe = Recipe {
+        let spec = RunSpec {
             precision: None,
-            ..recipe(2, 0)
+            ..spec(2, 0)
         };
-        let mut bench = Bench::new(Run::new(recipe));
+        let mut bench = Bench::new(Run::new(spec));
         for (worker, unreliable_fp16) in [(0, false), (1, unreliable_fp16)] {
             let mut scan = scan();
             (scan.on_gpu, scan.unreliable_fp16) = (true, unreliable_fp16);
@@ -245,8 +245,8 @@ fn one_gpu_with_unreliable_fp16_makes_the_automatic_precision_fp32() {
 
 /// Lets two workers on a machine with four CPUs decode and form a group, then adds a third worker. Returns
 /// the thread count that each command gave its worker, and all actions.
-fn threads(recipe: Recipe) -> (Vec<(u64, u32)>, Vec<Action>) {
-    let mut bench = Bench::new(Run::new(recipe));
+fn threads(spec: RunSpec) -> (Vec<(u64, u32)>, Vec<Action>) {
+    let mut bench = Bench::new(Run::new(spec));
     let mut scan = scan();
     scan.processors = Processors {
         machine: "one".to_owned(),
@@ -269,7 +269,7 @@ fn threads(recipe: Recipe) -> (Vec<(u64, u32)>, Vec<Action>) {
 
 #[test]
 fn the_workers_of_a_machine_share_its_processors() {
-    let mut three = recipe(2, 0);
+    let mut three = spec(2, 0);
     three.max_workers = 3;
     // A worker that decodes while other ranks train takes no CPU from them.
     let expected = [(0, 2), (1, 2), (0, 2), (1, 2), (2, 1)];
@@ -294,10 +294,10 @@ fn the_epoch_of_a_linear_probe_ends_with_its_last_fitted_image() {
         (false, None, 60),
         (true, Some(Duration::from_secs(99)), 60),
     ] {
-        let mut recipe = recipe(1, 0);
-        recipe.global_batch = 1000;
-        (recipe.schedule.probes_first, recipe.budget.time) = (probes_first, time);
-        let mut bench = Bench::new(Run::new(recipe));
+        let mut spec = spec(1, 0);
+        spec.global_batch = 1000;
+        (spec.schedule.probes_first, spec.budget.time) = (probes_first, time);
+        let mut bench = Bench::new(Run::new(spec));
         bench.join_with(0, None, scan_of(80_000));
         bench.read(0, &[]);
         bench.form_group();

@@ -19,9 +19,9 @@ fn store_best(bench: &mut Bench) {
 #[test]
 fn a_completed_run_keeps_a_checkpoint_of_its_end_however_slow_the_disk_is() {
     for slow in [false, true] {
-        let mut recipe = recipe(1, 0);
-        recipe.budget.epochs = 1;
-        let mut bench = Bench::training(recipe);
+        let mut spec = spec(1, 0);
+        spec.budget.epochs = 1;
+        let mut bench = Bench::training(spec);
         bench.epoch(0.5);
         store_best(&mut bench);
         assert!(!bench.run.awaits_predictions(WorkerId(0)));
@@ -39,7 +39,7 @@ fn a_completed_run_keeps_a_checkpoint_of_its_end_however_slow_the_disk_is() {
 
 #[test]
 fn weights_that_are_not_finite_end_training_and_are_asked_for_once() {
-    let mut bench = Bench::training(recipe(1, 0));
+    let mut bench = Bench::training(spec(1, 0));
     bench.epoch(0.5);
     store_best(&mut bench);
     let mut told = bench.tell(Event::CheckpointUnsound);
@@ -51,7 +51,7 @@ fn weights_that_are_not_finite_end_training_and_are_asked_for_once() {
 
 #[test]
 fn an_interrupt_does_not_wait_until_the_head_is_fitted() {
-    let mut bench = Bench::training(recipe(2, 0));
+    let mut bench = Bench::training(spec(2, 0));
     let worker = WorkerId(0);
     let told = bench.tell(Event::Preparing { worker, done: 0 });
     let total = bench.run.steps_of_an_epoch() as usize;
@@ -63,7 +63,7 @@ fn an_interrupt_does_not_wait_until_the_head_is_fitted() {
 
 /// Returns an interrupted run whose ranks have all completed the two steps granted before the interrupt.
 fn interrupted(workers: usize) -> Bench {
-    let mut bench = Bench::training(recipe(workers, 0));
+    let mut bench = Bench::training(spec(workers, 0));
     bench.tell(Event::Interrupt);
     for id in 0..workers as u64 {
         bench.step(id, 2);
@@ -86,9 +86,9 @@ fn an_interrupted_run_waits_for_a_checkpoint_and_reports_if_none_comes() {
 
 /// Returns a run whose workers, and optionally its coordinator, got a signal in the last step, which is now complete.
 fn signalled_in_the_last_step(workers: u64, coordinator_too: bool) -> Bench {
-    let mut recipe = recipe(workers as usize, 0);
-    recipe.budget.epochs = 1;
-    let mut bench = Bench::training(recipe);
+    let mut spec = spec(workers as usize, 0);
+    spec.budget.epochs = 1;
+    let mut bench = Bench::training(spec);
     (0..workers).for_each(|id| drop(bench.step(id, 2)));
     if coordinator_too {
         bench.tell(Event::Interrupt);
@@ -139,13 +139,13 @@ fn the_lowest_rank_that_is_left_sends_predictions() {
 
 #[test]
 fn a_resumed_run_with_nothing_left_to_train_shows_the_worst_mistakes_of_its_best_epoch() {
-    let mut recipe = recipe(1, 0);
-    recipe.budget.epochs = 2;
+    let mut spec = spec(1, 0);
+    spec.budget.epochs = 2;
     let past = Resumed {
         mistakes: BTreeMap::from([(1, vec![7]), (2, vec![5, 6])]),
         ..resumed(&[0.5, 0.4], Some(2), Some(Position::start_of(3)))
     };
-    let mut bench = Bench::new(Run::resume(recipe, past));
+    let mut bench = Bench::new(Run::resume(spec, past));
     bench.join_with(0, None, retaining(3));
     let prepared = bench.read(0, &[]);
     let [(0, Command::Finish(Finish { predict, .. }))] = sent(&prepared)[..] else {
@@ -158,7 +158,7 @@ fn a_resumed_run_with_nothing_left_to_train_shows_the_worst_mistakes_of_its_best
 #[test]
 fn a_run_that_is_interrupted_before_its_workers_are_back_is_resumed_again() {
     let position = Some(Position::start_of(2));
-    let mut bench = Bench::new(Run::resume(recipe(1, 0), resumed(&[0.5], None, position)));
+    let mut bench = Bench::new(Run::resume(spec(1, 0), resumed(&[0.5], None, position)));
     assert_eq!(outcome(&bench.tell(Event::Interrupt)), None);
     let found = bench.tell(Event::CheckpointFound { position });
     let absent = RunError::BestWeightsAbsent { epoch: 1 };
@@ -166,10 +166,10 @@ fn a_run_that_is_interrupted_before_its_workers_are_back_is_resumed_again() {
 }
 
 /// Resumes a run from `past` with all its workers. Returns it with the actions that follow the forming of its group.
-fn continued(recipe: Recipe, past: Resumed) -> (Bench, Vec<Action>) {
-    let (position, workers) = (past.checkpoint, recipe.workers as u64);
-    let launched = recipe.local_ranks > 0;
-    let mut bench = Bench::new(Run::resume(recipe, past));
+fn continued(spec: RunSpec, past: Resumed) -> (Bench, Vec<Action>) {
+    let (position, workers) = (past.checkpoint, spec.workers as u64);
+    let launched = spec.local_ranks > 0;
+    let mut bench = Bench::new(Run::resume(spec, past));
     (0..workers).for_each(|id| drop(bench.join(id, launched.then_some(id as u32))));
     (0..workers).for_each(|id| drop(bench.read(id, &[])));
     bench.tell(Event::CheckpointFound { position });
@@ -187,14 +187,14 @@ fn the_best_weights_are_those_of_the_best_epoch_where_epochs_come_out_otherwise(
         (None, &[0.6, 0.3], 2),
     ] {
         let past = resumed(&[0.5, 0.4], Some(2), checkpoint);
-        let (mut bench, _) = continued(recipe(1, 0), past);
+        let (mut bench, _) = continued(spec(1, 0), past);
         let told: Vec<_> = losses.iter().flat_map(|loss| bench.epoch(*loss)).collect();
         assert!(asks_for(&told, SaveState::Best(best)), "{told:?}");
         assert_eq!(bench.run.history.best().unwrap().epoch, best);
     }
     // An earlier coordinator left stored best weights whose epoch does not have the lowest recorded loss.
     let past = resumed(&[0.5, 0.7, 0.8], Some(2), None);
-    let run = Run::resume(recipe(1, 0), past);
+    let run = Run::resume(spec(1, 0), past);
     assert_eq!(run.history.best().unwrap().epoch, 2);
 }
 
@@ -216,7 +216,7 @@ fn record(actions: &[Action]) -> ValidatedEpoch {
 
 #[test]
 fn a_cosine_spans_the_epochs_that_fit_into_the_time_of_a_run_also_after_a_resume() {
-    let mut timed = recipe(1, 0);
+    let mut timed = spec(1, 0);
     timed.schedule.decay = Decay::Cosine;
     timed.budget.time = Some(Duration::from_secs(60));
     let mut bench = Bench::training(timed.clone());
@@ -248,7 +248,7 @@ fn a_cosine_spans_the_epochs_that_fit_into_the_time_of_a_run_also_after_a_resume
 
 #[test]
 fn a_loss_that_is_not_finite_ends_training_within_the_epoch() {
-    let mut bench = Bench::training(recipe(1, 0));
+    let mut bench = Bench::training(spec(1, 0));
     bench.loss = f64::NAN;
     bench.step(0, 1);
     bench.step(0, 2);
@@ -257,11 +257,11 @@ fn a_loss_that_is_not_finite_ends_training_within_the_epoch() {
 
 #[test]
 fn a_test_has_the_time_that_it_takes_and_another_worker_goes_on_with_it() {
-    let mut recipe = recipe(2, 0);
-    (recipe.budget.epochs, recipe.validation_chunk) = (1, 1);
+    let mut spec = spec(2, 0);
+    (spec.budget.epochs, spec.validation_chunk) = (1, 1);
     let mut past = resumed(&[0.5], Some(1), Some(Position::start_of(2)));
     past.split.test = past.split.train.split_off(4);
-    let mut bench = Bench::new(Run::resume(recipe, past));
+    let mut bench = Bench::new(Run::resume(spec, past));
     bench.gather(2);
     bench.now += Duration::from_secs(9);
     tested(&mut bench, 0, 0);
@@ -279,15 +279,15 @@ fn a_test_has_the_time_that_it_takes_and_another_worker_goes_on_with_it() {
 
 /// Returns a run of three ranks that has just sent `Finish` for a test set of six chunks, with the actions of that.
 fn testing() -> (Bench, Vec<Action>) {
-    testing_with(recipe(3, 0))
+    testing_with(spec(3, 0))
 }
 
-fn testing_with(mut recipe: Recipe) -> (Bench, Vec<Action>) {
+fn testing_with(mut spec: RunSpec) -> (Bench, Vec<Action>) {
     let position = Some(Position::start_of(2));
-    recipe.validation_chunk = 1;
+    spec.validation_chunk = 1;
     let mut past = resumed(&[0.5], Some(1), position);
     past.split.test = past.split.train.clone();
-    let (mut bench, _) = continued(recipe, past);
+    let (mut bench, _) = continued(spec, past);
     bench.run.become_finishing(StopReason::MaxEpochs);
     let finish = bench.tell(Event::Tick);
     (bench, finish)
@@ -363,7 +363,7 @@ fn complete_the_test(bench: &mut Bench, id: u64) {
 
 #[test]
 fn a_test_chunk_may_take_any_time_while_its_worker_progresses() {
-    let (mut bench, _) = testing_with(recipe(1, 0));
+    let (mut bench, _) = testing_with(spec(1, 0));
     for _ in 0..100 {
         assert_eq!(bench.tick_after(9), []);
         bench.beat(0, Position::start_of(2), Activity::Validation, 0.5);
@@ -374,10 +374,10 @@ fn a_test_chunk_may_take_any_time_while_its_worker_progresses() {
 #[test]
 fn a_tester_without_progress_gets_the_longer_of_the_stall_timeout_and_the_grace_period() {
     for (stall_timeout, grace) in [(60, 20), (10, 60)] {
-        let (mut bench, _) = testing_with(Recipe {
+        let (mut bench, _) = testing_with(RunSpec {
             stall_timeout: Duration::from_secs(stall_timeout),
             grace: Duration::from_secs(grace),
-            ..recipe(1, 1)
+            ..spec(1, 1)
         });
         assert_eq!(bench.tick_after(59), []);
         bench.beat(0, Position::start_of(2), Activity::Validation, 59.0);
@@ -392,7 +392,7 @@ fn a_tester_without_progress_gets_the_longer_of_the_stall_timeout_and_the_grace_
 #[test]
 fn a_worker_may_rejoin_the_test_phase_until_the_rejoin_timeout() {
     for rejoins in [true, false] {
-        let (mut bench, _) = testing_with(recipe(1, 0));
+        let (mut bench, _) = testing_with(spec(1, 0));
         assert_eq!(outcome(&bench.lose(0)), None);
         assert_eq!(bench.tick_after(4), []);
         if rejoins {
@@ -410,7 +410,7 @@ fn a_worker_may_rejoin_the_test_phase_until_the_rejoin_timeout() {
 #[test]
 fn an_interrupt_in_the_test_phase_leaves_the_grace_period_to_complete_it() {
     for completes in [true, false] {
-        let (mut bench, _) = testing_with(recipe(1, 0));
+        let (mut bench, _) = testing_with(spec(1, 0));
         bench.tell(Event::Interrupt);
         assert_eq!(bench.tick_after(9), []);
         bench.beat(0, Position::start_of(2), Activity::Validation, 0.0);
@@ -424,7 +424,7 @@ fn an_interrupt_in_the_test_phase_leaves_the_grace_period_to_complete_it() {
 
 #[test]
 fn a_test_set_without_a_decodable_image_fails_the_run() {
-    let (mut bench, _) = testing_with(recipe(1, 0));
+    let (mut bench, _) = testing_with(spec(1, 0));
     let mut told = Vec::new();
     for chunk in 0..6 {
         let sum = ValidationSum {
@@ -440,9 +440,9 @@ fn a_test_set_without_a_decodable_image_fails_the_run() {
 
 #[test]
 fn the_last_best_weights_have_the_timeout_of_any_upload() {
-    let mut recipe = recipe(1, 0);
-    recipe.budget.epochs = 1;
-    let mut bench = Bench::training(recipe);
+    let mut spec = spec(1, 0);
+    spec.budget.epochs = 1;
+    let mut bench = Bench::training(spec);
     assert!(asks_for(&bench.epoch(1.0), SaveState::Best(1)));
     assert_eq!(bench.tick_after(99), []);
     let late = bench.tick_after(1);
@@ -454,9 +454,9 @@ fn the_last_best_weights_have_the_timeout_of_any_upload() {
 
 #[test]
 fn the_arrival_of_one_file_does_not_end_the_timeout_of_the_next() {
-    let mut recipe = recipe(1, 0);
-    recipe.budget.epochs = 2;
-    let mut bench = Bench::training(recipe);
+    let mut spec = spec(1, 0);
+    spec.budget.epochs = 2;
+    let mut bench = Bench::training(spec);
     bench.epoch(0.5);
     store_best(&mut bench);
     assert!(asks_for(&bench.epoch(0.4), SaveState::Best(2)));

@@ -17,8 +17,8 @@ use crate::schedule::{GroupLrs, Schedule};
 use crate::split::{Division, Method, UsedImages};
 
 /// Returns a recipe for 8 files: 6 training samples in 3 steps, and 2 validation samples.
-pub(crate) fn recipe(workers: usize, local_ranks: u32) -> Recipe {
-    Recipe {
+pub(crate) fn spec(workers: usize, local_ranks: u32) -> RunSpec {
+    RunSpec {
         workers,
         local_ranks,
         min_workers: 1,
@@ -126,15 +126,15 @@ impl Bench {
 
     /// Returns a run whose two manually started workers have been told to form a process group.
     fn forming() -> Self {
-        let mut bench = Self::new(Run::new(recipe(2, 0)));
+        let mut bench = Self::new(Run::new(spec(2, 0)));
         bench.gather(2);
         bench
     }
 
-    /// Returns a run in which all workers of `recipe` have formed a process group and begun training.
-    fn training(recipe: Recipe) -> Self {
-        let (workers, launched) = (recipe.wanted() as u64, recipe.local_ranks > 0);
-        let mut bench = Self::new(Run::new(recipe));
+    /// Returns a run in which all workers of `spec` have formed a process group and begun training.
+    fn training(spec: RunSpec) -> Self {
+        let (workers, launched) = (spec.wanted() as u64, spec.local_ranks > 0);
+        let mut bench = Self::new(Run::new(spec));
         bench.tell(Event::Tick);
         for id in 0..workers {
             if launched {

@@ -8,18 +8,18 @@ use crate::search::{
     Trial, TrialKind, TrialResult, TrialScore,
 };
 
-fn searching(space: Space) -> Recipe {
-    let mut recipe = recipe(2, 0);
-    recipe.division.test = 0.25;
-    Recipe {
+fn searching(space: Space) -> RunSpec {
+    let mut spec = spec(2, 0);
+    spec.division.test = 0.25;
+    RunSpec {
         search: Some(space),
         rejoin_timeout: Duration::ZERO,
-        ..recipe
+        ..spec
     }
 }
 
 /// Returns the recipe of `--model auto` with the candidates `first` and `second`.
-fn model_auto() -> Recipe {
+fn model_auto() -> RunSpec {
     searching(Space {
         backbones: ["first", "second"].map(|model| backbone(model, 1.0)).into(),
         strategy: Strategy::Model { image_size: 32 },
@@ -205,10 +205,10 @@ fn provisional() -> Decision {
     }
 }
 
-fn two_epochs() -> Recipe {
-    let mut recipe = recipe(1, 0);
-    recipe.budget.epochs = 2;
-    recipe
+fn two_epochs() -> RunSpec {
+    let mut spec = spec(1, 0);
+    spec.budget.epochs = 2;
+    spec
 }
 
 #[test]
@@ -258,12 +258,12 @@ fn an_interrupt_leaves_the_decision_provisional_and_a_resume_after_the_last_epoc
 
 #[test]
 fn a_provisional_choice_leaves_its_fallback_a_part_of_the_time_limit() {
-    let mut recipe = two_epochs();
-    recipe.budget.time = Some(Duration::from_secs(100));
+    let mut spec = two_epochs();
+    spec.budget.time = Some(Duration::from_secs(100));
     for (provisional, seconds) in [(None, 100), (Some(provisional()), 80)] {
         let mut past = resumed(&[], None, None);
         past.search_state.provisional = provisional;
-        let run = Run::resume(recipe.clone(), past);
-        assert_eq!(run.recipe.budget.time, Some(Duration::from_secs(seconds)));
+        let run = Run::resume(spec.clone(), past);
+        assert_eq!(run.spec.budget.time, Some(Duration::from_secs(seconds)));
     }
 }

@@ -10,7 +10,7 @@ fn ranks_whose_state_is_not_that_of_the_majority_are_lost() {
         (vec![7, 8, 7], vec![1]),
         (vec![7, 8], vec![0, 1]),
     ] {
-        let mut bench = Bench::training(recipe(checksums.len(), 0));
+        let mut bench = Bench::training(spec(checksums.len(), 0));
         let mut actions = Vec::new();
         let mut report = |id: usize, generation, checksum| {
             let report = StateChecksum {
@@ -40,9 +40,9 @@ fn evicted(actions: &[Action]) -> Vec<u64> {
 #[test]
 fn a_host_that_loses_workers_again_and_again_is_quarantined_for_a_while() {
     let (losses, within) = (2, Duration::from_secs(60));
-    let mut recipe = recipe(1, 0);
-    recipe.quarantine = Some(Quarantine { losses, within });
-    let mut bench = Bench::new(Run::new(recipe));
+    let mut spec = spec(1, 0);
+    spec.quarantine = Some(Quarantine { losses, within });
+    let mut bench = Bench::new(Run::new(spec));
     let joins = |bench: &mut Bench, id| sent(&bench.join(id, None))[0].1 == &Command::Registered;
     assert!(joins(&mut bench, 0));
     bench.lose(0);
@@ -61,7 +61,7 @@ fn a_host_that_loses_workers_again_and_again_is_quarantined_for_a_while() {
 
 #[test]
 fn a_local_rank_belongs_to_the_process_that_was_started_for_it() {
-    let mut bench = Bench::new(Run::new(recipe(1, 1)));
+    let mut bench = Bench::new(Run::new(spec(1, 1)));
     assert_eq!(launched(&bench.tell(Event::Tick)), [0]);
     bench.started(0, 100);
     let claimed = bench.join(7, Some(0));
@@ -74,7 +74,7 @@ fn a_local_rank_belongs_to_the_process_that_was_started_for_it() {
 
 #[test]
 fn a_worker_whose_gpu_cannot_be_used_is_started_again_after_longer_and_longer_pauses() {
-    let mut bench = Bench::training(recipe(2, 2));
+    let mut bench = Bench::training(spec(2, 2));
     assert_eq!(launched(&bench.lose(1)), [1]);
     for (id, pause) in [(2, 4), (3, 8)] {
         bench.started(1, 100 + id);
@@ -90,7 +90,7 @@ fn a_worker_whose_gpu_cannot_be_used_is_started_again_after_longer_and_longer_pa
 
 #[test]
 fn the_end_of_a_process_explains_why_its_session_broke() {
-    let mut bench = Bench::training(recipe(2, 2));
+    let mut bench = Bench::training(spec(2, 2));
     bench.lose(0);
     let (local_rank, status) = (0, ProcessStatus::Signal(9));
     let last_loss = |bench: &Bench| bench.run.failures.last.clone().unwrap();
@@ -105,7 +105,7 @@ fn the_end_of_a_process_explains_why_its_session_broke() {
 
 #[test]
 fn a_process_that_does_not_join_is_replaced_until_it_has_failed_too_often() {
-    let mut bench = Bench::new(Run::new(recipe(1, 1)));
+    let mut bench = Bench::new(Run::new(spec(1, 1)));
     bench.tell(Event::Tick);
     for pid in 100..103 {
         bench.started(0, pid);
@@ -124,9 +124,9 @@ fn a_process_that_does_not_join_is_replaced_until_it_has_failed_too_often() {
 
 #[test]
 fn a_spare_takes_the_place_of_a_lost_worker_at_once() {
-    let mut recipe = recipe(2, 3);
-    recipe.spares = 1;
-    let mut bench = Bench::training(recipe);
+    let mut spec = spec(2, 3);
+    spec.spares = 1;
+    let mut bench = Bench::training(spec);
     assert!(launched(&bench.lose(0)).is_empty());
     bench.leave_group(1, Position::start_of(1));
     bench.form_group();
@@ -142,7 +142,7 @@ fn a_spare_takes_the_place_of_a_lost_worker_at_once() {
 
 #[test]
 fn sessions_that_broke_while_the_coordinator_was_stopped_cost_no_process() {
-    let mut bench = Bench::training(recipe(2, 2));
+    let mut bench = Bench::training(spec(2, 2));
     bench.now = Duration::from_secs(60);
     let stopped = bench.now;
     bench.tell(Event::Awoke { stopped });
@@ -154,7 +154,7 @@ fn sessions_that_broke_while_the_coordinator_was_stopped_cost_no_process() {
 
 #[test]
 fn the_last_holder_of_a_state_may_come_back_while_its_process_lives() {
-    let mut bench = Bench::training(recipe(1, 1));
+    let mut bench = Bench::training(spec(1, 1));
     assert!(launched(&bench.lose(0)).is_empty());
     assert!(launched(&bench.tick_after(2)).is_empty());
     assert_eq!(launched(&bench.tick_after(1)), [0]);
@@ -169,8 +169,8 @@ fn workers_of_a_former_coordinator_are_waited_for_unless_it_ended_in_order() {
         let expected: &[u32] = if ended { &[0] } else { &[] };
 
         for run in [
-            Run::resume(recipe(1, 1), past),
-            Run::inherit(recipe(1, 1), former),
+            Run::resume(spec(1, 1), past),
+            Run::inherit(spec(1, 1), former),
         ] {
             assert_eq!(launched(&Bench::new(run).tell(Event::Tick)), expected);
         }
@@ -184,12 +184,12 @@ fn a_worker_whose_state_does_not_arrive_is_evicted() {
         bench.beat(0, Position::start_of(2), Activity::Forward, 0.0);
         evicted(&bench.tell(Event::Tick))
     };
-    let mut bench = Bench::training(recipe(1, 0));
+    let mut bench = Bench::training(spec(1, 0));
     assert!(asks_for(&bench.epoch(0.5), SaveState::Best(1)));
     assert_eq!(beat_after(&mut bench, 99), []);
     assert_eq!(beat_after(&mut bench, 1), [0]);
     // Once the upload has arrived, a slow disk does not get the worker evicted.
-    let mut bench = Bench::training(recipe(1, 0));
+    let mut bench = Bench::training(spec(1, 0));
     bench.epoch(0.5);
     let worker = WorkerId(0);
     bench.tell(Event::Uploaded { worker });
@@ -199,7 +199,7 @@ fn a_worker_whose_state_does_not_arrive_is_evicted() {
 #[test]
 fn a_recovery_says_how_the_group_broke_if_no_member_was_lost() {
     for lost in [false, true] {
-        let mut bench = Bench::training(recipe(2, 0));
+        let mut bench = Bench::training(spec(2, 0));
         bench.fail(1, FailureKind::Collective, "timed out");
         if lost {
             bench.lose(1);
@@ -222,17 +222,17 @@ fn a_recovery_says_how_the_group_broke_if_no_member_was_lost() {
 #[test]
 fn what_no_worker_can_do_fails_the_run_for_what_it_is() {
     let failed = |bench: &mut Bench| bench.fail(1, FailureKind::Environment, "out of memory");
-    let mut bench = Bench::training(recipe(2, 0));
+    let mut bench = Bench::training(spec(2, 0));
     let expected = EnvironmentError::Reported("out of memory".to_owned());
     assert_eq!(outcome(&failed(&mut bench)), Some(&Err(expected.into())));
-    let mut bench = Bench::training(recipe(2, 0));
+    let mut bench = Bench::training(spec(2, 0));
     bench.step(0, 1);
     assert_eq!(outcome(&failed(&mut bench)), None);
 }
 
 #[test]
 fn the_last_worker_to_drain_uploads_what_only_it_retains() {
-    let mut bench = Bench::training(recipe(1, 0));
+    let mut bench = Bench::training(spec(1, 0));
     bench.drain(0);
     bench.step(0, 1);
     bench.step(0, 2);
@@ -270,7 +270,7 @@ fn the_others_begin_to_join_when_rank_zero_has_its_state_however_long_that_takes
 
 #[test]
 fn a_worker_that_is_to_end_gets_no_more_images_to_decode() {
-    let mut bench = Bench::new(Run::resume(recipe(2, 2), resumed(&[], None, None)));
+    let mut bench = Bench::new(Run::resume(spec(2, 2), resumed(&[], None, None)));
     bench.join_with(0, Some(0), retaining(1));
     bench.join(1, Some(1));
     bench.drain(0);
@@ -290,7 +290,7 @@ fn the_address_of_the_store_is_announced_once() {
 
 #[test]
 fn late_heartbeats_and_those_of_a_former_group_hide_no_hang() {
-    let mut bench = Bench::new(Run::new(recipe(1, 0)));
+    let mut bench = Bench::new(Run::new(spec(1, 0)));
     bench.join(0, None);
     // The worker's former group had the same generation number, which an earlier coordinator did not record.
     bench.beat(0, Position::start_of(5), Activity::Idle, 0.0);
@@ -306,9 +306,9 @@ fn late_heartbeats_and_those_of_a_former_group_hide_no_hang() {
 
 #[test]
 fn processes_of_a_former_launcher_use_up_no_restart() {
-    let mut recipe = recipe(1, 1);
-    recipe.max_restarts = 0;
-    let mut bench = Bench::new(Run::resume(recipe, resumed(&[], None, None)));
+    let mut spec = spec(1, 1);
+    spec.max_restarts = 0;
+    let mut bench = Bench::new(Run::resume(spec, resumed(&[], None, None)));
     bench.join(0, Some(0));
     assert_eq!(launched(&bench.lose(0)), [0]);
     bench.started(0, 107);
@@ -318,7 +318,7 @@ fn processes_of_a_former_launcher_use_up_no_restart() {
 
 #[test]
 fn a_process_that_finds_its_place_taken_does_not_end_the_run() {
-    let mut bench = Bench::new(Run::inherit(recipe(1, 1), Former::default()));
+    let mut bench = Bench::new(Run::inherit(spec(1, 1), Former::default()));
     assert_eq!(launched(&bench.tick_after(4)), [0]);
     bench.started(0, 500);
     // A worker of the earlier coordinator takes the local rank first, and is lost later.
@@ -335,7 +335,7 @@ fn a_process_that_finds_its_place_taken_does_not_end_the_run() {
 
 /// Forms two generations of workers that share a machine but not its `/dev/shm`. Returns the warnings of each.
 fn transport_warnings(on_gpu: bool) -> [Vec<Obstacle>; 2] {
-    let mut bench = Bench::new(Run::new(recipe(3, 0)));
+    let mut bench = Bench::new(Run::new(spec(3, 0)));
     let mut first = Vec::new();
     for id in 0..3 {
         let mut scan = Scan { on_gpu, ..scan() };
@@ -367,10 +367,10 @@ fn an_obstacle_between_gpus_is_reported_once_and_before_the_group_forms() {
 }
 
 fn starting(start_timeout: Option<u64>) -> Bench {
-    let mut recipe = recipe(3, 0);
-    recipe.start_timeout = start_timeout.map(Duration::from_secs);
-    recipe.stall_timeout = Duration::from_secs(3600);
-    let mut bench = Bench::new(Run::new(recipe));
+    let mut spec = spec(3, 0);
+    spec.start_timeout = start_timeout.map(Duration::from_secs);
+    spec.stall_timeout = Duration::from_secs(3600);
+    let mut bench = Bench::new(Run::new(spec));
     bench.tell(Event::Tick);
     (0..2).for_each(|id| drop(bench.join(id, None)));
     bench

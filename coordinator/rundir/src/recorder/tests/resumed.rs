@@ -9,14 +9,14 @@ use coordinator_core::event::{
 use coordinator_core::run::Cadence;
 use coordinator_core::schedule::{Decay, GroupLrs, Schedule};
 use coordinator_core::split::{Division, Method};
-use coordinator_core::{Action, Recipe, Run};
+use coordinator_core::{Action, Run, RunSpec};
 
 use super::script::{RULE, split};
 use crate::{RunHistory, Split};
 
 /// Returns the recipe of a run with one externally started worker and the script's early stopping rule.
-fn recipe() -> Recipe {
-    Recipe {
+fn spec() -> RunSpec {
+    RunSpec {
         workers: 1,
         local_ranks: 0,
         grouping: coordinator_core::shard::Grouping::SAMPLES,
@@ -76,7 +76,7 @@ fn scan(split: &Split) -> Scan {
 /// Returns the origin and position of a resumed run's initial state when no worker holds a state.
 pub(super) fn goes_on(history: &RunHistory) -> (Origin, Position) {
     let scan = scan(&split());
-    let mut run = Run::resume(recipe(), history.resumed.clone().unwrap());
+    let mut run = Run::resume(spec(), history.resumed.clone().unwrap());
     let worker = WorkerId(0);
     let mut events = vec![
         Event::Reported(worker, Report::Prepared(Prepared::default())),

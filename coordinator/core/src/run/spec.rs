@@ -47,7 +47,7 @@ impl DivisionSetting {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Recipe {
+pub struct RunSpec {
     /// The number of workers to wait for before training starts.
     pub workers: usize,
     /// The number of processes that the launcher starts: `workers` plus `spares`, or 0 if workers are
@@ -109,7 +109,7 @@ pub struct Recipe {
     pub threads_per_worker: Option<u32>,
 }
 
-impl Recipe {
+impl RunSpec {
     /// Returns whether a new run on this many images searches them for duplicates before it splits them.
     pub fn searches_duplicates(&self, images: usize) -> bool {
         self.division.method == Method::Stratified

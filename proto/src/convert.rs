@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use protocol::duplicates::Signature;
+use protocol::signature::Signature;
 use protocol::{
     Ablation, Activity, Assignment, Backend, Checksum, Chunk, DataFile, Decoded, EpochPlan,
     EpochReport, EpochResult, FailureKind, Finish, Locality, Origin, OutOfFold, OutputStats, Part,

@@ -5,9 +5,11 @@ mod used;
 
 use std::collections::BTreeMap;
 
+pub use duplicates::MAX_SEARCHED;
 use protocol::SplitMix64;
-pub use protocol::duplicates::{Duplicates, MAX_SEARCHED, Signature};
+pub use protocol::groups::Duplicates;
 pub use protocol::groups::{Groups, Pair};
+pub use protocol::signature::Signature;
 pub use used::{Set, UsedImages};
 
 const SPLIT_STREAM: u64 = 0x0073_706c_6974;

@@ -3,7 +3,6 @@
 
 pub mod calibration;
 mod data;
-pub mod duplicates;
 mod grouping;
 pub mod groups;
 mod learning_rates;
@@ -11,6 +10,7 @@ mod objective;
 mod order;
 mod random;
 mod report;
+pub mod signature;
 mod trial;
 
 use std::fmt;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use crate::duplicates::Signature;
+use crate::signature::Signature;
 use crate::trial::TrialScore;
 use crate::{OutputStats, Position};
 

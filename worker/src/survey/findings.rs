@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use common::inference::Findings;
-use protocol::duplicates::Duplicates;
+use protocol::groups::Duplicates;
 use protocol::groups::Groups;
 use scoring::{Objective, Predictions, Targets, moments};
 use tch::{Kind, Tensor};

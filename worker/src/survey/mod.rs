@@ -17,7 +17,7 @@ use std::io::{self, Write};
 pub use cli::SurveyArgs;
 use common::inference::{Bytes, Findings, SurveyLine, Unreadable};
 use findings::{Labelled, add_features, of_duplicates, shown_images};
-use protocol::duplicates::{Duplicates, Signature};
+use protocol::signature::Signature;
 use tch::{Device, Kind, Tensor};
 use worker_data::decode::decode_file;
 use worker_data::{ImageFile, Transform};
@@ -76,7 +76,7 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
         objective: arguments.task,
         outputs: arguments.outputs as usize,
     };
-    let duplicates = Duplicates::find(&std::mem::take(&mut pass.signatures), &labelled.labels);
+    let duplicates = duplicates::find(&std::mem::take(&mut pass.signatures), &labelled.labels);
     let mut findings = of_duplicates(&labelled, &duplicates, lines);
     if network.is_some() {
         let features = Tensor::cat(&std::mem::take(&mut pass.features), 0);

@@ -3,8 +3,8 @@
 //! They are a part of the replica, as a table with a row for each image. So they survive a failure or a resume in
 //! between, and the thresholds that the coordinator tunes on them are those of an undisturbed run.
 
+use duplicates::MAX_SEARCHED;
 use protocol::OutOfFold;
-use protocol::duplicates::MAX_SEARCHED;
 use settings::training::Head;
 use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;

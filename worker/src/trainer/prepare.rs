@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use protocol::duplicates::Signature;
+use protocol::signature::Signature;
 use protocol::{Activity, Decoded, Prepared};
 use worker_control::{Prepare, TrainError};
 use worker_data::{Cache, DataError};

@@ -226,7 +226,7 @@ fn load_resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), F
         now.flags
             .set("pretrained", weights.as_deref().unwrap_or("none"));
     }
-    if let (Preset::Auto, Some(lrs)) = (saved.run_spec, saved.saved.text("layer-lr"))
+    if let (Preset::Auto, Some(lrs)) = (saved.recipe, saved.saved.text("layer-lr"))
         && is_auto("layer-lr")
     {
         // The same holds for the learning rate that the recipe has chosen.

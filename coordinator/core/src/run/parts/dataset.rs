@@ -221,7 +221,7 @@ impl Dataset {
             }
         }
         let labels = Vec::from_iter(self.files.iter().map(|file| file.label));
-        (!signatures.is_empty()).then(|| Duplicates::find(&signatures, &labels))
+        (!signatures.is_empty()).then(|| duplicates::find(&signatures, &labels))
     }
 
     /// Reports the groups of the data set that a resumed run's split divides.

@@ -6,7 +6,6 @@
 
 mod compare;
 mod index;
-mod signature;
 #[cfg(test)]
 mod tests;
 
@@ -15,10 +14,9 @@ use std::collections::HashMap;
 
 use compare::{Orientation, Plane};
 use index::Neighbour;
-pub use signature::Signature;
+use protocol::signature::Signature;
 
-pub use crate::groups::Duplicates;
-use crate::groups::{Groups, Pair};
+use protocol::groups::{Duplicates, Groups, Pair};
 
 /// The maximum number of images that a run searches for duplicates. Their signatures fit into one message, and
 /// the search takes seconds.
@@ -49,48 +47,46 @@ const CANDIDATES: usize = 4;
 const COARSE_COPY: f32 = 0.02;
 const COARSE_ALTERED: f32 = 0.6;
 
-impl Duplicates {
-    /// Searches the images that have a signature. `labels` has the class or the stratum of each image, and pairs hold
-    /// indices into both lists.
-    pub fn find(signatures: &[Option<Signature>], labels: &[u32]) -> Self {
-        let (mut found, mut first) = (Self::default(), HashMap::new());
-        let mut distinct = Vec::new();
-        for (image, signature) in (0..).zip(signatures) {
-            let Some(signature) = signature else { continue };
-            let earlier = *first.entry(signature).or_insert(image);
-            if earlier != image {
-                found.identical.push((earlier, image));
-            } else if !signature.is_blank() {
-                distinct.push((image, signature));
-            }
+/// Searches the images that have a signature. `labels` has the class or the stratum of each image, and pairs hold
+/// indices into both lists.
+pub fn find(signatures: &[Option<Signature>], labels: &[u32]) -> Duplicates {
+    let (mut found, mut first) = (Duplicates::default(), HashMap::new());
+    let mut distinct = Vec::new();
+    for (image, signature) in (0..).zip(signatures) {
+        let Some(signature) = signature else { continue };
+        let earlier = *first.entry(signature).or_insert(image);
+        if earlier != image {
+            found.identical.push((earlier, image));
+        } else if !signature.is_blank() {
+            distinct.push((image, signature));
         }
-        let mut groups = Groups::separate(signatures.len());
-        let mut graph = Graph::new(distinct);
-        let copies = graph.copies();
-        if !copies.is_empty() {
-            // An image's copies would take the places of its other neighbours, so only one of them stays.
-            groups.join(&Vec::from_iter(copies.iter().map(|(pair, _)| *pair)));
-            graph = graph.retain(|image| groups.of(image) == image);
-        }
-        let agree = |(one, other): Pair| labels[one as usize] == labels[other as usize];
-        let conflicts = minorities(&groups.numbers(), labels);
-        for (pair, distance) in copies {
-            let first = groups.of(pair.0);
-            let similar = graph.similar(graph.position(first));
-            if similar > LOOK_ALIKE && conflicts[first as usize] <= MAX_CONFLICTS {
-                found.copies.push(pair);
-            } else if agree(pair) && distance <= RATIO_IF_ALIKE * similar {
-                found.look_alikes.push(pair);
-            }
-        }
-        for pair in graph.altered(agree) {
-            match graph.similar(graph.position(pair.0)) > LOOK_ALIKE {
-                true => found.altered.push(pair),
-                false => found.look_alikes.push(pair),
-            }
-        }
-        found
     }
+    let mut groups = Groups::separate(signatures.len());
+    let mut graph = Graph::new(distinct);
+    let copies = graph.copies();
+    if !copies.is_empty() {
+        // An image's copies would take the places of its other neighbours, so only one of them stays.
+        groups.join(&Vec::from_iter(copies.iter().map(|(pair, _)| *pair)));
+        graph = graph.retain(|image| groups.of(image) == image);
+    }
+    let agree = |(one, other): Pair| labels[one as usize] == labels[other as usize];
+    let conflicts = minorities(&groups.numbers(), labels);
+    for (pair, distance) in copies {
+        let first = groups.of(pair.0);
+        let similar = graph.similar(graph.position(first));
+        if similar > LOOK_ALIKE && conflicts[first as usize] <= MAX_CONFLICTS {
+            found.copies.push(pair);
+        } else if agree(pair) && distance <= RATIO_IF_ALIKE * similar {
+            found.look_alikes.push(pair);
+        }
+    }
+    for pair in graph.altered(agree) {
+        match graph.similar(graph.position(pair.0)) > LOOK_ALIKE {
+            true => found.altered.push(pair),
+            false => found.look_alikes.push(pair),
+        }
+    }
+    found
 }
 
 /// Returns how many images of each group lack its most frequent label.

@@ -5,7 +5,7 @@
 
 use std::array::from_fn;
 
-use super::signature::{PIXELS, SIDE, Signature};
+use protocol::signature::{PIXELS, SIDE, Signature};
 
 /// The number of Gauss-Newton steps of an alignment.
 const STEPS: usize = 6;
@@ -16,10 +16,10 @@ const CENTRE: f32 = (SIDE - 1) as f32 / 2.0;
 /// One of the eight symmetries of a square. Bit 0 mirrors horizontally and bit 1 vertically, after bit 2 has
 /// transposed.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Orientation(pub(super) u8);
+pub(crate) struct Orientation(pub(crate) u8);
 
 /// A slightly blurred thumbnail, which can be interpolated without much aliasing.
-pub(super) struct Plane([f32; PIXELS]);
+pub(crate) struct Plane([f32; PIXELS]);
 
 /// The shift and the stretch along the horizontal axis, then along the vertical one. A stretch of 1 moves
 /// both edges outwards by one pixel.
@@ -29,7 +29,7 @@ type Warp = [f32; 4];
 type Window = [std::ops::Range<usize>; 2];
 
 impl Plane {
-    pub(super) fn new(image: &Signature, Orientation(bits): Orientation) -> Self {
+    pub(crate) fn new(image: &Signature, Orientation(bits): Orientation) -> Self {
         let mirror = |at: usize, bit: u8| if bits & bit == 0 { at } else { SIDE - 1 - at };
         let thumbnail = image.thumbnail();
         let plane: [f32; PIXELS] = from_fn(|at| {
@@ -40,13 +40,13 @@ impl Plane {
         Self(blur_and_transpose(&blur_and_transpose(&plane)))
     }
 
-    pub(super) fn distance(&self, other: &Self) -> f32 {
+    pub(crate) fn distance(&self, other: &Self) -> f32 {
         self.fit(other, &[0..SIDE, 0..SIDE]).0
     }
 
     /// Returns the distance after shifting and stretching `other` onto this plane, which undoes a slight crop
     /// (Lucas and Kanade, 1981).
-    pub(super) fn aligned_distance(&self, other: &Self) -> f32 {
+    pub(crate) fn aligned_distance(&self, other: &Self) -> f32 {
         let (mut warp, mut least) = (Warp::default(), f32::MAX);
         for _ in 0..STEPS {
             let (warped, window) = other.warped(warp);

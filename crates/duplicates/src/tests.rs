@@ -1,5 +1,5 @@
 use super::*;
-use crate::SplitMix64;
+use protocol::SplitMix64;
 
 const SIZE: usize = 48;
 
@@ -36,7 +36,7 @@ fn original(number: u64) -> Option<Signature> {
 
 fn groups(signatures: &[Option<Signature>]) -> Vec<u32> {
     let mut groups = Groups::separate(signatures.len());
-    groups.join(&Duplicates::find(signatures, &vec![0; signatures.len()]).pairs());
+    groups.join(&find(signatures, &vec![0; signatures.len()]).pairs());
     groups.numbers()
 }
 
@@ -66,10 +66,7 @@ fn many_copies_of_one_image_form_one_group_with_a_pair_for_each() {
     let mut images: Vec<_> = (0..300).map(brightened).collect();
     images.extend(vec![original(1); 3000]);
     assert_eq!(groups(&images), [vec![0; 300], vec![300; 3000]].concat());
-    assert_eq!(
-        Duplicates::find(&images, &[0; 3300]).pairs().len(),
-        299 + 2999
-    );
+    assert_eq!(find(&images, &[0; 3300]).pairs().len(), 299 + 2999);
 }
 
 #[test]
@@ -113,7 +110,7 @@ fn parts_under_a_fixed_camera_are_not_duplicates_across_classes() {
     };
     let parts = Vec::from_iter((0..60).chain([59]).map(part));
     let labels = Vec::from_iter((0..61).map(|number| u32::from(number >= 30)));
-    let found = Duplicates::find(&parts, &labels).without_chains(&labels);
+    let found = find(&parts, &labels).without_chains(&labels);
     assert_eq!(found.identical, [(59, 60)]);
     let pairs = found.pairs();
     let same_class = |(one, other): &Pair| (*one < 30) == (*other < 30);
@@ -128,17 +125,11 @@ fn a_copy_of_a_photograph_is_found_under_another_label_but_a_crop_is_not() {
     images.push(photo(10, SIZE, 1.0, |x, y| {
         (0.05 + 0.9 * x, 0.05 + 0.9 * y)
     }));
-    assert_eq!(
-        Duplicates::find(&images, &Vec::from_iter(0..32)).pairs(),
-        [(1, 30)]
-    );
+    assert_eq!(find(&images, &Vec::from_iter(0..32)).pairs(), [(1, 30)]);
 }
 
 #[test]
 fn one_wrong_label_does_not_dissolve_a_set_of_copies() {
     let images = Vec::from_iter((40..46).map(|size| photo(0, size, 1.0, |x, y| (x, y))));
-    assert_eq!(
-        Duplicates::find(&images, &[1, 0, 0, 0, 0, 0]).copies.len(),
-        5
-    );
+    assert_eq!(find(&images, &[1, 0, 0, 0, 0, 0]).copies.len(), 5);
 }

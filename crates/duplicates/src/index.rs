@@ -4,9 +4,9 @@
 use std::array::from_fn;
 use std::f32::consts::PI;
 
-use super::compare::Orientation;
-use super::signature::{SIDE, Signature};
-use crate::SplitMix64;
+use crate::compare::Orientation;
+use protocol::SplitMix64;
+use protocol::signature::{SIDE, Signature};
 
 /// The number of frequencies of the discrete cosine transform (DCT) along each axis.
 const FREQUENCIES: usize = 6;
@@ -22,16 +22,16 @@ const NEIGHBOURS: usize = 16;
 type Spectrum = [[f32; FREQUENCIES]; FREQUENCIES];
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Neighbour {
-    pub(super) image: u32,
+pub(crate) struct Neighbour {
+    pub(crate) image: u32,
     /// One minus the correlation of the low frequencies.
-    pub(super) distance: f32,
+    pub(crate) distance: f32,
     /// The orientation in which one image, the later in the list, is closest to the other.
-    pub(super) orientation: Orientation,
+    pub(crate) orientation: Orientation,
 }
 
 /// Returns the neighbours of each of `images`, nearest first.
-pub(super) fn neighbours(images: &[&Signature]) -> Vec<Vec<Neighbour>> {
+pub(crate) fn neighbours(images: &[&Signature]) -> Vec<Vec<Neighbour>> {
     let angle = |x: usize, frequency: usize| PI * (x as f32 + 0.5) * frequency as f32 / SIDE as f32;
     let basis = from_fn(|x| from_fn(|frequency| angle(x, frequency).cos()));
     let spectra: Vec<Spectrum> = images.iter().map(|of| spectrum(of, &basis)).collect();

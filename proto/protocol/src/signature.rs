@@ -1,8 +1,8 @@
 //! The signature of a decoded image, by which its copies are recognised without a model.
 
 /// The side length of a signature's thumbnail in pixels.
-pub(super) const SIDE: usize = 24;
-pub(super) const PIXELS: usize = SIDE * SIDE;
+pub const SIDE: usize = 24;
+pub const PIXELS: usize = SIDE * SIDE;
 
 /// A greyscale thumbnail, stretched to the full range of a byte, followed by the mean colours of the image's
 /// light parts and of its dark parts.
@@ -58,12 +58,12 @@ impl Signature {
         &self.0[..]
     }
 
-    pub(super) fn thumbnail(&self) -> &[u8] {
+    pub fn thumbnail(&self) -> &[u8] {
         &self.0[..PIXELS]
     }
 
     /// Returns how much the light or the dark parts of two images differ in chromaticity, from 0 to 2.
-    pub(super) fn colour_distance(&self, other: &Self) -> f32 {
+    pub fn colour_distance(&self, other: &Self) -> f32 {
         // The offset keeps the noise in nearly black parts from counting as a colour.
         let chromaticity = |rgb: &[u8]| {
             let rgb = [0, 1, 2].map(|channel| f32::from(rgb[channel]) + 24.0);
@@ -76,7 +76,7 @@ impl Signature {
         distance(PIXELS).max(distance(PIXELS + 3))
     }
 
-    pub(super) fn is_blank(&self) -> bool {
+    pub fn is_blank(&self) -> bool {
         self.thumbnail().iter().all(|value| *value == 0)
     }
 }

@@ -8,7 +8,7 @@ use integration_tests::baseline::Baseline;
 use integration_tests::{KEPT, Run, STEADY, SYNC, flag, words, worker};
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 
-use crate::backbones::EXACT;
+use crate::training::backbones::EXACT;
 
 #[test]
 fn workers_that_keep_outputs_end_with_the_bits_of_those_that_cannot() {

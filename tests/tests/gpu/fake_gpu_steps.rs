@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{KEPT, METRICS, Run, SMALL, STEADY, demo_set, flag, words};
 
-use crate::backbones::{FEW, pretrained};
+use crate::training::backbones::{FEW, pretrained};
 
 /// The numbers of CUDA calls in one training step.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Hash)]
@@ -105,8 +105,8 @@ fn small_steps_of_two_ranks_are_replayed_around_their_all_reduce() {
 /// The one further copy brings the keys of the step's dropout masks to the graph's input.
 #[test]
 fn steps_of_an_exported_model_with_dropout_are_replayed() {
-    assert_steady(1, &[crate::own_models::MODEL], 5, 5);
-    assert_steady(2, &[crate::own_models::MODEL], 7, 5);
+    assert_steady(1, &[crate::training::own_models::MODEL], 5, 5);
+    assert_steady(2, &[crate::training::own_models::MODEL], 7, 5);
 }
 
 /// Large steps run eagerly, without CUDA graphs, so that the all-reduce overlaps the backward pass.

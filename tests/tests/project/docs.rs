@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::architecture::source::{files_ending_in, root};
+use crate::project::architecture::source::{files_ending_in, root};
 
 /// The lines outside fenced code blocks.
 fn prose(text: &str) -> Vec<&str> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use integration_tests::baseline::Baseline;
 use integration_tests::{Ended, Run, SMALL, STEADY, assert_lacks, pause, unpause, words};
 
-use crate::backbones::EXACT;
+use crate::training::backbones::EXACT;
 
 /// This outlasts the keepalive timeout of the shortest `--grace`.
 const PAUSE: Duration = Duration::from_secs(8);
@@ -82,7 +82,7 @@ mod slow {
     use protocol::Activity;
 
     use super::*;
-    use crate::backbones::{FEW, link_demo_set, write_weights};
+    use crate::training::backbones::{FEW, link_demo_set, write_weights};
 
     const COORDINATOR: Target = |run| vec![run.pid()];
 

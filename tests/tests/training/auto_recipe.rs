@@ -10,7 +10,7 @@ use integration_tests::{
 };
 use serde_json::Value;
 
-use crate::backbones::{EXACT, FEW, link_demo_set, write_weights};
+use crate::training::backbones::{EXACT, FEW, link_demo_set, write_weights};
 
 /// A working directory with the demo set, and the weights of `model`.
 struct Folder {

@@ -10,8 +10,8 @@ use integration_tests::{
     coordinator, kill, read, two_classes,
 };
 
-use crate::backbones::EXACT;
-use crate::separate_hosts::EXTERNAL;
+use crate::cluster::separate_hosts::EXTERNAL;
+use crate::training::backbones::EXACT;
 
 /// The file is `Residual(0.2)` of `python/tests/zoo.py`, exported at 36 px.
 pub(crate) const MODEL: &str = concat!(
@@ -19,7 +19,7 @@ pub(crate) const MODEL: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../benchmarks/own-models/residual.safetensors"
 );
-const FILE: &[u8] = include_bytes!("../../benchmarks/own-models/residual.safetensors");
+const FILE: &[u8] = include_bytes!("../../../benchmarks/own-models/residual.safetensors");
 const OWN: &[&str] = &[
     MODEL,
     "--image-size=36",
@@ -181,7 +181,7 @@ fn a_folder_from_the_hub_names_its_architecture_and_normalization() {
     let (folder, model) = (tempfile::tempdir().unwrap(), "mobilenetv3_large_100");
     let config = serde_json::json!({"architecture": model, "pretrained_cfg": {"mean": [0, 0, 0]}});
     std::fs::write(folder.path().join("config.json"), config.to_string()).unwrap();
-    let weights = crate::backbones::write_weights(folder.path(), model);
+    let weights = crate::training::backbones::write_weights(folder.path(), model);
     std::fs::rename(weights, folder.path().join("model.safetensors")).unwrap();
     for flag in ["--model=.", "--pretrained=."] {
         let (code, said) = run_in(folder.path(), &["check", "--data=demo", flag]);

@@ -10,7 +10,7 @@ use integration_tests::{
 };
 use tempfile::TempDir;
 
-use crate::backbones::{EXACT, MOBILENET, write_weights};
+use crate::training::backbones::{EXACT, MOBILENET, write_weights};
 
 /// One task's data, in a working directory with random "pretrained" weights.
 struct Case {

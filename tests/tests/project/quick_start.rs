@@ -5,11 +5,13 @@ use std::os::unix::fs::symlink;
 
 use integration_tests::{coordinator, events, printed, sorted, two_classes, words};
 
-use crate::backbones::write_weights;
+use crate::training::backbones::write_weights;
 
 /// Returns the arguments of each `coordinator` command in the section of the README with this heading.
 fn commands(heading: &str) -> Vec<Vec<&'static str>> {
-    let (_, rest) = include_str!("../../README.md").split_once(heading).unwrap();
+    let (_, rest) = include_str!("../../../README.md")
+        .split_once(heading)
+        .unwrap();
     let section = rest.split("\n## ").next().unwrap();
     let lines = section
         .lines()

@@ -133,8 +133,8 @@ fn the_table_and_the_features_agree_with_the_predictions() {
 #[test]
 fn an_exported_model_embeds_to_the_same_bits_on_any_workers_and_from_an_archive() {
     let (data, photos) = (coloured(IMAGES), two_classes());
-    crate::archives::pack(photos.path(), data.path());
-    let model = Path::new(crate::own_models::MODEL.trim_start_matches("--model="));
+    crate::data::archives::pack(photos.path(), data.path());
+    let model = Path::new(crate::training::own_models::MODEL.trim_start_matches("--model="));
     for (target, name) in [(model, "own.safetensors"), (photos.path(), "photos")] {
         std::os::unix::fs::symlink(target, data.path().join(name)).unwrap();
     }

@@ -1,6 +1,6 @@
-"""Draws the JPEGs of tests/twins.rs, and saves what Pillow makes of them as PNG and WebP.
+"""Draws the JPEGs of tests/data/twins.rs, and saves what Pillow makes of them as PNG and WebP.
 
-    python tests/tests/twins/record.py
+    python tests/tests/data/twins/record.py
 
 Needs Pillow 13 and numpy.
 """

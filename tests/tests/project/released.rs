@@ -29,7 +29,7 @@ fn lines(path: &Path) -> Vec<Value> {
 }
 
 fn released() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/project/released")
 }
 
 /// Returns a temporary directory with copies of these runs, and stand-ins for their images and weights.
@@ -41,7 +41,7 @@ fn folder(runs: &[&str]) -> tempfile::TempDir {
         printed(Command::new("cp").arg("-r").arg(source).arg(root), 0);
         weights(&root.join(run));
     }
-    let image = std::fs::read(released().join("../twins/jpeg/red/0.jpg")).unwrap();
+    let image = std::fs::read(released().join("../../data/twins/jpeg/red/0.jpg")).unwrap();
     for file in lines(&released().join("213237d-stopped/files.jsonl")) {
         // Only the file size is checked, and decoders ignore padding after the end of an image.
         let mut image = image.clone();

@@ -134,7 +134,7 @@ fn copies_and_groups_do_not_make_the_probe_confident_of_meaningless_labels() {
         std::fs::copy(file(0), file(view)).expect("a copy");
     }
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let pretrained = crate::backbones::pretrained(folder.path(), "tiny");
+    let pretrained = crate::training::backbones::pretrained(folder.path(), "tiny");
     let training_loss = |more: &[&str]| {
         let flags = [&["--head=probe", &pretrained], more].concat();
         train(data.path(), 2, &flags).column("train_loss")[0]

@@ -12,7 +12,7 @@ use integration_tests::{
     skip, words,
 };
 
-use crate::admission::certificates::{Authority, HOST};
+use crate::cluster::admission::certificates::{Authority, HOST};
 
 /// The flags of a coordinator on the first host, whose run outlasts the loss of any process.
 /// It listens on `Network::address(0)`.
@@ -60,7 +60,7 @@ fn two_launchers_stream_from_shards_through_the_loss_of_each_kind_of_process() {
         return;
     };
     let shards = tempfile::tempdir().unwrap();
-    crate::archives::pack(copied(&[60, 60]).path(), shards.path());
+    crate::data::archives::pack(copied(&[60, 60]).path(), shards.path());
     let data = format!("--data={}/{{0..1}}.tar", shards.path().display());
     let own = words("--workers=4 --limit-per-class=60 --image-size=64 --epochs=8");
     let flags = [SMALL, STEADY, LONGER, &own, &[&data]].concat();

@@ -129,7 +129,7 @@ fn small_classes_leave_the_detection_of_unknown_images_on() {
 #[test]
 fn class_weights_reach_every_kind_of_linear_probe() {
     let (data, folder) = (copied(&[20, 5]), tempfile::tempdir().unwrap());
-    let weights = crate::backbones::pretrained(folder.path(), "tiny");
+    let weights = crate::training::backbones::pretrained(folder.path(), "tiny");
     for head in ["--head=soft", "--head=probe"] {
         // With this learning rate, only the probe determines the head.
         let flags = [head, &weights, "--layer-lr=uniform=1e-12"];

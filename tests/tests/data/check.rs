@@ -101,7 +101,7 @@ fn a_look_at_the_images_finds_copies_and_needs_weights() {
     let folder = tempfile::tempdir().unwrap();
     let source = flag("data", &data);
     let look = |further: &[&str], code| check(folder.path(), &arguments(&source, further), code);
-    let weights = crate::backbones::pretrained(folder.path(), "tiny");
+    let weights = crate::training::backbones::pretrained(folder.path(), "tiny");
     let [found, _] = look(&[&weights, "--images", "--json", "--report=images.html"], 0);
     let found: Value = serde_json::from_str(&found).unwrap();
     let images = &found["images"];

@@ -10,7 +10,7 @@ use integration_tests::{
 };
 use settings::training::Training;
 
-use crate::backbones::{EXACT, pretrained};
+use crate::training::backbones::{EXACT, pretrained};
 
 /// 28 images train, in four full batches and a partial one.
 const DEMO: &str =
@@ -128,7 +128,10 @@ fn every_task() {
 
 #[test]
 fn an_exported_model_with_dropout() {
-    let flags = format!("{} --batch-norm=per-rank", crate::own_models::MODEL);
+    let flags = format!(
+        "{} --batch-norm=per-rank",
+        crate::training::own_models::MODEL
+    );
     compare(None, &demo(&flags), &[1, 2]);
 }
 

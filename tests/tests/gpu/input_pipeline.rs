@@ -6,7 +6,7 @@ use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{Run, SMALL, STEADY};
 
-use crate::backbones::EXACT;
+use crate::training::backbones::EXACT;
 
 const ONE_GPU: &[&str] = &["--workers=1", "--device=cuda"];
 

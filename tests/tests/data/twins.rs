@@ -6,7 +6,7 @@ use std::path::Path;
 use integration_tests::{Ended, Run};
 
 fn trained(folder: &str) -> Ended {
-    let twins = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/twins");
+    let twins = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/twins");
     Run::on_data(&twins.join(folder), &["--epochs=2", "--pretrained=none"])
 }
 

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use integration_tests::{SMALL, assert_contains, assert_lacks, binary, read, scratch};
 
-use crate::architecture::source::root;
+use crate::project::architecture::source::root;
 
 const SITE: &str = "package/lib/python3.12/site-packages";
 const JOIN: &[&str] = &["--coordinator", "unix:///nowhere"];

@@ -3,7 +3,7 @@
 use integration_tests::baseline::Baseline;
 use integration_tests::{Ended, RECIPE, Run, flag, two_classes, words};
 
-use crate::backbones::EXACT;
+use crate::training::backbones::EXACT;
 
 /// Returns the mean absolute difference over all weights. The maximum would say little: rounding decides the
 /// sign of a near-zero gradient, and Adam takes a full step in either direction.

@@ -1,0 +1,11 @@
+//! Tests of how workers are started and admitted, and what a run reports to its operators.
+
+pub(crate) mod admission;
+mod launcher;
+mod log_format;
+mod manual_workers;
+mod orchestration;
+mod packaged;
+pub(crate) mod separate_hosts;
+mod traces;
+mod unequal;

@@ -1,0 +1,8 @@
+//! Tests of the GPU code paths, on the fake GPU.
+
+mod doctor;
+mod fake_gpu;
+mod fake_gpu_steps;
+mod gpu_check;
+mod graph_replay;
+mod input_pipeline;

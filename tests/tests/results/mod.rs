@@ -1,0 +1,5 @@
+//! Tests of a finished run's figures, and of the commands that use its model.
+
+mod predict;
+mod predict_tasks;
+mod summary;

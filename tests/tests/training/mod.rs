@@ -1,0 +1,9 @@
+//! Tests of models, recipes and tasks.
+
+mod auto_recipe;
+pub(crate) mod backbones;
+mod determinism;
+mod frozen;
+pub(crate) mod own_models;
+mod tasks;
+mod weights;

@@ -95,14 +95,18 @@ fn compared(runs: &[StoredRun]) -> Result<String, StoreError> {
         row("", &name),
         row("state", &|run| state(&run.state)),
         row("epochs done", &|run| run.record.epochs.len().to_string()),
-        best("best epoch", |of| of.epoch.to_string()),
+        best("best epoch", |epoch| epoch.epoch.to_string()),
     ];
     for ([_, title], cells) in figures(runs.iter(), 2) {
         rows.push([vec![title], cells].concat());
     }
     rows.extend([
-        best("validation loss", |of| format!("{:.4}", of.validation_loss)),
-        best("images/s", |of| format!("{:.1}", of.images_per_second)),
+        best("validation loss", |epoch| {
+            format!("{:.4}", epoch.validation_loss)
+        }),
+        best("images/s", |epoch| {
+            format!("{:.1}", epoch.images_per_second)
+        }),
         row("seconds", &|run| {
             format!("{:.1}", run.record.taken().as_secs_f64())
         }),
@@ -110,7 +114,7 @@ fn compared(runs: &[StoredRun]) -> Result<String, StoreError> {
     let settings = runs.iter().map(effective).collect::<Result<Vec<_>, _>>()?;
     let keys: BTreeSet<&String> = settings.iter().flat_map(BTreeMap::keys).collect();
     for key in keys {
-        let values = settings.iter().map(|of| of.get(key));
+        let values = settings.iter().map(|run_settings| run_settings.get(key));
         let values = Vec::from_iter(values.map(|value| value.map_or("-", String::as_str)));
         if values.iter().any(|value| *value != values[0]) {
             let cells = values.iter().map(|value| printable(&short(key, value)));

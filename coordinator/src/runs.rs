@@ -235,9 +235,10 @@ fn object((path, run): &Found) -> Value {
         for metric in epoch_metrics(results.objective) {
             let key = format!("{}_{}", set.name(), metric.key());
             let estimate = estimate(&results, set, metric);
-            object[&key] = json!(estimate.map(|of| of.value));
-            object[format!("{key}_interval")] = json!(estimate.and_then(|of| of.interval));
-            object[key + "_baseline"] = json!(estimate.and_then(|of| of.baseline));
+            object[&key] = json!(estimate.map(|estimate| estimate.value));
+            object[format!("{key}_interval")] =
+                json!(estimate.and_then(|estimate| estimate.interval));
+            object[key + "_baseline"] = json!(estimate.and_then(|estimate| estimate.baseline));
         }
     }
     if let Some(baseline) = object.get("validation_accuracy_baseline").cloned() {

@@ -87,7 +87,9 @@ fn new_split(
         all: &published.files,
         checksums: &lineage::checksums(&run_spec.inherited, &published),
         classes: found.objective.classes(&published.classes),
-        bad: &bad.map(|of| (of.image as u32, of.error.clone())).collect(),
+        bad: &bad
+            .map(|file| (file.image as u32, file.error.clone()))
+            .collect(),
     };
     if files.origin(&run_spec) != SplitOrigin::Stratified || images != assigned.files.len() {
         return Ok(None);
@@ -128,7 +130,7 @@ fn survey(manifest: &Manifest, parts: &[Part], found: &Findings) -> Result<Surve
     };
     let scores = pass::scores(found, manifest);
     let class_names = found.objective.classes(&manifest.classes);
-    let right = scores.iter().filter(|of| of.is_right).count();
+    let right = scores.iter().filter(|score| score.is_right).count();
     let judged = Some(scores.len()).filter(|judged| *judged > 0 && !class_names.is_empty());
     let wrong = found.labels.iter().map(|(at, like, times)| WrongLabel {
         image: named(*at),
@@ -145,10 +147,12 @@ fn survey(manifest: &Manifest, parts: &[Part], found: &Findings) -> Result<Surve
     });
     let label = |at: &usize| manifest.files[*at].label as usize;
     let recognized = found.lines.iter().map(label).zip(&found.recognized);
-    let recognized = recognized.map(|(label, of)| (label, of.is_some_and(|(_, right)| right)));
+    let recognized =
+        recognized.map(|(label, verdict)| (label, verdict.is_some_and(|(_, right)| right)));
     let has_features = !found.recognized.is_empty();
-    let wrong_target =
-        |of: &Mistake| targets::wrong(of, &manifest.classes, named(of.sample as usize));
+    let wrong_target = |mistake: &Mistake| {
+        targets::wrong(mistake, &manifest.classes, named(mistake.sample as usize))
+    };
     Ok(Survey {
         objective: found.objective,
         targets: (!found.outputs.is_empty() && !scores.is_empty()).then(|| TargetFindings {
@@ -204,7 +208,7 @@ fn groups(
             images: Vec::new(),
         });
         let both = group.likeness.zip(*likeness);
-        group.likeness = both.map(|(least, of)| least.min(of));
+        group.likeness = both.map(|(least, similarity)| least.min(similarity));
     }
     for (image, first) in joined.numbers().iter().enumerate() {
         if let Some(group) = groups.get_mut(first) {
@@ -212,9 +216,9 @@ fn groups(
         }
     }
     let mut groups: Vec<DuplicateGroup> = groups.into_values().collect();
-    let likeness = |of: &DuplicateGroup| of.likeness.unwrap_or_default();
+    let likeness = |group: &DuplicateGroup| group.likeness.unwrap_or_default();
     groups.sort_by(|one, other| likeness(other).total_cmp(&likeness(one)));
-    groups.sort_by_cached_key(|of| (!of.leaks(), !of.has_several_labels()));
+    groups.sort_by_cached_key(|group| (!group.leaks(), !group.has_several_labels()));
     groups
 }
 
@@ -259,7 +263,7 @@ mod tests {
             (3, 1, 0.95),
             (2, 1, 0.96),
         ];
-        let pairs = pairs.map(|(one, other, of)| (one, other, Some(of)));
+        let pairs = pairs.map(|(one, other, similarity)| (one, other, Some(similarity)));
         let found = groups(&pairs, 10, named).into_iter().map(|group| {
             let paths = Vec::from_iter(group.images.into_iter().map(|image| image.path));
             format!("{}: {}", paths.join(" "), group.likeness.unwrap())
@@ -278,7 +282,9 @@ mod tests {
     fn what_is_recognized_least_comes_first() {
         let names = ["a", "b"].map(str::to_owned);
         let found = classes(&names, [(0, true), (1, false), (1, true)].into_iter());
-        let counts = found.iter().map(|of| (&*of.name, of.images, of.recognized));
+        let counts = found
+            .iter()
+            .map(|class| (&*class.name, class.images, class.recognized));
         assert_eq!(Vec::from_iter(counts), [("b", 2, 1), ("a", 1, 1)]);
     }
 }

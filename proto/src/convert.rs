@@ -137,7 +137,11 @@ impl From<Report> for Up {
                 bad: bad_to_wire(prepared.bad),
                 checksums: checksums_to_wire(prepared.checksums),
                 signatures: (prepared.signatures.iter())
-                    .map(|of| of.as_ref().map_or_else(Vec::new, |of| of.bytes().to_vec()))
+                    .map(|signature| {
+                        signature
+                            .as_ref()
+                            .map_or_else(Vec::new, |signature| signature.bytes().to_vec())
+                    })
                     .collect(),
                 step_seconds: prepared.step.as_secs_f64(),
                 original_width: prepared.original_size[0],
@@ -192,7 +196,11 @@ impl TryFrom<Up> for Report {
             Up::Prepared(m) => Self::Prepared(Prepared {
                 bad: bad_from_wire(m.bad),
                 checksums: m.checksums.into_iter().map(Checksum::new).collect(),
-                signatures: Vec::from_iter(m.signatures.iter().map(|of| Signature::from_bytes(of))),
+                signatures: Vec::from_iter(
+                    m.signatures
+                        .iter()
+                        .map(|bytes| Signature::from_bytes(bytes)),
+                ),
                 step: Duration::try_from_secs_f64(m.step_seconds).unwrap_or_default(),
                 original_size: [m.original_width, m.original_height],
             }),
@@ -381,7 +389,12 @@ impl TryFrom<v1::Assignment> for Assignment {
             source: message.source,
             position: message.position.unwrap_or_default().into(),
             store: message.store,
-            duplicates: Vec::from_iter(message.duplicates.chunks_exact(2).map(|of| (of[0], of[1]))),
+            duplicates: Vec::from_iter(
+                message
+                    .duplicates
+                    .chunks_exact(2)
+                    .map(|pair| (pair[0], pair[1])),
+            ),
             threads: message.threads,
         })
     }
@@ -415,7 +428,11 @@ impl TryFrom<v1::EpochPlan> for EpochPlan {
     type Error = String;
 
     fn try_from(plan: v1::EpochPlan) -> Result<Self, String> {
-        let lrs = plan.lrs.into_iter().map(|of| (of.group, of.lr)).collect();
+        let lrs = plan
+            .lrs
+            .into_iter()
+            .map(|rate| (rate.group, rate.lr))
+            .collect();
         let steps = plan.local_counts.len();
         let samples: u64 = plan.local_counts.iter().map(|n| u64::from(*n)).sum();
         let mut counts = plan.local_counts.iter().zip(&plan.global_counts);

@@ -146,7 +146,9 @@ impl Baseline {
 
 /// Returns the seconds that these epochs spent in the phase `key`.
 pub fn seconds_in(epochs: &[Value], key: &str) -> f64 {
-    let seconds = epochs.iter().filter_map(|it| it["seconds"][key].as_f64());
+    let seconds = epochs
+        .iter()
+        .filter_map(|epoch| epoch["seconds"][key].as_f64());
     seconds.sum()
 }
 

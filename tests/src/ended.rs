@@ -133,7 +133,7 @@ impl Ended {
 
     /// Returns one of the [`weights`](Self::weights).
     pub fn tensor(&self, name: &str) -> Vec<f32> {
-        let found = self.weights().into_iter().find(|(of, _)| of == name);
+        let found = self.weights().into_iter().find(|(key, _)| key == name);
         found.expect(name).1
     }
 

@@ -55,7 +55,7 @@ pub(super) fn choose(
 /// Returns the paths at which timm and torchvision may have stored `weights`.
 fn in_other_caches(weights: &Pretrained, environment: &[(OsString, OsString)]) -> Vec<PathBuf> {
     let variable = |name: &str| {
-        let (_, value) = environment.iter().find(|(it, _)| it == name)?;
+        let (_, value) = environment.iter().find(|(variable, _)| variable == name)?;
         value.to_str().map(str::to_owned)
     };
     let mut paths = weight_caches::of_hub(weights.name, weights.commit, weights.sha256, variable);

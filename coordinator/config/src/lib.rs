@@ -150,7 +150,10 @@ impl RunConfig {
 
     /// Returns the run's pretrained weights, or those of its candidates, that exist on this machine.
     pub fn available_weights(&self) -> Vec<String> {
-        let candidates = self.selection.iter().flat_map(|of| &of.candidates);
+        let candidates = self
+            .selection
+            .iter()
+            .flat_map(|selection| &selection.candidates);
         let configs = candidates.chain([self]);
         let paths = configs.filter_map(|config| config.pretrained.as_ref()?.to_str());
         let available = paths.filter(|path| weight_files::named(path).0.is_file());

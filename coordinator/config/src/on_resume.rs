@@ -86,7 +86,10 @@ fn on_resume(key: &str) -> OnResume {
         ]
     });
     for (group, on_resume) in &*GROUPS {
-        if group.get_arguments().any(|of| of.get_long() == Some(key)) {
+        if group
+            .get_arguments()
+            .any(|argument| argument.get_long() == Some(key))
+        {
             return *on_resume;
         }
     }

@@ -207,7 +207,9 @@ pub fn transfer_default(key: &str) -> Option<String> {
     let mut values = Preset::Transfer
         .values(Model::default(), usize::MAX)
         .into_iter();
-    values.find(|(of, _)| *of == key).map(|(_, value)| value)
+    values
+        .find(|(preset_key, _)| *preset_key == key)
+        .map(|(_, value)| value)
 }
 
 /// Returns the long help of `--recipe`, which lists the values of every recipe.
@@ -319,7 +321,7 @@ mod tests {
         assert_eq!(notebook.saved, as_torchvision.saved);
         for (setting, usual) in strong.iter().zip(usual.listed()) {
             let (key, value) = (setting.key.as_str(), setting.value.as_str());
-            match STRONG.iter().find(|(of, _)| *of == key) {
+            match STRONG.iter().find(|(preset_key, _)| *preset_key == key) {
                 Some(_) if ["patience", "lr-schedule"].contains(&key) => {
                     assert_eq!(setting.from, "flag", "{key}");
                 }

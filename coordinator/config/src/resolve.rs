@@ -105,7 +105,9 @@ pub(super) fn resolve(
     config.run_dir_asked = asked.has("run-dir");
     config.metrics_listen_asked = asked.has("metrics-listen");
     let division = DivisionSetting::ALL.into_iter();
-    config.division_asked = division.filter(|of| asked.has(of.name())).collect();
+    config.division_asked = division
+        .filter(|setting| asked.has(setting.name()))
+        .collect();
     config.saved = saved(given, &asked, &config);
     notes.extend(unbalanced(&config));
     notes.extend(batch::uneven_groups(&config));

@@ -50,7 +50,11 @@ impl ClassCentroids {
             square: 0.0,
         };
         let mut all: Vec<Class> = (0..classes).map(class).collect();
-        let mut images = Vec::from_iter(images.iter().map(|(class, of)| (*class, direction(of))));
+        let mut images = Vec::from_iter(
+            images
+                .iter()
+                .map(|(class, features)| (*class, direction(features))),
+        );
         for (class, of) in &images {
             let class = all.get_mut(*class as usize)?;
             class.images += 1;
@@ -61,9 +65,9 @@ impl ClassCentroids {
         all.iter_mut()
             .for_each(|class| class.square = dot(&class.sum, &class.sum));
         // Leave-one-out: an image is compared with its own class's centroid computed without that image.
-        let similarity = |(own, of): &(u32, Vec<f32>)| {
+        let similarity = |(own, features): &(u32, Vec<f32>)| {
             let with = |(class, number): (&Class, u32)| {
-                let product = dot(&class.sum, of);
+                let product = dot(&class.sum, features);
                 let square_without = (class.square - 2.0 * product + 1.0).max(f32::MIN_POSITIVE);
                 match number == *own {
                     false => product / class.square.sqrt(),

@@ -89,12 +89,12 @@ mod tests {
     fn two_ranks_of_a_machine_have_the_obstacle_that_nccl_meets_first() {
         use Obstacle::{Disabled, HiddenPeers, HostNames, SharedMemory};
         let plain = with(|_| {});
-        let container = with(|it| (it.shm_device, it.accessible_gpus) = (26, 1));
-        let named = with(|it| it.host_id = "node".to_owned());
-        let no_p2p = with(|it| it.p2p_disabled = true);
-        let no_shm = with(|it| it.shm_disabled = true);
-        let confined = with(|it| it.accessible_gpus = 1);
-        let unknown = with(|it| it.accessible_gpus = 0);
+        let container = with(|locality| (locality.shm_device, locality.accessible_gpus) = (26, 1));
+        let named = with(|locality| locality.host_id = "node".to_owned());
+        let no_p2p = with(|locality| locality.p2p_disabled = true);
+        let no_shm = with(|locality| locality.shm_disabled = true);
+        let confined = with(|locality| locality.accessible_gpus = 1);
+        let unknown = with(|locality| locality.accessible_gpus = 0);
         let cases = [
             (&plain, "a", &plain, None),
             (&plain, "b", &container, Some(HostNames)),
@@ -116,7 +116,8 @@ mod tests {
     #[test]
     fn only_ranks_that_share_a_machine_are_compared() {
         let plain = with(|_| {});
-        let disabled = with(|it| (it.p2p_disabled, it.shm_disabled) = (true, true));
+        let disabled =
+            with(|locality| (locality.p2p_disabled, locality.shm_disabled) = (true, true));
         let ranks = [
             rank("one", "a", &plain),
             rank("two", "c", &plain),

@@ -85,8 +85,9 @@ fn batch_norm_is_folded_into_the_preceding_convolution() {
     let stem = Parameters::folded(&trained.weights, stem);
     // The scale is gamma / sqrt(variance + epsilon).
     let scale = 2.0 / 4.00001_f64.sqrt();
-    let all =
-        |tensor: &weights::Tensor, value: f64| tensor.values.iter().all(|it| *it == value as f32);
+    let all = |tensor: &weights::Tensor, value: f64| {
+        tensor.values.iter().all(|element| *element == value as f32)
+    };
     assert!(all(&stem.weight, 0.5 * scale) && all(&stem.bias, 0.25 - 3.0 * scale));
     assert_eq!(stem.weight.shape, [16, 3, 7, 7]);
 }

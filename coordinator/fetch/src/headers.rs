@@ -45,7 +45,11 @@ pub(super) fn requested_wait(headers: &HeaderMap, now: SystemTime) -> Option<Dur
         })
     });
     let reset = |limit: &str| {
-        let field = |key| limit.split(';').find_map(|it| it.trim().strip_prefix(key));
+        let field = |key| {
+            limit
+                .split(';')
+                .find_map(|parameter| parameter.trim().strip_prefix(key))
+        };
         let exhausted = field("r=").is_none_or(|remaining| remaining == "0");
         field("t=")?.parse::<u64>().ok().filter(|_| exhausted)
     };

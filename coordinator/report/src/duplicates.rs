@@ -77,8 +77,8 @@ impl RunFiles {
         let mut untraced = lineage.untraced_classes.iter();
         all.leaks.is_untraced = untraced.any(|class| split.classes.contains(class));
         for (file, set) in split.listed(files) {
-            let has_trained = |of: &UsedImages| {
-                of.set_of(&file.path, file.size, file.checksum) == Some(Set::Train)
+            let has_trained = |used: &UsedImages| {
+                used.set_of(&file.path, file.size, file.checksum) == Some(Set::Train)
             };
             if set != Set::Train {
                 let index = usize::from(set == Set::Test);

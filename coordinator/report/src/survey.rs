@@ -71,12 +71,14 @@ impl Survey {
     }
 
     pub fn wrong_targets(&self) -> &[WrongTarget] {
-        self.targets.as_ref().map_or(&[], |of| &of.wrong_targets)
+        self.targets
+            .as_ref()
+            .map_or(&[], |targets| &targets.wrong_targets)
     }
 
     /// Returns the number of near-duplicate groups that leak.
     pub fn leaking(&self) -> usize {
-        self.copies.iter().filter(|of| of.leaks()).count()
+        self.copies.iter().filter(|group| group.leaks()).count()
     }
 }
 

@@ -89,9 +89,9 @@ pub fn event(entry: &JournalEntry, objective: Objective) -> EventDescription {
 }
 
 fn selected(model: &str, samples: usize, candidates: &[CandidateScore], metric: Metric) -> String {
-    let score = |of: &CandidateScore| {
-        let value = format_value(metric, of.metric);
-        format!("{} {value} (loss {:.3})", of.model, of.loss)
+    let score = |candidate: &CandidateScore| {
+        let value = format_value(metric, candidate.metric);
+        format!("{} {value} (loss {:.3})", candidate.model, candidate.loss)
     };
     let scores = Vec::from_iter(candidates.iter().map(score)).join(", ");
     let images = count(samples, "image");

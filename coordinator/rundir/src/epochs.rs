@@ -112,7 +112,7 @@ impl TryFrom<EpochRecord> for FinishedEpoch {
             train_loss: record.train_loss,
             validation_loss: record.validation_loss,
             scores: unprefixed(PREFIX, &record.scores)?,
-            calibration: record.calibration.map(|of| of.0),
+            calibration: record.calibration.map(|calibration| calibration.0),
             lrs,
             images_per_second: record.images_per_second,
             phases: Phases {

@@ -195,9 +195,9 @@ fn summary(scores: &[Score], classes: &[String], folds: usize) -> Vec<String> {
         .map(|(correct, total)| 100.0 * correct as f64 / total as f64)
         .collect();
     let mean = each.iter().sum::<f64>() / each.len() as f64;
-    let squares: f64 = each.iter().map(|of| (of - mean).powi(2)).sum();
+    let squares: f64 = each.iter().map(|score| (score - mean).powi(2)).sum();
     let deviation = (squares / (each.len().max(2) - 1) as f64).sqrt();
-    let each = Vec::from_iter(each.iter().map(|of| format!("{of:.1}"))).join(", ");
+    let each = Vec::from_iter(each.iter().map(|score| format!("{score:.1}"))).join(", ");
     let mut lines = vec![
         format!("  accuracy  {}", Accuracy::from_classes(&of_classes)),
         format!("  per fold  {each} % (standard deviation {deviation:.1} points)"),

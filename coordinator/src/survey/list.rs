@@ -118,10 +118,10 @@ mod tests {
         let groups = text.lines().filter_map(|line| line.rsplit(',').nth(1));
         assert_eq!(Vec::from_iter(groups), ["group", "1", "2", "1", "3"]);
         std::fs::write(root.path().join("list.csv"), text).unwrap();
-        let rows = |of: &Manifest| {
-            let rows = of.files.iter().zip(0..).map(|(file, at)| {
-                let class = of.classes[file.label as usize].clone();
-                (of.location(at), class, file.part)
+        let rows = |manifest: &Manifest| {
+            let rows = manifest.files.iter().zip(0..).map(|(file, at)| {
+                let class = manifest.classes[file.label as usize].clone();
+                (manifest.location(at), class, file.part)
             });
             std::collections::BTreeSet::from_iter(rows)
         };

@@ -124,7 +124,7 @@ mod tests {
             ..DataFile::default()
         };
         let files = (0..5).map(file).collect();
-        let manifest = Manifest::listed(vec!["age".to_owned()], files, |it| it.into()).unwrap();
+        let manifest = Manifest::listed(vec!["age".to_owned()], files, |path| path.into()).unwrap();
         let found = Findings {
             objective: Objective::Regression,
             lines: vec![1, 2, 3, 4],

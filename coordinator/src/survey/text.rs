@@ -46,15 +46,15 @@ pub fn of(survey: &Survey) -> String {
         line(&mut text, "estimate", expected(survey));
     }
     let unreadable = survey.unreadable.iter();
-    let unreadable = unreadable.map(|of| format!("{}: {}", of.path, of.error));
+    let unreadable = unreadable.map(|file| format!("{}: {}", file.path, file.error));
     list(&mut text, "unreadable", unreadable);
     if survey.has_features {
         list(&mut text, wrong, wrong_labels(survey));
     }
-    let copies = survey.copies.iter().map(|of| {
+    let copies = survey.copies.iter().map(|group| {
         let image = |image: &Image| format!("{} ({})", image.path, image.set);
-        let mut images: Vec<String> = of.images.iter().take(SHOWN).map(image).collect();
-        let more = of.images.len().saturating_sub(SHOWN);
+        let mut images: Vec<String> = group.images.iter().take(SHOWN).map(image).collect();
+        let more = group.images.len().saturating_sub(SHOWN);
         images.extend((more > 0).then(|| format!("{more} more")));
         images.join(" = ")
     });
@@ -79,7 +79,10 @@ pub fn of(survey: &Survey) -> String {
     if !survey.has_features {
         return text;
     }
-    let strangers = survey.unlike_all.iter().map(|of| of.image.path.clone());
+    let strangers = survey
+        .unlike_all
+        .iter()
+        .map(|stranger| stranger.image.path.clone());
     list(&mut text, "outliers", strangers);
     let few = survey.classes.iter().filter(|class| class.images < FEW);
     let small = few.map(|class| format!("{}: {}", class.name, count(class.images, "image")));
@@ -90,12 +93,13 @@ pub fn of(survey: &Survey) -> String {
 }
 
 fn wrong_labels(survey: &Survey) -> impl Iterator<Item = String> {
-    let wrong = survey.wrong_labels.iter().map(|of| {
-        let (Image { path, label, .. }, other) = (&of.image, &of.looks_like);
+    let wrong = survey.wrong_labels.iter().map(|wrong| {
+        let (Image { path, label, .. }, other) = (&wrong.image, &wrong.looks_like);
         format!("{path} is labelled {label}, and looks like {other}")
     });
     let targets = survey.wrong_targets().iter();
-    let targets = targets.map(|of| format!("{}: {}", of.image.path, of.describe(survey.objective)));
+    let targets =
+        targets.map(|wrong| format!("{}: {}", wrong.image.path, wrong.describe(survey.objective)));
     wrong.chain(targets)
 }
 

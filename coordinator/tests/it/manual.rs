@@ -40,7 +40,7 @@ fn shell_commands(page: &str) -> Vec<Vec<String>> {
 #[test]
 fn every_example_command_parses() {
     let pages = files_below(&root().join("docs")).into_iter();
-    let pages = pages.filter(|path| path.extension().is_some_and(|it| it == "md"));
+    let pages = pages.filter(|path| path.extension().is_some_and(|found| found == "md"));
     let mut parsed = 0;
     for page in pages.chain([root().join("README.md")]) {
         for words in shell_commands(&std::fs::read_to_string(&page).unwrap()) {

@@ -130,7 +130,8 @@ fn commands() -> String {
         if has_settings {
             text += "It takes all [settings](settings.md), and these options:\n\n";
         }
-        text += &options(arguments(command).filter(|it| !has_settings || !is_setting(it)));
+        text +=
+            &options(arguments(command).filter(|argument| !has_settings || !is_setting(argument)));
     }
     text
 }
@@ -143,10 +144,11 @@ fn settings() -> String {
         hyperparameters. [Configuration](configuration.md) explains the precedence.\n"
         .to_owned();
     let mut headings = Vec::new();
-    for heading in arguments(&command).map(|it| it.get_help_heading().unwrap()) {
+    for heading in arguments(&command).map(|argument| argument.get_help_heading().unwrap()) {
         if !headings.contains(&heading) {
             headings.push(heading);
-            let below = arguments(&command).filter(|it| it.get_help_heading() == Some(heading));
+            let below =
+                arguments(&command).filter(|argument| argument.get_help_heading() == Some(heading));
             text += &format!("\n## {heading}\n\n{}", options(below));
         }
     }

@@ -34,7 +34,9 @@ fn metrics_have_their_names_and_labels() {
 fn exit_codes_have_their_meanings() {
     let help = Cli::shown().render_help().to_string();
     let (_, codes) = released("exit ").next().unwrap();
-    let first_words = help.lines().filter_map(|of| of.split_whitespace().next());
+    let first_words = help
+        .lines()
+        .filter_map(|line| line.split_whitespace().next());
     let listed = Vec::from_iter(first_words.map(|word| word.trim_end_matches('*')));
     for code in codes {
         assert!(listed.contains(&code), "{code}");

@@ -75,7 +75,8 @@ mod tests {
             (("HF_HUB_CACHE", "/new"), "/new", "/t"),
         ] {
             set.push(added);
-            let variable = |name: &str| Some(set.iter().find(|it| it.0 == name)?.1.to_owned());
+            let variable =
+                |name: &str| Some(set.iter().find(|entry| entry.0 == name)?.1.to_owned());
             let expected = ["snapshots/c0/model.safetensors", "blobs/5a"]
                 .map(|path| PathBuf::from(format!("{hub}/models--timm--net.in1k/{path}")));
             assert_eq!(

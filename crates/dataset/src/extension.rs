@@ -12,7 +12,10 @@ pub(crate) const IMAGES: [&str; 11] = [
 pub(crate) fn is_image(path: &str) -> bool {
     path.rsplit_once('.').is_some_and(|(stem, extension)| {
         let has_stem = !stem.is_empty() && !stem.ends_with('/');
-        has_stem && IMAGES.iter().any(|it| it.eq_ignore_ascii_case(extension))
+        has_stem
+            && IMAGES
+                .iter()
+                .any(|known| known.eq_ignore_ascii_case(extension))
     })
 }
 

@@ -67,7 +67,12 @@ impl Plane {
         let (mut product, mut own, mut others) = (0.0, 1e-3_f32, 1e-3_f32);
         for y in rows.start + 1..rows.end {
             for at in y * SIDE + columns.start + 1..y * SIDE + columns.end {
-                let gradient = |of: &Self| (of.0[at] - of.0[at - 1], of.0[at] - of.0[at - SIDE]);
+                let gradient = |plane: &Self| {
+                    (
+                        plane.0[at] - plane.0[at - 1],
+                        plane.0[at] - plane.0[at - SIDE],
+                    )
+                };
                 let ((ax, ay), (bx, by)) = (gradient(self), gradient(other));
                 product += ax * bx + ay * by;
                 own += ax * ax + ay * ay;

@@ -34,7 +34,7 @@ pub(crate) struct Neighbour {
 pub(crate) fn neighbours(images: &[&Signature]) -> Vec<Vec<Neighbour>> {
     let angle = |x: usize, frequency: usize| PI * (x as f32 + 0.5) * frequency as f32 / SIDE as f32;
     let basis = from_fn(|x| from_fn(|frequency| angle(x, frequency).cos()));
-    let spectra: Vec<Spectrum> = images.iter().map(|of| spectrum(of, &basis)).collect();
+    let spectra: Vec<Spectrum> = images.iter().map(|image| spectrum(image, &basis)).collect();
     let keys: Vec<_> = spectra.iter().map(invariant).collect();
     let mut found = vec![Vec::new(); images.len()];
     for tree in 0..TREES {

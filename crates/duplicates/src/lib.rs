@@ -141,7 +141,7 @@ impl<'a> Graph<'a> {
         *self.similar[image].get_or_init(|| {
             let nearest = &self.neighbours[image];
             let far = nearest.iter().skip(nearest.len() * 3 / 4);
-            far.map(|of| self.aligned_distance(image, of))
+            far.map(|neighbour| self.aligned_distance(image, neighbour))
                 .fold(1.0, f32::min)
         })
     }
@@ -163,7 +163,9 @@ impl<'a> Graph<'a> {
     fn copies(&self) -> Vec<(Pair, f32)> {
         let (mut pairs, mut groups) = (Vec::new(), Groups::separate(self.numbers.len()));
         for (image, nearest) in self.neighbours.iter().enumerate() {
-            let close = nearest.iter().take_while(|of| of.distance <= COARSE_COPY);
+            let close = nearest
+                .iter()
+                .take_while(|neighbour| neighbour.distance <= COARSE_COPY);
             let mut misses = 0;
             for neighbour in close {
                 if misses == CANDIDATES || groups.of(image as u32) == groups.of(neighbour.image) {
@@ -193,11 +195,14 @@ impl<'a> Graph<'a> {
         for (image, nearest) in self.neighbours.iter().enumerate() {
             let close = nearest
                 .iter()
-                .take_while(|of| of.distance <= COARSE_ALTERED);
-            let colours = |of: &Neighbour| {
-                self.signatures[image].colour_distance(self.signatures[of.image as usize])
+                .take_while(|neighbour| neighbour.distance <= COARSE_ALTERED);
+            let colours = |neighbour: &Neighbour| {
+                self.signatures[image].colour_distance(self.signatures[neighbour.image as usize])
             };
-            for neighbour in close.filter(|of| colours(of) <= COLOUR).take(CANDIDATES) {
+            for neighbour in close
+                .filter(|neighbour| colours(neighbour) <= COLOUR)
+                .take(CANDIDATES)
+            {
                 if !agree(self.pair(image, neighbour))
                     || groups.of(image as u32) == groups.of(neighbour.image)
                 {
@@ -205,7 +210,7 @@ impl<'a> Graph<'a> {
                 }
                 let distance = self.aligned_distance(image, neighbour);
                 let ends = [image, neighbour.image as usize];
-                if distance <= ALTERED && ends.into_iter().all(|of| distance <= limit(of)) {
+                if distance <= ALTERED && ends.into_iter().all(|end| distance <= limit(end)) {
                     groups.join(&[(image as u32, neighbour.image)]);
                     pairs.push(self.pair(image, neighbour));
                 }

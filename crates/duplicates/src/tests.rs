@@ -21,7 +21,7 @@ fn photo(
     let mut uniform = || random.below(2000) as f32 / 1000.0 - 1.0;
     let waves = [0; 12].map(|_| [14.0 * uniform(), 14.0 * uniform(), 3.0 * uniform()]);
     image(size, |at| {
-        let position = |of: usize| (of as f32 + 0.5) / size as f32;
+        let position = |index: usize| (index as f32 + 0.5) / size as f32;
         let (x, y) = view(position(at % size), position(at / size));
         let waves = waves
             .iter()

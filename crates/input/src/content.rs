@@ -9,7 +9,7 @@ pub fn failed_download(start: &[u8]) -> Option<&'static str> {
     let text = beginning(start);
     let is_page = ["<!doctype", "<html", "<?xml"]
         .iter()
-        .any(|it| text.starts_with(it));
+        .any(|opening| text.starts_with(opening));
     Some(match start {
         [] => "an empty file: download it again",
         [0x1F, 0x8B, ..] => "compressed with gzip: unpack it, or download it again",
@@ -88,7 +88,7 @@ fn other_format(start: &[u8]) -> Option<&'static str> {
 fn is_drawing(text: &str) -> bool {
     let prologue = ["<?xml", "<!--", "<!doctype svg"];
     text.starts_with("<svg")
-        || prologue.iter().any(|it| text.starts_with(it)) && text.contains("<svg")
+        || prologue.iter().any(|opening| text.starts_with(opening)) && text.contains("<svg")
 }
 
 /// Whether `start` is UTF-8 text with no control characters except whitespace. The last character may be

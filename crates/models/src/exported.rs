@@ -20,7 +20,12 @@ fn interned() -> MutexGuard<'static, Vec<Model>> {
 impl Model {
     /// The built-in or [imported](Self::import) model with this name, which may include the tag of its default weights.
     pub fn named(name: &str) -> Option<Self> {
-        let imported = || interned().iter().copied().find(|it| it.name() == name);
+        let imported = || {
+            interned()
+                .iter()
+                .copied()
+                .find(|model| model.name() == name)
+        };
         Self::from_str(name, false).ok().or_else(imported)
     }
 

@@ -58,7 +58,10 @@ impl Confusion {
             counts: counts.into_iter().map(cell).collect(),
             mistakes,
         };
-        let mistakes = recorded.mistakes.iter().map(|of| (of.truth, of.predicted));
+        let mistakes = recorded
+            .mistakes
+            .iter()
+            .map(|mistake| (mistake.truth, mistake.predicted));
         let mut pairs = recorded.counts.keys().copied().chain(mistakes);
         pairs
             .all(|(truth, predicted)| truth.max(predicted) < classes)
@@ -180,7 +183,11 @@ mod tests {
     fn the_worst_mistakes_are_ordered_by_loss_and_then_by_sample() {
         let alone = evaluated(0..200);
         assert_eq!((alone.samples(), alone.correct()), (200, 67));
-        let worst: Vec<u32> = alone.mistakes().iter().map(|of| of.sample).collect();
+        let worst: Vec<u32> = alone
+            .mistakes()
+            .iter()
+            .map(|mistake| mistake.sample)
+            .collect();
         assert_eq!(worst.len(), MISTAKES);
         assert_eq!(worst[..5], [49, 149, 199, 98, 148]);
     }

@@ -136,7 +136,7 @@ fn moments_count_zeros_but_neither_unknown_nor_test_targets() {
     let files = Vec::from_iter(targets.into_iter().zip(parts).map(file));
     let stats = standardization(&files, 2).into_iter();
     assert_near(
-        stats.flat_map(|it| [it.mean, it.std]),
+        stats.flat_map(|output| [output.mean, output.std]),
         &[3.0, 3.0, 0.0, 1.0],
     );
     assert_near(

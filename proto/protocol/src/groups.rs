@@ -174,7 +174,11 @@ impl Groups {
                 .0 += 1.0;
         }
         let size = |group: u32| members[group as usize].values().sum::<u64>();
-        let mut order: Vec<u32> = order.iter().copied().filter(|of| size(*of) > 0).collect();
+        let mut order: Vec<u32> = order
+            .iter()
+            .copied()
+            .filter(|group| size(*group) > 0)
+            .collect();
         order.sort_by_key(|group| std::cmp::Reverse(size(*group)));
         let (mut sizes, mut chosen) = (vec![0; folds], vec![0; numbers.len()]);
         for group in order {
@@ -234,11 +238,12 @@ mod tests {
         let mut groups = Groups::by_key((0..60).map(|image| (image >= 15).then_some(image / 3)));
         let folds = groups.folds(&labels, 5, &Vec::from_iter(0..60));
         assert!(
-            folds[15..].chunks(3).all(|of| of == [of[0]; 3]),
+            folds[15..].chunks(3).all(|triple| triple == [triple[0]; 3]),
             "{folds:?}"
         );
         for fold in 0..5 {
-            let count = |of: &[usize]| of.iter().filter(|of| **of == fold).count();
+            let count =
+                |members: &[usize]| members.iter().filter(|member| **member == fold).count();
             assert_eq!((count(&folds[..45]), count(&folds[45..])), (9, 3));
         }
     }

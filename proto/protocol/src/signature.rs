@@ -42,9 +42,11 @@ impl Signature {
         let mean = |weights: [u64; PIXELS]| {
             let total = weights.iter().sum::<u64>().max(1) * (size * size) as u64;
             let cells = || cells.iter().zip(weights);
-            [0, 1, 2].map(|of| cells().map(|(cell, by)| cell[of] * by).sum::<u64>() / total)
+            [0, 1, 2]
+                .map(|channel| cells().map(|(cell, by)| cell[channel] * by).sum::<u64>() / total)
         };
-        let [light, dark] = [0, 255].map(|from| mean(grey.map(|of| of.abs_diff(from).pow(2))));
+        let [light, dark] =
+            [0, 255].map(|from| mean(grey.map(|level| level.abs_diff(from).pow(2))));
         let values = [&grey[..], &light, &dark].concat();
         Self(Box::new(std::array::from_fn(|at| values[at] as u8)))
     }
@@ -70,8 +72,10 @@ impl Signature {
             rgb.map(|value| value / rgb.iter().sum::<f32>())
         };
         let distance = |at: usize| {
-            let [one, other] = [self, other].map(|of| chromaticity(&of.0[at..]));
-            (0..3).map(|of| (one[of] - other[of]).abs()).sum::<f32>()
+            let [one, other] = [self, other].map(|signature| chromaticity(&signature.0[at..]));
+            (0..3)
+                .map(|channel| (one[channel] - other[channel]).abs())
+                .sum::<f32>()
         };
         distance(PIXELS).max(distance(PIXELS + 3))
     }

@@ -42,14 +42,18 @@ impl Spans {
     fn new(received: Vec<Received>) -> Self {
         let count = received.len();
         let spans = received.into_iter();
-        let spans: HashMap<_, _> = spans.map(|of| (of.span.span_id.clone(), of)).collect();
+        let spans: HashMap<_, _> = spans
+            .map(|received| (received.span.span_id.clone(), received))
+            .collect();
         assert_eq!(spans.len(), count, "two spans have the same id: {spans:#?}");
         Self(spans)
     }
 
     fn named(&self, name: &str) -> Vec<&Received> {
         let spans = self.0.values();
-        spans.filter(|of| of.span.name == name).collect()
+        spans
+            .filter(|received| received.span.name == name)
+            .collect()
     }
 
     fn only(&self, name: &str) -> &Received {
@@ -61,7 +65,10 @@ impl Spans {
 
     fn trace_ids(&self) -> BTreeSet<String> {
         let hex = |id: &[u8]| id.iter().map(|byte| format!("{byte:02x}")).collect();
-        self.0.values().map(|of| hex(&of.span.trace_id)).collect()
+        self.0
+            .values()
+            .map(|received| hex(&received.span.trace_id))
+            .collect()
     }
 }
 
@@ -161,11 +168,14 @@ fn ranks_are_parts_of_their_epochs(spans: &Spans) {
         if ranks.len() == 1 && Some(epoch.span.start_time_unix_nano) < broken {
             continue;
         }
-        let numbers = ranks.iter().filter_map(|of| of.number("rank"));
+        let numbers = ranks.iter().filter_map(|received| received.number("rank"));
         let numbers: BTreeSet<_> = numbers.map(|number| number as u32).collect();
         assert_eq!(numbers, BTreeSet::from([0, 1]), "{ranks:#?}");
         if epoch.number("first_step") == Some(0.0) {
-            let samples: f64 = ranks.iter().filter_map(|of| of.number("samples")).sum();
+            let samples: f64 = ranks
+                .iter()
+                .filter_map(|received| received.number("samples"))
+                .sum();
             assert_eq!(samples, SAMPLES, "{ranks:#?}");
         }
         for rank in ranks {

@@ -28,7 +28,8 @@ fn a_slow_rank_gets_less_and_the_result_stays() {
     ended.assert_said(0, &["rebalanced: from epoch"]);
     // Other processes on the machine can cause further changes, in either direction.
     let mut changes = ended.events("rebalanced").into_iter();
-    let change = changes.find(|it| it["samples"][0].as_u64() > it["samples"][1].as_u64());
+    let change =
+        changes.find(|change| change["samples"][0].as_u64() > change["samples"][1].as_u64());
     let change = change.expect("a change in favour of rank 0");
     let samples: Vec<u64> = serde_json::from_value(change["samples"].clone()).expect("numbers");
     assert!(samples[1] > 0, "{change}");

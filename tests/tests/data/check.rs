@@ -110,7 +110,7 @@ fn a_look_at_the_images_finds_copies_and_needs_weights() {
     let pair = [image, classes[1].join("copy.png")];
     let pair = pair
         .each_ref()
-        .map(|it| it.strip_prefix(&data).unwrap().to_str());
+        .map(|path| path.strip_prefix(&data).unwrap().to_str());
     let has_both = |group: &Value| {
         let members = group["images"].as_array().unwrap().iter();
         let paths = Vec::from_iter(members.map(|image| image["path"].as_str()));

@@ -86,7 +86,8 @@ fn folders_and_a_list_of_a_split_are_used_as_they_are() {
     let mut run = Run::start(&arguments(&by_list, &["--workers=2", "--no-spawn"]));
     let cache = tempfile::tempdir().unwrap();
     let cache = flag("cache-dir", cache.path());
-    let workers = [&["--data=coordinator"][..], &[]].map(|of| run.join(&[of, &[&cache]].concat()));
+    let workers =
+        [&["--data=coordinator"][..], &[]].map(|flags| run.join(&[flags, &[&cache]].concat()));
     let list = run.wait();
     assert_succeeded(workers);
     list.assert_said(0, &["skipped absent.jpg: "]);

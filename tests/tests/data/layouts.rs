@@ -52,7 +52,8 @@ fn workers_with_and_without_the_data_agree_on_a_folder_with_a_list_and_groups() 
     let mut run = Run::small(2, &[&flags[..], &[&folder]].concat());
     let cache = tempfile::tempdir().unwrap();
     let cache = flag("cache-dir", cache.path());
-    let workers = [&["--data=coordinator"][..], &[]].map(|of| run.join(&[of, &[&cache]].concat()));
+    let workers =
+        [&["--data=coordinator"][..], &[]].map(|flags| run.join(&[flags, &[&cache]].concat()));
     let ended = run.wait();
     assert_succeeded(workers);
     ended.assert_said(0, &["are those in train.csv"]);

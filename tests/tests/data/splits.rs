@@ -31,7 +31,7 @@ fn scenes() -> tempfile::TempDir {
         for (number, view) in views.iter().enumerate() {
             let mut file = format!("P5 {SIDE} {SIDE} 255\n").into_bytes();
             file.extend((0..SIDE * SIDE).map(|at| {
-                let [x, y] = [at % SIDE, at / SIDE].map(|of| (of as f32 + 0.5) / SIDE as f32);
+                let [x, y] = [at % SIDE, at / SIDE].map(|index| (index as f32 + 0.5) / SIDE as f32);
                 let (x, y) = view(x, y);
                 let waves = waves
                     .iter()

@@ -111,9 +111,14 @@ fn a_rank_that_dies_while_nccl_sets_up_leaves_the_other_its_state() {
 #[test]
 fn nccl_loads_its_kernels_before_a_group_forms() {
     let Some(gpu) = FakeGpu::new() else { return };
-    let run = start_with(&gpu, 2, &["--epochs=1", "--collective-timeout=4"], |it| {
-        it.env("FAKEGPU_NCCL_LOADS_FOR", "4500");
-    });
+    let run = start_with(
+        &gpu,
+        2,
+        &["--epochs=1", "--collective-timeout=4"],
+        |command| {
+            command.env("FAKEGPU_NCCL_LOADS_FOR", "4500");
+        },
+    );
     let ended = run.finish().left_no_process();
     assert!(!ended.said().contains("NCCL to set up"), "{}", ended.said());
 }

@@ -65,7 +65,7 @@ fn resolves(page: &Path, link: &str) -> bool {
     if anchor.is_empty() {
         return target.exists();
     }
-    fs::read_to_string(target).is_ok_and(|text| anchors(&text).iter().any(|it| it == anchor))
+    fs::read_to_string(target).is_ok_and(|text| anchors(&text).iter().any(|found| found == anchor))
 }
 
 #[test]

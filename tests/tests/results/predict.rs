@@ -113,7 +113,7 @@ fn an_evaluation_gives_the_figures_that_the_run_reported() {
     };
     let (figures, text) = evaluate(&["--workers=2"]);
     let best = best_epoch(&ended);
-    let number = |of: &Value| of.as_f64().expect("a number");
+    let number = |value: &Value| value.as_f64().expect("a number");
     let apart = number(&figures["loss"]) - number(&best["validation_loss"]);
     assert!(apart.abs() < 1e-6, "{text} {best}");
     let accuracy = number(&best["validation_accuracy"]);
@@ -133,8 +133,8 @@ fn an_evaluation_gives_the_figures_that_the_run_reported() {
     let mistakes = figures["mistakes"].as_array().expect("a list");
     let wrong = mistakes.len() as f64 / files.len() as f64;
     assert!((wrong + accuracy - 1.0).abs() < 1e-9, "{text}");
-    let of_set = |of: &Value| {
-        let path = of["path"].as_str().expect("a path");
+    let of_set = |mistake: &Value| {
+        let path = mistake["path"].as_str().expect("a path");
         files.iter().any(|file| file.ends_with(path))
     };
     assert!(mistakes.iter().all(of_set), "{text}");

@@ -84,7 +84,8 @@ fn an_evaluation_repeats_the_run_and_matches_other_columns_by_name() {
         fs::write(data.path().join("other.csv"), String::from_iter(lines)).unwrap();
         let own = json(&data, "evaluate run --part=all --workers=2");
         let other = json(&data, "evaluate run --part=all --data=other.csv");
-        let [own, found] = [&own, &other].map(|of| &output(of, kept)["metrics"][keys[2]]["value"]);
+        let [own, found] =
+            [&own, &other].map(|evaluation| &output(evaluation, kept)["metrics"][keys[2]]["value"]);
         assert_close(found, own.as_f64().unwrap());
         assert_eq!(output(&other, &absent)["known"], 0);
     }

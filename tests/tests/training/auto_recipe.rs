@@ -64,7 +64,12 @@ impl Folder {
 fn findings(ended: &Ended) -> (Value, Vec<String>) {
     let decisions = ended.events("recipe_chosen");
     let (first, last) = (&decisions[0], &decisions[decisions.len() - 1]);
-    let trial = |of: &Value| format!("{} {} {}", of["choice"], of["loss"], of["flipped_losses"]);
+    let trial = |trial: &Value| {
+        format!(
+            "{} {} {}",
+            trial["choice"], trial["loss"], trial["flipped_losses"]
+        )
+    };
     let mut trials = Vec::from_iter(first["trials"].as_array().unwrap().iter().map(trial));
     trials.sort();
     (last["choice"].clone(), trials)
@@ -248,10 +253,10 @@ fn a_refit_changes_only_the_saved_head_and_no_figure_uses_it_on_validation_image
     let changed = weights.filter(|(one, other)| one != other);
     let changed = Vec::from_iter(changed.map(|((name, _), _)| name));
     assert_eq!(changed, ["fc.bias", "fc.weight"]);
-    let picture = |of: &Ended| std::fs::read(of.path().join("predictions.png")).unwrap();
+    let picture = |run: &Ended| std::fs::read(run.path().join("predictions.png")).unwrap();
     assert!(picture(&plain) == picture(&refitted));
 
-    let evaluate = |flags| [&plain, &refitted].map(|of| folder.evaluate(&of.path(), flags));
+    let evaluate = |flags| [&plain, &refitted].map(|run| folder.evaluate(&run.path(), flags));
     let [(before, _), (after, _)] = evaluate(&["--part=all"][..]);
     assert!(after < before, "the head has learnt from more images");
     let [(before, _), (after, said)] = evaluate(&[]);

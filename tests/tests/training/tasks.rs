@@ -76,7 +76,7 @@ fn every_head_learns_and_the_test_set_gets_the_thresholds_of_validation() {
             assert!(test[metric].as_f64().unwrap() > least, "{head}: {test}");
             let validation = ended.confusion(test["epoch"].as_u64().unwrap() as usize);
             let [chosen, used] = [&validation, &test["evaluation"]]
-                .map(|of| of["outputs"][0][cutoff].as_f64().unwrap());
+                .map(|evaluation| evaluation["outputs"][0][cutoff].as_f64().unwrap());
             assert!((chosen / used - 1.0).abs() < 1e-12);
             assert!(!ended.output.contains("accuracy"), "{}", ended.output);
         }

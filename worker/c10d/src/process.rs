@@ -25,7 +25,8 @@ impl StartupState {
     pub fn now() -> Self {
         let mut descriptors = descriptors();
         // Drop the descriptor that was used to list the directory, which is closed by now.
-        descriptors.retain(|it| Path::new(DESCRIPTORS).join(it.to_string()).exists());
+        descriptors
+            .retain(|descriptor| Path::new(DESCRIPTORS).join(descriptor.to_string()).exists());
         Self {
             environment: std::env::vars_os().collect(),
             descriptors,

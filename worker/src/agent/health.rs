@@ -51,7 +51,9 @@ impl State {
 async fn summary(files: &[PathBuf]) -> Option<&'static str> {
     let mut words = Vec::new();
     for file in files {
-        let written = tokio::fs::metadata(file).await.and_then(|it| it.modified());
+        let written = tokio::fs::metadata(file)
+            .await
+            .and_then(|metadata| metadata.modified());
         if written.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > STALE)) {
             return None;
         }

@@ -54,7 +54,9 @@ impl LaunchSpec {
 
     pub(super) fn health_files(&self) -> Vec<PathBuf> {
         let local_ranks = 0..self.workers as u32;
-        local_ranks.filter_map(|it| self.health_file(it)).collect()
+        local_ranks
+            .filter_map(|rank| self.health_file(rank))
+            .collect()
     }
 
     /// Returns a worker's own health file, `FILE.LOCAL_RANK`.

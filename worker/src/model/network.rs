@@ -207,7 +207,7 @@ impl Network {
         // The rest is cheap and runs on the CPU, because a GPU would have to load further libraries for it.
         let [weights, _] = self.classifier();
         let [maps, features, logits, weights] = [&maps, &features, &logits, weights]
-            .map(|of| of.to_device(Device::Cpu).to_kind(Kind::Float));
+            .map(|tensor| tensor.to_device(Device::Cpu).to_kind(Kind::Float));
         let weights = weights.index_select(0, &choose(&logits));
         let cam = Tensor::einsum("bchw,bc->bhw", &[maps, weights], None::<i64>);
         Ok(Explained {

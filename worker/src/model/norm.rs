@@ -114,7 +114,7 @@ fn padded(norm: BatchNorm, x: &Tensor, mode: kernels::Statistics) -> Result<Tens
     let channels = x.size()[1];
     let extra = (-channels).rem_euclid(CHANNEL_UNIT);
     let tensors = [norm.weight, norm.bias, norm.running_mean, norm.running_var];
-    let [weight, bias, mean, variance] = &tensors.map(|of| of.constant_pad_nd([0, extra]));
+    let [weight, bias, mean, variance] = &tensors.map(|tensor| tensor.constant_pad_nd([0, extra]));
     let padded = BatchNorm {
         weight,
         bias,

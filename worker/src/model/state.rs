@@ -25,7 +25,11 @@ pub enum LoadError {
 }
 
 pub(super) fn shapes(entries: &[(String, Tensor)]) -> Shapes {
-    Shapes::from_iter(entries.iter().map(|(name, of)| (name.clone(), shape(of))))
+    Shapes::from_iter(
+        entries
+            .iter()
+            .map(|(name, tensor)| (name.clone(), shape(tensor))),
+    )
 }
 
 pub(super) fn shape(tensor: &Tensor) -> Vec<usize> {

@@ -122,7 +122,8 @@ mod tests {
                     .unwrap();
             }
             let part = |first, rows| {
-                let [outputs, targets] = [&outputs, &targets].map(|of| of.narrow(0, first, rows));
+                let [outputs, targets] =
+                    [&outputs, &targets].map(|tensor| tensor.narrow(0, first, rows));
                 loss.part(&outputs, &targets, 1.0 / 3.0)
             };
             let total = part(0, 2) + part(2, 1);

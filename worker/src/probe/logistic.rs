@@ -100,8 +100,8 @@ impl<'a> LinearProbe<'a> {
         classes: i64,
         all_reduce: AllReduce<'a>,
     ) -> Result<Self, TrainError> {
-        let sum = |of: &Tensor| {
-            let mut sum = of.sum_dim_intlist([0].as_slice(), true, Kind::Float);
+        let sum = |tensor: &Tensor| {
+            let mut sum = tensor.sum_dim_intlist([0].as_slice(), true, Kind::Float);
             all_reduce(&mut sum).map(|()| sum)
         };
         let count = sum(&samples.weights.ones_like())?;
@@ -250,7 +250,7 @@ impl<'a> LinearProbe<'a> {
     fn held_out(&self, weights: &Tensor) -> Result<(f64, f64), TrainError> {
         let mut sums = Tensor::zeros([2], (Kind::Float, weights.device()));
         for (first, rows) in self.row_ranges() {
-            let own = |of: &Tensor| of.narrow(0, first, rows).view([rows, 1, 1]);
+            let own = |tensor: &Tensor| tensor.narrow(0, first, rows).view([rows, 1, 1]);
             let outputs = self.of_own_fold(weights, first, rows);
             let (losses, _) = self.losses(&outputs, first);
             let both = match self.samples.elementwise {
@@ -261,7 +261,8 @@ impl<'a> LinearProbe<'a> {
                     [losses, hits.to_kind(Kind::Float)]
                 }
             };
-            let weighted = both.map(|of| (of * own(&self.samples.weights)).sum(Kind::Float));
+            let weighted =
+                both.map(|tensor| (tensor * own(&self.samples.weights)).sum(Kind::Float));
             sums += Tensor::stack(&weighted, 0);
         }
         (self.all_reduce)(&mut sums)?;
@@ -339,7 +340,11 @@ pub(super) mod tests {
         let probe = LinearProbe::new(samples, 3, ALONE).unwrap();
         let search = probe.cross_validate().unwrap();
         let head = probe.fit(&search).unwrap();
-        (probe, search, head.map(|of| of.set_requires_grad(true)))
+        (
+            probe,
+            search,
+            head.map(|tensor| tensor.set_requires_grad(true)),
+        )
     }
 
     /// Returns three classes of 40 samples, whose separation grows with `apart`. The features differ widely

@@ -66,7 +66,13 @@ pub(super) fn add_features(
 ) -> Result<(), TrainError> {
     let unit = l2_normalize(features);
     findings.strangers = outliers(&neighbour_similarities(&unit), &findings.lines);
-    let row = |line: u32| unit.get(findings.lines.partition_point(|of| *of < line as usize) as i64);
+    let row = |line: u32| {
+        unit.get(
+            findings
+                .lines
+                .partition_point(|known| *known < line as usize) as i64,
+        )
+    };
     for (one, other, similarity) in &mut findings.copies {
         *similarity = Some(row(*one).dot(&row(*other)).double_value(&[]));
     }
@@ -134,7 +140,7 @@ pub(super) fn shown_images(findings: &Findings, count: usize) -> BTreeSet<usize>
     images.extend(findings.labels.iter().take(count).map(|(image, ..)| image));
     images.extend(findings.strangers.iter().take(count).map(|(at, _)| at));
     let mistakes = findings.mistakes.iter().take(count);
-    images.extend(mistakes.map(|of| of.sample as usize));
+    images.extend(mistakes.map(|mistake| mistake.sample as usize));
     let copies = findings.copies.iter().take(count * PAIRS_PER_FINDING);
     images.extend(copies.flat_map(|(one, other, _)| [*one as usize, *other as usize]));
     images

@@ -138,7 +138,7 @@ mod tests {
             assert!((found - f32::from(at)).abs() < 8.0, "{numbers:?}");
         }
         let logits = predict(Objective::MultiLabel, |at| f32::from(at >= 30));
-        assert!(logits[..20].iter().all(|it| *it < 0.0), "{logits:?}");
-        assert!(logits[40..].iter().all(|it| *it > 0.0), "{logits:?}");
+        assert!(logits[..20].iter().all(|logit| *logit < 0.0), "{logits:?}");
+        assert!(logits[40..].iter().all(|logit| *logit > 0.0), "{logits:?}");
     }
 }

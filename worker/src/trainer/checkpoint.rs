@@ -26,7 +26,9 @@ pub(super) fn remove_unused_state(entries: &mut Entries) {
         (step.double_value(&[]) == 0.0).then(|| parameter.to_owned())
     });
     let unused: HashSet<String> = unused.collect();
-    entries.retain(|(name, _)| !parameter(name).is_some_and(|of| unused.contains(of)));
+    entries.retain(|(name, _)| {
+        !parameter(name).is_some_and(|parameter_name| unused.contains(parameter_name))
+    });
 }
 
 /// Adds zeroed optimizer state for each parameter that has state in `complete` but none in `entries`, and likewise
@@ -37,7 +39,9 @@ pub(super) fn restore_unused_state(entries: &mut Entries, complete: Entries) {
     let has_table = entries.iter().any(|(name, _)| name == OUT_OF_FOLD);
     for (name, tensor) in complete {
         let is_lacking_table = name == OUT_OF_FOLD && !has_table;
-        if is_lacking_table || parameter(&name).is_some_and(|of| !used.contains(of)) {
+        if is_lacking_table
+            || parameter(&name).is_some_and(|parameter_name| !used.contains(parameter_name))
+        {
             entries.push((name, tensor.zeros_like()));
         }
     }

@@ -195,7 +195,7 @@ fn sums(
         let skipped = labelled.filter(|(_, label)| *label == IGNORE_INDEX);
         let skipped = Vec::from_iter(skipped.map(|(at, _)| at));
         let samples = samples - skipped.len() as u32;
-        let own = |of: &Tensor| of.f_narrow(0, first, samples.into());
+        let own = |tensor: &Tensor| tensor.f_narrow(0, first, samples.into());
         let found = own(&found)?;
         let (mut calibration, mut known) = (Vec::new(), Vec::new());
         if let Some(layout) = layout {
@@ -295,7 +295,7 @@ mod tests {
         let mut first = 0;
         for (sum, chunk) in at_once.iter().zip(chunks) {
             let samples = i64::from(chunk.1);
-            let part = |of: &Tensor| of.narrow(0, first, samples);
+            let part = |tensor: &Tensor| tensor.narrow(0, first, samples);
             assert_eq!(sum.predicted.len(), samples as usize);
             let alone = of(&part(&logits), &part(&labels), &[chunk]);
             assert_eq!(std::slice::from_ref(sum), alone);
@@ -308,7 +308,7 @@ mod tests {
         let logits = (Tensor::arange(45, FLOAT_CPU) * 7).fmod(11).view([5, 9]);
         let labels = Tensor::from_slice(&[1, IGNORE_INDEX, 2, 3, IGNORE_INDEX]);
         let sums = of(&logits, &labels, &[(0, 4), (2, 1)]);
-        let sound = |of: &Tensor| of.index_select(0, &Tensor::from_slice(&[0_i64, 2, 3]));
+        let sound = |tensor: &Tensor| tensor.index_select(0, &Tensor::from_slice(&[0_i64, 2, 3]));
         let expected = ValidationSum {
             skipped: vec![1],
             ..of(&sound(&logits), &sound(&labels), &[(0, 3)]).remove(0)

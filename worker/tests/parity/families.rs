@@ -216,7 +216,10 @@ fn position_embeddings_of_another_grid_are_resized_as_in_timm() {
     for expected in fixture().position_embeddings {
         let shape = [1, 1 + expected.source_grid.pow(2), 384];
         let mut entries = network.state();
-        let (name, values) = entries.iter_mut().find(|it| it.0 == "pos_embed").unwrap();
+        let (name, values) = entries
+            .iter_mut()
+            .find(|entry| entry.0 == "pos_embed")
+            .unwrap();
         *values = fill(name, &shape, (0.0, 1.0));
         network.load_pretrained(entries).unwrap();
         let state: BTreeMap<String, Tensor> = network.state().into_iter().collect();

@@ -104,7 +104,7 @@ impl SplitNote {
         let (first, file) = conflicts.next()?;
         Some(Self::ConflictingLabels {
             images: 1 + conflicts.count(),
-            example: [first, file].map(|of| of.path.clone()),
+            example: [first, file].map(|image| image.path.clone()),
             suggests_multi_label: files.iter().all(|file| file.targets.iter().len() == 0),
         })
     }

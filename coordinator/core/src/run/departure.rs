@@ -174,7 +174,10 @@ impl Run {
 
     /// Handles a process group that broke although all its members are alive.
     pub(super) fn on_broken_group(&mut self, worker: WorkerId, cause: LossCause) {
-        let member = self.members.get(worker).filter(|it| it.is_assigned());
+        let member = self
+            .members
+            .get(worker)
+            .filter(|member| member.is_assigned());
         let Some(member) = member.filter(|_| self.phase.has_generation()) else {
             return;
         };

@@ -22,7 +22,8 @@ impl Run {
         let Some(member) = self.members.get_mut(worker) else {
             return;
         };
-        let Some(assignment) = (member.assignment.as_mut()).filter(|it| it.completed >= steps)
+        let Some(assignment) =
+            (member.assignment.as_mut()).filter(|assignment| assignment.completed >= steps)
         else {
             return;
         };
@@ -150,7 +151,7 @@ impl Run {
             epoch: epoch.epoch,
             improved,
             validation_loss: epoch.validation_loss,
-            temperature: epoch.calibration.map(|of| of.temperature),
+            temperature: epoch.calibration.map(|calibration| calibration.temperature),
             unknown_below: centroids.as_ref().map(|centroids| centroids.threshold),
             known: centroids.map_or_else(Vec::new, |centroids| centroids.directions),
             output_stats: breakdown.validation.output_stats(),
@@ -160,8 +161,11 @@ impl Run {
     /// Takes the ranks' epoch reports, ordered by rank.
     fn take_reports(&mut self) -> Vec<EpochReport> {
         let mut ranks = Vec::from_iter(self.members.assignments_mut().map(|(_, rank)| rank));
-        ranks.sort_by_key(|of| of.rank);
-        ranks.iter_mut().filter_map(|of| of.report.take()).collect()
+        ranks.sort_by_key(|assignment| assignment.rank);
+        ranks
+            .iter_mut()
+            .filter_map(|assignment| assignment.report.take())
+            .collect()
     }
 
     /// Ends training, re-forms the process group with other members, or starts the next epoch.

@@ -71,7 +71,11 @@ impl Run {
 
     pub(super) fn on_exited(&mut self, local_rank: u32, pid: u32, status: ProcessStatus) {
         let holder = self.members.with_local_rank(local_rank);
-        let member = holder.filter(|id| self.members.get(*id).is_some_and(|it| it.pid == pid));
+        let member = holder.filter(|id| {
+            self.members
+                .get(*id)
+                .is_some_and(|member| member.pid == pid)
+        });
         let of_member = member.is_some();
         let (exit, current) = self.local_workers.exited(local_rank, pid, of_member);
         let replaceable = current && holder.is_none();

@@ -143,7 +143,8 @@ impl Run {
     }
 
     fn report_group(&mut self) {
-        let by_rank = |(id, member, of): (_, _, &Assignment)| (of.rank, ranked(id, member));
+        let by_rank =
+            |(id, member, assignment): (_, _, &Assignment)| (assignment.rank, ranked(id, member));
         let ranks = BTreeMap::from_iter(self.members.assigned().map(by_rank));
         // With GPUs, the CPU threads only decode images.
         if self.backend() == Backend::Gloo {

@@ -124,7 +124,9 @@ impl Cluster {
     /// Continues a suspended coordinator, and delivers the items that arrived in the meantime.
     pub(super) fn wake_coordinator(&mut self, incarnation: u32, stopped: u64) {
         let coordinator = self.coordinator.as_mut();
-        let Some(coordinator) = coordinator.filter(|it| it.incarnation == incarnation) else {
+        let Some(coordinator) =
+            coordinator.filter(|coordinator| coordinator.incarnation == incarnation)
+        else {
             return;
         };
         coordinator.started += stopped;

@@ -238,7 +238,8 @@ impl Cluster {
         let reference = &self.scenario.reference;
         let expected = reference.validation_losses.get(validation_losses.len());
         let loss = summary.validation_loss;
-        let same = expected.is_some_and(|it| *it == loss || it.is_nan() && loss.is_nan());
+        let same = expected
+            .is_some_and(|expected| *expected == loss || expected.is_nan() && loss.is_nan());
         let invariant = "an epoch has the result of a run without faults";
         self.check(same, invariant, (expected, summary));
         let tiled = summary.ledger.iter().try_fold(0, |at, span| {

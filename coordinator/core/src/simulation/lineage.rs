@@ -90,7 +90,8 @@ impl worker_control::State for State {
 impl fmt::Debug for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let past = std::iter::successors(self.past.as_ref(), |step| step.before.as_ref());
-        let mut steps = Vec::from_iter(past.map(|of| format!("{}: {:?}", of.made, of.samples)));
+        let mut steps =
+            Vec::from_iter(past.map(|step| format!("{}: {:?}", step.made, step.samples)));
         steps.reverse();
         write!(f, "a state at {} after {steps:#?}", self.position)
     }

@@ -69,7 +69,9 @@ impl Cluster {
         let store = assignment.store.as_deref();
         let ring = store.and_then(|address| address.rsplit_once(':')?.1.parse().ok());
         let ring = ring.unwrap_or_else(|| {
-            let incarnation = self.session_of(pid).map_or(0, |of| of.incarnation);
+            let incarnation = self
+                .session_of(pid)
+                .map_or(0, |session| session.incarnation);
             let world_size = assignment.world_size;
             let fits = world_size as usize <= self.scenario.spec.max_workers;
             self.check(fits, "spares wait", world_size);
@@ -229,7 +231,9 @@ impl Cluster {
     }
 
     pub(super) fn validate(&mut self, pid: usize, chunk: &Chunk) -> Result {
-        let loss = self.state(pid).map(|of| self.scenario.reference.loss(of));
+        let loss = self
+            .state(pid)
+            .map(|state| self.scenario.reference.loss(state));
         self.read(pid, &chunk.samples, "a worker validates what is decoded");
         let sum = evaluated(chunk, &self.scenario.bad, loss.unwrap_or(f64::NAN));
         let late = &mut self.processes[pid].late.sums;

@@ -114,7 +114,11 @@ impl Training {
             wanted[*label] > 0 && missing[*label] == wanted[*label]
         };
         let mut smallest = vec![most as usize; wanted.len()];
-        for group in self.groups.iter().filter(|of| can_spare(&self.counts, of)) {
+        for group in self
+            .groups
+            .iter()
+            .filter(|group| can_spare(&self.counts, group))
+        {
             for label in group.classes.keys() {
                 smallest[*label] = smallest[*label].min(group.samples.len());
             }
@@ -170,7 +174,7 @@ mod tests {
 
     fn per_class(set: &[u32], labels: &[u32]) -> [usize; 3] {
         let labels = set.iter().map(|at| labels[*at as usize]);
-        [0, 1, 2].map(|label| labels.clone().filter(|of| *of == label).count())
+        [0, 1, 2].map(|label| labels.clone().filter(|other| *other == label).count())
     }
 
     #[test]
@@ -211,13 +215,13 @@ mod tests {
             test in prop_oneof![Just(0.0), Just(0.2)], seed: u64,
         ) {
             let (labels, groups): (Vec<u32>, Vec<u32>) = samples.into_iter().unzip();
-            let split = plain(&labels, test, seed).and_then(|of| of.grouped(&groups, &labels, seed));
+            let split = plain(&labels, test, seed).and_then(|split| split.grouped(&groups, &labels, seed));
             let Some(split) = split else {
                 // Three groups are enough to train on all classes.
                 prop_assert!(BTreeSet::from_iter(&groups).len() < 5);
                 return Ok(());
             };
-            let distinct = |set: &[u32], of: &[u32]| set.iter().map(|at| of[*at as usize]).collect::<BTreeSet<_>>().len();
+            let distinct = |set: &[u32], values: &[u32]| set.iter().map(|at| values[*at as usize]).collect::<BTreeSet<_>>().len();
             let mut all: Vec<u32> = split.samples().collect();
             all.sort_unstable();
             prop_assert_eq!(&all, &Vec::from_iter(0..labels.len() as u32));

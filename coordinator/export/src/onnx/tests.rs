@@ -78,7 +78,12 @@ fn every_family_has_the_operators_of_its_layers() {
         assert_well_formed(&graph);
         let network = (graph.node.iter()).skip_while(|node| node.name != "input.half");
         let network: Vec<&NodeProto> = network.take_while(|node| node.name != "logits").collect();
-        let count = |operator| network.iter().filter(|of| of.op_type == operator).count();
+        let count = |operator| {
+            network
+                .iter()
+                .filter(|node| node.op_type == operator)
+                .count()
+        };
         assert_eq!(operators.map(count), counts, "{model}");
         let inputs: BTreeSet<&String> = network.iter().flat_map(|node| &node.input).collect();
         for tensor in (graph.initializer.iter()).filter(|tensor| inputs.contains(&tensor.name)) {

@@ -15,7 +15,9 @@ fn resolve(set: &[(&str, &str)]) -> Source {
 /// Makes `source` and its fallback expect [`FILE`] in place of the real weights.
 fn expecting_file(mut source: Source) -> Source {
     source.checksum = Checksum::Sha256(sha256(FILE));
-    source.fallback = source.fallback.map(|it| Box::new(expecting_file(*it)));
+    source.fallback = source
+        .fallback
+        .map(|fallback| Box::new(expecting_file(*fallback)));
     source
 }
 
@@ -81,7 +83,7 @@ fn the_token_of_hf_auth_login_is_used_unless_a_variable_overrides_it() {
         (("HF_HUB_DISABLE_IMPLICIT_TOKEN", "1"), None),
     ] {
         let token = resolve(&[home, variable]).token;
-        let token = token.as_ref().map(|it| it.to_str().unwrap());
+        let token = token.as_ref().map(|header| header.to_str().unwrap());
         assert_eq!(token, expected, "{variable:?}");
     }
 }

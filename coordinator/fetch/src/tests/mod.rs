@@ -25,7 +25,7 @@ const FILE: &[u8] = b"here";
 fn names(directory: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(directory).unwrap().flatten();
     let mut names: Vec<_> = entries
-        .flat_map(|it| it.file_name().into_string())
+        .flat_map(|entry| entry.file_name().into_string())
         .collect();
     names.sort();
     names
@@ -42,7 +42,14 @@ fn sha256(bytes: &[u8]) -> String {
 
 /// Returns a reader of an environment that has only these variables.
 pub(crate) fn environment(set: &[(&str, &str)]) -> impl Fn(&str) -> Option<String> {
-    |name| Some(set.iter().find(|(it, _)| *it == name)?.1.to_owned())
+    |name| {
+        Some(
+            set.iter()
+                .find(|(variable, _)| *variable == name)?
+                .1
+                .to_owned(),
+        )
+    }
 }
 
 /// Resolves `target` for ResNet18, with these flags and variables.
@@ -184,7 +191,7 @@ fn serving() -> Server {
 /// Obtains `source` in a new directory, and returns the file's name or the error.
 fn fetch(source: &Source, client: &Client) -> Result<String, String> {
     let home = tempfile::tempdir().unwrap();
-    let path = crate::obtain(source, home.path(), client).map_err(|it| it.to_string())?;
+    let path = crate::obtain(source, home.path(), client).map_err(|error| error.to_string())?;
     assert_eq!(std::fs::read(&path).unwrap(), FILE);
     Ok(path.file_name().unwrap().to_string_lossy().into_owned())
 }

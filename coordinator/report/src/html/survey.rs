@@ -17,23 +17,27 @@ const MOST: usize = 500;
 const OF_EACH: usize = 8;
 
 pub(super) fn sections(survey: &Survey) -> Vec<Section> {
-    let wrong = survey.wrong_labels.iter().map(|of| {
+    let wrong = survey.wrong_labels.iter().map(|wrong| {
         let facts = [
-            ("labelled", of.image.label.clone()),
-            ("looks like", of.looks_like.clone()),
+            ("labelled", wrong.image.label.clone()),
+            ("looks like", wrong.looks_like.clone()),
         ];
-        item(slice::from_ref(&of.image), &facts)
+        item(slice::from_ref(&wrong.image), &facts)
     });
-    let copies = survey.copies.iter().map(|of| {
-        let mut facts = Vec::from_iter(of.likeness.map(|of| ("similarity", words::percent(of))));
-        if of.leaks() {
+    let copies = survey.copies.iter().map(|group| {
+        let mut facts = Vec::from_iter(
+            group
+                .likeness
+                .map(|similarity| ("similarity", words::percent(similarity))),
+        );
+        if group.leaks() {
             facts.push(("in", "training and held-out sets".to_owned()));
         }
-        item(&of.images, &facts)
+        item(&group.images, &facts)
     });
-    let strangers = survey.unlike_all.iter().map(|of| {
-        let facts = [("labelled", of.image.label.clone())];
-        item(slice::from_ref(&of.image), &facts)
+    let strangers = survey.unlike_all.iter().map(|stranger| {
+        let facts = [("labelled", stranger.image.label.clone())];
+        item(slice::from_ref(&stranger.image), &facts)
     });
     let wrong_labels = "Images for which a cross-validated linear probe finds another class at least 100 times as \
                         probable as the label. The most likely label errors come first.";
@@ -57,9 +61,9 @@ pub(super) fn sections(survey: &Survey) -> Vec<Section> {
 
 /// Returns the sections with the probe's largest errors, and with its metrics for each label or target.
 fn targets(survey: &Survey, findings: &TargetFindings) -> (Section, Option<Section>) {
-    let wrong = findings.wrong_targets.iter().map(|of| {
-        let facts = [("error", of.describe(survey.objective))];
-        item(slice::from_ref(&of.image), &facts)
+    let wrong = findings.wrong_targets.iter().map(|wrong| {
+        let facts = [("error", wrong.describe(survey.objective))];
+        item(slice::from_ref(&wrong.image), &facts)
     });
     let what = "The images on which a cross-validated linear probe has the highest loss. Check their annotations first.";
     let results = Assessment {
@@ -118,11 +122,11 @@ fn item(images: &[Image], facts: &[(&'static str, String)]) -> Html {
 
 fn classes(survey: &Survey) -> Section {
     let share = |value: f64| Cell::number(words::percent(value), value);
-    let row = |of: &Class| {
+    let row = |class: &Class| {
         vec![
-            Cell::word(&of.name),
-            share(of.share()),
-            Cell::number(of.images, of.images as f64),
+            Cell::word(&class.name),
+            share(class.share()),
+            Cell::number(class.images, class.images as f64),
         ]
     };
     let rows = survey.classes.iter().map(row);

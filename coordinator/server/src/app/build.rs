@@ -169,7 +169,10 @@ fn stop_if_replaced(uploads: Option<Watch>, interrupts: mpsc::UnboundedSender<()
 
 /// Returns the data set fingerprint with which a resumed run started, or an empty string if there is none.
 fn known_files(opened: &OpenedRun) -> String {
-    let resumed = opened.history.as_ref().and_then(|it| it.resumed.as_ref());
+    let resumed = opened
+        .history
+        .as_ref()
+        .and_then(|history| history.resumed.as_ref());
     resumed.map_or_else(String::new, |resumed| resumed.fingerprint.clone())
 }
 
@@ -196,7 +199,10 @@ fn start_admin(
 }
 
 fn setup(config: &RunConfig, opened: &OpenedRun, url: String) -> Result<Setup, Failure> {
-    let epochs = opened.history.as_ref().map(|of| of.record.epochs.clone());
+    let epochs = opened
+        .history
+        .as_ref()
+        .map(|history| history.record.epochs.clone());
     Ok(Setup {
         run_dir: config.run_dir.clone(),
         about: About {

@@ -50,7 +50,9 @@ pub(super) fn resolve(sources: Sources) -> Result<Given, Failure> {
     let Some(model) = model else {
         return Ok(flags);
     };
-    let library = LIBRARIES.iter().find(|(it, _)| model.starts_with(it));
+    let library = LIBRARIES
+        .iter()
+        .find(|(prefix, _)| model.starts_with(prefix));
     if let Some((_, packages)) = library {
         let size = asked.text("image-size");
         let mut options = Vec::from_iter(size.map(|size| format!("--image-size={size}")));

@@ -28,7 +28,7 @@ pub fn shown(config: &RunConfig) -> Settings {
     let values = config.result_settings();
     Settings {
         values: values
-            .map(|(key, of)| (key.to_owned(), value(of)))
+            .map(|(key, setting)| (key.to_owned(), value(setting)))
             .collect(),
         metric_tags: metric_tags(config.layout.objective()),
     }

@@ -190,7 +190,9 @@ mod tests {
     /// Returns a safetensors file with the demo model's tensors, modified by `change`.
     fn weights(classes: usize, change: impl FnOnce(&mut Tensors)) -> Vec<u8> {
         let tensors = Model::TINY.architecture(64).tensors(classes).into_iter();
-        let mut tensors = tensors.map(|it| (it.name, (it.shape, 0.5))).collect();
+        let mut tensors = tensors
+            .map(|tensor| (tensor.name, (tensor.shape, 0.5)))
+            .collect();
         change(&mut tensors);
         let bytes =
             |(shape, value): &(Vec<usize>, f32)| value.to_le_bytes().repeat(shape.iter().product());

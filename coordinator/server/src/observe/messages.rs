@@ -40,7 +40,7 @@ pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
         Fact::RolledBack { position, .. } => console.say(&format!(
             "rolled back to {position}: no newer state available"
         )),
-        Fact::BadFiles(bad) => skipped::lines(bad).iter().for_each(|it| console.say(it)),
+        Fact::BadFiles(bad) => skipped::lines(bad).iter().for_each(|line| console.say(line)),
         Fact::Streaming { images } => console.say(&format!(
             "streaming {}: each is decoded when a batch needs it",
             count(*images, "image")
@@ -59,7 +59,7 @@ pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
             ..
         } => console.say(&group(ranks.len(), *backend, *precision)),
         Fact::EpochStarted { slices, .. } => {
-            let on_gpus = view.workers.iter().any(|of| of.device.starts_with("cuda"));
+            let on_gpus = view.workers.iter().any(|worker| worker.device.starts_with("cuda"));
             if let Some(warning) = too_small(slices, on_gpus) {
                 console.say_once(warning);
             }

@@ -22,7 +22,14 @@ pub fn image(
 /// Returns the contents of the file [`MISTAKES`](rundir::MISTAKES): a JSON list of the images.
 pub fn encode(mistakes: &Predictions) -> anyhow::Result<Vec<u8>> {
     let size = u16::try_from(mistakes.image_size)?;
-    let of = |of: &Prediction| image(of.sample, of.probability, &of.pixels, size);
+    let of = |prediction: &Prediction| {
+        image(
+            prediction.sample,
+            prediction.probability,
+            &prediction.pixels,
+            size,
+        )
+    };
     let images = mistakes.predictions.iter().map(of);
     let images: Vec<MistakeImage> = images.collect::<anyhow::Result<_>>()?;
     Ok(serde_json::to_vec(&images)?)

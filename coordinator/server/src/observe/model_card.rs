@@ -92,8 +92,12 @@ impl About {
         // Only the splits of the data set have a loss, and a name on the Hub.
         let result = |set: &EvaluatedSet| {
             let scores = set.evaluation.scores();
-            let scores = scores.iter().map(|(of, value)| {
-                metric(of.key().trim_start_matches("top5_"), &heading(of), value)
+            let scores = scores.iter().map(|(kind, value)| {
+                metric(
+                    kind.key().trim_start_matches("top5_"),
+                    &heading(kind),
+                    value,
+                )
             });
             let metrics =
                 scores.collect::<String>() + &metric("loss", self.wording().loss_name, set.loss?);
@@ -437,7 +441,10 @@ mod tests {
             "# a \"b\": c",
             "| layer-lr | fc=1e-3 |",
         ] {
-            assert!(card.lines().any(|of| of == line), "{line} in {card}");
+            assert!(
+                card.lines().any(|written| written == line),
+                "{line} in {card}"
+            );
         }
         let parts = [
             "ResNet34 fine-tuned",

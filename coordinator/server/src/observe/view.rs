@@ -262,10 +262,10 @@ impl RunView {
             worker.rank.is_none() && ranks.iter().all(|rank| rank.worker != worker.worker)
         };
         self.workers.retain(waits);
-        let ranks = ranks.iter().enumerate().map(|(rank, of)| WorkerView {
+        let ranks = ranks.iter().enumerate().map(|(rank, worker)| WorkerView {
             rank: Some(rank),
-            device: of.device.clone(),
-            ..WorkerView::new(of.worker, &of.host, WorkerState::Healthy)
+            device: worker.device.clone(),
+            ..WorkerView::new(worker.worker, &worker.host, WorkerState::Healthy)
         });
         self.workers.splice(0..0, ranks);
     }

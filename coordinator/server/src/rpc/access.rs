@@ -63,7 +63,10 @@ impl Access {
                 ));
             }
         }
-        policy.warning(config.listen).iter().for_each(|it| say(it));
+        policy
+            .warning(config.listen)
+            .iter()
+            .for_each(|line| say(line));
         Ok(Self {
             policy,
             reloader: reloader.map(Arc::new),

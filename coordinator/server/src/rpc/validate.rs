@@ -45,7 +45,7 @@ pub fn message(message: v1::WorkerMessage, objective: Objective) -> Result<Up, S
             count("Prepared.bad", m.bad.len(), MAX_FILES)?;
             count("Prepared.checksums", m.checksums.len(), MAX_FILES)?;
             count("Prepared.signatures", m.signatures.len(), MAX_SEARCHED)?;
-            let is_whole = |of: &Vec<u8>| [0, Signature::BYTES].contains(&of.len());
+            let is_whole = |signature: &Vec<u8>| [0, Signature::BYTES].contains(&signature.len());
             if !m.signatures.iter().all(is_whole) {
                 return Err(invalid(
                     "Prepared.signatures has an entry of the wrong length",
@@ -103,7 +103,10 @@ fn scanned(m: &v1::Scanned, objective: Objective) -> Result<(), Status> {
         texts("Processors.cgroup", [&processors.cgroup])?;
         count("Processors.ids", processors.ids.len(), MAX_PROCESSORS)?;
     }
-    texts("Locality.host_id", m.locality.iter().map(|it| &it.host_id))?;
+    texts(
+        "Locality.host_id",
+        m.locality.iter().map(|locality| &locality.host_id),
+    )?;
     count("Scanned.classes", m.classes.len(), MAX_CLASSES)?;
     count("Scanned.warnings", m.warnings.len(), MAX_WARNINGS)?;
     for warning in &m.warnings {

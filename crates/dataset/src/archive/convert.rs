@@ -67,7 +67,7 @@ impl Conversion {
         let older = stem.with_extension("converted");
         if !converted.exists()
             && table.images(None).is_ok_and(|usual| usual == column)
-            && images_in(&older).is_ok_and(|it| it.entries.len() == table.rows())
+            && images_in(&older).is_ok_and(|listing| listing.entries.len() == table.rows())
             && fs::hard_link(&older, &converted).is_err()
         {
             return Ok(older);

@@ -79,7 +79,7 @@ impl Parquet {
 
     /// Whether `path` is a sound parquet file without a column of images.
     pub(crate) fn lacks_images(path: &Path) -> bool {
-        Self::open(path).is_ok_and(|file| !file.columns.iter().any(|it| it.holds_images))
+        Self::open(path).is_ok_and(|file| !file.columns.iter().any(|column| column.holds_images))
     }
 
     fn leaves(&self) -> &[ColumnDescPtr] {
@@ -89,13 +89,14 @@ impl Parquet {
     /// Describes a leaf of the schema. Of an image's `bytes` and `path`, only the one that has the image counts.
     fn column(&self, leaf: usize) -> Option<Column> {
         let (leaves, groups) = (self.leaves(), self.metadata.row_groups());
-        let chunks = |leaf| groups.iter().map(move |it| it.column(leaf));
-        let find = |path: [&str; 2]| leaves.iter().position(|it| it.path().parts() == path);
-        let is_binary =
-            |it: &ColumnDescPtr| it.physical_type() == Type::BYTE_ARRAY && it.max_rep_level() == 0;
+        let chunks = |leaf| groups.iter().map(move |group| group.column(leaf));
+        let find = |path: [&str; 2]| leaves.iter().position(|leaf| leaf.path().parts() == path);
+        let is_binary = |leaf: &ColumnDescPtr| {
+            leaf.physical_type() == Type::BYTE_ARRAY && leaf.max_rep_level() == 0
+        };
         let has_bytes = |name: &str| {
             find([name, "bytes"]).is_some_and(|leaf| {
-                let nulls = chunks(leaf).filter_map(|it| it.statistics()?.null_count_opt());
+                let nulls = chunks(leaf).filter_map(|chunk| chunk.statistics()?.null_count_opt());
                 let are_null = self.rows() > 0 && nulls.sum::<u64>() == self.rows() as u64;
                 is_binary(&leaves[leaf]) && !(are_null && find([name, "path"]).is_some())
             })
@@ -110,7 +111,9 @@ impl Parquet {
             [name, _, _] if column.max_rep_level() > 0 => (name.clone(), false),
             parts => (parts.join("."), false),
         };
-        let bytes = chunks(leaf).fold(0_i64, |sum, it| sum.saturating_add(it.uncompressed_size()));
+        let bytes = chunks(leaf).fold(0_i64, |sum, chunk| {
+            sum.saturating_add(chunk.uncompressed_size())
+        });
         Some(Column {
             classes: names(&self.features[&name]),
             // The headers of a small file must not make its columns look wide.
@@ -129,9 +132,9 @@ impl Parquet {
     /// Returns the column of the images: the one that is `asked` for, one with a usual name, or the only one.
     pub(crate) fn images(&self, asked: Option<&str>) -> Result<usize> {
         let names = asked.as_ref().map_or(&IMAGES[..], std::slice::from_ref);
-        let found = self.choose(|it| it.holds_images, names, |_| asked.is_none());
+        let found = self.choose(|column| column.holds_images, names, |_| asked.is_none());
         found.ok_or_else(|| {
-            let all: Vec<&str> = self.columns.iter().map(|it| it.name.as_str()).collect();
+            let all: Vec<&str> = self.columns.iter().map(|column| column.name.as_str()).collect();
             ArchiveError::Content(format!(
                 "has no column `{}` with one image per row; its columns are {}: name one with --path-column",
                 names[0],
@@ -150,8 +153,8 @@ impl Parquet {
             );
             is_exact && leaf.path().parts().len() == 1 && leaf.max_rep_level() == 0
         };
-        self.choose(is_plain, &LABELS, |it| {
-            self.features[&it.name]["_type"] == "ClassLabel" && it.name != "split"
+        self.choose(is_plain, &LABELS, |column| {
+            self.features[&column.name]["_type"] == "ClassLabel" && column.name != "split"
         })
     }
 
@@ -187,8 +190,8 @@ impl Parquet {
         column: usize,
         cell: &dyn Fn(Vec<String>) -> String,
     ) -> Result<Vec<String>> {
-        let text = |it: &ByteArray| String::from_utf8_lossy(it.data()).trim().to_owned();
-        let bytes = |it: &FixedLenByteArray| it.data().escape_ascii().to_string();
+        let text = |value: &ByteArray| String::from_utf8_lossy(value.data()).trim().to_owned();
+        let bytes = |value: &FixedLenByteArray| value.data().escape_ascii().to_string();
         match self.leaves()[self.columns[column].leaf].physical_type() {
             Type::BOOLEAN => self.texts::<BoolType>(column, ToString::to_string, cell),
             Type::INT32 => self.texts::<Int32Type>(column, ToString::to_string, cell),
@@ -301,7 +304,9 @@ fn names(feature: &Value) -> Vec<String> {
     let mut seen = HashSet::new();
     // A list of labels wraps the feature of its items.
     let places = [feature, &feature["feature"], &feature[0]];
-    let names = places.into_iter().find_map(|it| it["names"].as_array());
+    let names = places
+        .into_iter()
+        .find_map(|place| place["names"].as_array());
     let names = names.into_iter().flatten();
     let name = |(number, name): (usize, &Value)| match name.as_str() {
         None | Some("") => number.to_string(),

@@ -40,7 +40,10 @@ fn format(extension: &str, start: &str) -> Option<&'static str> {
 
 /// Whether a line is a class number, followed by a box or an outline in fractions of the image's size.
 fn is_yolo(line: &str) -> bool {
-    let is_fraction = |word: &&str| word.parse().is_ok_and(|it: f64| (-0.5..=1.5).contains(&it));
+    let is_fraction = |word: &&str| {
+        word.parse()
+            .is_ok_and(|number: f64| (-0.5..=1.5).contains(&number))
+    };
     let words: Vec<&str> = line.split_whitespace().collect();
     let is_whole = |number: f64| number.fract() == 0.0;
     words.len() >= 5 && words[0].parse().is_ok_and(is_whole) && words[1..].iter().all(is_fraction)

@@ -198,7 +198,9 @@ fn agree(trained: &Path, names: &[String], folder: &Path, classes: &[Class]) -> 
 pub(super) fn alike<'a>(classes: &'a [String]) -> Option<String> {
     let mut read = HashMap::new();
     let pair = |class: &'a String| {
-        let is_visible = |it: &char| !it.is_control() && !matches!(it, '\u{200B}' | '\u{FEFF}');
+        let is_visible = |character: &char| {
+            !character.is_control() && !matches!(character, '\u{200B}' | '\u{FEFF}')
+        };
         let reading: String = class.nfkc().filter(is_visible).collect();
         let reading = reading.trim_end_matches(['.', ',', ';', ' ']);
         let former = read.insert(reading.to_lowercase(), class)?;

@@ -85,7 +85,7 @@ fn holder(path: &Path) -> Option<&Path> {
 /// Returns the split that a shard's file name denotes, or else the nearest of its directories, as in
 /// `imagenet1k-train-0000.tar`, `validation-00000-of-00014.parquet` or `test/0.tar`.
 pub(super) fn split_of(name: &str) -> Option<Part> {
-    let words = |name: &str| part(&name.replace(|it: char| it.is_ascii_digit(), " "));
+    let words = |name: &str| part(&name.replace(|character: char| character.is_ascii_digit(), " "));
     name.rsplit('/').find_map(words)
 }
 
@@ -99,12 +99,12 @@ fn numbered(pattern: &Path) -> Result<Option<ShardFiles>> {
     let mut names = vec![String::new()];
     while let Some((before, [first, last], after)) = range(rest) {
         // As in a shell, a leading zero pads all numbers to one width.
-        let is_padded = |it: &str| it.len() > 1 && it.starts_with('0');
+        let is_padded = |digits: &str| digits.len() > 1 && digits.starts_with('0');
         let width = match is_padded(first) || is_padded(last) {
             true => first.len().max(last.len()),
             false => 0,
         };
-        let [first, last] = [first, last].map(|it| it.parse().unwrap_or(usize::MAX));
+        let [first, last] = [first, last].map(|digits| digits.parse().unwrap_or(usize::MAX));
         let count = first.abs_diff(last).saturating_add(1);
         if count.saturating_mul(names.len()) > MAX_SHARDS {
             return Err(ManifestError::TooMuch {
@@ -129,7 +129,8 @@ fn range(text: &str) -> Option<(&str, [&str; 2], &str)> {
     text.match_indices('{').find_map(|(at, _)| {
         let (inside, after) = text[at + 1..].split_once('}')?;
         let bounds: [&str; 2] = inside.split_once("..")?.into();
-        let is_number = |it: &&str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_digit());
+        let is_number =
+            |digits: &&str| !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
         (bounds.iter().all(is_number)).then_some((&text[..at], bounds, after))
     })
 }
@@ -142,7 +143,8 @@ fn shards_below(root: &Path) -> Result<Option<ShardFiles>> {
     let (mut prefixes, mut seen) = (VecDeque::from([String::new()]), HashSet::new());
     while let Some(prefix) = prefixes.pop_front() {
         let folder = root.join(to_path(&prefix));
-        let entries = fs::metadata(&folder).and_then(|it| Ok((it, fs::read_dir(&folder)?)));
+        let entries =
+            fs::metadata(&folder).and_then(|metadata| Ok((metadata, fs::read_dir(&folder)?)));
         // Listing the class folders reports the error.
         let Ok((metadata, entries)) = entries else {
             return Ok(None);

@@ -172,7 +172,11 @@ fn parts(tree: &Tree, root: &Path) -> Result<Option<Parts>> {
     let classes = data_folders(tree, &inner(tree, root, train))?;
     let shares_classes = |name: &String| {
         let others = data_folders(tree, &inner(tree, root, name)).unwrap_or_default();
-        others.iter().filter(|it| classes.contains(it)).count() >= 2
+        others
+            .iter()
+            .filter(|folder| classes.contains(folder))
+            .count()
+            >= 2
     };
     let mut further = parts.validation.iter().chain(&parts.test);
     let mut others = parts.others.iter();
@@ -194,10 +198,14 @@ fn refuse_other_layouts(
     folders: &[String],
     flag: &'static str,
 ) -> Result<()> {
-    let classes = |name: &String| tree.sub_folders(&root.join(name)).map_or(0, |it| it.len());
+    let classes = |name: &String| {
+        tree.sub_folders(&root.join(name))
+            .map_or(0, |folders| folders.len())
+    };
     // This reads every folder, so it is evaluated only on demand.
     let divided = || folders.iter().find(|name| classes(name) >= 2);
-    let are_parts = |named: fn(&str) -> Option<Part>| folders.iter().all(|it| named(it).is_some());
+    let are_parts =
+        |named: fn(&str) -> Option<Part>| folders.iter().all(|folder| named(folder).is_some());
     match folders {
         [only] => match holder_of_classes(tree, root.join(only)) {
             Some(below) => Err(ManifestError::TooHigh {

@@ -24,7 +24,7 @@ pub(super) fn read(tree: &Tree, source: &Source, purpose: Purpose) -> Result<Man
         (prefix, undivided) = ("train/", Part::Train);
         places.push(("validation/".to_owned(), other.clone()));
         let inside = other.strip_prefix(&source.data).ok();
-        images.retain(|(path, _)| inside.is_none_or(|it| !Path::new(path).starts_with(it)));
+        images.retain(|(path, _)| inside.is_none_or(|inside| !Path::new(path).starts_with(inside)));
         for (path, size) in found.walk(tree, other)? {
             let folder = folder_and_name(&path).0.to_owned();
             let path = format!("validation/{path}");
@@ -45,7 +45,10 @@ pub(super) fn read(tree: &Tree, source: &Source, purpose: Purpose) -> Result<Man
         .filter(|(.., part, folder)| part.is_some() && !folder.is_empty());
     let folders: BTreeSet<String> = used.map(|(.., folder)| folder.clone()).collect();
     let names = match source.layout.classes_from {
-        Some(ClassesFrom::LeafPaths) => folders.into_iter().map(|it| (it.clone(), it)).collect(),
+        Some(ClassesFrom::LeafPaths) => folders
+            .into_iter()
+            .map(|folder| (folder.clone(), folder))
+            .collect(),
         _ => class_names(folders, &mut found),
     };
     let classes = Vec::from_iter(names.values().cloned().collect::<BTreeSet<_>>());

@@ -40,7 +40,7 @@ pub(super) fn read(
         return other;
     };
     let validation = inner.validation.as_deref();
-    let validation = validation.and_then(|it| as_shard(tree, request, it, None));
+    let validation = validation.and_then(|validation| as_shard(tree, request, validation, None));
     if validation.is_none() && inner.validation.is_some() {
         return other;
     }
@@ -63,8 +63,8 @@ fn as_shard(
     let mut files = SkippedFiles::default()
         .walk_for(tree, folder, is_wanted)
         .ok()?;
-    let inside = beside.and_then(|it| it.strip_prefix(folder).ok());
-    files.retain(|(name, _)| inside.is_none_or(|it| !Path::new(name).starts_with(it)));
+    let inside = beside.and_then(|beside| beside.strip_prefix(folder).ok());
+    files.retain(|(name, _)| inside.is_none_or(|inside| !Path::new(name).starts_with(inside)));
     let extent = Extent {
         offset: 0,
         length: 0,

@@ -164,7 +164,7 @@ impl Source {
             let manifest = self.read_as(Purpose::Training, rules, &[])?;
             Ok(manifest.matching_fingerprint(fingerprint))
         };
-        let is_known = |it: &Manifest| it.fingerprint() == fingerprint;
+        let is_known = |manifest: &Manifest| manifest.fingerprint() == fingerprint;
         let manifest = match read(Rules::Current) {
             current if fingerprint.is_empty() => current?,
             current => first_known(current, &Rules::OLDER, read, is_known)?,
@@ -420,7 +420,7 @@ impl Manifest {
                 hash.update(class.as_bytes());
                 hash.update([0, file.part as u8]);
             }
-            if let Some(group) = file.group.filter(|it| *it < versions::FIRST_GROUP) {
+            if let Some(group) = file.group.filter(|group| *group < versions::FIRST_GROUP) {
                 hash.update([0, 0]);
                 hash.update(group.to_le_bytes());
             }

@@ -34,7 +34,11 @@ pub(super) fn words(name: &str) -> Vec<String> {
         if !character.is_alphabetic() || character.is_uppercase() && before.is_lowercase() {
             spaced.push(' ');
         }
-        spaced.extend(character.to_lowercase().filter(|it| it.is_alphabetic()));
+        spaced.extend(
+            character
+                .to_lowercase()
+                .filter(|character| character.is_alphabetic()),
+        );
         before = character;
     }
     spaced.split_whitespace().map(str::to_owned).collect()

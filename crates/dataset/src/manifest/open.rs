@@ -131,7 +131,11 @@ fn mount(tree: &mut Tree, opened: Opened, path: &Path) -> Result<PathBuf> {
         [only] => only.clone(),
         _ => path.to_owned(),
     };
-    if shards.shards.iter().any(|it| it.table.labels.is_some()) {
+    if shards
+        .shards
+        .iter()
+        .any(|shard| shard.table.labels.is_some())
+    {
         let note = "the classes are the folders, and the labels in the .cls or .json files beside the images are not \
                     used; --label-column with `cls` or the name of a field uses them";
         tree.note = Some(note.to_owned());
@@ -207,8 +211,11 @@ fn index(files: ShardFiles, request: &Request) -> Result<Shards> {
         let (file, images) = with_images(path, source)?;
         let listing = conversion.images(path, &file, images)?;
         let table = parquet::read(&file, for_columns, Some((images, &listing.entries)))?;
-        let named = file.columns.into_iter().filter(|it| !it.classes.is_empty());
-        let classes = named.map(|it| (it.name, it.classes)).collect();
+        let named = file
+            .columns
+            .into_iter()
+            .filter(|column| !column.classes.is_empty());
+        let classes = named.map(|column| (column.name, column.classes)).collect();
         Ok(Shard {
             listing,
             table,
@@ -232,8 +239,8 @@ pub(super) fn tar_shard(path: &Path, request: Option<&Request>) -> Result<Shard,
             .map(|()| bytes)
     })?;
     // A labelled shard without folders needs only its images.
-    if table.labels.is_some() && !listing.entries.iter().any(|it| it.name.contains('/')) {
-        listing.entries.retain(|it| is_image(&it.name));
+    if table.labels.is_some() && !listing.entries.iter().any(|entry| entry.name.contains('/')) {
+        listing.entries.retain(|entry| is_image(&entry.name));
         listing.entries.shrink_to_fit();
     }
     Ok(Shard::with_sidecars(listing, table))

@@ -66,7 +66,11 @@ pub(super) fn measurements(manifest: &Manifest) -> Option<String> {
 /// Returns a glob that matches only `name`.
 pub(super) fn escaped(name: &str) -> String {
     let escape = |character| r"\*?[]{},".contains(character).then_some('\\');
-    String::from_iter(name.chars().flat_map(|it| [escape(it), Some(it)]).flatten())
+    String::from_iter(
+        name.chars()
+            .flat_map(|character| [escape(character), Some(character)])
+            .flatten(),
+    )
 }
 
 /// Whether `--exclude NAME`, which matches at any depth, would leave out an image of another class.
@@ -179,8 +183,9 @@ fn named_masks(files: &[DataFile]) -> Vec<(String, &str)> {
 /// Splits a stem such as `7_mask`, `7_mask_1` or `mask_7` into that of its image and a glob for such names.
 fn without_mark(stem: &str) -> Option<(&str, String)> {
     const SEPARATORS: [char; 4] = ['_', '-', '.', ' '];
-    let unnumbered =
-        stem.trim_end_matches(|it: char| it.is_ascii_digit() || SEPARATORS.contains(&it));
+    let unnumbered = stem.trim_end_matches(|character: char| {
+        character.is_ascii_digit() || SEPARATORS.contains(&character)
+    });
     if let Some((image, word)) = unnumbered.rsplit_once(SEPARATORS)
         && is_mask_word(word)
     {

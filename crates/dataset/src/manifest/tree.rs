@@ -60,7 +60,7 @@ impl Tree {
                 )));
             }
             let archive = self.archives.len();
-            entries.extend(listing.entries.into_iter().map(|it| (it, archive)));
+            entries.extend(listing.entries.into_iter().map(|entry| (entry, archive)));
             self.archives.push(listing.archive);
         }
         entries.reverse();
@@ -70,7 +70,7 @@ impl Tree {
         let depth = path.components().count();
         let at = self
             .mounted
-            .partition_point(|(it, _)| it.components().count() >= depth);
+            .partition_point(|(mount, _)| mount.components().count() >= depth);
         self.mounted.insert(at, (path.to_owned(), entries));
     }
 

@@ -23,7 +23,11 @@ pub fn is_collection(path: &Path) -> bool {
     match form::of(path) {
         Ok(Form::Folder) => list::is_list(path),
         Ok(Form::Shards(files)) if path.is_dir() => {
-            walk::count(path, 1) == 0 || files.names.iter().any(|it| form::split_of(it).is_some())
+            walk::count(path, 1) == 0
+                || files
+                    .names
+                    .iter()
+                    .any(|name| form::split_of(name).is_some())
         }
         // Listing it reports an error.
         _ => true,

@@ -20,15 +20,15 @@ pub(super) const STATISTICS: &str = "_stats.json";
 /// Whether the shards are read like the folder that unpacking them would give.
 pub(super) fn are_folders(shards: &Shards, request: &Request) -> bool {
     let (names, all, layout) = (&shards.files.names, &shards.shards, &request.source.layout);
-    let entries = || all.iter().flat_map(|it| &it.listing.entries);
-    let has_folders = entries().any(|it| it.name.contains('/'));
-    let is_labelled = all.iter().any(|it| it.table.labels.is_some());
+    let entries = || all.iter().flat_map(|shard| &shard.listing.entries);
+    let has_folders = entries().any(|entry| entry.name.contains('/'));
+    let is_labelled = all.iter().any(|shard| shard.table.labels.is_some());
     if shards.are_parquet || !request.reads_containers_alike() {
         return !shards.are_parquet && all.len() == 1 && has_folders && !is_labelled;
     }
-    let has_column = |name: &String| all.iter().any(|it| it.table.names.contains(name));
+    let has_column = |name: &String| all.iter().any(|shard| shard.table.names.contains(name));
     if layout.label_column.as_ref().is_some_and(has_column)
-        || all.iter().any(|it| has_targets(&it.table, request))
+        || all.iter().any(|shard| has_targets(&shard.table, request))
     {
         return false;
     }
@@ -36,15 +36,15 @@ pub(super) fn are_folders(shards: &Shards, request: &Request) -> bool {
     match layout.classes_from {
         Some(from) if from != ClassesFrom::List => has_folders || are_named || !is_labelled,
         _ if is_labelled => {
-            let has_cls = entries().any(|it| it.name.ends_with(".cls"));
+            let has_cls = entries().any(|entry| entry.name.ends_with(".cls"));
             (all.len() == 1 || are_named) && !has_cls && folders_differ(all)
         }
         _ => {
             let others = [".csv", ".tsv", ".jsonl", ".parquet", ".tar", ".zip"];
-            let is_not_of_a_shard = |name: &str| others.iter().any(|it| name.ends_with(it));
+            let is_not_of_a_shard = |name: &str| others.iter().any(|suffix| name.ends_with(suffix));
             has_folders
                 || are_named
-                || all.len() == 1 && entries().any(|it| is_not_of_a_shard(&it.name))
+                || all.len() == 1 && entries().any(|entry| is_not_of_a_shard(&entry.name))
         }
     }
 }
@@ -58,14 +58,14 @@ pub(super) fn unused_folders(shards: &Shards) -> Option<String> {
 
 /// Whether the images lie in class folders that divide them otherwise than their labels do, or into splits.
 fn folders_differ(shards: &[Shard]) -> bool {
-    let mut entries = shards.iter().flat_map(|it| &it.listing.entries);
+    let mut entries = shards.iter().flat_map(|shard| &shard.listing.entries);
     let first_statistics = format!("00000{STATISTICS}");
-    if entries.any(|it| it.name.ends_with(&first_statistics)) {
+    if entries.any(|entry| entry.name.ends_with(&first_statistics)) {
         return false;
     }
     let images = shards
         .iter()
-        .flat_map(|it| it.table.cells(0).zip(it.table.cells(1)));
+        .flat_map(|shard| shard.table.cells(0).zip(shard.table.cells(1)));
     let images: Vec<(&str, &str)> = images.filter(|(path, _)| path.contains('/')).collect();
     let is_deep =
         |(path, label): &&(&str, &str)| !label.is_empty() || path.matches('/').count() > 1;
@@ -77,7 +77,7 @@ fn folders_differ(shards: &[Shard]) -> bool {
         pairs.extend(folders.nth(level).map(|folder| (folder, *label)));
     }
     let (folders, labels): (HashSet<&str>, HashSet<&str>) = pairs.iter().copied().unzip();
-    let classes: Vec<String> = folders.iter().map(|it| (*it).to_owned()).collect();
+    let classes: Vec<String> = folders.iter().map(|folder| (*folder).to_owned()).collect();
     let are_classes = classes.len() > 1 && classes.len() < images.len() && !are_storage(&classes);
     let agree = pairs.len() == folders.len() && pairs.len() == labels.len() && !labels.contains("");
     are_classes && (!agree || shards.len() == 1 && splits.len() > 1)
@@ -103,12 +103,16 @@ fn are_named(names: &[String]) -> bool {
 /// is a folder of that name, and numbered files are the pieces of one folder, unless they have no folders.
 pub(super) fn listings(shards: Shards) -> Result<Vec<Listing>, ArchiveError> {
     let (names, are_named) = (&shards.files.names, are_named(&shards.files.names));
-    let mut listings: Vec<Listing> = shards.shards.into_iter().map(|it| it.listing).collect();
+    let mut listings: Vec<Listing> = shards
+        .shards
+        .into_iter()
+        .map(|shard| shard.listing)
+        .collect();
     for (listing, name) in listings.iter_mut().zip(names).filter(|_| names.len() > 1) {
         let (stem, entries) = (stem(name), &mut listing.entries);
         let tops: HashSet<_> = entries
             .iter()
-            .map(|it| Some(it.name.split_once('/')?.0))
+            .map(|entry| Some(entry.name.split_once('/')?.0))
             .collect();
         let only = tops.iter().find_map(|top| top.filter(|_| tops.len() == 1));
         let wraps = only.filter(|top| top.eq_ignore_ascii_case(stem) || is_storage(top));
@@ -125,8 +129,11 @@ pub(super) fn listings(shards: Shards) -> Result<Vec<Listing>, ArchiveError> {
     }
     let mut holders = HashMap::new();
     for (listing, name) in listings.iter().zip(names).filter(|_| names.len() > 1) {
-        for image in listing.entries.iter().filter(|it| is_image(&it.name)) {
-            if let Some(other) = holders.insert(&image.name, name).filter(|it| *it != name) {
+        for image in listing.entries.iter().filter(|entry| is_image(&entry.name)) {
+            if let Some(other) = holders
+                .insert(&image.name, name)
+                .filter(|holder| *holder != name)
+            {
                 let image = excerpt(&image.name);
                 let what = format!(
                     "holds `{image}` in both {other} and {name}: give each image its own path"

@@ -14,7 +14,9 @@ const MOST_VERSIONS: usize = 64;
 
 /// Gives a group to the images of a class that share their source. Returns whether there are any.
 pub(super) fn group(files: &mut [DataFile]) -> bool {
-    let sources = files.iter().map(|it| Some((it.label, source(&it.path)?)));
+    let sources = files
+        .iter()
+        .map(|file| Some((file.label, source(&file.path)?)));
     let mut counts = HashMap::new();
     for source in sources.clone().flatten() {
         *counts.entry(source).or_insert(0) += 1;
@@ -24,9 +26,9 @@ pub(super) fn group(files: &mut [DataFile]) -> bool {
         return false;
     }
     let mut numbers = Numbers::default();
-    let shared = sources.map(|source| source.filter(|it| counts.contains_key(it)));
+    let shared = sources.map(|source| source.filter(|source| counts.contains_key(source)));
     let groups: Vec<Option<u32>> = shared
-        .map(|it| Some(FIRST_GROUP + numbers.of(it?)))
+        .map(|source| Some(FIRST_GROUP + numbers.of(source?)))
         .collect();
     for (file, group) in files.iter_mut().zip(groups) {
         file.group = group;

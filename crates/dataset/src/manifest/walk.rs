@@ -74,7 +74,9 @@ impl SkippedFiles {
         is_wanted: fn(&str) -> bool,
     ) -> Result<Vec<(String, u64)>> {
         let mut images = Vec::new();
-        let parent = folder.parent().and_then(|it| tree.identity(it).ok()?);
+        let parent = folder
+            .parent()
+            .and_then(|parent| tree.identity(parent).ok()?);
         self.collect(tree, folder, "", parent.as_slice(), is_wanted, &mut images)?;
         images.sort_unstable();
         Ok(images)
@@ -128,7 +130,7 @@ impl SkippedFiles {
     pub(super) fn has_archives(&self) -> bool {
         ["zip", "tar", "parquet"]
             .iter()
-            .any(|it| self.files.contains_key(*it))
+            .any(|known| self.files.contains_key(*known))
     }
 
     pub(super) fn skip_folder(&mut self, folder: String) {

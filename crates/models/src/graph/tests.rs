@@ -40,7 +40,10 @@ fn batch_norm_is_fused_unless_another_node_reads_its_result() {
         (changed_pool("0/result/0", json!(2)), [None; 4]),
     ] {
         let stem = &Graph::parse(&json).unwrap().stages[0].eval;
-        assert_eq!(Vec::from_iter(stem.iter().map(|it| it.fusion)), expected);
+        assert_eq!(
+            Vec::from_iter(stem.iter().map(|node| node.fusion)),
+            expected
+        );
     }
 }
 
@@ -125,7 +128,11 @@ fn an_accepted_mutation_reads_only_results_that_are_alive() {
             continue;
         };
         accepted += 1;
-        for nodes in graph.stages.iter().flat_map(|it| [&it.train, &it.eval]) {
+        for nodes in graph
+            .stages
+            .iter()
+            .flat_map(|stage| [&stage.train, &stage.eval])
+        {
             let mut alive = vec![true];
             for node in nodes {
                 assert!(node.inputs().all(|slot| alive[slot]), "seed {seed}");

@@ -95,9 +95,11 @@ fn programs(stage: &Stage, declared: &Declared<'_>, constants: usize) -> Result<
                 Reference::Result(slot, _) => *slot <= index,
                 Reference::Constant(index) => *index < constants,
                 // Only tensors that never change may be shared, because the feature cache relies on frozen stages.
-                Reference::Tensor(name) => declared.get(name.as_str()).is_some_and(|(role, of)| {
-                    *of == stage.name || matches!(role, Role::Buffer | Role::IntegerBuffer)
-                }),
+                Reference::Tensor(name) => {
+                    declared.get(name.as_str()).is_some_and(|(role, owner)| {
+                        *owner == stage.name || matches!(role, Role::Buffer | Role::IntegerBuffer)
+                    })
+                }
                 _ => true,
             };
             let reason = if !OPERATORS.contains(node.op.as_str()) {

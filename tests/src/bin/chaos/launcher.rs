@@ -50,7 +50,9 @@ impl Target {
         Outcome {
             observed: observations(&path, &ended.output).join("; "),
             result: baseline.compare(&path),
-            seconds: recovered.first().and_then(|it| it["seconds"].as_f64()),
+            seconds: recovered
+                .first()
+                .and_then(|event| event["seconds"].as_f64()),
             steps_lost: steps_lost(&path, 0),
         }
     }

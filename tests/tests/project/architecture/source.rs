@@ -52,7 +52,7 @@ pub(crate) fn files_ending_in(extension: &str) -> Vec<PathBuf> {
     while let Some(path) = pending.pop() {
         if path.is_dir() && !path.ends_with("target") && !path.ends_with("node_modules") {
             pending.extend(sorted(&path));
-        } else if path.extension().is_some_and(|it| it == extension) {
+        } else if path.extension().is_some_and(|found| found == extension) {
             found.push(path);
         }
     }

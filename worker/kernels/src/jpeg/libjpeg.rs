@@ -99,7 +99,8 @@ impl<'a> Decompress<'a> {
         let [luma, blue, red] = components else {
             return None;
         };
-        let sampling = |it: &jpeg_component_info| (it.h_samp_factor, it.v_samp_factor);
+        let sampling =
+            |component: &jpeg_component_info| (component.h_samp_factor, component.v_samp_factor);
         if sampling(blue) != (1, 1) || sampling(red) != (1, 1) {
             return None;
         }

@@ -65,9 +65,11 @@ pub(super) fn channels() -> impl Strategy<Value = i64> + Clone {
 
 fn check_winograd(input: [i64; 4], outputs: i64, threads: i32) {
     tch::set_num_threads(threads);
-    let ours =
-        [random(&input), random(&[outputs, input[1], 3, 3])].map(|of| of.set_requires_grad(true));
-    let theirs = ours.each_ref().map(|of| exact(of).set_requires_grad(true));
+    let ours = [random(&input), random(&[outputs, input[1], 3, 3])]
+        .map(|tensor| tensor.set_requires_grad(true));
+    let theirs = ours
+        .each_ref()
+        .map(|tensor| exact(tensor).set_requires_grad(true));
     let found = winograd::convolve(&ours[0], &ours[1]).unwrap();
     let expected = theirs[0].conv2d(&theirs[1], None::<Tensor>, 1, 1, 1, 1);
     assert_close(&found, &expected, 2e-5);

@@ -10,8 +10,9 @@ type Layer<'a> = &'a dyn Fn(&[Tensor]) -> Tensor;
 
 /// Returns the output, followed by the gradient of each tensor that is not frozen. Bit `i` of `frozen` freezes tensor `i`.
 fn results(tensors: &[Tensor], frozen: u8, layer: Layer<'_>) -> Vec<Tensor> {
-    let leaf =
-        |(index, of): (usize, &Tensor)| of.detach().set_requires_grad(frozen >> index & 1 == 0);
+    let leaf = |(index, tensor): (usize, &Tensor)| {
+        tensor.detach().set_requires_grad(frozen >> index & 1 == 0)
+    };
     let leaves = Vec::from_iter(tensors.iter().enumerate().map(leaf));
     let output = layer(&leaves);
     if output.requires_grad() {
@@ -51,10 +52,13 @@ fn check_linear(input: [i64; 4], outputs: i64, biased: bool, frozen: u8) {
         weight(outputs, input[1]),
         random(&[outputs]),
     ];
-    let ours = |of: &[Tensor]| training::linear(&of[0], &of[1], of.get(2)).unwrap();
-    check(&tensors[..2 + usize::from(biased)], frozen, &ours, &|of| {
-        linear(&of[0], &of[1], of.get(2))
-    });
+    let ours = |inputs: &[Tensor]| training::linear(&inputs[0], &inputs[1], inputs.get(2)).unwrap();
+    check(
+        &tensors[..2 + usize::from(biased)],
+        frozen,
+        &ours,
+        &|inputs| linear(&inputs[0], &inputs[1], inputs.get(2)),
+    );
     let last = |batch: &Tensor| batch.narrow(0, input[0] - 1, 1);
     let alone = training::linear(&last(&tensors[0]), &tensors[1], None).unwrap();
     assert!(
@@ -71,10 +75,17 @@ fn check_mlp(input: [i64; 4], hidden: i64, outputs: i64, frozen: u8) {
         weight(outputs, hidden),
         random(&[outputs]),
     ];
-    let ours = |of: &[Tensor]| training::mlp(&of[0], [&of[1], &of[2]], [&of[3], &of[4]]).unwrap();
-    check(&tensors, frozen, &ours, &|of| {
-        let hidden = linear(&of[0], &of[1], Some(&of[2])).gelu("none");
-        linear(&hidden, &of[3], Some(&of[4]))
+    let ours = |inputs: &[Tensor]| {
+        training::mlp(
+            &inputs[0],
+            [&inputs[1], &inputs[2]],
+            [&inputs[3], &inputs[4]],
+        )
+        .unwrap()
+    };
+    check(&tensors, frozen, &ours, &|inputs| {
+        let hidden = linear(&inputs[0], &inputs[1], Some(&inputs[2])).gelu("none");
+        linear(&hidden, &inputs[3], Some(&inputs[4]))
     });
 }
 
@@ -87,18 +98,20 @@ fn check_depthwise(input: [i64; 4], kernel: i64, stride: i64, biased: bool, froz
     check(
         &tensors[..2 + usize::from(biased)],
         frozen,
-        &|of| training::depthwise(&of[0], &of[1], of.get(2), stride as usize).unwrap(),
-        &|of| of[0].conv2d(&of[1], of.get(2), stride, kernel / 2, 1, input[1]),
+        &|inputs| {
+            training::depthwise(&inputs[0], &inputs[1], inputs.get(2), stride as usize).unwrap()
+        },
+        &|inputs| inputs[0].conv2d(&inputs[1], inputs.get(2), stride, kernel / 2, 1, input[1]),
     );
 }
 
 fn check_by_taps(input: [i64; 4], outputs: i64, [kernel, stride, padding]: [i64; 3], frozen: u8) {
     let tensors = [random(&input), random(&[outputs, input[1], kernel, kernel])];
-    let ours = |of: &[Tensor]| {
-        training::by_taps(&of[0], &of[1], stride as usize, padding as usize).unwrap()
+    let ours = |inputs: &[Tensor]| {
+        training::by_taps(&inputs[0], &inputs[1], stride as usize, padding as usize).unwrap()
     };
-    check(&tensors, frozen, &ours, &|of| {
-        of[0].conv2d(&of[1], None::<Tensor>, stride, padding, 1, 1)
+    check(&tensors, frozen, &ours, &|inputs| {
+        inputs[0].conv2d(&inputs[1], None::<Tensor>, stride, padding, 1, 1)
     });
     let last = |batch: &Tensor| batch.narrow(0, input[0] - 1, 1);
     let alone = ours(&[last(&tensors[0]), tensors[1].shallow_clone()]);
@@ -156,8 +169,8 @@ proptest! {
         check(
             &[random(&input), factors, random(&input)][..2 + usize::from(adds)],
             frozen,
-            &|of| training::scale(&of[0], &of[1], of.get(2)).unwrap(),
-            &|of| of[2..].iter().fold(&of[0] * of[1].view([-1, input[1], 1, 1]), |sum, residual| sum + residual),
+            &|inputs| training::scale(&inputs[0], &inputs[1], inputs.get(2)).unwrap(),
+            &|inputs| inputs[2..].iter().fold(&inputs[0] * inputs[1].view([-1, input[1], 1, 1]), |sum, residual| sum + residual),
         );
     }
 }
@@ -180,9 +193,9 @@ fn property_gelu_and_its_derivative_are_accurate_and_keep_nan() {
     let x = activation_inputs();
     let one = Tensor::from_slice(&[1_f32]).view([1, 1]);
     let zero = Tensor::from_slice(&[0_f32]);
-    let expected = results(&[exact(&x)], 0, &|of| of[0].gelu("none"));
-    let found = results(&[x], 0, &|of| {
-        training::mlp(&of[0], [&one, &zero], [&one, &zero]).unwrap()
+    let expected = results(&[exact(&x)], 0, &|inputs| inputs[0].gelu("none"));
+    let found = results(&[x], 0, &|inputs| {
+        training::mlp(&inputs[0], [&one, &zero], [&one, &zero]).unwrap()
     });
     for (found, expected) in found.iter().zip(&expected) {
         assert!(exact(found).allclose(expected, 1e-6, 1e-6, true));
@@ -200,13 +213,13 @@ fn the_avx2_kernels_have_the_same_properties() {
 #[test]
 fn taps_that_see_only_padding_have_no_gradient() {
     let tensors = [random(&[3, 24, 2, 2]), random(&[24, 1, 7, 7])];
-    let found = results(&tensors, 1, &|of| {
-        training::depthwise(&of[0], &of[1], None, 1).unwrap()
+    let found = results(&tensors, 1, &|inputs| {
+        training::depthwise(&inputs[0], &inputs[1], None, 1).unwrap()
     });
     assert_eq!(found[1].count_nonzero(None).int64_value(&[]), 24 * 9);
     let tensors = [random(&[3, 24, 1, 2]), random(&[5, 24, 3, 3])];
-    let found = results(&tensors, 1, &|of| {
-        training::by_taps(&of[0], &of[1], 1, 1).unwrap()
+    let found = results(&tensors, 1, &|inputs| {
+        training::by_taps(&inputs[0], &inputs[1], 1, 1).unwrap()
     });
     assert_eq!(found[1].count_nonzero(None).int64_value(&[]), 5 * 24 * 3);
 }

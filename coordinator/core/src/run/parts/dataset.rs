@@ -176,7 +176,10 @@ impl Dataset {
         };
         let find = |paths: &[String]| paths.iter().map(find_one).collect::<Result<Vec<u32>, _>>();
         let pairs = find(split.duplicates.as_flattened())?;
-        self.duplicate_pairs = pairs.chunks_exact(2).map(|of| (of[0], of[1])).collect();
+        self.duplicate_pairs = pairs
+            .chunks_exact(2)
+            .map(|pair| (pair[0], pair[1]))
+            .collect();
         self.split = Some(Split {
             train: find(&split.train)?,
             validation: find(&split.validation)?,

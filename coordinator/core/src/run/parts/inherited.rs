@@ -76,7 +76,10 @@ impl<'a> EarlierSets<'a> {
             train: new.iter().map(|(sample, _)| *sample).collect(),
             ..Split::default()
         });
-        for (sample, set) in samples.iter().filter_map(|of| Some((of.0, kept(of)?))) {
+        for (sample, set) in samples
+            .iter()
+            .filter_map(|sample| Some((sample.0, kept(sample)?)))
+        {
             split.set_mut(set).push(sample);
         }
         for set in [Set::Train, Set::Validation, Set::Test] {

@@ -153,7 +153,9 @@ impl Members {
 
     /// Returns the number of ranks that are draining.
     pub(crate) fn draining_ranks(&self) -> usize {
-        self.assigned().filter(|(_, it, _)| it.draining).count()
+        self.assigned()
+            .filter(|(_, member, _)| member.draining)
+            .count()
     }
 
     pub(crate) fn assignment_mut(&mut self, worker: WorkerId) -> Option<&mut Assignment> {

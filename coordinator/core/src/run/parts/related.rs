@@ -19,8 +19,8 @@ impl<'a> RelatedImages<'a> {
     pub(super) fn new(files: &'a [DataFile], found: Option<&Duplicates>) -> Self {
         let labels: Vec<u32> = files.iter().map(|file| file.label).collect();
         let duplicates = found.map(|found| found.without_chains(&labels));
-        let pairs = |of: Option<&Duplicates>| {
-            BTreeSet::from_iter(of.into_iter().flat_map(Duplicates::pairs))
+        let pairs = |duplicates: Option<&Duplicates>| {
+            BTreeSet::from_iter(duplicates.into_iter().flat_map(Duplicates::pairs))
         };
         let chained = images(&Vec::from_iter(&pairs(found) - &pairs(duplicates.as_ref()))).len();
         Self {

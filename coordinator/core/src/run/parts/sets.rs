@@ -212,7 +212,7 @@ impl Files<'_> {
         let bad = || self.bad.keys().map(|sample| self.labelled(*sample).1);
         let untrained = |(label, class): (u32, &String)| Untrained {
             class: class.clone(),
-            bad: bad().filter(|of| *of == label).count(),
+            bad: bad().filter(|bad_label| *bad_label == label).count(),
         };
         let classes = (0..).zip(self.classes);
         let lacking = classes.filter(|(label, _)| !there[*label as usize]);

@@ -48,7 +48,10 @@ impl TestSet {
         }
         let shared = self.shares.values().flat_map(|share| &share.chunks);
         let taken: BTreeSet<&u32> = shared.chain(self.sums.keys()).collect();
-        let open = self.chunks.iter().filter(|of| !taken.contains(&of.index));
+        let open = self
+            .chunks
+            .iter()
+            .filter(|chunk| !taken.contains(&chunk.index));
         let mut requests: BTreeMap<WorkerId, Vec<Chunk>> = BTreeMap::new();
         for (chunk, worker) in open.zip(workers.iter().cycle()) {
             requests.entry(*worker).or_default().push(chunk.clone());

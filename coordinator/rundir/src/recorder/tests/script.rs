@@ -18,7 +18,7 @@ pub(super) const RULE: Rule = Rule {
 };
 
 pub(super) fn split() -> Split {
-    let paths = |of: std::ops::Range<u32>| of.map(|at| format!("a/{at}.jpg")).collect();
+    let paths = |range: std::ops::Range<u32>| range.map(|at| format!("a/{at}.jpg")).collect();
     Split {
         duplicates: Vec::new(),
         fingerprint: "f".to_owned(),

@@ -81,7 +81,7 @@ impl Acceptor {
                 }
             };
             // `pending` is held until the connection authenticates, and `open` until it closes.
-            let permit = |of: &Arc<Semaphore>| Arc::clone(of).try_acquire_owned();
+            let permit = |semaphore: &Arc<Semaphore>| Arc::clone(semaphore).try_acquire_owned();
             let (Ok(pending), Ok(open)) = (permit(&pending), permit(&self.open)) else {
                 let why = "too many connections; try again";
                 self.refusals.say(Reason::Overload, remote, why);

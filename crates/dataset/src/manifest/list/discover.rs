@@ -297,7 +297,7 @@ fn list_files(tree: &Tree, root: &Path, prefix: &str, found: &mut Vec<String>) {
                 matches!(kind, Kind::File(size) if wanted != "json" || *size <= LARGEST_JSON);
             let has_extension = name
                 .rsplit_once('.')
-                .is_some_and(|(_, it)| it.eq_ignore_ascii_case(wanted));
+                .is_some_and(|(_, suffix)| suffix.eq_ignore_ascii_case(wanted));
             fits && has_extension && !plain(name).contains("submission")
         };
         let lists = Vec::from_iter(entries.iter().filter(is_list));

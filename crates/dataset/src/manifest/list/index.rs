@@ -72,7 +72,7 @@ impl Index {
             .filter(move |image| {
                 wanted
                     .as_ref()
-                    .is_none_or(|it| *it == extension(&image.path))
+                    .is_none_or(|wanted| *wanted == extension(&image.path))
             })
     }
 }
@@ -84,7 +84,7 @@ fn key(path: &str, depth: usize) -> String {
     let names = stem.rsplit('/').take(depth);
     let mut key: String = names.flat_map(|name| [name, "/"]).collect();
     // Spreadsheets and pandas drop the leading zeros of a numeric id.
-    let after_digits = key.trim_start_matches(|it: char| it.is_ascii_digit());
+    let after_digits = key.trim_start_matches(|character: char| character.is_ascii_digit());
     if after_digits.starts_with('/') {
         key = key.trim_start_matches('0').to_owned();
     }

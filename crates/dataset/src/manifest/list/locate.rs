@@ -253,7 +253,7 @@ impl<'a> Choice<'a> {
         };
         let spelling = |one: &Match| {
             let path = &one.file.path;
-            let order = IMAGES.iter().position(|it| *it == extension(path));
+            let order = IMAGES.iter().position(|known| *known == extension(path));
             (!path[one.base.len()..].starts_with(&row.path), order)
         };
         let candidates = found.iter().filter(may_be);
@@ -305,7 +305,8 @@ fn too_many(row: &Row, found: &[Match]) -> String {
 
 /// Describes a row that may mean either of two files.
 fn either(row: &Row, best: &Match, other: &Match, advice: &str) -> String {
-    let [path, best, other] = [&row.path, &best.file.path, &other.file.path].map(|it| excerpt(it));
+    let [path, best, other] =
+        [&row.path, &best.file.path, &other.file.path].map(|path| excerpt(path));
     format!("`{path}` may be {best} or {other}: {advice}")
 }
 
@@ -410,7 +411,8 @@ fn spellings(path: &str) -> Vec<String> {
         let decoded =
             percent_decoded(local.or(path.split('?').next()).unwrap_or(path)).replace('\\', "/");
         let name = folder_and_name(&decoded).1.split_once('-');
-        let is_prefix = |it: &str| it.len() == 8 && it.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_prefix =
+            |prefix: &str| prefix.len() == 8 && prefix.bytes().all(|byte| byte.is_ascii_hexdigit());
         let original = name.and_then(|(prefix, name)| is_prefix(prefix).then(|| name.to_owned()));
         all.extend([decoded].into_iter().chain(original));
     }
@@ -457,7 +459,7 @@ fn look_up_unique(tree: &Tree, root: &Path, rows: &mut [Row]) {
         let Some((path, size)) = file(tree, root, &row.path) else {
             continue;
         };
-        let mut others = IMAGES.iter().map(|it| format!("{}.{it}", row.path));
+        let mut others = IMAGES.iter().map(|suffix| format!("{}.{suffix}", row.path));
         let is_twin =
             |other: String| are_twins(&path, &other) && tree.size(&root.join(other)).is_some();
         if path == row.path || !tree.exclusion.matches(&path) && !others.any(is_twin) {
@@ -499,7 +501,8 @@ fn file(tree: &Tree, root: &Path, path: &str) -> Option<(String, u64)> {
     let by_id = || {
         let extensions = IMAGES.iter().filter(|_| !is_image(path));
         let mut names = extensions.flat_map(|extension| {
-            [extension.to_string(), extension.to_uppercase()].map(|it| format!("{path}.{it}"))
+            [extension.to_string(), extension.to_uppercase()]
+                .map(|suffix| format!("{path}.{suffix}"))
         });
         names.find_map(found)
     };

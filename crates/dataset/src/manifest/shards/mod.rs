@@ -150,7 +150,11 @@ pub(super) fn read(
     sort(&source.data, &mut samples, by_row)?;
     let split = |sample: Sample| (sample.file, Some(sample.extent));
     let (files, extents) = samples.into_iter().map(split).unzip();
-    let archives = found.archives.into_iter().map(|(it, _)| it).collect();
+    let archives = found
+        .archives
+        .into_iter()
+        .map(|(archive, _)| archive)
+        .collect();
     let layout = if by_row {
         "parquet files"
     } else {
@@ -245,7 +249,7 @@ fn classes(data: &Path, purpose: Purpose, found: &Found) -> Result<Vec<String>> 
     for row in &found.rows {
         *trained.entry(&row.label).or_default() |= trains(row.part);
     }
-    let mut classes: Vec<String> = trained.keys().map(|it| (*it).to_owned()).collect();
+    let mut classes: Vec<String> = trained.keys().map(|class| (*class).to_owned()).collect();
     let number = |name: &String| found.numbers.get(name).copied().or(name.parse().ok());
     classes.sort_by_cached_key(|name| (number(name), name.clone()));
     let untrained = classes.iter().filter(|name| !trained[name.as_str()]);

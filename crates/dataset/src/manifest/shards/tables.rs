@@ -25,13 +25,16 @@ pub(super) fn add(
         return Ok(());
     };
     let images = first.shard.images;
-    let is_validation = used.iter().all(|it| it.part == Part::Validation);
-    let counts: Vec<usize> = used.iter().map(|it| it.shard.table.records.len()).collect();
+    let is_validation = used.iter().all(|shard| shard.part == Part::Validation);
+    let counts: Vec<usize> = used
+        .iter()
+        .map(|shard| shard.shard.table.records.len())
+        .collect();
     let mut table = joined(&mut used);
     let layout = layout(request, &table, is_validation, &mut found.notes);
     let mut columns = Columns::of(&table, images, &layout, request);
     let is_alone = used.len() == 1 && request.reads_containers_alike();
-    let is_divided = used.iter().any(|it| it.part != Part::Any);
+    let is_divided = used.iter().any(|shard| shard.part != Part::Any);
     for mut note in columns.notes(&table, &layout, request) {
         if is_divided {
             drop_split_hint(&mut note);
@@ -39,7 +42,7 @@ pub(super) fn add(
         found.notes.push(note);
     }
     let named = used.iter().zip(&counts);
-    let named = named.flat_map(|(it, count)| std::iter::repeat_n(it.part, *count));
+    let named = named.flat_map(|(shard, count)| std::iter::repeat_n(shard.part, *count));
     found.notes.extend(check_split(&table, &mut columns, named));
     let reading = columns.reading(&table, data, table.records.len());
     let format = rows::Format::of(&table, &columns, &layout);
@@ -106,7 +109,8 @@ pub(in crate::manifest) fn clear_negative(
         return;
     }
     for row in rows {
-        if row.label.parse().is_ok_and(|it: i64| it < 0) && !names.contains_key(&row.label) {
+        if row.label.parse().is_ok_and(|number: i64| number < 0) && !names.contains_key(&row.label)
+        {
             row.label.clear();
         }
     }
@@ -128,8 +132,12 @@ fn add_shard(found: &mut Found, used: Used, column: &str, rows: Vec<Row>) -> Res
             return Err(refused(&used.file, what));
         }
     }
-    let images = shard.listing.entries.iter().filter(|it| is_image(&it.name));
-    if rows.iter().any(Row::is_labelled) && images.clone().all(|it| it.size == 0) {
+    let images = shard
+        .listing
+        .entries
+        .iter()
+        .filter(|entry| is_image(&entry.name));
+    if rows.iter().any(Row::is_labelled) && images.clone().all(|entry| entry.size == 0) {
         let what = "holds the paths of its images, but not their bytes: name the folder of the images instead";
         return Err(refused(&used.file, what.to_owned()));
     }
@@ -160,7 +168,7 @@ fn joined(used: &mut [Used]) -> Table {
             let is_label = shard.table.labels == Some(at);
             let images = (at == shard.images).then_some(used[0].shard.images);
             let same = images.or(labels.filter(|_| is_label));
-            let known = same.or_else(|| names.iter().position(|it| it == name));
+            let known = same.or_else(|| names.iter().position(|other| other == name));
             let place = known.filter(|_| !places.is_empty()).unwrap_or(names.len());
             names.extend((place == names.len()).then(|| name.clone()));
             labels = labels.or(is_label.then_some(place));
@@ -171,7 +179,7 @@ fn joined(used: &mut [Used]) -> Table {
     let mut records = Vec::new();
     for (Used { shard, .. }, own) in used.iter_mut().zip(places) {
         let sources =
-            Vec::from_iter((0..names.len()).map(|at| own.iter().position(|it| *it == at)));
+            Vec::from_iter((0..names.len()).map(|at| own.iter().position(|other| *other == at)));
         let fits = own.iter().copied().eq(0..names.len());
         for (line, record) in std::mem::take(&mut shard.table.records) {
             let cells = sources.iter().map(|at| at.map_or("", |at| &record[at]));

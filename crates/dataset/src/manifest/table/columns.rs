@@ -103,7 +103,10 @@ pub(crate) fn paths(table: &Table, layout: &Layout) -> Result<Vec<usize>, String
         let candidates = table.all().filter(|at| may_be(at) && !table.divides(*at));
         columns.extend(candidates.take(3));
     }
-    let label = layout.label_column.as_ref().and_then(|it| table.find(it));
+    let label = layout
+        .label_column
+        .as_ref()
+        .and_then(|name| table.find(name));
     let mut seen = HashSet::new();
     columns.retain(|at| Some(*at) != label && seen.insert(*at));
     if columns.is_empty() {
@@ -159,7 +162,7 @@ impl Columns {
         let is_free = |at: &usize| {
             *at != self.path
                 && ![self.group, presence].contains(&Some(*at))
-                && !named.as_ref().is_some_and(|it| it.has(*at))
+                && !named.as_ref().is_some_and(|named| named.has(*at))
         };
         let mut others: Vec<usize> = table.all().filter(is_free).collect();
         let split = table.named("split").filter(|at| others.contains(at));
@@ -273,7 +276,9 @@ impl Columns {
         }
         if let (Labels::Column(at), true) = (&self.labels, self.is_guessed)
             && (table.is_like_groups(*at)
-                || words(&table.names[*at]).last().is_some_and(|it| it == "id"))
+                || words(&table.names[*at])
+                    .last()
+                    .is_some_and(|word| word == "id"))
         {
             let name = printable(&table.shown(*at));
             notes.push(format!(
@@ -314,8 +319,8 @@ fn differ_by_suffix<'a>(ids: impl Iterator<Item = &'a str>) -> Option<[&'a str; 
     let (mut firsts, mut pair) = (HashMap::new(), None);
     for id in ids {
         let id = if is_image(id) { stem(id) } else { id };
-        let number = id.trim_start_matches(|it: char| !it.is_ascii_digit());
-        let rest = number.trim_start_matches(|it: char| it.is_ascii_digit());
+        let number = id.trim_start_matches(|character: char| !character.is_ascii_digit());
+        let rest = number.trim_start_matches(|character: char| character.is_ascii_digit());
         let suffix = rest.trim_start_matches(['_', '-', '.', ' ']);
         if !number.is_empty() && (suffix.len() <= 2 || suffix.chars().all(char::is_alphabetic)) {
             let first = *firsts.entry(&id[..id.len() - rest.len()]).or_insert(id);
@@ -328,7 +333,7 @@ fn differ_by_suffix<'a>(ids: impl Iterator<Item = &'a str>) -> Option<[&'a str; 
 fn asked_labels(table: &Table, names: &str, request: &Request) -> Result<Labels, String> {
     let is_one = !names.contains(',') || table.names.iter().any(|name| name == names);
     let column = |name| table.require("--label-column", name);
-    let names = names.split(|it| it == ',' && !is_one);
+    let names = names.split(|character| character == ',' && !is_one);
     let columns = names.map(column).collect::<Result<Vec<_>, _>>()?;
     match (request.task().asked_columns)(table, columns, request) {
         Labels::Unclear(what) => Err(what),

@@ -101,5 +101,5 @@ pub(crate) fn matters(name: &str, request: &Request) -> bool {
     let mut asked = column_flags(&request.source.layout).flat_map(|(_, names)| names.split(','));
     names_labels
         || ["cls", "split", "group"].contains(&name.as_str())
-        || asked.any(|it| plain(it) == name)
+        || asked.any(|column| plain(column) == name)
 }

@@ -77,7 +77,10 @@ fn task(object: &Map<String, Value>) -> Option<Map<String, Value>> {
     let mut choices: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
     let annotations = annotations.as_array()?.iter();
     let kept = annotations.filter(|annotation| annotation["was_cancelled"] != true);
-    for result in kept.filter_map(|it| it["result"].as_array()).flatten() {
+    for result in kept
+        .filter_map(|annotation| annotation["result"].as_array())
+        .flatten()
+    {
         for choice in result["value"]["choices"].as_array().into_iter().flatten() {
             let chosen = choices.entry(result["from_name"].as_str().unwrap_or("choice"));
             let chosen = chosen.or_default();

@@ -107,7 +107,12 @@ pub(crate) fn combinations(classes: &[String]) -> Option<String> {
             || all_are_classes(parts(&[',', '+']))
             || all_are_classes(parts(&[' ']))
     };
-    let found = Vec::from_iter(classes.iter().filter(combines).map(|it| format!("`{it}`")));
+    let found = Vec::from_iter(
+        classes
+            .iter()
+            .filter(combines)
+            .map(|class| format!("`{class}`")),
+    );
     (!found.is_empty()).then(|| printable(&few(&found)))
 }
 

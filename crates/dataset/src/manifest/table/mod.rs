@@ -75,14 +75,20 @@ impl Table {
     }
 
     fn named(&self, name: &str) -> Option<usize> {
-        self.names.iter().position(|it| plain(it) == name)
+        self.names.iter().position(|other| plain(other) == name)
     }
 
     /// Finds the column that the user names by its exact name, by a similar one, or by its number.
     pub(crate) fn find(&self, name: &str) -> Option<usize> {
         let number = || self.all().nth(name.parse::<usize>().ok()?.checked_sub(1)?);
-        let similar = || self.named(Some(plain(name)).filter(|it| !it.is_empty())?.as_str());
-        (self.names.iter().position(|it| it == name))
+        let similar = || {
+            self.named(
+                Some(plain(name))
+                    .filter(|plain_name| !plain_name.is_empty())?
+                    .as_str(),
+            )
+        };
+        (self.names.iter().position(|other| other == name))
             .or_else(similar)
             .or_else(number)
     }

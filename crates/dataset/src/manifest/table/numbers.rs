@@ -45,7 +45,8 @@ fn readings(text: &str) -> [Option<f32>; 2] {
         let (whole, fraction) = text.split_at(text.find(decimal).unwrap_or(text.len()));
         let groups = Vec::from_iter(whole.split([thousands, ' ', '\u{a0}', '\u{202f}', '\'', '’']));
         let first = groups[0].trim_start_matches(['-', '+']);
-        let is_group = |it: &&str| it.len() == 3 && it.bytes().all(|byte| byte.is_ascii_digit());
+        let is_group =
+            |group: &&str| group.len() == 3 && group.bytes().all(|byte| byte.is_ascii_digit());
         let is_grouped = (1..=3).contains(&first.len())
             && !first.starts_with('0')
             && groups[1..].iter().all(is_group);

@@ -27,7 +27,9 @@ pub(crate) fn read(
         };
         let is_read = labels == Some(at) || !column.holds_images && request.is_some_and(is_wanted);
         columns.push(match images {
-            Some((own, entries)) if own == at => entries.iter().map(|it| it.name.clone()).collect(),
+            Some((own, entries)) if own == at => {
+                entries.iter().map(|entry| entry.name.clone()).collect()
+            }
             _ if is_read => file.cells(at, &|values| cell(column, values))?,
             _ => Vec::new(),
         });
@@ -35,11 +37,15 @@ pub(crate) fn read(
     let record = |row: usize| {
         let cells = columns
             .iter()
-            .map(|it| it.get(row).map_or("", String::as_str));
+            .map(|column| column.get(row).map_or("", String::as_str));
         (row as u64 + 1, cells.collect::<StringRecord>())
     };
     let rows = columns.iter().map(Vec::len).max().unwrap_or(0);
-    let names = file.columns.iter().map(|it| it.name.clone()).collect();
+    let names = file
+        .columns
+        .iter()
+        .map(|column| column.name.clone())
+        .collect();
     let lists = file.columns.iter().filter(|column| column.holds_lists);
     Ok(Table {
         lists: lists.map(|column| column.name.clone()).collect(),

@@ -68,7 +68,11 @@ impl Row {
             Origin::Name => !self.label.is_empty(),
             Origin::Delimited => self.label.is_empty() || !is_missing(&self.label),
             Origin::Columns => {
-                self.targets.iter().filter(|(_, it)| it.is_nan()).count() < self.outputs.len()
+                self.targets
+                    .iter()
+                    .filter(|(_, value)| value.is_nan())
+                    .count()
+                    < self.outputs.len()
             }
         }
     }

@@ -33,11 +33,11 @@ pub(crate) fn read(
     content: impl Fn(&Entry, usize) -> io::Result<Vec<u8>>,
 ) -> Result<Table, ArchiveError> {
     let layout = request.map(|request| &request.source.layout);
-    let images = entries.iter().map(|it| it.name.as_str());
+    let images = entries.iter().map(|entry| entry.name.as_str());
     let images: Vec<&str> = images.filter(|name| is_image(name)).collect();
     let [texts, documents] =
-        ["cls", "json"].map(|it| sidecars(entries, &images, it, layout.is_some()));
-    let is_chosen = layout.is_some_and(|it| it.label_column.is_some());
+        ["cls", "json"].map(|extension| sidecars(entries, &images, extension, layout.is_some()));
+    let is_chosen = layout.is_some_and(|layout| layout.label_column.is_some());
     let mut names =
         Vec::from(["image", if is_chosen { "cls" } else { "label" }].map(str::to_owned));
     let reads_all = request.is_some_and(|request| request.task().examines_all_columns);
@@ -45,12 +45,12 @@ pub(crate) fn read(
     let (mut rows, mut is_labelled, mut is_first) = (Vec::new(), false, true);
     for (at, image) in images.iter().enumerate() {
         let mut label = texts[at]
-            .map(|it| text(it, content(it, MAX_NAME + 1)?))
+            .map(|entry| text(entry, content(entry, MAX_NAME + 1)?))
             .transpose()?;
         // Beside KEY.cls, the documents of a shard are skipped if the first has no other column.
         let is_needed = label.is_none() || is_first || names.len() > 2;
         let mut document = Value::Null;
-        if let Some(entry) = documents[at].filter(|it| is_needed && it.size <= MAX_JSON) {
+        if let Some(entry) = documents[at].filter(|entry| is_needed && entry.size <= MAX_JSON) {
             document = serde_json::from_slice(&content(entry, usize::MAX)?).unwrap_or_default();
             is_first = false;
         }
@@ -62,7 +62,7 @@ pub(crate) fn read(
             lists.insert(names[1].clone());
         }
         label = label.or_else(|| field().map(json::cell));
-        label.take_if(|it| it.is_empty());
+        label.take_if(|label| label.is_empty());
         is_labelled |= label.is_some();
         let object = document.as_object().into_iter().flatten();
         let is_read = |name: &str| request.is_some_and(|request| matters(name, request));
@@ -105,8 +105,10 @@ pub(crate) fn read(
 /// Returns the field with the label. Text and whole numbers come first, and other values count only if `any_type`.
 fn label_field(document: &Value, any_type: bool) -> Option<&Value> {
     let mut fields = FIELDS.iter().map(|name| &document[*name]);
-    let plain = fields.clone().find(|it| it.is_string() || it.is_i64());
-    plain.or_else(|| fields.find(|it| any_type && !it.is_null() && !it.is_object()))
+    let plain = fields
+        .clone()
+        .find(|value| value.is_string() || value.is_i64());
+    plain.or_else(|| fields.find(|value| any_type && !value.is_null() && !value.is_object()))
 }
 
 /// Whether the table of a shard has the fields that `--label-column` names, or else any that may hold targets.
@@ -132,11 +134,14 @@ fn sidecars<'a>(
         own.eq_ignore_ascii_case(extension).then_some((stem, entry))
     });
     let by_stem: HashMap<&str, &Entry> = named.collect();
-    let mut found = Vec::from_iter(images.iter().map(|it| by_stem.get(stem(it)).copied()));
+    let mut found = Vec::from_iter(images.iter().map(|image| by_stem.get(stem(image)).copied()));
     if !parts || by_stem.is_empty() || found.iter().all(Option::is_some) {
         return found;
     }
-    let pairs = images.iter().zip(&found).filter(|(_, it)| it.is_some());
+    let pairs = images
+        .iter()
+        .zip(&found)
+        .filter(|(_, sidecar)| sidecar.is_some());
     let settled: HashSet<&str> = pairs.map(|(image, _)| key(image).0).collect();
     let mut samples: HashMap<&str, (Vec<usize>, Vec<&Entry>)> = HashMap::new();
     for (at, image) in images.iter().enumerate() {
@@ -150,7 +155,7 @@ fn sidecars<'a>(
     }
     for (pictures, files) in samples.into_values() {
         if let Some(at) = main(&pictures, |at| key(images[at]).1, &IMAGE_PARTS) {
-            found[at] = main(&files, |it| key(&it.name).1, &["", "label", "class"]);
+            found[at] = main(&files, |entry| key(&entry.name).1, &["", "label", "class"]);
         }
     }
     found
@@ -158,7 +163,7 @@ fn sidecars<'a>(
 
 /// Returns the file of a sample whose part has the first of the `usual` names, or else the only one.
 fn main<'a, T: Copy>(files: &[T], part: impl Fn(T) -> &'a str, usual: &[&str]) -> Option<T> {
-    let named = |name: &&str| files.iter().find(|it| part(**it) == *name);
+    let named = |name: &&str| files.iter().find(|file| part(**file) == *name);
     let only = files.first().filter(|_| files.len() == 1);
     usual.iter().find_map(named).or(only).copied()
 }

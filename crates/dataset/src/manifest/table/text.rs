@@ -87,7 +87,8 @@ fn start(records: &[Record]) -> (usize, bool) {
         // An image's id has a digit or a folder, and the name of a column usually has neither.
         None => (
             first,
-            !records[first].1[0].contains(|it: char| it.is_ascii_digit() || it == '/'),
+            !records[first].1[0]
+                .contains(|character: char| character.is_ascii_digit() || character == '/'),
         ),
     }
 }
@@ -96,9 +97,11 @@ fn start(records: &[Record]) -> (usize, bool) {
 fn image_end(text: &str) -> Option<usize> {
     text.match_indices('.').find_map(|(dot, _)| {
         let rest = &text[dot + 1..];
-        let ends = |it: char| it.is_whitespace() || ",;\"'".contains(it);
+        let ends = |character: char| character.is_whitespace() || ",;\"'".contains(character);
         let extension = &rest[..rest.find(ends).unwrap_or(rest.len())];
-        let is_image = IMAGES.iter().any(|it| it.eq_ignore_ascii_case(extension));
+        let is_image = IMAGES
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(extension));
         is_image.then_some(dot + 1 + extension.len())
     })
 }
@@ -124,8 +127,11 @@ fn separator(text: &[u8], labelled: bool) -> Separator {
     let rows = lines[image.map_or(0, |(at, _)| at)..].iter();
     let rows = rows.filter(|line| !line.starts_with('#'));
     let in_all = |byte: &u8| rows.clone().all(|line| line.contains(char::from(*byte)));
-    let next =
-        image.and_then(|(at, end)| lines[at][end..].bytes().find(|it| !b"\"' ".contains(it)));
+    let next = image.and_then(|(at, end)| {
+        lines[at][end..]
+            .bytes()
+            .find(|byte| !b"\"' ".contains(byte))
+    });
     let numbered = |line: &Cow<str>| {
         (line.trim().split_once(' ')).is_some_and(|(first, _)| first.parse::<i64>().is_ok())
     };

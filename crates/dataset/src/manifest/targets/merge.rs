@@ -44,7 +44,12 @@ pub(in crate::manifest) fn rows(
     names.retain(|name| seen.insert(name.clone()));
     let numbers: HashMap<&String, u32> = names.iter().zip(0..).collect();
     for table in rows.chunk_by_mut(same_table) {
-        let own = Vec::from_iter(table[0].outputs.iter().map(|it| numbers.get(it).copied()));
+        let own = Vec::from_iter(
+            table[0]
+                .outputs
+                .iter()
+                .map(|output| numbers.get(output).copied()),
+        );
         // A label that no cell names is absent, but one whose column is missing is not known.
         let are_unknown = table[0].origin == Origin::Columns || !is_multi_label;
         let present: HashSet<&u32> = own.iter().flatten().collect();

@@ -27,7 +27,11 @@ fn training(files: &[DataFile]) -> Vec<&Targets> {
 /// join the stratum that fits them, or else the first.
 fn assign(files: &mut [DataFile], keys: Vec<Vec<u32>>) {
     let mut sizes = BTreeMap::new();
-    for (key, _) in keys.iter().zip(&*files).filter(|(_, it)| trains(it.part)) {
+    for (key, _) in keys
+        .iter()
+        .zip(&*files)
+        .filter(|(_, file)| trains(file.part))
+    {
         *sizes.entry(key).or_insert(0) += 1;
     }
     // A split holds out nothing of a stratum with one image, so those are pooled in the first.

@@ -66,7 +66,10 @@ pub(super) fn contents(manifest: &Manifest) -> Vec<Vec<u8>> {
 
 /// Overwrites a field in the first record of a zip file's central directory.
 fn patched(mut zip: Vec<u8>, field: usize, value: &[u8]) -> Vec<u8> {
-    let record = zip.windows(4).position(|it| it == b"PK\x01\x02").unwrap();
+    let record = zip
+        .windows(4)
+        .position(|window| window == b"PK\x01\x02")
+        .unwrap();
     zip[record + field..][..value.len()].copy_from_slice(value);
     zip
 }

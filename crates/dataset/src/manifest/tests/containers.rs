@@ -218,7 +218,7 @@ fn read(files: &[(&str, Vec<u8>)], flags: &str) -> String {
         dir.write(&format!("d/{name}"), bytes);
     }
     let manifest = dir.data(&format!("d {flags}")).read();
-    manifest.map_or_else(|error| error.to_string(), |it| described(&it))
+    manifest.map_or_else(|error| error.to_string(), |manifest| described(&manifest))
 }
 
 #[test]
@@ -230,13 +230,13 @@ fn a_parquet_label_may_be_a_boolean_a_float_or_a_list() {
         });
         read(&[("t.parquet", file)], "").replace("t.parquet/", "")
     };
-    let booleans = read("required boolean label;", &|it| {
-        column::<BoolType>(it, &[true, false, true], [None; 2])
+    let booleans = read("required boolean label;", &|writer| {
+        column::<BoolType>(writer, &[true, false, true], [None; 2])
     });
     assert_eq!(booleans, "1.jpg=false 0.jpg=true 2.jpg=true");
     let floats = |values: [f64; 3]| {
-        read("required double label;", &|it| {
-            column::<DoubleType>(it, &values, [None; 2])
+        read("required double label;", &|writer| {
+            column::<DoubleType>(writer, &values, [None; 2])
         })
     };
     assert_eq!(floats([10.0, f64::NAN, 2.0]), "2.jpg=2 0.jpg=10");
@@ -244,8 +244,8 @@ fn a_parquet_label_may_be_a_boolean_a_float_or_a_list() {
     let lists = |values: &[i64], depths: &[i16], repeats: &[i16]| {
         let field =
             "required group label (LIST) { repeated group list { required int64 element; } }";
-        read(field, &|it| {
-            column::<Int64Type>(it, values, [Some(depths), Some(repeats)])
+        read(field, &|writer| {
+            column::<Int64Type>(writer, values, [Some(depths), Some(repeats)])
         })
     };
     assert_eq!(lists(&[7, 3], &[1, 0, 1], &[0; 3]), "2.jpg=3 0.jpg=7");
@@ -308,7 +308,7 @@ fn a_parquet_list_is_found_in_a_folder_and_in_its_archive() {
 #[test]
 fn published_sets_of_tar_files_are_read() {
     let tars = |files: &[(&str, &str)], flags: &str| {
-        let files = files.iter().map(|(name, it)| (*name, tarred(it)));
+        let files = files.iter().map(|(name, content)| (*name, tarred(content)));
         read(&Vec::from_iter(files), flags)
     };
     let parts = "1.image.jpg 1.label.cls=a 2.rgb.png 2.depth.png 2.cls=b 3.jpg 3.seg.png 3.cls=a";

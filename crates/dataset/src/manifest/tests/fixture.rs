@@ -72,8 +72,9 @@ impl Folder {
     #[track_caller]
     pub(super) fn assert_says(&self, arguments: &str, words: &[&str]) {
         let read = self.data(arguments).read();
-        let lines = read.map_or_else(|error| vec![error.to_string()], |it| it.notes);
-        let says = |line: &String| !line.contains('\n') && words.iter().all(|it| line.contains(it));
+        let lines = read.map_or_else(|error| vec![error.to_string()], |manifest| manifest.notes);
+        let says =
+            |line: &String| !line.contains('\n') && words.iter().all(|word| line.contains(word));
         assert!(lines.iter().any(says), "{words:?} is not in {lines:?}");
     }
 }
@@ -114,7 +115,7 @@ pub(super) fn groups_of(manifest: &Manifest) -> Vec<Option<u32>> {
 /// Describes each image as `path=class`, followed by its split if it has one. Each must be readable.
 pub(super) fn described(manifest: &Manifest) -> String {
     let image = |(file, at): (&DataFile, u32)| {
-        let size = manifest.read(at).map_or(0, |it| it.len() as u64);
+        let size = manifest.read(at).map_or(0, |bytes| bytes.len() as u64);
         assert_eq!(size, file.size, "{}", file.path);
         let class = &manifest.classes[file.label as usize];
         format!("{}={class}@{:?}", file.path, file.part).replace("@Any", "")

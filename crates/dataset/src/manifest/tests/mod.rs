@@ -29,7 +29,7 @@ fn source(data: &Path) -> Source {
 
 fn images_in(data: &Path) -> Result<Vec<PathBuf>> {
     let images = list_images(&source(data))?;
-    Ok(images.iter().map(|it| it.path().into()).collect())
+    Ok(images.iter().map(|image| image.path().into()).collect())
 }
 
 #[test]

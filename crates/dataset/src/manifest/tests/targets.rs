@@ -144,8 +144,8 @@ fn other_sets_share_the_outputs_of_the_training_set() {
 #[test]
 fn strata_follow_the_training_targets() {
     let sizes = |manifest: &Manifest| {
-        let training = manifest.files.iter().filter(|it| it.part != Part::Test);
-        let size = |at| training.clone().filter(|it| it.label == at).count();
+        let training = manifest.files.iter().filter(|file| file.part != Part::Test);
+        let size = |at| training.clone().filter(|file| file.label == at).count();
         Vec::from_iter((0..).map(size).take_while(|size| *size > 0))
     };
     let common = "/@,a b".repeat(10) + &"/@,a".repeat(3);
@@ -156,7 +156,7 @@ fn strata_follow_the_training_targets() {
     let manifest = read(&format!("path,x,split{rows}"), REGRESSION);
     assert_eq!(sizes(&manifest), [14, 10, 15]);
     assert_eq!(received(&manifest).fingerprint(), manifest.fingerprint());
-    assert!(Manifest::listed(Vec::new(), manifest.files, |it| it.into()).is_err());
+    assert!(Manifest::listed(Vec::new(), manifest.files, |path| path.into()).is_err());
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn images_are_listed_in_their_own_order_without_labels() {
         assert!(is_collection(&dir.join(data)));
         let images = list_images(&dir.data(data)).unwrap();
         assert_eq!(
-            Vec::from_iter(images.iter().flat_map(|it| it.read().unwrap())),
+            Vec::from_iter(images.iter().flat_map(|image| image.read().unwrap())),
             expected.as_bytes()
         );
     }

@@ -27,7 +27,10 @@ fn crops_flips_and_operations_give_torchvisions_pixels() {
             continue;
         }
         let (mut ours, size) = (image.to_vec(), side as usize);
-        match Operation::ALL.iter().find(|of| format!("{of:?}") == name) {
+        match Operation::ALL
+            .iter()
+            .find(|operation| format!("{operation:?}") == name)
+        {
             Some(of) => of.apply(numbers[0] == 1, &mut ours, size, &mut Vec::new()),
             None if name == "crop" => {
                 let [left, top, width, height] = numbers;

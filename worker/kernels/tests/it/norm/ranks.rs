@@ -62,7 +62,7 @@ fn compare(kind: Kind, then: FusedOp) {
             let (threads, input, gradient) = (threads.clone(), input.copy(), gradient.copy());
             scope.spawn(move || {
                 let counts = count > 0;
-                let slice = |of: &Tensor| of.narrow(0, from, count.max(1)).contiguous();
+                let slice = |tensor: &Tensor| tensor.narrow(0, from, count.max(1)).contiguous();
                 let (x, s) = (leaf(&slice(&input)), leaf(&slice(&input)));
                 let layer = Layer::new(32);
                 let ranks = Ranks::new(threads, counts);

@@ -23,6 +23,8 @@ struct World {
     snapshots: BTreeMap<String, Directory>,
     /// The last snapshot that was committed.
     durable: Directory,
+    /// The source and the target of each copy that was begun. A paused writer may complete it at any time.
+    copying: Vec<(String, String)>,
     ignores_conditions: bool,
     /// The number of requests that took effect after their writer had lost the lease.
     late_requests: usize,
@@ -54,6 +56,14 @@ impl World {
         let durable = self.durable.iter();
         let expected = durable.map(|(name, content)| (name, Some(content.checksum.clone())));
         assert_eq!(Vec::from_iter(restored), Vec::from_iter(expected));
+        // This must still hold if any of these copies arrived now.
+        for (from, to) in &self.copying {
+            let entry = self.index.as_ref().and_then(|index| index.files.get(to));
+            let settled = entry.filter(|entry| entry.staged.is_none());
+            if let (Some(entry), Some(bytes)) = (settled, self.objects.get(from)) {
+                assert_eq!(bytes, entry.content.checksum.as_bytes());
+            }
+        }
     }
 }
 
@@ -202,6 +212,8 @@ impl Store for Connection<'_> {
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), Error> {
+        let copy = (from.to_owned(), to.to_owned());
+        self.world.borrow_mut().copying.push(copy);
         self.request(|world| {
             let bytes = world.objects.get(from).cloned();
             let bytes = bytes.ok_or_else(|| Error::new(Kind::NotFound, "no source"))?;

@@ -111,7 +111,11 @@ def ports_agree():
                 rules = (one["spec"].get("ingress") or []) + (one["spec"].get("egress") or [])
                 allowed = {port["port"] for rule in rules for port in rule.get("ports") or []}
                 # Other ports: DNS, and OTLP over gRPC.
-                if not allowed <= {int(grpc), int(metrics), 53, 4317}:
+                expected = {int(grpc), int(metrics), 53, 4317}
+                if one["metadata"]["name"] == "bucket":
+                    # HTTPS to the store, and the agents that hand out credentials.
+                    expected = {443, 80, 988}
+                if not allowed <= expected:
                     yield f"{name} allows the ports {sorted(allowed)}"
 
 

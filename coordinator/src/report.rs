@@ -44,8 +44,8 @@ impl ReportArgs {
     pub fn run(self) -> Result<(), Failure> {
         let run = find::existing(&self.run, Needs::Epochs)?;
         let default = output_folder(&self.run, &run).join(REPORT);
-        let output = self.output.unwrap_or_else(|| default.clone());
-        let force = self.force || output == default;
+        let output = self.output.unwrap_or(default);
+        let force = self.force || output == run.join(REPORT);
         check_output(&output, force)?;
         let report = Report::of(StoredRun::read(&run)?)?.located_at(bucket::cache::origin(&run));
         write_output(&output, html::render(&report).as_bytes(), force)?;

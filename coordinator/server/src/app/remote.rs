@@ -88,7 +88,8 @@ pub(super) async fn close(
     patience: Duration,
     json: bool,
 ) -> Result<ExitCode, Failure> {
-    if result.is_ok() {
+    // With a JSON log, a failure has been logged already and arrives as its exit code.
+    if matches!(result, Ok(ExitCode::Success)) {
         session.finish(patience, printer(json)).await?;
     } else {
         // The first error matters more, and the lease expires by itself.

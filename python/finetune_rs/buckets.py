@@ -7,6 +7,8 @@ from .errors import CommandError
 from .process import Command
 
 _NO_RUN = 6
+# The exit codes of a run whose results the bucket lacks: it has lost its lease, or the upload has failed.
+NOT_UPLOADED = (6, 11)
 
 
 def is_url(name: object) -> bool:

@@ -11,7 +11,7 @@ from typing import Any
 from . import buckets
 from .errors import ResultWarning, StopTraining
 from .process import Command
-from .programs import flags
+from .programs import failure, flags
 
 Metrics = dict[str, float]
 Callback = Callable[[Metrics], object]
@@ -43,10 +43,12 @@ def follow(run: Path | str, settings: Mapping[str, object], on_epoch: Callback |
             seen.append(line)
             on_epoch(_flatten(json.loads(line)))
 
+    command = Command(["train", *flags(settings)], verbose=verbose)
     try:
-        Command(["train", *flags(settings)], verbose=verbose).wait(poll)
+        command.wait(poll)
     except StopTraining:
-        pass
+        if buckets.is_url(run) and (code := command.exit_code) and code in buckets.NOT_UPLOADED:
+            raise failure("coordinator", code, "\n".join(command.stderr)) from None
     except KeyboardInterrupt:
         if (directory / "config.toml").is_file():
             print(f"To continue in Python, call Run({str(run)!r}).resume().", file=sys.stderr)

@@ -49,6 +49,10 @@ class Command:
         os.close(output[1])
         os.close(errors[1])
 
+    @property
+    def exit_code(self) -> int | None:
+        return self._process.poll()
+
     def wait(self, poll: Callable[[], None] = lambda: None) -> list[str]:
         """Calls `poll` until the command ends, and returns `stdout`. Any exception stops the command first."""
         try:

@@ -15,6 +15,7 @@ QUIET = {
     "State: coordinator down": "the coordinator answers, or its run is over",
     "State: {{state}}": "the coordinator is down",
     "Alerts": "no alert is firing",
+    "Age of the last step and of the last checkpoint: checkpoint in the bucket": "the run is in no bucket",
     "Stop reason": "the run has not stopped",
     "Learning rate: all groups": "the groups differ",
     "Learning rate: {{group}}": "all groups have the same rate",

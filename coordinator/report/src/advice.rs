@@ -22,6 +22,8 @@ impl Training {
         });
         let step = if self.is_interrupted {
             "continue the run with --resume"
+        } else if self.has_non_finite_loss {
+            "continue with --resume and --precision fp32 if the run computed in fp16, and otherwise with a lower --lr"
         } else if matches!(self.setting("data"), None | Some("demo")) {
             "train on your own images with --data"
         } else if is_weak {
@@ -91,7 +93,7 @@ mod tests {
             settings: toml::from_str(&format!("data = 'photos'\nimage-size = 64\n{settings}"))
                 .unwrap(),
             original_size: Some(original_size),
-            is_interrupted: false,
+            ..Training::default()
         };
         training.next_step(&assessed(&[(SetKind::Validation, [counts; 2])]))
     }
@@ -116,6 +118,16 @@ mod tests {
             let advice = advice(settings, [128, 96], counts);
             assert!(advice.starts_with(expected), "{advice}");
         }
+    }
+
+    #[test]
+    fn a_non_finite_loss_comes_before_any_improvement() {
+        let training = Training {
+            has_non_finite_loss: true,
+            ..Training::default()
+        };
+        let advice = training.next_step(&assessed(&[(SetKind::Validation, [(25, 50); 2])]));
+        assert!(advice.contains("--precision fp32"), "{advice}");
     }
 
     #[test]

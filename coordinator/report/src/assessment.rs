@@ -4,7 +4,7 @@
 use std::iter::zip;
 
 use coordinator_core::calibration::Calibration;
-use coordinator_core::event::{FinishedEpoch, TestFigures};
+use coordinator_core::event::{FinishedEpoch, StopReason, TestFigures};
 use coordinator_core::words::count;
 use rundir::{MistakeImage, RunState, StoreError, StoredRun};
 use scoring::{Breakdown, Evaluation, Metric, Objective};
@@ -121,6 +121,7 @@ pub struct Training {
     /// The typical width and height of the images before resizing.
     pub(crate) original_size: Option<[u32; 2]>,
     pub(crate) is_interrupted: bool,
+    pub(crate) has_non_finite_loss: bool,
 }
 
 impl Training {
@@ -129,6 +130,7 @@ impl Training {
             settings: toml::from_str(&run.settings).unwrap_or_default(),
             original_size: run.original_size().unwrap_or_default(),
             is_interrupted: run.state == RunState::Interrupted,
+            has_non_finite_loss: run.record.end() == Some(StopReason::NonFiniteLoss),
         }
     }
 }

@@ -33,12 +33,21 @@ pub fn bytes(count: u64) -> String {
     }
 }
 
-pub fn retry(run_dir: &Path, lower_lrs: &str) -> String {
-    format!(
-        "`coordinator --resume {} --layer-lr {lower_lrs}` continues from the last epoch with a finite loss, \
-         with lower learning rates",
+/// Says how to continue after a loss that is not finite. In fp16, an overflow is the first suspect.
+pub fn retry(run_dir: &Path, lower_lrs: &str, is_fp16: bool) -> String {
+    let resume = format!(
+        "coordinator --resume {}",
         quoted(&run_dir.to_string_lossy())
-    )
+    );
+    let continues = "continues from the last epoch with a finite loss";
+    if is_fp16 {
+        format!(
+            "the model may overflow in fp16, so first try --precision fp32: `{resume} --precision fp32` \
+             {continues}; if that fails too, add `--layer-lr {lower_lrs}`"
+        )
+    } else {
+        format!("`{resume} --layer-lr {lower_lrs}` {continues}, with lower learning rates")
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]

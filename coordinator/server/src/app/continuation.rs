@@ -1,6 +1,6 @@
 //! Decides whether a run that has ended can continue with the settings given for a resume.
 
-use coordinator_config::{LrSchedule, RunConfig};
+use coordinator_config::{LrSchedule, Precision, RunConfig};
 use coordinator_core::budget::ValidatedEpoch;
 use coordinator_core::early_stopping::EarlyStoppingState;
 use coordinator_core::event::StopReason;
@@ -22,7 +22,9 @@ impl Continuation<'_> {
         let resume = self.now.resume_command();
         if reason == StopReason::NonFiniteLoss {
             let other = self.now.training_differs(self.saved);
-            return (!other).then(|| words::retry(&self.now.run_dir, &self.now.lower_lrs()));
+            let is_fp16 = self.now.precision == Precision::Fp16;
+            return (!other)
+                .then(|| words::retry(&self.now.run_dir, &self.now.lower_lrs(), is_fp16));
         }
         let (standing, end) = early_stopping_after(&spec::run_spec(self.now), epochs);
         let EarlyStoppingState { wait, .. } = standing;

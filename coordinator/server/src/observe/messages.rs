@@ -2,9 +2,7 @@
 
 use coordinator_config::SAMPLES_PER_GPU;
 use coordinator_core::Fact;
-use coordinator_core::event::{
-    Backend, Obstacle, Precision, StopReason, TestFigures, Untrained, WaitReason,
-};
+use coordinator_core::event::{Backend, Obstacle, Precision, TestFigures, Untrained, WaitReason};
 use coordinator_core::run::AllLimits;
 use coordinator_core::split::Split;
 use coordinator_core::words::{count, few};
@@ -14,9 +12,6 @@ use scoring::{Metric, Objective};
 use super::console::{Progress, headline};
 use super::skipped;
 use super::view::RunView;
-
-const OVERFLOW: &str = "the model may overflow in fp16, which no learning rate prevents: first try --precision fp32, \
-     which --resume accepts too";
 
 /// Prints the messages about `fact`, which `view` has already applied.
 pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
@@ -69,9 +64,6 @@ pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
              avoids them",
             count(*steps as usize, "step")
         )),
-        Fact::Stopping(StopReason::NonFiniteLoss) if view.precision == Some(Precision::Fp16) => {
-            console.say(OVERFLOW)
-        }
         Fact::Warned { host, warning } => console.say_once(format!("on {host}: {warning}")),
         Fact::TooManyThreads {
             host,

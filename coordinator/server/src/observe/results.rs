@@ -4,7 +4,7 @@
 use std::fmt;
 use std::path::Path;
 
-use coordinator_core::event::{FinishedEpoch, Outcome, StopReason};
+use coordinator_core::event::{FinishedEpoch, Outcome, Precision, StopReason};
 use report::assessment::Assessment;
 use report::plots::{curves, grid};
 use report::timing::StepTime;
@@ -163,6 +163,7 @@ impl Observers {
             epochs: record.epochs.len() as u32,
             patience: self.setup.about.patience,
             lower_lrs: self.setup.lower_lrs.clone(),
+            is_fp16: self.view.precision == Some(Precision::Fp16),
             best_epoch: record.best().map(|best| best.epoch),
             improves: improves(&record.epochs),
             diverged: self.has_diverged(),

@@ -40,6 +40,7 @@ pub struct Summary {
     pub epochs: u32,
     pub patience: u32,
     pub lower_lrs: String,
+    pub is_fp16: bool,
     pub best_epoch: Option<u32>,
     /// Whether the last epoch's validation loss was clearly lower than that of all earlier epochs.
     pub improves: bool,
@@ -409,7 +410,7 @@ fn stopped(summary: &Summary) -> String {
         }
         StopReason::NonFiniteLoss => format!(
             "stopped after {done}: the loss became NaN or infinite; {}",
-            retry(&summary.run_dir, &summary.lower_lrs)
+            retry(&summary.run_dir, &summary.lower_lrs, summary.is_fp16)
         ),
         StopReason::Interrupted | StopReason::ModelSelected => format!("interrupted after {done}"),
     }

@@ -143,6 +143,7 @@ fn ended() -> Summary {
         epochs: 8,
         patience: 3,
         lower_lrs: "uniform=1e-4".to_owned(),
+        is_fp16: false,
         best_epoch: Some(5),
         improves: true,
         diverged: false,
@@ -211,6 +212,9 @@ fn the_summary_says_why_how_good_and_where() {
     says(&end, "\n  target/release/coordinator --resume runs/one");
     end.reason = StopReason::NonFiniteLoss;
     let line = "`coordinator --resume runs/one --layer-lr uniform=1e-4` continues";
+    says(&end, line);
+    end.is_fp16 = true;
+    let line = "`coordinator --resume runs/one --precision fp32` continues";
     says(&end, line);
 }
 

@@ -13,6 +13,7 @@ use coordinator::app::find::{self, Needs};
 use judge::Evaluator;
 use report::assessment::{Assessment, EvaluatedSet, SetKind};
 use report::html;
+use report::remarks::REFITTED;
 use rundir::{StoredRun, check_output, write_output};
 use samples::{Samples, SplitChoice};
 use scoring::MISTAKES;
@@ -108,6 +109,10 @@ impl EvaluateArgs {
         if !is_recorded {
             results.examined = kind;
             replace(&mut results, set.clone());
+        }
+        // The text has this remark among its own lines.
+        if is_recorded && self.json {
+            eprintln!("refit: {REFITTED}");
         }
         print(&match self.json {
             true => json::of(&results, &set, &unreadable).map_err(Failure::internal)? + "\n",

@@ -13,7 +13,7 @@ pub type Remark = (&'static str, String);
 pub const WARNING: &str = "Warning";
 pub const NEXT_STEP: &str = "Next step";
 
-const REFITTED: &str = "the validation figures are those of the probe on the training images alone; the saved \
+pub const REFITTED: &str = "the validation figures are those of the probe on the training images alone; the saved \
     weights, and any test figures, are those of its refit on the validation images too";
 
 impl Assessment {

@@ -54,7 +54,8 @@ def train(
         is_pretrained = keywords.pop("pretrained") not in (False, "none")
         # For a module, these values describe its own weights instead of naming others.
         keywords["pretrained"] = "auto" if is_pretrained or module is not None else "none"
-    unwritten = [*inputs.in_memory(keywords), "resume_if_exists", *(["model"] if module is not None else [])]
+    train_only = ["resume_if_exists", "upload_timeout"]
+    unwritten = [*inputs.in_memory(keywords), *train_only, *(["model"] if module is not None else [])]
     given = merged({key: value for key, value in keywords.items() if key not in unwritten} | {"reserve": True})
     named = given.get("run_dir") or given["reserved"]
     url = named if buckets.is_url(named) else None

@@ -99,6 +99,7 @@ impl EvaluateArgs {
         };
         let mut results = recorded(&StoredRun::read(&run)?, kind).unwrap_or_default();
         (results.objective, results.names) = (weights.objective, samples.classes.clone());
+        results.data_warnings.extend(samples.warning.clone());
         // Refitted weights have seen the validation images, so the results from before the refit are shown.
         let kept = results.set(kind).filter(|_| results.is_refitted).cloned();
         let is_recorded = kept.is_some();
@@ -110,7 +111,10 @@ impl EvaluateArgs {
             results.examined = kind;
             replace(&mut results, set.clone());
         }
-        // The text has this remark among its own lines.
+        // The text has these remarks among its own lines.
+        if let (Some(warning), true) = (&samples.warning, self.json) {
+            eprintln!("warning: {warning}");
+        }
         if is_recorded && self.json {
             eprintln!("refit: {REFITTED}");
         }

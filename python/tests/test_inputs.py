@@ -104,7 +104,10 @@ def test_a_run_finds_its_target_in_an_index_again(photos):
     frame = pd.DataFrame({"path": sorted(photos.glob("*/*")), "size": range(36)}, ages)
     run = ft.train(frame, task="regression", label_column="age", **TINY)
     assert len(run.resume(data=frame, epochs=2).history) == 2
-    assert run.evaluate(frame, part="all") == run.evaluate(part="all")
+    given, own = run.evaluate(frame, part="all"), run.evaluate(part="all")
+    assert "the run trained on" in given["warnings"][0]
+    assert given["warnings"][1:] == own["warnings"]
+    assert given | {"warning": own["warning"], "warnings": own["warnings"]} == own
 
 
 @pytest.mark.parametrize("dtype", ["float64", "float32", "Float64", "Int64", "double[pyarrow]", "category", "object"])

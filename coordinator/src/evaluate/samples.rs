@@ -57,6 +57,8 @@ pub(super) struct Samples {
     /// A description of the images, such as `8 test images of DIR`.
     pub(super) title: String,
     pub(super) notes: Vec<String>,
+    /// Why the figures on these images are too good, if they are.
+    pub(super) warning: Option<String>,
     /// Whether these images are exactly the run's validation set.
     pub(super) is_validation_set: bool,
 }
@@ -121,9 +123,8 @@ impl Samples {
             ));
         }
         let objective = own.layout.objective();
-        if copies > 0 && chosen.is_some_and(|chosen| chosen != SplitChoice::Train) {
-            notes.push(trained_warning(copies, manifest.files.len()));
-        }
+        let has_copies = copies > 0 && chosen.is_some_and(|chosen| chosen != SplitChoice::Train);
+        let warning = has_copies.then(|| trained_warning(copies, manifest.files.len()));
         let is_validation_set = other.is_none()
             && manifest.files.len() == split.validation.len()
             && manifest
@@ -134,6 +135,7 @@ impl Samples {
             classes: split.classes,
             title,
             notes,
+            warning,
             is_validation_set,
             ..Self::default()
         };
@@ -172,7 +174,7 @@ impl Samples {
 
 fn trained_warning(copies: usize, images: usize) -> String {
     format!(
-        "warning: the run trained on {copies} of these {images} images, so the metrics are too good; without --part they are left out"
+        "the run trained on {copies} of these {images} images, so the metrics are too good; without --part they are left out"
     )
 }
 

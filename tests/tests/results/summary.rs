@@ -101,6 +101,10 @@ fn evaluate_leaves_out_renamed_copies_of_the_training_images() {
         assert!(notes.contains(note), "{notes}");
         let figures: Value = serde_json::from_str(&json).unwrap();
         assert_eq!(figures["samples"], samples);
+        let is_stored = figures["warnings"]
+            .to_string()
+            .contains("the run trained on");
+        assert_eq!(is_stored, !part.is_empty(), "{figures}");
     }
 }
 

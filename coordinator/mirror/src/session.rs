@@ -10,7 +10,7 @@ use rundir::CONFIG;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use crate::protocol::{Claim, LEASE, Lease, LeaseError, Writer};
+use crate::protocol::{Claim, Index, LEASE, Lease, LeaseError, Writer};
 use crate::snapshot::{Captured, Scanner, is_log};
 use crate::store::Found;
 use crate::{MirrorError, Watch, WorkingCopy};
@@ -147,7 +147,7 @@ impl Task {
         let work = async {
             let index = lease.index().await;
             if !claim.continues(&index)
-                && let Err(error) = self.copy.restore(&bucket, &index).await
+                && let Err(error) = self.restore(&bucket, &index).await
             {
                 // Otherwise the lease expires by itself.
                 let _ = lease.release().await;
@@ -179,6 +179,16 @@ impl Task {
             }
             result => result,
         }
+    }
+
+    async fn restore(&self, bucket: &Bucket, index: &Index) -> Result<(), Error> {
+        if let Some(aside) = self.copy.set_aside()? {
+            self.watch.say(format!(
+                "bucket: the local copy of this run is outdated, and has been moved to {}",
+                aside.display()
+            ));
+        }
+        self.copy.restore(bucket, index).await
     }
 
     fn admit(&self, intent: Intent, found: &Found, claim: &Claim) -> Done {

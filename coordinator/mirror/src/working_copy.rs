@@ -14,6 +14,8 @@ use crate::store::committed_files;
 
 /// The extension of the file that holds the copy's id.
 const ID: &str = "id";
+/// The extension of the directory that holds the files which the last restore has replaced.
+const REPLACED: &str = "replaced";
 
 #[derive(Debug, Clone)]
 pub struct WorkingCopy {
@@ -53,6 +55,22 @@ impl WorkingCopy {
             .map_or(0, |entry| entry.content.bytes);
         let id = fs::read_to_string(self.copy.note(ID)).ok();
         id.filter(|id| !id.is_empty() && journal.len() >= uploaded)
+    }
+
+    /// Moves a run out of the directory, in place of one that was moved before, because the bucket may lack its
+    /// results. Returns its new path.
+    pub(crate) fn set_aside(&self) -> Result<Option<PathBuf>, Error> {
+        // An interrupted restore leaves an empty id, and only files that the bucket has.
+        let is_whole = fs::read(self.copy.note(ID)).is_ok_and(|id| !id.is_empty());
+        if !is_whole || !self.directory().join(CONFIG).is_file() {
+            return Ok(None);
+        }
+        let aside = self.copy.note(REPLACED);
+        if aside.exists() {
+            fs::remove_dir_all(&aside).map_err(Error::local(&aside))?;
+        }
+        fs::rename(self.directory(), &aside).map_err(Error::local(&aside))?;
+        Ok(Some(aside))
     }
 
     /// Replaces the directory with the run in `index`. A file that somebody has deleted or damaged in the bucket
@@ -107,5 +125,22 @@ mod tests {
             fs::write(copy.directory().join(EVENTS), journal).unwrap();
             assert_eq!(copy.id(&index).as_deref(), expected);
         }
+    }
+
+    #[test]
+    fn a_run_is_set_aside_but_a_partial_download_is_not() {
+        let cache = tempfile::tempdir().unwrap();
+        let copy = WorkingCopy::new(cache.path(), &Url::of("s3://b/a").unwrap().unwrap());
+        let write = |id, settings| {
+            copy.lock().unwrap();
+            fs::write(copy.copy.note(ID), id).unwrap();
+            fs::write(copy.directory().join(CONFIG), settings).unwrap();
+        };
+        write("one", "not uploaded");
+        let aside = copy.set_aside().unwrap().unwrap();
+        copy.copy.clear().unwrap();
+        write("", "downloaded");
+        assert_eq!(copy.set_aside().unwrap(), None);
+        assert_eq!(fs::read(aside.join(CONFIG)).unwrap(), b"not uploaded");
     }
 }

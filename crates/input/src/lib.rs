@@ -5,3 +5,6 @@ pub mod class_name;
 pub mod content;
 pub mod file_name;
 pub mod text;
+
+/// The start of a note about a data set's targets that bears on a run's results, which the run therefore stores.
+pub const TARGET_WARNING: &str = "check the targets: ";

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use integration_tests::{
-    Run, SMALL, assert_contains, assert_lacks, copied, flag, json_lines, sorted,
+    Run, SMALL, assert_contains, assert_lacks, copied, flag, json_lines, sorted, tasks,
 };
 use serde_json::Value;
 
@@ -78,6 +78,29 @@ fn a_warning_about_the_split_is_wherever_the_figures_are() {
     }
     assert_contains(&stored[0], &["<h3>2 test images</h3>"]);
     assert_eq!(run.json("test.json")["per_class"]["classes"], 2);
+}
+
+#[test]
+fn a_mistyped_number_is_named_wherever_the_figures_are() {
+    let images = copied(&[10, 10]);
+    let files = sorted(images.path())
+        .into_iter()
+        .flat_map(|class| sorted(&class));
+    let mut list = "path,age\n".to_owned();
+    for (row, file) in files.enumerate() {
+        let age = if row == 7 { 2700 } else { 20 + row };
+        list += &format!("{},{age}\n", file.display());
+    }
+    fs::write(images.path().join("numbers.csv"), list).unwrap();
+    let flags = tasks::flags(&images, ("regression", "numbers.csv"));
+    let mut flags = Vec::from_iter(flags.iter().map(String::as_str));
+    flags.extend(["--label-column=age", "--epochs=1", "--workers=1"]);
+    let run = Run::start(&flags).finish();
+    let [evaluated, _] = run.ask("evaluate", &[CPU, "--json"], 0);
+    let stored = ["report.html", "model-card.md", "warnings.json"].map(|file| run.text(file));
+    for text in stored.iter().chain([&evaluated]) {
+        assert_contains(text, &["1 extreme number", "is 2700 in line 9"]);
+    }
 }
 
 #[test]

@@ -274,6 +274,10 @@ impl JournalEntry {
                     text: text.to_owned(),
                 }
             }
+            Fact::Warned { warning, .. } => Self::Warning {
+                kind: "targets".to_owned(),
+                text: warning.strip_prefix(input::TARGET_WARNING)?.to_owned(),
+            },
             Fact::NothingToTrainOn(classes) => Self::Warning {
                 kind: "untrained_classes".to_owned(),
                 text: format!(

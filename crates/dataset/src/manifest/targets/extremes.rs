@@ -1,5 +1,6 @@
 //! Finds numbers that lie so far from all others that they are probably mistyped, or codes for a missing value.
 
+use input::TARGET_WARNING;
 use input::text::{excerpt, printable};
 use protocol::Targets;
 
@@ -37,7 +38,7 @@ pub(super) fn note(
     }));
     (!found.is_empty()).then(|| {
         printable(&format!(
-            "{} may be mistyped or stand for a missing value, and can dominate the loss: {}{}; correct or clear \
+            "{TARGET_WARNING}{} may be mistyped or stand for a missing value, and can dominate the loss: {}{}; correct or clear \
              such cells",
             counted(&found.len(), "extreme number"),
             named.join("; "),

@@ -9,6 +9,7 @@ mod strata;
 mod vectors;
 
 use cells::Cells;
+use input::TARGET_WARNING;
 use input::text::{excerpt, printable};
 use protocol::Targets;
 
@@ -116,7 +117,8 @@ fn check_labels(manifest: &Manifest) -> Result<Option<String>, String> {
         Ok(None)
     } else if constant.len() < manifest.classes.len() {
         Ok(Some(printable(&format!(
-            "labels that lack positive or negative training images, and so cannot be learned: {}",
+            "{TARGET_WARNING}labels that lack positive or negative training images cannot be learned, and are \
+             predicted always or never: {}; if an empty cell means that a label is absent, give --empty-cells negative",
             few(&constant)
         ))))
     } else if values.all(|(_, value)| value.is_nan()) {

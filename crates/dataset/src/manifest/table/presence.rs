@@ -59,12 +59,19 @@ pub(crate) struct Presence {
     pub(crate) column: usize,
     notation: Notation,
     is_inverted: bool,
+    /// Whether the cells are confidences from 0 to 100.
+    is_percent: bool,
 }
 
 impl Presence {
     pub(super) fn of(table: &Table, column: usize, layout: &Layout) -> Self {
         let marks = Marks::of(table.cells(column));
+        let numbers = table
+            .cells(column)
+            .filter_map(|cell| Decimal::Point.read(cell).ok());
+        let highest = numbers.fold(0.0, f32::max);
         Self {
+            is_percent: (100.0 * THRESHOLD..=100.0).contains(&highest),
             column,
             notation: Notation::of(marks, marks, layout),
             is_inverted: is_named(table, column, &INVERTED),
@@ -73,16 +80,19 @@ impl Presence {
 
     /// Returns 1 if the cell confirms the label of its row, 0 if it denies it, and NaN if it does neither.
     pub(super) fn read(self, cell: &str) -> Result<f32, &'static str> {
-        let value = match Mark::of(cell) {
-            Some(_) => self.notation.read(cell)?,
-            None => match Decimal::Point.read(cell) {
-                Ok(confidence) if confidence >= 0.0 => f32::from(confidence >= THRESHOLD),
-                _ => {
-                    return Err(
-                        "which is not 0, 1 or a confidence: write one of them, or give --presence-column none",
-                    );
-                }
-            },
+        let confidence = Decimal::Point
+            .read(cell)
+            .ok()
+            .filter(|confidence| *confidence >= 0.0);
+        let value = match (Mark::of(cell), confidence) {
+            (_, Some(percent)) if self.is_percent => f32::from(percent >= 100.0 * THRESHOLD),
+            (Some(_), _) => self.notation.read(cell)?,
+            (None, Some(confidence)) => f32::from(confidence >= THRESHOLD),
+            (None, None) => {
+                return Err(
+                    "which is not 0, 1 or a confidence: write one of them, or give --presence-column none",
+                );
+            }
         };
         Ok(if self.is_inverted { 1.0 - value } else { value })
     }

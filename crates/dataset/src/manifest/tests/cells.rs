@@ -108,6 +108,8 @@ fn a_row_that_denies_its_label_is_a_negative() {
     for (heading, cells) in [
         ("Confidence", ["1", "0"]),
         ("confidence", ["0.9", "0.1"]),
+        ("confidence", ["95", "3"]),
+        ("confidence", ["100", "1"]),
         ("is_present", ["True", "False"]),
         ("present", ["x", ""]),
         ("value", ["1", "-1"]),

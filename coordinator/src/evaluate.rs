@@ -15,7 +15,7 @@ use report::assessment::{Assessment, EvaluatedSet, SetKind};
 use report::html;
 use report::remarks::REFITTED;
 use rundir::{StoredRun, check_output, write_output};
-use samples::{Samples, SplitChoice};
+use samples::{CellArgs, Samples, SplitChoice};
 use scoring::MISTAKES;
 
 use crate::answers::WorkerArgs;
@@ -55,6 +55,9 @@ pub struct EvaluateArgs {
     pub force: bool,
 
     #[command(flatten)]
+    pub cells: CellArgs,
+
+    #[command(flatten)]
     pub workers: WorkerArgs,
 }
 
@@ -82,7 +85,7 @@ impl EvaluateArgs {
         if let Some(file) = &self.report {
             check_output(file, self.force)?;
         }
-        let samples = Samples::of(&run, self.data.as_deref(), self.part)?;
+        let samples = Samples::of(&run, self.data.as_deref(), self.part, &self.cells)?;
         for note in &samples.notes {
             eprintln!("{note}");
         }

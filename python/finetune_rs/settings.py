@@ -17,5 +17,5 @@ def merged(options: Mapping[str, object]) -> Given:
 
 
 def named_columns(given: Given) -> list[str]:
-    keys = ("path_column", "label_column", "group_column")
+    keys = ("path_column", "label_column", "group_column", "presence_column")
     return [name for key in keys if key in given for name in given[key].split(",")]

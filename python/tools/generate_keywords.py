@@ -40,6 +40,7 @@ KEYWORD_TYPES = {
     "pretrained": "StrPath | bool",
     "path_column": "str | int",
     "group_column": "str | int",
+    "presence_column": "str | int",
     "label_column": "str | int | Sequence[str | int]",
 }
 

@@ -17,6 +17,7 @@ use input::text::{printable, quoted};
 use report::duplicates::RunFiles;
 use rundir::StoredRun;
 use scoring::{Objective, Targets};
+use settings::layout::{EmptyCells, MinusOne};
 
 use crate::error;
 
@@ -47,6 +48,33 @@ impl SplitChoice {
     }
 }
 
+/// How the cells of a list in `--data` are read, if it is written differently from the run's own.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct CellArgs {
+    /// Column of --data that says whether the label of its row is present, or `none` [default: as in the run]
+    #[arg(long, value_name = "NAME", requires = "data")]
+    presence_column: Option<String>,
+
+    /// What an empty cell of --data means for a multi-label run [default: as in the run]
+    #[arg(long, value_name = "MEANING", requires = "data")]
+    empty_cells: Option<EmptyCells>,
+
+    /// What a -1 in --data means for a multi-label run [default: as in the run]
+    #[arg(long, value_name = "MEANING", requires = "data")]
+    minus_one: Option<MinusOne>,
+}
+
+impl CellArgs {
+    fn applied_to(&self, layout: Layout) -> Layout {
+        Layout {
+            presence_column: self.presence_column.clone().or(layout.presence_column),
+            empty_cells: self.empty_cells.or(layout.empty_cells),
+            minus_one: self.minus_one.or(layout.minus_one),
+            ..layout
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Samples {
     pub(super) classes: Vec<String>,
@@ -70,6 +98,7 @@ impl Samples {
         run: &Path,
         data: Option<&Path>,
         chosen: Option<SplitChoice>,
+        cells: &CellArgs,
     ) -> Result<Self, Failure> {
         let stored = StoredRun::read(run)?;
         let run = run.to_owned();
@@ -80,7 +109,8 @@ impl Samples {
         }
         let data = data.map(|data| download_data(data, false)).transpose()?;
         let data = data.as_deref();
-        let own = source(&stored, data.is_none())?;
+        let mut own = source(&stored, data.is_none())?;
+        own.layout = cells.applied_to(own.layout);
         let other = data.filter(|data| !same(data, &own.data));
         let manifest = match other {
             Some(data) => read_other(data, &own.layout, &split.classes),
@@ -352,7 +382,7 @@ mod tests {
         fs::write(run.join("split.json"), split).unwrap();
         let images = |data: Option<&str>, chosen| {
             let data = data.map(|data| root.path().join(data));
-            let samples = Samples::of(&run, data.as_deref(), chosen);
+            let samples = Samples::of(&run, data.as_deref(), chosen, &CellArgs::default());
             samples.map(|found| (found.files.len(), found.notes.concat()))
         };
         let all = Some(SplitChoice::All);
@@ -378,5 +408,33 @@ mod tests {
         let gone = images(None, None).unwrap_err().message;
         let said = "1 image of the run cannot be found in";
         assert!(gone.starts_with(said), "{gone}");
+    }
+
+    #[test]
+    fn flags_say_what_the_cells_of_another_list_mean() {
+        let root = tempfile::tempdir().unwrap();
+        let (run, list) = (root.path().join("run"), root.path().join("list.csv"));
+        fixture::run(
+            &run,
+            "data = \"own.csv\"\ntask = \"multi-label\"\n",
+            &[0.5],
+            None,
+        );
+        let split = r#"{"fingerprint": "", "classes": ["a", "b"], "train": [], "validation": []}"#;
+        fs::write(run.join("split.json"), split).unwrap();
+        fs::write(&list, "path,a,b\n1.jpg,1,-1\n2.jpg,0,1\n").unwrap();
+        for name in ["1.jpg", "2.jpg"] {
+            fs::write(root.path().join(name), name).unwrap();
+        }
+        let read = |minus_one| {
+            let cells = CellArgs {
+                minus_one,
+                ..CellArgs::default()
+            };
+            Samples::of(&run, Some(&list), None, &cells).map(|samples| samples.targets[0].get(1))
+        };
+        assert!(read(None).unwrap_err().message.contains("--minus-one"));
+        assert_eq!(read(Some(MinusOne::Positive)).unwrap(), 1.0);
+        assert_eq!(read(Some(MinusOne::Negative)).unwrap(), 0.0);
     }
 }

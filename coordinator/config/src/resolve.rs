@@ -102,16 +102,21 @@ pub(super) fn resolve(
 
     let mut config = given.read()?;
     config.auto_weights = auto_weights;
+    mark_asked(&mut config, &asked);
+    config.saved = saved(given, &asked, &config);
+    notes.extend(unbalanced(&config));
+    notes.extend(batch::uneven_groups(&config));
+    Ok((config, notes))
+}
+
+/// Records the settings for which it matters whether the user has `asked` for them or they have their default.
+fn mark_asked(config: &mut RunConfig, asked: &Given) {
     config.run_dir_asked = asked.has("run-dir");
     config.metrics_listen_asked = asked.has("metrics-listen");
     let division = DivisionSetting::ALL.into_iter();
     config.division_asked = division
         .filter(|setting| asked.has(setting.name()))
         .collect();
-    config.saved = saved(given, &asked, &config);
-    notes.extend(unbalanced(&config));
-    notes.extend(batch::uneven_groups(&config));
-    Ok((config, notes))
 }
 
 /// Resolves `--pretrained auto`, or else adds the normalization of the weights that the user named.

@@ -189,11 +189,7 @@ impl RunView {
                 self.lrs = Some(lrs.clone());
                 let next = EpochProgress::new(*epoch, *completed, *steps, slices.len() as u32);
                 self.epoch = next.after(&self.epoch);
-                let batch: u32 = slices.iter().sum();
-                for (worker, samples) in self.workers.iter_mut().zip(slices) {
-                    worker.batch_share = Some(f64::from(*samples) / f64::from(batch.max(1)));
-                    worker.step = (*completed).into();
-                }
+                self.share_batch(slices, *completed);
             }
             Fact::Step { rank, report } => self.step(*rank, report),
             Fact::Tested(figures) => self.tested(figures.clone()),
@@ -203,6 +199,15 @@ impl RunView {
                 self.assess();
             }
             _ => {}
+        }
+    }
+
+    /// Gives each rank its share of the batch, at the start of an epoch that has `completed` steps already.
+    fn share_batch(&mut self, slices: &[u32], completed: u32) {
+        let batch: u32 = slices.iter().sum();
+        for (worker, samples) in self.workers.iter_mut().zip(slices) {
+            worker.batch_share = Some(f64::from(*samples) / f64::from(batch.max(1)));
+            worker.step = completed.into();
         }
     }
 

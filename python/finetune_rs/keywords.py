@@ -32,7 +32,7 @@ class Settings(TypedDict, total=False):
     """Column of the list that holds the image paths, by name or by number from 1. Command-line default: detected."""
     label_column: str | int | Sequence[str | int] | None
     """Column of the list that holds the labels, by name or by number from 1. Command-line default: detected."""
-    presence_column: str | float | None
+    presence_column: str | int | None
     """Column of the list that says whether the label of its row is present, such as a confidence of 0 or 1.
     Command-line default: detected."""
     empty_cells: Literal["unknown", "negative"] | None
@@ -305,6 +305,13 @@ class EvaluateOptions(TypedDict, total=False):
     """Also write an HTML report with per-class metrics, the confusion matrix and the worst mistakes."""
     force: bool | None
     """Overwrite the --report file if it exists."""
+    presence_column: str | int | None
+    """Column of --data that says whether the label of its row is present, or `none`. Command-line default: as in the
+    run."""
+    empty_cells: Literal["unknown", "negative"] | None
+    """What an empty cell of --data means for a multi-label run. Command-line default: as in the run."""
+    minus_one: Literal["unknown", "negative", "positive"] | None
+    """What a -1 in --data means for a multi-label run. Command-line default: as in the run."""
     workers: int | None
     """Number of worker processes to divide the images among. Command-line default: `1`."""
     device: Literal["auto", "cpu", "cuda"] | None

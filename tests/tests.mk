@@ -218,10 +218,10 @@ timm-test: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Load a run of each model fam
 LINTED := benchmarks/speed/inference.py benchmarks/speed/input_pipeline.py benchmarks/speed/regression.py \
     benchmarks/speed/step.py deploy/wheel/backend.py deploy/dist/package/own_wheel.py benchmarks/accuracy tests/tools \
     tests/deploy/engine tests/deploy/k8s tests/compat worker/tests/fixtures/record_families.py \
-    tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py tests/bucket
+    tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py
 # Tests that are linted only.
 LINTED_TESTS := tests/deploy/check/compiler_wrapper.py tests/export/awkward.py tests/export/contract.py \
-    tests/export/tasks.py
+    tests/export/tasks.py tests/bucket
 
 .PHONY: deploy-check
 deploy-check: setup $(UV) ## Check images, Compose file, manifests, rules and dashboards

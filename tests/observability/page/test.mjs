@@ -72,9 +72,10 @@ try {
         }),
       );
     }
-    assert.deepEqual(reached.slice(0, 6), [
+    assert.deepEqual(reached.slice(0, 7), [
       "Skip to the run",
       "All epochs as a table",
+      "Metrics of the best weights",
       "All workers",
       "All events, newest first",
       "status",

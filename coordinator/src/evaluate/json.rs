@@ -169,7 +169,7 @@ mod tests {
         assert_eq!(few["confusion_counts"], Value::Null);
         assert_eq!(few["never_predicted"], json!(["class 2"]));
         assert_eq!(few["classes"][0]["recall"], 1.0);
-        // A dense matrix would take 20 GB.
+        // A dense confusion matrix of 100,000 classes would take 20 GB of JSON.
         let many = printed(100_000);
         assert_eq!(many["confusion"], Value::Null);
         assert_eq!(many["confusion_counts"].as_array().unwrap().len(), 99_999);

@@ -41,7 +41,7 @@ pub(crate) trait Store {
     async fn write(&self, name: &str, bytes: Vec<u8>) -> Result<(), Error>;
     async fn copy(&self, from: &str, to: &str) -> Result<(), Error>;
     async fn delete(&self, name: &str) -> Result<(), Error>;
-    /// Lists the objects below [`STAGED`].
+    /// Lists the objects that have been uploaded under temporary names, below the prefix [`STAGED`].
     async fn staged(&self) -> Result<Vec<String>, Error>;
     async fn sleep(&self, time: Duration);
 }

@@ -113,7 +113,8 @@ impl Acceptor {
 fn configure(stream: &TcpStream) -> io::Result<()> {
     // Disable Nagle's algorithm: step reports are small, and step grants wait for them.
     stream.set_nodelay(true)?;
-    // The kernel of a paused worker still acknowledges pings. A host that does not is gone, whatever `--grace` is.
+    // The operating system acknowledges TCP segments even while a worker process is paused. If none are
+    // acknowledged, the host is unreachable, so the connection closes without waiting for `--grace`.
     SockRef::from(stream).set_tcp_user_timeout(Some(keepalive::MIN_TIMEOUT))
 }
 

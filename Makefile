@@ -8,16 +8,20 @@ SHELL := /bin/sh
 # libtorch comes from PyPI's wheel of torch, of which there is none for CPUs alone. No Python is needed when the
 # programs run.
 PINS := worker/libtorch.toml
-pinned = $(shell sed -n 's/^file = "$(1)-\([^-]*\)-.*/$(1)==\1/p' $(PINS))
-TORCH := $(call pinned,torch)
+pinned = $(shell sed -n 's/^file = "\($(1)\)-\([^-]*\)-.*/\1==\2/p' $(PINS))
 # What libtorch_cpu.so loads, and NCCL.
-RUNTIME := $(foreach name,cuda_runtime cuda_cupti nccl_cu13,$(call pinned,nvidia_$(name)))
+PACKAGES_cpu := $(foreach name,torch nvidia_cuda_runtime nvidia_cuda_cupti nvidia_nccl_cu13,$(call pinned,$(name)))
+PACKAGES_cuda := $(call pinned,[^-]*)
 # Headers only: the NCCL shim compiles with them, on a machine without a GPU too.
-HEADERS := 'nvidia-cuda-crt==13.0.*' 'nvidia-cuda-cccl==13.0.*'
+HEADERS := 'nvidia-cuda-crt==13.2.*' 'nvidia-cuda-cccl==13.2.*'
+# Only the C++ libraries of torch are used, so any Python may install the wheel that was made for this one.
+WHEEL_PYTHON := $(shell sed -n 's/^file = "torch-[^-]*-cp\([0-9]*\)-.*/\1/p' $(PINS) | sort -u)
 
 # All of CUDA where a GPU answers, else the small set that a CPU needs.
 WHEELS := $(shell nvidia-smi -L >/dev/null 2>&1 && echo cuda || echo cpu)
-STAMP := .venv/$(WHEELS)-$(subst ==,-,$(TORCH)).stamp
+SITE := .venv/libtorch
+PINS_SUM := $(firstword $(shell echo $(PACKAGES_cuda) $(HEADERS) | cksum))
+STAMP := $(SITE)/$(WHEELS)-$(PINS_SUM).stamp
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 BUILD := cargo build --release --locked -p coordinator -p worker
 TESTED := --release --locked --workspace
@@ -117,8 +121,9 @@ release-check: ## Run all of CI with the slow tests, compat and asan, with overf
 clean: ## Remove what was built; .venv and runs stay
 	rm -rf $(TARGET)
 
-# Checked only when there is something to install, so that later commands start at once.
-$(STAMP): Makefile $(PINS)
+# Checked only when there is something to install, so that later commands start at once. The set for CUDA contains that
+# for CPUs and leaves both stamps, because machines with and without a GPU may share a checkout.
+$(STAMP):
 	@fail() { echo "missing: $$1" >&2; exit 1; }; \
 	command -v cargo >/dev/null 2>&1 || \
 	    fail "cargo; install Rust from https://rustup.rs"; \
@@ -135,18 +140,16 @@ $(STAMP): Makefile $(PINS)
 	    echo "making .venv with $$python"; \
 	    "$$python" -m venv .venv; \
 	fi
-	if test $(WHEELS) = cuda; then \
-	    .venv/bin/pip install --disable-pip-version-check --no-compile $(TORCH); \
-	    .venv/bin/pip install --disable-pip-version-check --no-compile --no-deps $(HEADERS); \
-	else \
-	    .venv/bin/pip install --disable-pip-version-check --no-compile --no-deps $(TORCH) $(RUNTIME) $(HEADERS); \
-	fi
-	touch $@
+	rm -rf $(SITE)
+	TMPDIR="$(CURDIR)/.venv" .venv/bin/pip install --disable-pip-version-check --no-compile --no-deps --target $(SITE) \
+	    --python-version $(WHEEL_PYTHON) --ignore-requires-python $(PACKAGES_$(WHEELS)) $(HEADERS)
+	ln -sfn $(SITE)/torch .libtorch
+	touch $(SITE)/cpu-$(PINS_SUM).stamp $@
 
 # .cargo/config.toml and the binaries' run path lead here. The wheel's folder is older than the
 # stamp, so only its absence counts.
 .libtorch/lib: | $(STAMP)
-	for torch in .venv/lib/python3.*/site-packages/torch; do ln -sfn "$$torch" .libtorch; done
+	ln -sfn $(SITE)/torch .libtorch
 	test -e $@
 
 $(UV):

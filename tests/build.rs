@@ -60,7 +60,7 @@ fn compiler() -> Result<Option<cc::Build>, Box<dyn Error>> {
     let libtorch = env::var_os("LIBTORCH").ok_or("LIBTORCH is not set: run `make setup`")?;
     let nvidia = Path::new(&libtorch).canonicalize()?.join("../nvidia");
     let mut build = cc::Build::new();
-    build.cpp(true).std("c++17").opt_level(1).debug(false);
+    build.cpp(true).std("c++20").opt_level(1).debug(false);
     for (folder, header) in [
         ("cu13/include", "cuda_runtime_api.h"),
         ("nccl/include", "nccl.h"),

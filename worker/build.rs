@@ -3,6 +3,8 @@
 
 fn main() {
     println!("cargo:rerun-if-env-changed=LIBTORCH");
+    // With other pins, `make setup` may point the link in `LIBTORCH` at another directory.
+    println!("cargo:rerun-if-changed=libtorch.toml");
     println!("cargo:rustc-link-arg=-Wl,-rpath,$ORIGIN/../lib");
     if let Some(libtorch) = std::env::var_os("LIBTORCH")
         && let Ok(directory) = std::path::Path::new(&libtorch).join("lib").canonicalize()

@@ -41,7 +41,7 @@ extern "C" {
 int cublasCreate_v2(void** out) { return handle(out); }
 int cublasGetPointerMode_v2(void*, int* out) { return number(out, 0); }
 int cublasGetMathMode(void*, int* out) { return number(out, 0); }
-size_t cublasLtGetVersion() { return 130100; }
+size_t cublasLtGetVersion() { return 130403; }
 int cublasLtMatmulDescCreate(void** out, int, int) { return handle(out); }
 int cublasLtMatrixLayoutCreate(void** out, int, uint64_t, uint64_t, int64_t) { return handle(out); }
 int cublasLtMatmulPreferenceCreate(void** out) { return handle(out); }
@@ -68,8 +68,8 @@ SAYS_YES(cublasLtMatrixLayoutSetAttribute)
 
 // cuDNN: convolutions use its graph API, and BatchNorm has dedicated functions.
 
-size_t cudnnGetVersion() { return 91900; }
-size_t cudnnGetCudartVersion() { return 13000; }
+size_t cudnnGetVersion() { return 92801; }
+size_t cudnnGetCudartVersion() { return CUDART_VERSION; }
 const char* cudnnGetErrorString(int) { return "an error of the fake cuDNN"; }
 void cudnnGetLastErrorString(char* out, size_t size) {
   if (size > 0) {
@@ -143,6 +143,7 @@ SAYS_YES(cuFuncSetAttribute)
 SAYS_YES(cuFuncSetCacheConfig)
 SAYS_YES(cuLaunchCooperativeKernel)
 SAYS_YES(cuLaunchKernel)
+SAYS_YES(cuLaunchKernelEx)
 SAYS_YES(cuLinkAddData_v2)
 SAYS_YES(cuLinkComplete)
 SAYS_YES(cuLinkCreate_v2)
@@ -167,8 +168,6 @@ SAYS_YES(nvrtcGetPTXSize)
 SAYS_YES(nvrtcGetProgramLog)
 SAYS_YES(nvrtcGetProgramLogSize)
 SAYS_YES(nvrtcVersion)
-SAYS_YES(nvshmem_init)
-SAYS_YES(nvshmemi_get_mem_handle)
-char nvshmemi_device_only_state[1 << 16];
+int nvshmem_selected_device_transport;
 
 } // extern "C"

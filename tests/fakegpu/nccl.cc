@@ -299,7 +299,7 @@ void sum(int peer, const char* block, size_t size, char* output) {
 extern "C" {
 
 ncclResult_t ncclGetVersion(int* out) {
-  *out = 22809;
+  *out = NCCL_VERSION_CODE;
   return ncclSuccess;
 }
 
@@ -367,6 +367,16 @@ ncclResult_t ncclCommCount(ncclComm_t comm, int* out) {
 
 ncclResult_t ncclCommUserRank(ncclComm_t comm, int* out) {
   *out = of(comm).rank;
+  return ncclSuccess;
+}
+
+// libtorch registers the memory pools of CUDA graphs.
+ncclResult_t ncclCommRegister(ncclComm_t, void* buffer, size_t, void** out) {
+  *out = buffer;
+  return ncclSuccess;
+}
+
+ncclResult_t ncclCommDeregister(ncclComm_t, void*) {
   return ncclSuccess;
 }
 

@@ -274,7 +274,8 @@ cudaError_t cudaGetDeviceCount(int* out) {
   int driver, runtime;
   cudaDriverGetVersion(&driver);
   cudaRuntimeGetVersion(&runtime);
-  if (driver < runtime) {
+  // A driver runs every minor version of its major version.
+  if (driver / 1000 < runtime / 1000) {
     return answer(cudaErrorInsufficientDriver);
   }
   *out = static_cast<int>(visible().size());
@@ -374,7 +375,7 @@ cudaError_t cudaDriverGetVersion(int* out) {
 }
 
 cudaError_t cudaRuntimeGetVersion(int* out) {
-  *out = 13000;
+  *out = CUDART_VERSION;
   return cudaSuccess;
 }
 

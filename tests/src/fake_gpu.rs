@@ -10,14 +10,13 @@ use crate::skip;
 
 /// The libraries that the fake GPU stands in for: the driver's, and those missing from the wheels of a CPU
 /// setup.
-const LIBRARIES: [&str; 11] = [
+const LIBRARIES: [&str; 10] = [
     "libcublas.so.13",
     "libcublasLt.so.13",
     "libcuda.so.1",
     "libcudnn.so.9",
     "libcufft.so.12",
     "libcufile.so.0",
-    "libcurand.so.10",
     "libcusparse.so.12",
     "libcusparseLt.so.0",
     "libnvrtc.so.13",
@@ -26,7 +25,7 @@ const LIBRARIES: [&str; 11] = [
 
 /// The builtins library that NVRTC needs beside the CUDA runtime. It is a copy rather than a link, so that a
 /// test can see whether a process has loaded it.
-pub const BUILTINS: &str = "libnvrtc-builtins.so.13.0";
+pub const BUILTINS: &str = "libnvrtc-builtins.so.13.2";
 
 /// The GPU environment for a test's processes, by default a machine with eight fake GPUs.
 #[derive(Debug)]

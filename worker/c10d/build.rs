@@ -43,76 +43,45 @@ fn compiler(libtorch: &Path) -> cc::Build {
     build
 }
 
-/// The layout of NVIDIA's CUDA wheels next to libtorch, which differs between major versions.
-struct Cuda {
-    /// The include directories under `nvidia/`, each with a header that it must contain.
-    includes: &'static [(&'static str, &'static str)],
-    libraries: &'static str,
-    runtime: &'static str,
-}
-
-const CUDA: [Cuda; 2] = [
-    Cuda {
-        includes: &[
-            ("cu13/include", "cuda_runtime_api.h"),
-            ("cu13/include/cccl", "cuda/std/complex"),
-            ("nccl/include", "nccl.h"),
-        ],
-        libraries: "cu13/lib",
-        runtime: "libcudart.so.13",
-    },
-    Cuda {
-        includes: &[
-            ("cuda_runtime/include", "cuda_runtime_api.h"),
-            ("cuda_nvcc/include", "crt/host_config.h"),
-            ("cuda_cccl/include", "cuda/std/complex"),
-            ("nccl/include", "nccl.h"),
-        ],
-        libraries: "cuda_runtime/lib",
-        runtime: "libcudart.so.12",
-    },
+/// The include directories of NVIDIA's wheels under `nvidia/`, each with a header that it must contain.
+const CUDA_INCLUDES: [(&str, &str); 3] = [
+    ("cu13/include", "cuda_runtime_api.h"),
+    ("cu13/include/cccl", "cuda/std/complex"),
+    ("nccl/include", "nccl.h"),
 ];
 
-/// Returns the CUDA version whose headers are all installed, or prints a warning and returns `None`.
-fn find_cuda(nvidia: &Path) -> Option<&'static Cuda> {
-    let headers = |cuda: &Cuda| {
-        let headers = cuda.includes.iter();
-        headers.map(|(folder, header)| nvidia.join(folder).join(header))
+/// Returns whether all headers of CUDA and NCCL are installed, and prints a warning if not.
+fn has_cuda_headers(nvidia: &Path) -> bool {
+    let headers = CUDA_INCLUDES.map(|(folder, header)| nvidia.join(folder).join(header));
+    let Some(missing) = headers.iter().find(|header| !header.exists()) else {
+        for header in headers {
+            println!("cargo:rerun-if-changed={}", header.display());
+        }
+        return true;
     };
-    let found = CUDA
-        .iter()
-        .find(|cuda| headers(cuda).all(|header| header.exists()));
-    // Watch only existing files: cargo treats a missing file as changed, and would rebuild every time.
-    let seen = found.into_iter().flat_map(headers).chain(
-        // Watch the directory too, to notice headers that are installed later.
-        (found.is_none() && nvidia.exists()).then(|| nvidia.to_owned()),
+    // Notice headers that are installed later. cargo treats a missing path as changed, and would rebuild every time.
+    if nvidia.exists() {
+        println!("cargo:rerun-if-changed={}", nvidia.display());
+    }
+    println!(
+        "cargo:warning=building without GPU support: {} is missing; `make setup` installs the headers",
+        missing.display()
     );
-    for path in seen {
-        println!("cargo:rerun-if-changed={}", path.display());
-    }
-    if found.is_none() {
-        let missing = headers(&CUDA[0]).find(|header| !header.exists());
-        println!(
-            "cargo:warning=building without GPU support: {} is missing; `make setup` installs the \
-             headers",
-            missing.unwrap_or_default().display()
-        );
-    }
-    found
+    false
 }
 
 /// Builds `libc10d_nccl.so` and copies it next to the binaries. Returns its path, or `None` if a header is
 /// missing.
 fn build_nccl(libtorch: &Path, out: &Path) -> Result<Option<PathBuf>, BuildError> {
     let nvidia = libtorch.join("../nvidia");
-    let Some(cuda) = find_cuda(&nvidia) else {
+    if !has_cuda_headers(&nvidia) {
         return Ok(None);
-    };
+    }
 
     let mut build = compiler(libtorch);
     build.define("USE_C10D_NCCL", None).define("USE_CUDA", None);
     system_include(&mut build, Path::new("csrc/cuda_forward"));
-    for (folder, _) in cuda.includes {
+    for (folder, _) in CUDA_INCLUDES {
         system_include(&mut build, &nvidia.join(folder));
     }
     let library = out.join(NCCL_LIBRARY);
@@ -128,9 +97,9 @@ fn build_nccl(libtorch: &Path, out: &Path) -> Result<Option<PathBuf>, BuildError
         .arg("-o")
         .arg(&library)
         .arg(format!("-L{}", libtorch.join("lib").display()))
-        .arg(format!("-L{}", nvidia.join(cuda.libraries).display()))
+        .arg(format!("-L{}", nvidia.join("cu13/lib").display()))
         .args(["-ltorch_cuda", "-lc10_cuda", "-ltorch_cpu", "-lc10"])
-        .arg(format!("-l:{}", cuda.runtime))
+        .arg("-l:libcudart.so.13")
         // libtorch_cuda's own dependencies (cuDNN and the like) need not be here.
         .args(["-Wl,-z,defs", "-Wl,--allow-shlib-undefined"]);
     if !command.status()?.success() {

@@ -8,7 +8,7 @@ fn main() {
         println!(
             "cargo::error=LIBTORCH is not set. Install with pip instead, `pip install \
              \"git+URL#subdirectory=deploy/wheel\"`, or repeat this with LIBTORCH=DIR, the folder \
-             `torch` that `pip install torch==2.11.0` creates"
+             `torch` that `pip install torch==2.16.0` creates"
         );
     }
 }

@@ -24,7 +24,7 @@ pub enum Target {
     Caltech101,
     /// The pretrained weights of --model, from the Hugging Face Hub (ResNet18: 47 MB, BSD-3-Clause)
     Weights,
-    /// The libraries that an installed worker needs on GPUs, from pip's package index into ~/.cache/finetune (2.5 GB)
+    /// The libraries that an installed worker needs on GPUs, from pip's package index into ~/.cache/finetune (2.8 GB)
     Cuda,
 }
 

@@ -20,8 +20,7 @@ ENDLESS = "--epochs=100000"
 # The libraries that the fake GPU stands in for, as in tests/src/fake_gpu.rs.
 CUDA_LIBRARIES = (
     "libcublas.so.13", "libcublasLt.so.13", "libcuda.so.1", "libcudnn.so.9", "libcufft.so.12", "libcufile.so.0",
-    "libcurand.so.10", "libcusparse.so.12", "libcusparseLt.so.0", "libnvrtc.so.13", "libnvshmem_host.so.3",
-    "libnvrtc-builtins.so.13.0",
+    "libcusparse.so.12", "libcusparseLt.so.0", "libnvrtc.so.13", "libnvshmem_host.so.3", "libnvrtc-builtins.so.13.2",
 )
 
 

@@ -21,10 +21,9 @@ inline std::timed_mutex& starting() {
 
 using AbortFlag = std::shared_ptr<std::atomic<bool>>;
 
-// Wraps the c10d backend `Base`. Starting a collective updates the backend's counters and, in libtorch 2.11,
-// a map of the process-wide flight recorder without locking, so two threads corrupt them even if each has its
-// own group. All threads therefore share one lock, which is held while a collective starts but never while it
-// is awaited.
+// Wraps the c10d backend `Base`. Starting a collective updates the backend's counters without locking, so two
+// threads would corrupt them. All threads therefore share one lock, which is held while a collective starts
+// but never while it is awaited.
 template <typename Base>
 class GuardedBackend : public Base {
  public:

@@ -8,7 +8,7 @@
 #include <c10/cuda/CUDAException.h>
 #include <c10/cuda/CUDAGuard.h>
 #include <c10/cuda/CUDAStream.h>
-#include <torch/csrc/distributed/c10d/ProcessGroupNCCL.hpp>
+#include <torch/csrc/distributed/c10d/nccl2/ProcessGroupNCCL.hpp>
 
 #include <cuda_runtime_api.h>
 
@@ -19,9 +19,22 @@
 #include <cstring>
 #include <string>
 
+static_assert(CUDART_VERSION / 1000 == 13, "device_count names the driver and the GPUs that CUDA 13 needs");
+
 namespace {
 
-class AbortableNccl final : public shim::GuardedBackend<c10d::ProcessGroupNCCL> {
+// libtorch's NCCL backend in a form that can be subclassed: its inline definition of this function needs a symbol
+// that libtorch hides. Nothing here times collectives.
+class Nccl : public c10d::nccl2::ProcessGroupNCCL {
+ public:
+  using ProcessGroupNCCL::ProcessGroupNCCL;
+
+  bool collectivesTimingEnabled() const override {
+    return false;
+  }
+};
+
+class AbortableNccl final : public shim::GuardedBackend<Nccl> {
  public:
   using GuardedBackend::GuardedBackend;
 
@@ -55,7 +68,7 @@ Status backend_new(
     const c10::intrusive_ptr<c10d::Store>& store, int32_t rank, int32_t world_size,
     int32_t device, int64_t timeout_ms, const shim::AbortFlag& aborted, c10d::Backend** out) {
   return shim::guarded([&] {
-    auto options = c10d::ProcessGroupNCCL::Options::create();
+    auto options = Nccl::Options::create();
     options->timeout = std::chrono::milliseconds(timeout_ms);
     auto backend =
         c10::make_intrusive<AbortableNccl>(aborted, store, rank, world_size, options);
@@ -77,8 +90,7 @@ Status device_count(int32_t* out) {
       cudaDriverGetVersion(&driver);
       TORCH_CHECK(
           false, "its driver is for CUDA ", driver / 1000, ".", driver % 1000 / 10,
-          ", and CUDA ", CUDART_VERSION / 1000, " needs driver ",
-          CUDART_VERSION < 13000 ? 525 : 580, " or newer");
+          ", and CUDA 13 needs driver 580 or newer");
     }
     TORCH_CHECK(
         found == cudaSuccess || found == cudaErrorNoDevice, "CUDA says: ",
@@ -86,10 +98,8 @@ Status device_count(int32_t* out) {
     cudaDeviceProp first;
     if (*out > 0 && cudaGetDeviceProperties(&first, 0) == cudaSuccess) {
       TORCH_CHECK(
-          CUDART_VERSION < 13000 || first.major * 10 + first.minor >= 75, first.name,
-          " has compute capability ", first.major, ".", first.minor,
-          ", and CUDA 13 needs 7.5 or newer; with torch 2.11.0 for CUDA 12.6, a build from source "
-          "can use it");
+          first.major * 10 + first.minor >= 75, first.name, " has compute capability ", first.major,
+          ".", first.minor, ", and CUDA 13 needs 7.5 or newer");
     }
   });
 }

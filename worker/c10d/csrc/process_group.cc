@@ -14,7 +14,7 @@ namespace {
 
 using std::chrono::milliseconds;
 
-// Gloo has no abort in libtorch 2.11: Backend::abort is empty. Signalling an
+// Gloo has no abort in libtorch 2.16: Backend::abort is empty. Signalling an
 // exception on each connection is what gloo itself does when an operation times
 // out: everything pending fails at once, here and, as the sockets close, on the peers.
 class AbortableGloo final : public shim::GuardedBackend<c10d::ProcessGroupGloo> {

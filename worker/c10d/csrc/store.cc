@@ -7,8 +7,8 @@
 #include <torch/headeronly/version.h>
 
 static_assert(
-    TORCH_VERSION_MAJOR == 2 && TORCH_VERSION_MINOR == 11,
-    "tch 0.24 and these headers are made for libtorch 2.11: point LIBTORCH at it");
+    TORCH_VERSION_MAJOR == 2 && TORCH_VERSION_MINOR == 16,
+    "tch 0.28 and these headers are made for libtorch 2.16: point LIBTORCH at it");
 
 namespace {
 

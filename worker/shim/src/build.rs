@@ -16,7 +16,7 @@ pub fn libtorch() -> Result<PathBuf, BuildError> {
     println!("cargo:rerun-if-env-changed=LIBTORCH");
     let libtorch = env::var_os("LIBTORCH")
         .map(PathBuf::from)
-        .ok_or("LIBTORCH is not set: run `make setup`, or point it at libtorch 2.11.0")?;
+        .ok_or("LIBTORCH is not set: run `make setup`, or point it at libtorch 2.16.0")?;
     libtorch.canonicalize().map_err(|error| {
         let libtorch = libtorch.display();
         format!("LIBTORCH={libtorch}: {error}; run `make setup`").into()
@@ -29,7 +29,7 @@ pub fn compiler(libtorch: &Path) -> cc::Build {
     let mut build = cc::Build::new();
     build
         .cpp(true)
-        .std("c++17")
+        .std("c++20")
         // The shims need little optimisation: the time is spent in libtorch and in the separately compiled
         // BatchNorm kernels.
         .opt_level(1)

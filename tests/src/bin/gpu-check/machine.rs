@@ -8,7 +8,7 @@ use crate::setting::{Setting, Waits, exists, output, step, tests};
 
 /// The oldest driver version that supports CUDA 13.
 const DRIVER: u32 = 580;
-const NCCL: &str = "2.28.9";
+const NCCL: &str = "2.32.3";
 
 pub(crate) fn check(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let memory = rustix::fs::statvfs("/dev/shm").expect("shared memory");

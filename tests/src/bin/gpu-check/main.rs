@@ -36,7 +36,7 @@ Variables:
   BINARIES=DIR         the folder of prebuilt programs [default: that of this one]: coordinator,
                        worker, libc10d_nccl.so, libfakegpu.so, libfakenccl.so, and, in it or where
                        cargo puts them, the example `step` and the tests `parity` and `c10d-tests`
-  LD_LIBRARY_PATH=DIR  the folder `lib` of an existing torch 2.11.0, where it is not that of the build
+  LD_LIBRARY_PATH=DIR  the folder `lib` of an existing torch 2.16.0, where it is not that of the build
 
 Exit codes: 0 no row failed, 1 a row failed, 2 a variable is wrong";
 

@@ -27,7 +27,7 @@ pub(crate) const ROWS: &[Row] = &[
         number: 0,
         check: machine::check,
         run: "nvidia-smi, `/dev/shm`, NCCL's version",
-        must: "driver ≥ 580; NCCL 2.28.9",
+        must: "driver ≥ 580; NCCL 2.32.3",
     },
     Row {
         part: 1,

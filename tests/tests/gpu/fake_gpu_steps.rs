@@ -115,7 +115,7 @@ fn large_steps_of_two_ranks_are_launched() {
     let many = words("--limit-per-class=100 --validation-fraction=0.02 --epochs=5");
     let large = |batch| [&many[..], &[batch]].concat();
     assert_steady(2, &large("--global-batch=256"), 7, 4);
-    assert_steady(2, &large("--global-batch=258"), 397, 3);
+    assert_steady(2, &large("--global-batch=258"), 396, 3);
 }
 
 /// With the feature cache, the stem runs in the first epoch only. Its max pooling, the model's only one,

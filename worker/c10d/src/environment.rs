@@ -2,22 +2,11 @@
 
 use crate::error::Error;
 
-/// Default values of environment variables. Most configure the NCCL watchdog so that the process survives a
-/// failed process group; by default, the watchdog terminates the process.
-const DEFAULTS: [(&str, &str); 9] = [
-    // When a collective fails or times out, the watchdog only aborts the communicator, which unblocks the
-    // GPU.
+/// Default values of environment variables.
+const DEFAULTS: [(&str, &str); 3] = [
+    // When a collective fails or times out, NCCL's watchdog only aborts the communicator, which unblocks the
+    // GPU. By default, it terminates the process.
     ("TORCH_NCCL_ASYNC_ERROR_HANDLING", "2"),
-    // Disable the flight recorder and its dump, for which a failed group would wait a minute.
-    ("TORCH_NCCL_DUMP_ON_TIMEOUT", "0"),
-    ("TORCH_NCCL_WAIT_TIMEOUT_DUMP_MILSEC", "0"),
-    ("TORCH_FR_BUFFER_SIZE", "0"),
-    // A CUDA error stops the watchdog but not the process, which still has to report the error.
-    ("TORCH_NCCL_RETHROW_CUDA_ERRORS", "0"),
-    // The heartbeat monitor terminates the process if the watchdog hangs. Its thread runs even when disabled,
-    // and destroying a group may wait for it to wake up: eight minutes by default.
-    ("TORCH_NCCL_ENABLE_MONITORING", "0"),
-    ("TORCH_NCCL_HEARTBEAT_TIMEOUT_SEC", "30"),
     // NVLink SHARP (reduction in the NVSwitch) cannot be reused by the process's next group.
     ("NCCL_NVLS_ENABLE", "0"),
     // Use FlashAttention on every GPU that supports it. On an H100, libtorch would prefer cuDNN's attention,

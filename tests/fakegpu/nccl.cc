@@ -115,6 +115,7 @@ class Communicator {
       Combine combine) {
     fake::trace("launch", "nccl");
     fake::Untraced untraced;
+    require_alive("a collective");
     const Start start(*this);
     std::lock_guard<std::mutex> lock(buffers().lock);
     Buffer* const buffer = take(std::max(input_size, output_size));
@@ -137,6 +138,7 @@ class Communicator {
   // Aborts the collectives, and waits until the device no longer touches their tensors. The wait is bounded,
   // because a lost device never finishes.
   void abort() {
+    require_alive("ncclCommAbort");
     if (starting_ > 0) {
       std::fprintf(stderr, "ncclCommAbort frees what a collective that starts still uses\n");
       std::abort();
@@ -151,6 +153,14 @@ class Communicator {
     };
     for (int tries = 0; tries < 4000 && busy(); ++tries) {
       pause();
+    }
+  }
+
+  // The real NCCL frees a communicator when it aborts or destroys it.
+  void require_alive(const char* user) const {
+    if (aborted_) {
+      std::fprintf(stderr, "%s uses a communicator that was freed\n", user);
+      std::abort();
     }
   }
 
@@ -339,7 +349,7 @@ ncclResult_t ncclCommInitRankConfig(
   return ncclSuccess;
 }
 
-// The communicator is never freed, because other libtorch threads may still use it. A null handle is allowed.
+// The memory is never freed, so that a later use can be reported. A null handle is allowed.
 ncclResult_t ncclCommAbort(ncclComm_t comm) {
   if (comm != nullptr) {
     of(comm).abort();
@@ -355,7 +365,8 @@ ncclResult_t ncclCommFinalize(ncclComm_t) {
   return ncclSuccess;
 }
 
-ncclResult_t ncclCommGetAsyncError(ncclComm_t, ncclResult_t* out) {
+ncclResult_t ncclCommGetAsyncError(ncclComm_t comm, ncclResult_t* out) {
+  of(comm).require_alive("ncclCommGetAsyncError");
   *out = Communicator::lost_peer() ? ncclRemoteError : ncclSuccess;
   return ncclSuccess;
 }

@@ -227,7 +227,7 @@ cudaError_t cudaMemGetInfo(size_t* free, size_t* total) {
   Lock lock(device().lock);
   *total = memory_size();
   *free = *total - device().used;
-  return cudaSuccess;
+  return answer(fake::fault());
 }
 
 cudaError_t cudaMemcpy(void* to, const void* from, size_t size, cudaMemcpyKind kind) {

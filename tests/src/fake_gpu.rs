@@ -100,7 +100,7 @@ impl FakeGpu {
         self.mark("hold-set-up", held);
     }
 
-    /// Sets whether each collective takes 0.45 s to launch.
+    /// Sets whether each collective takes 0.25 s to launch.
     pub fn slow_starts(&self, slow: bool) {
         self.mark("slow-starts", slow);
     }

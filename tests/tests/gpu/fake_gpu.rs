@@ -10,6 +10,7 @@ use integration_tests::{
 use rustix::process::Signal;
 
 const OVER_NCCL: &str = "training with 2 workers in fp32, gradients averaged over NCCL";
+const LOST_PEER: &str = "NCCL lost the connection to a peer";
 
 fn start(gpu: &FakeGpu, workers: usize, arguments: &[&str]) -> Run {
     start_with(gpu, workers, arguments, |_| {})
@@ -78,14 +79,9 @@ fn a_rank_killed_while_batch_norm_sums_over_the_ranks_is_replaced() {
 fn a_peer_that_nccl_has_lost_ends_the_collective() {
     let Some(gpu) = FakeGpu::new() else { return };
     let (mut run, workers) = in_the_second_epoch(&gpu, &[]);
-    // Rank 1 stops before it contributes to a collective, in which rank 0 therefore blocks.
-    in_a_slow_start(&gpu, &mut run, workers[1]);
-    pause(workers[1]);
-    gpu.slow_starts(false);
-    run.until("rank 0 has launched", |_| !gpu.is_starting(workers[0]));
+    block_rank_0(&gpu, &mut run, &workers);
     gpu.lose_a_peer(true);
-    let reason = "NCCL lost the connection to a peer";
-    run.until(reason, |run| run.log(0).contains(reason));
+    run.until(LOST_PEER, |run| run.log(0).contains(LOST_PEER));
     let log = run.log(0);
     assert!(!log.contains("an NCCL collective timed out"), "{log}");
     gpu.lose_a_peer(false);
@@ -135,6 +131,36 @@ fn an_abort_waits_for_a_collective_that_starts() {
     recovers_with(run, workers[0], 1);
 }
 
+/// The watchdog's own abort must wait too. With slow launches, it nearly always finds the failure during one.
+#[test]
+fn the_watchdog_waits_for_a_collective_that_starts() {
+    let Some(gpu) = FakeGpu::new() else { return };
+    let (mut run, workers) = in_the_second_epoch(&gpu, SYNC);
+    in_a_slow_start(&gpu, &mut run, workers[0]);
+    gpu.lose_a_peer(true);
+    run.until("a failure", |run| {
+        (run.log(0) + &run.log(1)).contains(LOST_PEER) || run.workers() != workers
+    });
+    gpu.lose_a_peer(false);
+    gpu.slow_starts(false);
+    let ended = run.finish().left_no_process();
+    assert_lacks(&ended.said(), &["ncclCommAbort", "was freed", "lost: rank"]);
+}
+
+/// The watchdog finds the error while the rank waits for a collective, and knows only that the group has failed.
+#[test]
+fn an_error_of_the_gpu_is_not_blamed_on_a_peer() {
+    let Some(gpu) = FakeGpu::new() else { return };
+    // Otherwise the rank would end while it restores BatchNorm's statistics, before it names a cause.
+    let (mut run, workers) = in_the_second_epoch(&gpu, &["--batch-norm=frozen"]);
+    block_rank_0(&gpu, &mut run, &workers);
+    gpu.break_gpu_of(workers[0]);
+    run.until("the end of rank 0", |run| {
+        run.log(0).contains("an illegal memory access") && !run.workers().contains(&workers[0])
+    });
+    assert_lacks(&run.kill_all().said(), &[LOST_PEER]);
+}
+
 /// A CUDA error is fatal to the process, but a replacement can use the GPU after it resets for some seconds.
 #[test]
 fn a_worker_comes_back_when_its_gpu_has_been_reset() {
@@ -159,6 +185,14 @@ fn in_a_slow_start(gpu: &FakeGpu, run: &mut Run, worker: u32) {
     run.until("the next collective", |_| gpu.is_starting(worker));
 }
 
+/// Stops rank 1 before it contributes to a collective, in which rank 0 therefore blocks.
+fn block_rank_0(gpu: &FakeGpu, run: &mut Run, workers: &[u32]) {
+    in_a_slow_start(gpu, run, workers[1]);
+    pause(workers[1]);
+    gpu.slow_starts(false);
+    run.until("rank 0 has launched", |_| !gpu.is_starting(workers[0]));
+}
+
 /// Checks that the run recovers from `lost` lost ranks without a rollback, and that `survivor` keeps running.
 fn recovers_with(mut run: Run, survivor: u32, lost: usize) {
     run.until_said("recovered: ");
@@ -167,7 +201,8 @@ fn recovers_with(mut run: Run, survivor: u32, lost: usize) {
     assert!(!ended.output.contains("rolled back"), "{}", ended.output);
     let losses = ended.output.matches("lost: rank ").count();
     assert_eq!(losses, lost, "{}", ended.output);
-    assert_lacks(&ended.text("logs/worker-0.log"), &["terminate", "destroy"]);
+    let unclean = ["terminate", "destroy", "finalize"];
+    assert_lacks(&ended.text("logs/worker-0.log"), &unclean);
 }
 
 /// Manually started workers use the GPU that `--gpu` names, and two may not share one.

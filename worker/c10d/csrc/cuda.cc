@@ -81,6 +81,12 @@ c10::intrusive_ptr<c10d::Backend> shim::nccl_backend(
   return c10::intrusive_ptr<c10d::Backend>::reclaim(backend);
 }
 
+void shim::check_device(int32_t index) {
+  // Any query of the context returns such an error.
+  uint64_t unused = 0;
+  rethrow(loaded().free_memory(index, &unused));
+}
+
 Status c10d_cuda_load_libtorch() {
   return shim::guarded([] {
     // Load the driver first: without it, mapping half a gigabyte of libtorch_cuda would be wasted.

@@ -13,9 +13,10 @@
 namespace shim {
 
 // Returns the lock that is held while a collective starts. Gloo and NCCL, which is in a separate library,
-// each have their own. That is safe because all groups of a worker use the same backend.
-inline std::timed_mutex& starting() {
-  static std::timed_mutex lock;
+// each have their own. That is safe because all groups of a worker use the same backend. It is recursive because
+// a start that finds a failure runs NCCL's abort hook, which takes it too.
+inline std::recursive_timed_mutex& starting() {
+  static std::recursive_timed_mutex lock;
   return lock;
 }
 
@@ -51,12 +52,18 @@ class GuardedBackend : public Base {
   }
 
  protected:
+  // Returns whether the backend has found a failure by itself, after which no collective may start.
+  virtual bool has_failed() {
+    return false;
+  }
+
   AbortFlag aborted_;
 
  private:
-  std::unique_lock<std::timed_mutex> begin() {
-    std::unique_lock<std::timed_mutex> lock(starting());
+  std::unique_lock<std::recursive_timed_mutex> begin() {
+    std::unique_lock<std::recursive_timed_mutex> lock(starting());
     TORCH_CHECK(!*aborted_, "the process group was aborted");
+    TORCH_CHECK(!has_failed(), "the process group has failed");
     return lock;
   }
 };

@@ -8,16 +8,18 @@
 #include <c10/cuda/CUDAException.h>
 #include <c10/cuda/CUDAGuard.h>
 #include <c10/cuda/CUDAStream.h>
+#include <c10/util/Logging.h>
 #include <torch/csrc/distributed/c10d/nccl2/ProcessGroupNCCL.hpp>
 
 #include <cuda_runtime_api.h>
 
 #include <dlfcn.h>
 
-#include <atomic>
 #include <chrono>
 #include <cstring>
+#include <mutex>
 #include <string>
+#include <utility>
 
 static_assert(CUDART_VERSION / 1000 == 13, "device_count names the driver and the GPUs that CUDA 13 needs");
 
@@ -34,19 +36,30 @@ class Nccl : public c10d::nccl2::ProcessGroupNCCL {
   }
 };
 
+// Waits for a collective that another thread is starting, which must not lose its communicator
+// (pytorch/pytorch#149418). The wait is bounded because only an abort can end a start that hangs. Returns whether
+// the start has ended.
+bool wait_for_start() {
+  return std::unique_lock(shim::starting(), std::chrono::milliseconds(500)).owns_lock();
+}
+
+// Three threads may abort the communicator, which frees it: the caller of `abort`, the watchdog, and a thread that
+// finds a timeout or an error when it starts a collective. libtorch only makes the other two wait for the watchdog.
 class AbortableNccl final : public shim::GuardedBackend<Nccl> {
  public:
-  using GuardedBackend::GuardedBackend;
+  template <typename... Args>
+  explicit AbortableNccl(Args&&... args) : GuardedBackend(std::forward<Args>(args)...) {
+    // libtorch calls this after it has recorded a failure, and before it aborts the communicator.
+    registerAbortHook(/*hook_id=*/0, [] { wait_for_start(); });
+  }
 
   void abort() override {
-    *aborted_ = ended_ = true;
-    // Wait for a collective that another thread is starting, which must not lose its communicator
-    // (pytorch/pytorch#149418). The flag prevents new ones. The wait is bounded because only the abort can
-    // end a collective that hangs.
-    if (shim::starting().try_lock_for(std::chrono::milliseconds(500))) {
-      shim::starting().unlock();
+    *aborted_ = true;
+    const std::lock_guard only_caller(aborting_);
+    // If a start is still running after a failure, its thread or the watchdog is aborting the communicator.
+    if (wait_for_start() || !has_failed()) {
+      Nccl::abort();
     }
-    ProcessGroupNCCL::abort();
   }
 
   // A healthy group is shut down gracefully, because a peer may still be reading this rank's data. If a peer
@@ -54,14 +67,30 @@ class AbortableNccl final : public shim::GuardedBackend<Nccl> {
   // last handle of a group on a thread that nothing waits for.
   ~AbortableNccl() override {
     shim::swallowed([this] {
-      if (!ended_) {
-        *aborted_ ? abort() : shutdown();
+      if (*aborted_ || has_failed()) {
+        abort();
+        shut_down_without_warnings();
+      } else {
+        shutdown();
       }
     });
   }
 
  private:
-  std::atomic<bool> ended_{false};
+  bool has_failed() override {
+    return getError() != c10d::ErrorType::SUCCESS;
+  }
+
+  // libtorch warns of a leak if an aborted group is not shut down, and of the aborted collectives if it is.
+  void shut_down_without_warnings() {
+    static std::mutex changing_level;
+    const std::lock_guard lock(changing_level);
+    const int level = std::exchange(FLAGS_caffe2_log_level, c10::GLOG_ERROR);
+    shim::swallowed([this] { shutdown(); });
+    FLAGS_caffe2_log_level = level;
+  }
+
+  std::mutex aborting_;
 };
 
 Status backend_new(
@@ -74,8 +103,8 @@ Status backend_new(
         c10::make_intrusive<AbortableNccl>(aborted, store, rank, world_size, options);
     const at::Device where(at::kCUDA, static_cast<c10::DeviceIndex>(device));
     c10::cuda::CUDAGuard guard(where);
+    // This creates the communicator, together with the other ranks.
     backend->setBoundDeviceId(where);
-    backend->eagerConnectSingleDevice(where);
     *out = backend.release();
   });
 }

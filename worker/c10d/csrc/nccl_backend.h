@@ -14,4 +14,7 @@ c10::intrusive_ptr<c10d::Backend> nccl_backend(
     const c10::intrusive_ptr<c10d::Store>& store, int32_t rank, int32_t world_size,
     int32_t device, int64_t timeout_ms, const AbortFlag& aborted);
 
+// Throws the sticky error of this GPU, if it has one. It does not wait for the GPU's work.
+void check_device(int32_t index);
+
 } // namespace shim

@@ -251,6 +251,8 @@ Status c10d_group_check(ShimGroup* group) {
       case c10d::ErrorType::TIMEOUT:
         TORCH_CHECK(false, "an NCCL collective timed out");
       case c10d::ErrorType::COMM_ERROR:
+        // The watchdog counts an error of this rank's own GPU as one of the communicator.
+        shim::check_device(*group->device);
         TORCH_CHECK(false, "NCCL lost the connection to a peer");
       default:
         TORCH_CHECK(false, "a peer reported an NCCL error");

@@ -171,9 +171,9 @@ pub(crate) fn two_ranks(setting: &Setting, seen: &mut Seen) -> Result<(), Waits>
         return Ok(());
     }
     assert!(seconds < 10.0, "{:.1} s after SIGKILL", seconds);
-    // Allow for a step that had just begun.
+    // Allow for a step that had just begun, and for NCCL's watchdog, which looks once a second.
     assert!(
-        waited <= TIMEOUT_SECONDS + 1.1,
+        waited <= TIMEOUT_SECONDS + 2.0,
         "a hang ends after {waited:.1} s"
     );
     Ok(())

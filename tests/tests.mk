@@ -49,10 +49,10 @@ python-lint: $(if $(PYTHON),,$(PYTHON_STAMP)) ## Lint and type-check the Python 
 
 ##@ Tests of results
 
-# RELEASED=DIR has binaries of the released revision; without it they are built from git, once. Their results are
+# RELEASED=DIR has binaries of the baseline revision; without it they are built from git, once. Their results are
 # cached below target/compat. ONLY= is a part of the name of a case.
 .PHONY: compat
-compat: setup ## Compare checkpoints and ONNX files with the last release, bit for bit (ONLY= RELEASED=)
+compat: setup ## Compare checkpoints and ONNX files with the baseline revision, bit for bit (ONLY= RELEASED=)
 	$(BUILD)
 	$(TOOLS) python3 tests/compat/compare.py --programs $(TARGET)/release --state $(TARGET)/compat \
 	    $(if $(RELEASED),--released "$(RELEASED)") $(if $(ONLY),--only "$(ONLY)")

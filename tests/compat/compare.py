@@ -1,4 +1,4 @@
-"""`make compat`: trains with the last released revision and with the current binaries on this machine, and compares
+"""`make compat`: trains with a baseline revision and with the current binaries on this machine, and compares
 the final checkpoint, best.safetensors, the exported ONNX files and the losses byte for byte.
 """
 
@@ -17,7 +17,8 @@ from digests import Digests
 from tools import ROOT, Failed, run, say, stop_once, until
 from tools.coordinator import Run, arguments
 
-REVISION = "f9b7219a"
+# The last release, or the last change of libtorch's version if that is newer. Each version rounds differently.
+REVISION = "1ec72cc9"
 CLASSES = ("circle", "cross", "ring", "star")
 IMAGES_PER_CLASS = 12
 # One thread fixes the order of summation. The long timeouts keep a busy machine from replacing a worker.
@@ -32,7 +33,7 @@ INTERRUPTED = 130
 
 
 def build_released(state: Path) -> Path:
-    """Builds the released revision with this checkout's libtorch, once, and returns the folder of its binaries."""
+    """Builds the baseline revision with this checkout's libtorch, once, and returns the folder of its binaries."""
     source = state / REVISION
     programs, stamp = source / "target/release", source / "built.stamp"
     if not stamp.exists():

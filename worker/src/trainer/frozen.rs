@@ -194,6 +194,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_arch = "x86_64"), ignore = "the fused pass needs AVX2")]
     fn the_fused_pass_follows_every_change_of_weights_and_statistics() {
         let (replica, images) = (frozen(Model::RESNET18, 0), images(3));
         let (fused, mut last) = (&replica.model, Tensor::from(0_f32));

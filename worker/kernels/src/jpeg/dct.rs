@@ -32,14 +32,12 @@ unsafe extern "C-unwind" {
 
 /// Makes libjpeg use this module's inverse DCT if the CPU supports AVX2.
 pub(super) fn install(state: &mut jpeg_decompress_struct) {
-    #[cfg(target_arch = "x86_64")]
     if std::arch::is_x86_feature_detected!("avx2") {
         // SAFETY: mozjpeg defines the function with this signature, and it only stores the pointer.
         unsafe { jpeg_set_idct_method_selector(state, avx2::select) };
     }
 }
 
-#[cfg(target_arch = "x86_64")]
 mod avx2 {
     use std::arch::x86_64::*;
 

@@ -14,7 +14,6 @@ use mozjpeg_sys::{
 };
 
 use super::colour::{Plane, Planes};
-use super::dct;
 
 /// libjpeg's `JMSG_LENGTH_MAX`.
 const LONGEST_MESSAGE: usize = 200;
@@ -60,8 +59,9 @@ impl<'a> Decompress<'a> {
     pub(super) fn scale(&mut self, divisor: u32) -> (u32, u32) {
         (self.state.scale_num, self.state.scale_denom) = (1, divisor);
         // This inverse DCT always writes whole blocks, for which a reduced image has no room.
+        #[cfg(target_arch = "x86_64")]
         if divisor == 1 {
-            dct::install(&mut self.state);
+            super::dct::install(&mut self.state);
         }
         // SAFETY: the header was read.
         unsafe { jpeg_calc_output_dimensions(&mut self.state) };

@@ -6,6 +6,7 @@
 //! libjpeg converts the rest.
 
 mod colour;
+#[cfg(target_arch = "x86_64")]
 mod dct;
 mod libjpeg;
 

@@ -67,8 +67,9 @@ fn equals_the_separate_operations() {
 }
 
 #[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "these kernels need AVX2")]
 fn gated_activations_equal_the_separate_operations() {
-    compare_all(Kind::Float, &GATED_OPS);
+    compare_all(Kind::Float, GATED_OPS);
 }
 
 #[test]
@@ -124,7 +125,7 @@ fn does_not_depend_on_the_number_of_threads() {
     let input = noise(shape, Kind::Float);
     let shortcut = input.flip([0, 2]);
     let before = tch::get_num_threads();
-    for then in FUSED_OPS.into_iter().chain(GATED_OPS) {
+    for &then in FUSED_OPS.iter().chain(GATED_OPS) {
         let of = |threads| {
             tch::set_num_threads(threads);
             let layer = Layer::new(shape[1]);

@@ -40,7 +40,7 @@ fn ranks_together_equal_one_rank_that_has_all_samples() {
             compare(kind, then);
         }
     }
-    for then in GATED_OPS {
+    for &then in GATED_OPS {
         compare(Kind::Float, then);
     }
 }

@@ -21,7 +21,10 @@ pub(super) enum FusedOp {
 }
 
 /// The operations that need float32 and AVX2.
-pub(super) const GATED_OPS: [FusedOp; 2] = [FusedOp::Silu, FusedOp::Hardswish];
+pub(super) const GATED_OPS: &[FusedOp] = match cfg!(target_arch = "x86_64") {
+    true => &[FusedOp::Silu, FusedOp::Hardswish],
+    false => &[],
+};
 
 pub(super) const FUSED_OPS: [FusedOp; 5] = [
     FusedOp::Nothing,

@@ -8,7 +8,8 @@ SHELL := /bin/sh
 # libtorch comes from PyPI's wheel of torch, of which there is none for CPUs alone. No Python is needed when the
 # programs run.
 PINS := worker/libtorch.toml
-pinned = $(shell sed -n 's/^file = "\($(1)\)-\([^-]*\)-.*/\1==\2/p' $(PINS))
+# The versions are the same for both architectures, and pip takes the wheels for this machine.
+pinned = $(shell sed -n '/^\[aarch64]/q; s/^file = "\($(1)\)-\([^-]*\)-.*/\1==\2/p' $(PINS))
 # What libtorch_cpu.so loads, and NCCL.
 PACKAGES_cpu := $(foreach name,torch nvidia_cuda_runtime nvidia_cuda_cupti nvidia_nccl_cu13,$(call pinned,$(name)))
 PACKAGES_cuda := $(call pinned,[^-]*)
@@ -22,6 +23,7 @@ WHEELS := $(shell nvidia-smi -L >/dev/null 2>&1 && echo cuda || echo cpu)
 SITE := .venv/libtorch
 PINS_SUM := $(firstword $(shell echo $(PACKAGES_cuda) $(HEADERS) | cksum))
 STAMP := $(SITE)/$(WHEELS)-$(PINS_SUM).stamp
+ARCH := $(shell uname -m)
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 BUILD := cargo build --release --locked -p coordinator -p worker
 TESTED := --release --locked --workspace
@@ -125,6 +127,8 @@ clean: ## Remove what was built; .venv and runs stay
 # for CPUs and leaves both stamps, because machines with and without a GPU may share a checkout.
 $(STAMP):
 	@fail() { echo "missing: $$1" >&2; exit 1; }; \
+	case "$$(uname -sm)" in "Linux x86_64" | "Linux aarch64") ;; \
+	    *) fail "Linux on x86_64 or aarch64; use Docker on macOS, or WSL 2 on Windows" ;; esac; \
 	command -v cargo >/dev/null 2>&1 || \
 	    fail "cargo; install Rust from https://rustup.rs"; \
 	set -- $${CXX:-c++}; \

@@ -33,6 +33,10 @@ pub struct FetchArgs {
     #[arg(long, value_name = "NAME", default_value = "resnet18", value_parser = Model::names_or_auto())]
     pub model: String,
 
+    /// Architecture of the machine that the CUDA libraries are for; by default, that of this machine
+    #[arg(long, value_enum)]
+    pub arch: Option<cuda::Architecture>,
+
     /// URL to download from, such as a mirror (also FINETUNE_FETCH_CALTECH101_URL,
     /// FINETUNE_FETCH_WEIGHTS_URL); for `cuda`, a Python package index
     #[arg(long)]
@@ -70,7 +74,8 @@ impl FetchArgs {
                     eprintln!("{line}");
                 }
             };
-            let torch = cuda::download(self.url.as_deref(), self.quiet, say)?;
+            let architecture = self.arch.unwrap_or(cuda::Architecture::OWN);
+            let torch = cuda::download(architecture, self.url.as_deref(), self.quiet, say)?;
             let folder = torch.parent().unwrap_or(&torch).display();
             say(&format!("the CUDA libraries are in {folder}"));
             return Ok(());

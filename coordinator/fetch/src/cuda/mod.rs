@@ -14,25 +14,27 @@ use std::time::Duration;
 
 use anyhow::{Error, anyhow, bail};
 pub(super) use index::Index;
-pub use pins::{PINS, Pins, Wheel};
+pub use pins::{Architecture, PINS, Pins, Wheel};
 
 use super::download::{self, CHECK_URL, Client};
 use super::{unwritable, variable};
 
 /// Returns the folder `torch` in the cache, if all libraries are there.
 pub fn cached() -> Option<PathBuf> {
-    let cache = Cache::of_user().ok()?;
+    let cache = Cache::of_user(Architecture::OWN, &PINS).ok()?;
     cache.missing().is_empty().then(|| cache.torch())
 }
 
 /// Downloads the libraries that the cache lacks, and returns its folder `torch`. `url` replaces the index that pip
 /// or uv is configured with. `say` announces the download, and `quiet` hides its progress.
 pub fn download(
+    architecture: Architecture,
     url: Option<&str>,
     quiet: bool,
     say: &mut dyn FnMut(&str),
 ) -> Result<PathBuf, Error> {
-    let cache = Cache::of_user()?;
+    let pins = architecture.pins();
+    let cache = Cache::of_user(architecture, &pins)?;
     let (url, origin) = match url {
         Some(url) => (url.to_owned(), "--url".to_owned()),
         None => mirror::configured(variable, |path| fs::read_to_string(path).ok()),
@@ -47,18 +49,18 @@ pub(super) struct Cache<'a> {
     pub(super) pins: &'a Pins,
 }
 
-impl Cache<'_> {
-    fn of_user() -> Result<Self, Error> {
+impl<'a> Cache<'a> {
+    /// Each architecture has its own folder, because the nodes of a cluster may differ and yet share a home directory.
+    fn of_user(architecture: Architecture, pins: &'a Pins) -> Result<Self, Error> {
         let named = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
         let in_home = std::env::home_dir().map(|home| home.join(".cache"));
         let mut caches = named.into_iter().chain(in_home);
         let Some(cache) = caches.find(|cache| cache.is_absolute()) else {
             bail!("there is no home directory for the CUDA libraries; set XDG_CACHE_HOME");
         };
-        Ok(Self {
-            folder: cache.join("finetune/cuda").join(&PINS.build),
-            pins: &PINS,
-        })
+        let name = format!("{}-{}", pins.build, architecture.name());
+        let folder = cache.join("finetune/cuda").join(name);
+        Ok(Self { folder, pins })
     }
 
     fn torch(&self) -> PathBuf {

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use fetch::cuda::{self, PINS};
+use fetch::cuda::{self, Architecture, PINS};
 
 use super::driver;
 use super::gpus::Placement;
@@ -93,8 +93,8 @@ impl Package {
         if let Some(reason) = driver::obstacle() {
             return Err(LibtorchError::Unusable(reason));
         }
-        let torch = cuda::download(None, quiet, say).map_err(LibtorchError::Download)?;
-        Ok(torch.join("lib"))
+        let torch = cuda::download(Architecture::OWN, None, quiet, say);
+        Ok(torch.map_err(LibtorchError::Download)?.join("lib"))
     }
 
     /// Returns the pinned build with its CUDA libraries: that of `LIBTORCH`, an installed torch, or the cache.

@@ -5,7 +5,7 @@
 DIST := $(TARGET)/dist
 DIST_TOOLS := $(TARGET)/dist-tools
 # The oldest glibc that the coordinator is to start on is also the oldest that Rust supports.
-DIST_TARGET := x86_64-unknown-linux-gnu
+DIST_TARGET := $(ARCH)-unknown-linux-gnu
 
 .PHONY: dist
 dist: setup ## Package the programs for machines without a compiler, into target/dist

@@ -61,7 +61,11 @@ if [ -z "$prefix" ]; then
     [ -n "${HOME:-}" ] || fail "HOME is not set; name a folder with --prefix" 2
     prefix=$HOME/.local
 fi
-[ "$(uname -sm)" = "Linux x86_64" ] || fail "this is $(uname -sm); the programs are for Linux x86_64"
+system=$(uname -sm)
+case $system in
+"Linux x86_64" | "Linux aarch64") architecture=${system#* } ;;
+*) fail "this is $system; the programs are for Linux on x86_64 or aarch64: use Docker on macOS, or WSL 2 on Windows" ;;
+esac
 for tool in tar gzip sha256sum mktemp readlink; do
     command -v "$tool" >/dev/null || fail "$tool is not installed"
 done
@@ -110,8 +114,8 @@ file() {
 }
 
 unpack() {
-    line=$(grep -E "^[0-9a-f]{64} [ *]finetune-$1-[^ /]*-x86_64-linux\.tar\.gz\$" "$sums") ||
-        fail "$sums names no archive of $1"
+    line=$(grep -E "^[0-9a-f]{64} [ *]finetune-$1-[^ /]*-$architecture-linux\.tar\.gz\$" "$sums") ||
+        fail "$sums names no archive of $1 for $architecture"
     [ "$(echo "$line" | wc -l)" -eq 1 ] || fail "$sums names several archives of $1"
     name=${line#* ?}
     archive=$(file "$name")

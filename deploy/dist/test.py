@@ -6,6 +6,7 @@
 import functools
 import http.server
 import os
+import platform
 import shlex
 import shutil
 import signal
@@ -17,6 +18,7 @@ import time
 import unittest
 import venv
 from pathlib import Path
+from unittest import mock
 
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE / "package"))
@@ -67,7 +69,7 @@ class Install(Folder):
             script(stage / "bin" / name.split("-")[0], text or prints)
             (stage / "share").mkdir(exist_ok=True)
             (stage / "share" / f"{name}-{version}").write_text("")
-            archive.write(stage, self.files / f"finetune-{name}-{version}-x86_64-linux.tar.gz", 1)
+            archive.write(stage, self.files / f"finetune-{name}-{version}-{platform.machine()}-linux.tar.gz", 1)
         self.sum()
 
     def sum(self) -> None:
@@ -124,7 +126,7 @@ class Install(Folder):
     def test_a_damaged_archive_changes_nothing(self) -> None:
         self.damage()
         said = self.install(code=3)
-        self.assertIn("finetune-worker-cpu-1.2.3-x86_64-linux.tar.gz does not match", said)
+        self.assertIn(f"finetune-worker-cpu-1.2.3-{platform.machine()}-linux.tar.gz does not match", said)
         self.assertFalse(self.prefix.exists())
 
         self.release("1.0.0")
@@ -151,6 +153,23 @@ class Install(Folder):
             said = self.install("--worker", kind, code=1)
             self.assertIn("the worker does not start on this system: libstdc++.so.6", said)
         self.assertFalse(self.prefix.exists())
+
+    def test_takes_the_archives_of_its_architecture(self) -> None:
+        def on(system: str, code: int = 0) -> str:
+            script(self.folder / "fake" / "uname", f"echo {system}")
+            with mock.patch.dict(os.environ, PATH=f"{self.folder / 'fake'}:{os.environ['PATH']}"):
+                return self.install("--worker", "none", code=code)
+
+        other = "aarch64" if platform.machine() == "x86_64" else "x86_64"
+        self.assertIn(f"names no archive of coordinator for {other}", on(f"Linux {other}", code=1))
+        self.assertIn("this is Darwin arm64; the programs are for Linux", on("Darwin arm64", code=1))
+        stage = self.folder / "other" / "finetune"
+        script(stage / "bin" / "coordinator", "echo other 1.2.3")
+        archive.write(stage, self.files / f"finetune-coordinator-1.2.3-{other}-linux.tar.gz", 1)
+        self.sum()
+        for architecture, printed in ((other, "other 1.2.3"), (platform.machine(), "program 1.2.3")):
+            on(f"Linux {architecture}")
+            self.assertEqual(self.version("coordinator"), printed)
 
     def test_a_foreign_program_is_not_replaced(self) -> None:
         script(self.prefix / "bin" / "worker", "echo other")

@@ -24,7 +24,6 @@ import sbom
 import wheels
 
 HERE = Path(__file__).resolve().parents[1]
-SYSTEM = "x86_64-linux"
 
 
 def arguments() -> argparse.Namespace:
@@ -45,10 +44,11 @@ class Release:
         # The wheels' folder, also where .libtorch is a link to the torch in it.
         self.torch: Path = given.torch.resolve()
         self.out: Path = given.out
+        self.architecture = elf.architecture(given.worker)
         self.time = int(os.environ.get("SOURCE_DATE_EPOCH") or committed())
 
     def name(self, component: str) -> str:
-        return f"finetune-{component}-{own_wheel.VERSION}-{SYSTEM}"
+        return f"finetune-{component}-{own_wheel.VERSION}-{self.architecture}-linux"
 
     def stage(self, component: str) -> Path:
         """The folder whose content is packed; all archives have the same name for it, so that they
@@ -60,13 +60,14 @@ class Release:
         stage = self.stage(component)
         document = stage / "share" / "doc" / f"finetune-{package}"
         document.mkdir(parents=True)
-        parts = crates.of_program(package)
-        site = self.torch.parent
-        bundled = wheels.of_libraries(site, [path.name for path in provided]) if provided else []
+        parts = crates.of_program(package, self.architecture)
+        libraries = [path.name for path in provided]
+        bundled = wheels.of_libraries(self.torch.parent, libraries) if provided else []
         shutil.copy(crates.ROOT / "LICENSE", document)
         shutil.copy(licences.toolchain() / "COPYRIGHT-library.html", document)
-        (document / "LICENSES-third-party.txt").write_text(licences.notices(list(parts), bundled))
-        text = readme.text(component, own_wheel.VERSION, libtorch.BUILD, elf.needs(files + provided))
+        (document / "LICENSES-third-party.txt").write_text(licences.notices(list(parts), bundled, libraries))
+        needs = elf.needs(files + provided)
+        text = readme.text(component, own_wheel.VERSION, libtorch.BUILD, self.architecture, needs)
         (document / "README.md").write_text(text)
         name = self.name(component)
         archive.write(stage, self.out / f"{name}.tar.gz", self.time)
@@ -86,11 +87,11 @@ class Release:
 
     def wheel(self) -> None:
         """What the archives of the coordinator and of the worker for GPUs have, for pip."""
-        parts = crates.of_program("coordinator") | crates.of_program("worker")
+        parts = crates.of_program("coordinator", self.architecture) | crates.of_program("worker", self.architecture)
         names = [path.name for path in libtorch.cpu_libraries(self.torch)]
         with tempfile.TemporaryDirectory() as held:
             notices = Path(held) / "LICENSES-third-party.txt"
-            notices.write_text(licences.notices(list(parts), wheels.of_libraries(self.torch.parent, names)))
+            notices.write_text(licences.notices(list(parts), wheels.of_libraries(self.torch.parent, names), names))
             documents = [notices, licences.toolchain() / "COPYRIGHT-library.html"]
             given = self.given
             own_wheel.write(given.coordinator, given.worker, given.nccl, self.torch, self.out, documents)

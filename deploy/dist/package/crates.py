@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[3]
-TARGET = "x86_64-unknown-linux-gnu"
 
 
 @dataclass(frozen=True, order=True)
@@ -30,23 +29,25 @@ class Crate:
 
 
 @cache
-def metadata() -> dict[str, Any]:
-    command = ["cargo", "metadata", "--format-version=1", "--locked", f"--filter-platform={TARGET}"]
+def metadata(architecture: str) -> dict[str, Any]:
+    target = f"{architecture}-unknown-linux-gnu"
+    command = ["cargo", "metadata", "--format-version=1", "--locked", f"--filter-platform={target}"]
     return json.loads(subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout)
 
 
-def of_program(package: str) -> dict[Crate, set[Crate]]:
+def of_program(package: str, architecture: str) -> dict[Crate, set[Crate]]:
     """Each crate whose code is in a program, with those of them that it depends on. Code of build
     scripts and procedural macros runs in the compiler only."""
-    known = {one["id"]: one for one in metadata()["packages"]}
-    nodes = {one["id"]: one for one in metadata()["resolve"]["nodes"]}
+    workspace = metadata(architecture)
+    known = {one["id"]: one for one in workspace["packages"]}
+    nodes = {one["id"]: one for one in workspace["resolve"]["nodes"]}
 
     def compiled_in(dependency: dict[str, Any]) -> bool:
         kinds = {kind["kind"] for kind in dependency["dep_kinds"]}
         targets = known[dependency["pkg"]]["targets"]
         return None in kinds and not any("proc-macro" in target["kind"] for target in targets)
 
-    (root,) = (each for each in metadata()["workspace_members"] if known[each]["name"] == package)
+    (root,) = (each for each in workspace["workspace_members"] if known[each]["name"] == package)
     found: dict[str, list[str]] = {}
     waiting = [root]
     while waiting:

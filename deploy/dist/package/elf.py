@@ -6,6 +6,17 @@ from collections.abc import Iterable
 from pathlib import Path
 
 VERSION = re.compile(r"\b(GLIBC|GLIBCXX)_(\d+(?:\.\d+)+)\b")
+# Values of `e_machine` in the header.
+MACHINES = {62: "x86_64", 183: "aarch64"}
+
+
+def architecture(file: Path) -> str:
+    """The processor that a file is for, as `uname -m` names it."""
+    with file.open("rb") as opened:
+        machine = int.from_bytes(opened.read(20)[18:], "little")
+    if machine not in MACHINES:
+        raise ValueError(f"{file} is for neither {' nor '.join(MACHINES.values())}")
+    return MACHINES[machine]
 
 
 def needs(files: Iterable[Path]) -> dict[str, str]:
@@ -28,6 +39,12 @@ def libraries(file: Path) -> list[str]:
     """The names of the shared libraries that a file loads."""
     done = subprocess.run(["objdump", "-p", str(file)], capture_output=True, text=True, check=True)
     return re.findall(r"^ +NEEDED +(.+)", done.stdout, re.MULTILINE)
+
+
+def is_rewritten(file: Path) -> bool:
+    """Whether the optimizer BOLT has rearranged a file. GNU strip damages such files."""
+    done = subprocess.run(["objdump", "-h", str(file)], capture_output=True, text=True, check=True)
+    return ".note.bolt_info" in done.stdout
 
 
 def run_path(file: Path) -> str:

@@ -29,7 +29,7 @@ def bundle(torch: Path, into: Path) -> list[Path]:
     """Copies the CPU libraries of `torch` into one folder, and returns the copies."""
     into.mkdir(parents=True)
     for library in cpu_libraries(torch):
-        if library.name in STRIPPED:
+        if library.name in STRIPPED and not elf.is_rewritten(library):
             subprocess.run(["strip", "--strip-unneeded", "-o", into / library.name, library], check=True)
         else:
             shutil.copy(library, into)

@@ -4,6 +4,7 @@ import re
 import subprocess
 from collections import defaultdict
 from functools import cache
+from importlib.metadata import files
 from pathlib import Path
 from typing import Any
 
@@ -17,8 +18,13 @@ NAMES = re.compile(r"licen[cs]e|copying|notice|unlicense", re.I)
 FONTS = {"epaint_default_fonts": "fonts/*.txt"}
 TEXTS = ("", ".txt", ".md", ".rst")
 RULE = "=" * 80
-# What torch's wheel takes from GCC, and its licence file does not mention.
-GOMP = ("libgomp.so.1, from GCC, in the wheel of torch", ("GPL-3.0-or-later", "GCC-exception-3.1"))
+# Libraries in torch's wheel that its licence files do not cover: how their names begin, their origin, and their
+# licences. All but the first are on aarch64 only.
+UNMENTIONED = {
+    "libgomp": ("GCC", ("GPL-3.0-or-later", "GCC-exception-3.1")),
+    "libarm_compute": ("the Compute Library with KleidiAI, copyright Arm Limited and others", ("MIT", "Apache-2.0")),
+    "libnvpl": ("the NVIDIA Performance Libraries", ("NVPL",)),
+}
 
 
 @cache
@@ -56,8 +62,16 @@ def standard(expression: str) -> list[Path]:
     return paths(get_spdx_licensing().parse(expression, validate=True))
 
 
-def notices(crates: list[Crate], wheels: list[Wheel]) -> str:
-    """All licences. A text that several components have in common is there once."""
+def text_of(licence: str) -> Path:
+    """The file with a licence of UNMENTIONED. requirements.txt installs NVPL's own wheel for its text."""
+    if licence == "NVPL":
+        return next(Path(file.locate()) for file in files("nvpl-blas") or [] if "licenses" in file.parts)
+    return toolchain() / "licenses" / f"{licence}.txt"
+
+
+def notices(crates: list[Crate], wheels: list[Wheel], libraries: list[str]) -> str:
+    """All licences, where `libraries` are the names of the files from `wheels`. A text that several
+    components have in common is there once."""
     owners: dict[str, dict[str, None]] = defaultdict(dict)
 
     def add(owner: str, paths: list[Path] | tuple[Path, ...]) -> None:
@@ -66,9 +80,9 @@ def notices(crates: list[Crate], wheels: list[Wheel]) -> str:
 
     for wheel in wheels:
         add(f"{wheel.name} {wheel.version} ({wheel.licence})", wheel.texts)
-    if wheels:
-        owner, names = GOMP
-        add(owner, [toolchain() / "licenses" / f"{name}.txt" for name in names])
+    for beginning, (origin, names) in UNMENTIONED.items():
+        if found := [library for library in libraries if library.startswith(beginning)]:
+            add(f"{', '.join(found)}, from {origin}, in the wheel of torch", [text_of(name) for name in names])
     for crate in sorted(crates):
         if crate.source is not None:
             owner = f"{crate.name} {crate.version} ({crate.licence})"

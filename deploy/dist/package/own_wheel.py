@@ -87,7 +87,7 @@ def write(
         built, bundled = stage_worker(data / "scripts", data / "data", (worker, nccl), torch)
         files = [elf.packaged(coordinator, data / "scripts"), *built, *bundled]
         glibc = elf.needs(files)["GLIBC"].replace(".", "_")
-        tag = f"py3-none-manylinux_{glibc}_x86_64"
+        tag = f"py3-none-manylinux_{glibc}_{elf.architecture(worker)}"
         info = describe(stage, documents)
         (info / "WHEEL").write_text(
             f"Wheel-Version: 1.0\nGenerator: finetune\nRoot-Is-Purelib: false\nTag: {tag}\n"

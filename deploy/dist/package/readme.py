@@ -23,7 +23,7 @@ does so in advance.
 """
 
 
-def text(component: str, version: str, torch: str, needs: dict[str, str]) -> str:
+def text(component: str, version: str, torch: str, architecture: str, needs: dict[str, str]) -> str:
     """The text, with what the programs need from the system."""
     system = f"glibc {needs['GLIBC']} or newer"
     if "GLIBCXX" in needs:
@@ -33,7 +33,7 @@ def text(component: str, version: str, torch: str, needs: dict[str, str]) -> str
         body += CUDA
     return (
         f"# finetune {version}: {TITLES[component]}\n\n{body.format(torch=torch)}\n"
-        f"It needs Linux on x86-64 with {system}.\n\n"
+        f"It needs Linux on {architecture} with {system}.\n\n"
         "`install.sh` of the release installs it. By hand: unpack the archives of the coordinator\n"
         "and of a worker into the same folder.\n\n"
         "LICENSE is the licence of finetune, LICENSES-third-party.txt has those of its components,\n"

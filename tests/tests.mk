@@ -57,13 +57,34 @@ compat: setup ## Compare checkpoints and ONNX files with the baseline revision, 
 	$(TOOLS) python3 tests/compat/compare.py --programs $(TARGET)/release --state $(TARGET)/compat \
 	    $(if $(RELEASED),--released "$(RELEASED)") $(if $(ONLY),--only "$(ONLY)")
 
+AARCH64 := aarch64-unknown-linux-gnu
+AARCH64_SITE := $(abspath $(TARGET))/aarch64-libtorch
+AARCH64_STAMP := $(AARCH64_SITE)/$(PINS_SUM).stamp
+
+# CI does not run this. It needs Debian's g++-aarch64-linux-gnu and qemu-user, `rustup target add $(AARCH64)`, and
+# Linux 6.7, from which a user namespace has its own binfmt_misc.
+.PHONY: aarch64-test
+aarch64-test: setup $(AARCH64_STAMP) ## Cross-compile for aarch64, then train and resume a run from x86-64 under qemu
+	$(BUILD)
+	LIBTORCH=$(AARCH64_SITE)/torch CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc \
+	    $(BUILD) --target $(AARCH64)
+	$(TOOLS) unshare --map-root-user --mount python3 tests/aarch64.py \
+	    --native $(TARGET)/release/coordinator --emulated $(TARGET)/$(AARCH64)/release/coordinator
+
+$(AARCH64_STAMP): | $(STAMP)
+	rm -rf $(@D)
+	.venv/bin/pip install --quiet --disable-pip-version-check --no-compile --no-deps --target $(@D) \
+	    $(addprefix --platform=,$(sort $(shell grep -o 'manylinux[0-9_]*aarch64' $(PINS)))) \
+	    --python-version $(WHEEL_PYTHON) --ignore-requires-python $(PACKAGES_cpu) $(HEADERS)
+	touch $@
+
 # The sanitizer's library must be loaded first, and libstdc++ with it so that it can intercept exceptions. libtorch
 # never frees its registries.
 ASAN_LIBRARIES = $(foreach library,asan stdc++,$(shell $(CXX) -print-file-name=lib$(library).so))
 
 .PHONY: asan
 asan: setup ## Run the tests of the CPU kernels under AddressSanitizer
-	CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="env LD_PRELOAD=$(subst $() ,:,$(ASAN_LIBRARIES)) ASAN_OPTIONS=detect_leaks=0" \
+	CARGO_TARGET_$(shell echo $(ARCH) | tr a-z A-Z)_UNKNOWN_LINUX_GNU_RUNNER="env LD_PRELOAD=$(subst $() ,:,$(ASAN_LIBRARIES)) ASAN_OPTIONS=detect_leaks=0" \
 	CXXFLAGS="-fsanitize=address -g1" RUSTFLAGS="-C link-arg=-Wl,--as-needed -C link-arg=-lasan" \
 	    cargo test --release --locked --target-dir $(TARGET)/asan -p kernels --test it
 
@@ -218,7 +239,7 @@ timm-test: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Load a run of each model fam
 LINTED := benchmarks/speed/inference.py benchmarks/speed/input_pipeline.py benchmarks/speed/regression.py \
     benchmarks/speed/step.py deploy/wheel/backend.py deploy/dist/package/own_wheel.py benchmarks/accuracy tests/tools \
     tests/deploy/engine tests/deploy/k8s tests/compat worker/tests/fixtures/record_families.py \
-    tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py
+    tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py tests/aarch64.py
 # Tests that are linted only.
 LINTED_TESTS := tests/deploy/check/compiler_wrapper.py tests/export/awkward.py tests/export/contract.py \
     tests/export/tasks.py tests/bucket

@@ -19,8 +19,18 @@ concurrency:
 
 jobs:
   check:
-    name: Run all checks and tests
-    runs-on: ubuntu-24.04
+    name: Run the checks and tests on ${{ matrix.architecture }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - architecture: x86_64
+            runner: ubuntu-24.04
+          # The other steps do not depend on the processor.
+          - architecture: aarch64
+            runner: ubuntu-24.04-arm
+            programs-only: 1
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     permissions:
       contents: read
@@ -33,10 +43,11 @@ jobs:
           rust=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
           rustup toolchain install "$rust" --profile minimal --component clippy,rustfmt
           rustup default "$rust"
-      - name: Run all checks and tests
+      - name: Run the checks and tests
         env:
           # Ubuntu's package of Chromium is a snap, which cannot read the folders of a test.
           CHROMIUM: google-chrome
+          PROGRAMS_ONLY: ${{ matrix.programs-only }}
           SLOW_TESTS: 1
         run: .ci/run
 

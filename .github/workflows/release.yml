@@ -1,5 +1,5 @@
 # Makes a release of a tag: builds, tests and packages the programs, pushes the three images, and
-# attaches the packages with their signed provenance.
+# attaches the packages with their signed provenance. x86-64 and aarch64 each build on a runner of their own kind.
 #
 # Verify a download:  gh attestation verify FILE --repo OWNER/REPOSITORY
 # Verify an image:    gh attestation verify oci://ghcr.io/OWNER/REPOSITORY/worker-cpu:VERSION --repo OWNER/REPOSITORY
@@ -28,7 +28,10 @@ jobs:
 
   dist:
     name: Build and package
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
     permissions:
       contents: read
@@ -55,7 +58,7 @@ jobs:
               chmod -R a+rX target/dist'
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
-          name: dist
+          name: dist-${{ runner.arch }}
           path: target/dist
           if-no-files-found: error
           # The archives are compressed.
@@ -64,7 +67,10 @@ jobs:
   dist-test:
     name: Install the packages in bare systems
     needs: dist
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     permissions:
       contents: read
@@ -74,7 +80,7 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          name: dist
+          name: dist-${{ runner.arch }}
           path: target/dist
       - name: Install and train
         run: |
@@ -84,20 +90,18 @@ jobs:
           sudo make dist-test
 
   images:
-    name: Push ${{ matrix.target }}
+    name: Push ${{ matrix.target }} from ${{ matrix.runner }}
     needs: [check, dist-test]
-    runs-on: ubuntu-24.04
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     permissions:
-      # The provenance, signed as this workflow.
-      attestations: write
-      id-token: write
       contents: read
       # The images.
       packages: write
     strategy:
       matrix:
         target: [coordinator, worker-cpu, worker-cuda]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
     steps:
       - uses: actions/checkout@df4cb1c069e1874edd31b4311f1884172cec0e10 # v6.0.3
         with:
@@ -112,24 +116,51 @@ jobs:
         run: |
           # A registry takes lower case only.
           repository=$(echo "ghcr.io/$GITHUB_REPOSITORY/$TARGET" | tr '[:upper:]' '[:lower:]')
-          echo "IMAGE=$repository" >> "$GITHUB_ENV"
+          image=$repository:${GITHUB_REF_NAME#v}-$(dpkg --print-architecture)
+          echo "IMAGE=$image" >> "$GITHUB_ENV"
           docker build --file deploy/docker/Dockerfile --target "$TARGET" \
               --build-arg "VERSION=${GITHUB_REF_NAME#v}" --build-arg "REVISION=$GITHUB_SHA" \
               --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
-              --tag "$repository:${GITHUB_REF_NAME#v}" .
-          docker run --rm "$repository:${GITHUB_REF_NAME#v}" --version
+              --tag "$image" .
+          docker run --rm "$image" --version
       - name: Push
-        id: push
         env:
           TOKEN: ${{ github.token }}
         run: |
           echo "$TOKEN" | docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
-          docker push "$IMAGE:${GITHUB_REF_NAME#v}"
-          digest=$(docker inspect --format '{{ index .RepoDigests 0 }}' "$IMAGE:${GITHUB_REF_NAME#v}")
-          echo "digest=${digest#*@}" >> "$GITHUB_OUTPUT"
+          docker push "$IMAGE"
+
+  # Under the version's own tag, Docker finds the image for its architecture.
+  manifests:
+    name: Join the architectures of ${{ matrix.target }}
+    needs: images
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      # The provenance, signed as this workflow.
+      attestations: write
+      id-token: write
+      # The images.
+      packages: write
+    strategy:
+      matrix:
+        target: [coordinator, worker-cpu, worker-cuda]
+    steps:
+      - name: Push
+        id: push
+        env:
+          TARGET: ${{ matrix.target }}
+          TOKEN: ${{ github.token }}
+        run: |
+          repository=$(echo "ghcr.io/$GITHUB_REPOSITORY/$TARGET" | tr '[:upper:]' '[:lower:]')
+          image=$repository:${GITHUB_REF_NAME#v}
+          echo "$TOKEN" | docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
+          docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
+          digest=$(docker buildx imagetools inspect --format '{{ json .Manifest }}' "$image" | jq -er .digest)
+          printf 'repository=%s\ndigest=%s\n' "$repository" "$digest" >> "$GITHUB_OUTPUT"
       - uses: actions/attest-build-provenance@a2bbfa25375fe432b6a289bc6b6cd05ecd0c4c32 # v4.1.0
         with:
-          subject-name: ${{ env.IMAGE }}
+          subject-name: ${{ steps.push.outputs.repository }}
           subject-digest: ${{ steps.push.outputs.digest }}
           push-to-registry: true
           # It would need a permission more.
@@ -138,7 +169,7 @@ jobs:
   # Last, so that a release that people see is complete.
   release:
     name: Sign and publish the packages
-    needs: [dist-test, images]
+    needs: [dist-test, manifests]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -150,10 +181,14 @@ jobs:
     steps:
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          name: dist
-          path: dist
-      - name: Compare the checksums
+          pattern: dist-*
+          path: built
+      # install.sh is the same in both, and takes the archives of its architecture from one list of checksums.
+      - name: Join the packages and compare the checksums
         run: |
+          mkdir dist
+          for folder in built/*; do mv "$folder"/finetune* "$folder/install.sh" dist; done
+          sort --unique built/*/SHA256SUMS | sort --key=2 > dist/SHA256SUMS
           cd dist
           sha256sum --check --strict SHA256SUMS
       - uses: actions/attest-build-provenance@a2bbfa25375fe432b6a289bc6b6cd05ecd0c4c32 # v4.1.0

@@ -53,11 +53,13 @@ def scripts_are_clean():
 def workflows_agree_with_the_rest():
     """workflows/: push the images that compose uses, and call targets that the Makefile has."""
     release = next(workflow for workflow in WORKFLOWS if workflow.name == "release.yml")
-    pushed = set(yaml.safe_load(release.read_text())["jobs"]["images"]["strategy"]["matrix"]["target"])
+    jobs = yaml.safe_load(release.read_text())["jobs"]
     used = {service["build"]["target"] for profile in ("cpu", "gpu") for service in services(profile).values()
             if "build" in service}
-    if pushed != used:
-        yield f"the release pushes {sorted(pushed)}, and compose uses {sorted(used)}"
+    for job in ("images", "manifests"):
+        pushed = set(jobs[job]["strategy"]["matrix"]["target"])
+        if pushed != used:
+            yield f"the release pushes {sorted(pushed)} in {job}, and compose uses {sorted(used)}"
     checked = [job for job, step in steps() if ".ci/run" in step.get("run", "")]
     if checked != ["check, check"]:
         yield f"{checked} run .ci/run; a release calls check.yml, so that it is tested where pull requests are"

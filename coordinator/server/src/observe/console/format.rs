@@ -313,7 +313,7 @@ fn next(summary: &Summary) -> Vec<(String, &'static str)> {
     }
     if summary.demo {
         let own = "to train on your own images, with a folder in DIR for each class";
-        next.push(("--workers 2 --data DIR".to_owned(), own));
+        next.push(("--workers auto --data DIR --recipe auto".to_owned(), own));
     }
     next
 }

@@ -171,7 +171,7 @@ fn the_summary_says_why_how_good_and_where() {
          best.safetensors the trained weights\n\
          to classify an image:\n  target/release/coordinator predict runs/one photo.jpg\n\
          to train on your own images, with a folder in DIR for each class:\n  \
-         target/release/coordinator --workers 2 --data DIR"
+         target/release/coordinator --workers auto --data DIR --recipe auto"
     );
     let says = |end: &Summary, expected| assert_contains(&format::summary(end), &[expected]);
     let test = TestFigures {

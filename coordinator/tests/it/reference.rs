@@ -1,7 +1,6 @@
 //! Generates the pages in `docs/reference/` from the declarations of flags, metrics and exit codes, and fails if a
 //! committed page differs. `make reference` rewrites the pages.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use clap::{Arg, Command, CommandFactory, ValueEnum};
@@ -91,11 +90,12 @@ fn default(argument: &Arg) -> String {
     }
 }
 
-fn description(argument: &Arg) -> String {
+/// Returns the help of an argument with its possible values, which are explained only if `explains_values`.
+fn description(argument: &Arg, explains_values: bool) -> String {
     let mut text = cell(&help(argument).0);
     for value in argument.get_possible_values() {
-        let (name, help) = (code(value.get_name()), value.get_help());
-        match help {
+        let name = code(value.get_name());
+        match value.get_help().filter(|_| explains_values) {
             _ if value.is_hide_set() || argument.is_hide_possible_values_set() => {}
             Some(help) => text += &format!("<br>{name}: {}", cell(&help.to_string())),
             None if matches!(value.get_name(), "true" | "false") => {}
@@ -105,8 +105,14 @@ fn description(argument: &Arg) -> String {
     text
 }
 
-fn options<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
-    let row = |argument| [usage(argument), default(argument), description(argument)];
+fn options<'a>(
+    arguments: impl Iterator<Item = &'a Arg>,
+    explains_values: impl Fn(&Arg) -> bool,
+) -> String {
+    let row = |argument| {
+        let description = description(argument, explains_values(argument));
+        [usage(argument), default(argument), description]
+    };
     table(["Option", "Default", "Description"], arguments.map(row))
 }
 
@@ -121,8 +127,9 @@ fn commands() -> String {
     let worker = worker_cli::Cli::command();
     let subcommands = coordinator.get_subcommands();
     let named = subcommands.map(|command| (format!("coordinator {}", command.get_name()), command));
-    let mut text =
-        "# Commands\n\n`coordinator` without a command is `coordinator train`.\n".to_owned();
+    let mut text = "# Commands\n\n`coordinator` without a command is `coordinator train`. An option with the name of a\n\
+        [setting](settings.md) has its values explained there.\n"
+        .to_owned();
     for (name, command) in named.chain([("worker".to_owned(), &worker)]) {
         let about = command.get_long_about().or(command.get_about()).unwrap();
         text += &format!("\n## {name}\n\n{}\n\n", cell(&about.to_string()));
@@ -130,8 +137,8 @@ fn commands() -> String {
         if has_settings {
             text += "It takes all [settings](settings.md), and these options:\n\n";
         }
-        text +=
-            &options(arguments(command).filter(|argument| !has_settings || !is_setting(argument)));
+        let own = arguments(command).filter(|argument| !has_settings || !is_setting(argument));
+        text += &options(own, |argument| !is_setting(argument));
     }
     text
 }
@@ -149,19 +156,23 @@ fn settings() -> String {
             headings.push(heading);
             let below =
                 arguments(&command).filter(|argument| argument.get_help_heading() == Some(heading));
-            text += &format!("\n## {heading}\n\n{}", options(below));
+            text += &format!("\n## {heading}\n\n{}", options(below, |_| true));
         }
     }
     text
 }
 
 fn variables() -> String {
-    let mut uses = BTreeMap::<String, Vec<String>>::new();
-    let mut add = |name: &str, what: &str| uses.entry(name.into()).or_default().push(what.into());
-    for key in arguments(&settings::command::<RunConfig>()).filter_map(Arg::get_long) {
-        let name = format!("FINETUNE_{}", key.replace('-', "_").to_uppercase());
-        add(&name, &format!("`coordinator --{key}`"));
-    }
+    let variable_of = |flag: &str| format!("FINETUNE_{}", flag.replace('-', "_").to_uppercase());
+    let mut documented = Vec::from_iter(
+        arguments(&settings::command::<RunConfig>())
+            .filter_map(Arg::get_long)
+            .map(variable_of),
+    );
+    let mut text = "# Environment variables\n\n\
+        Every [setting](settings.md) has a variable that is named after its flag, such as `FINETUNE_IMAGE_SIZE` for\n\
+        `--image-size`. A flag overrides its variable. These options of the [commands](commands.md) follow the same rule:\n\n"
+        .to_owned();
     let (coordinator, worker) = (Cli::command(), worker_cli::Cli::command());
     let fetch = coordinator.find_subcommand("fetch").unwrap();
     for (name, command) in [
@@ -169,36 +180,65 @@ fn variables() -> String {
         ("coordinator fetch", fetch),
         ("worker", &worker),
     ] {
+        let mut flags = Vec::new();
         for argument in arguments(command) {
             if let (Some(variable), Some(flag)) = (argument.get_env(), argument.get_long()) {
-                add(&variable.to_string_lossy(), &format!("`{name} --{flag}`"));
+                assert_eq!(variable.to_string_lossy(), variable_of(flag));
+                documented.push(variable_of(flag));
+                flags.push(code(&format!("--{flag}")));
             }
         }
+        text += &format!("- `{name}`: {}\n", flags.join(", "));
     }
-    for target in ["caltech101", "weights"] {
-        for flag in ["url", "sha256"] {
-            let name = format!("FINETUNE_FETCH_{target}_{flag}").to_uppercase();
-            add(&name, &format!("`coordinator fetch {target} --{flag}`"));
-        }
-    }
-    let local_rank = "None. The coordinator and `worker --nproc-per-node` set it for each worker that they start.";
-    add(proto::LOCAL_RANK_VARIABLE, local_rank);
-    let cache = "None. A launcher sets it for its workers, which share its image cache.";
-    add(dataset::machine_cache::VARIABLE, cache);
-    let python =
-        "None. It names the Python interpreter that [exports models](../guides/own-models.md).";
-    add("FINETUNE_PYTHON", python);
+    let others = [
+        (
+            vec![
+                "FINETUNE_FETCH_CALTECH101_URL",
+                "FINETUNE_FETCH_CALTECH101_SHA256",
+            ],
+            "The `--url` and `--sha256` of `coordinator fetch caltech101`.",
+        ),
+        (
+            vec![
+                "FINETUNE_FETCH_WEIGHTS_URL",
+                "FINETUNE_FETCH_WEIGHTS_SHA256",
+            ],
+            "The `--url` and `--sha256` of `coordinator fetch weights`.",
+        ),
+        (
+            vec!["FINETUNE_PYTHON"],
+            "The Python interpreter that [exports models](../guides/own-models.md).",
+        ),
+        (
+            vec![proto::LOCAL_RANK_VARIABLE],
+            "The coordinator and `worker --nproc-per-node` set it for each worker that they start.",
+        ),
+        (
+            vec![dataset::machine_cache::VARIABLE],
+            "A launcher sets it for its workers, which share its image cache.",
+        ),
+        (
+            vec!["RUST_LOG"],
+            "The [log level](../guides/monitoring.md#logs).",
+        ),
+    ];
+    documented.extend(
+        others
+            .iter()
+            .flat_map(|(names, _)| names)
+            .map(ToString::to_string),
+    );
     for name in OTHER_VARIABLES {
-        assert!(uses.contains_key(name), "{name} is not documented");
+        assert!(
+            documented.contains(&name.to_owned()),
+            "{name} is not documented"
+        );
     }
-    let rows = uses
-        .iter()
-        .map(|(name, flags)| [code(name), flags.join(", ")]);
-    "# Environment variables\n\n\
-     Each variable stands for a [setting](settings.md) or for an option of a [command](commands.md). A flag overrides its\n\
-     variable. `RUST_LOG` sets the [log level](../guides/monitoring.md#logs).\n\n"
-        .to_owned()
-        + &table(["Variable", "Equivalent flag"], rows)
+    let rows = others.map(|(names, meaning)| {
+        let names = Vec::from_iter(names.into_iter().map(code));
+        [names.join(", "), meaning.to_owned()]
+    });
+    text + "\n" + &table(["Other variable", "Meaning"], rows)
 }
 
 fn metrics() -> String {

@@ -120,7 +120,7 @@ class NewRun(RunTest):
 
     def test_onnx_examples(self) -> None:
         self.coordinator("export", self.run_dir, "--output=model.onnx")
-        example = shown.snippets((ROOT / "docs/reference/export-formats.md").read_text())[0]
+        example = shown.ONNX_EXAMPLE
         self.assertIn(example, shown.snippets((self.run_dir / "model-card.md").read_text()))
         self.assertIn(f"python3 -c '{example}", self.coordinator("export", "--help"))
         (self.root / "image.jpg").write_bytes(IMAGES["turned-6.jpg"].file)

@@ -242,7 +242,7 @@ class Snippets(Weights):
         self.export(self.run_of_ten).rename(folder / "model.onnx")
         image = images()[0]
         Image.fromarray(image).save(folder / "image.jpg", quality=100, subsampling=0)
-        snippet = shown.snippets((ROOT / "docs/reference/export-formats.md").read_text())[0]
+        snippet = shown.ONNX_EXAMPLE
         snippet += "print(probabilities.argmax(1)[0], names[0], sep=';')"
         said = program(sys.executable, "-c", snippet, cwd=folder)
         best = self.expected(self.run_of_ten, image[None]).argmax()
@@ -250,7 +250,7 @@ class Snippets(Weights):
 
     @unittest.skipUnless(importlib.util.find_spec("torchvision"), "needs torchvision, which is not installed")
     def test_the_snippet_loads_into_torchvision(self) -> None:
-        snippet = shown.snippets((ROOT / "docs/reference/export-formats.md").read_text())[1]
+        snippet = shown.snippets((ROOT / "docs/reference/export-formats.md").read_text())[0]
         np.save(self.folder / "images.npy", self.images)
         snippet += "import numpy, torch\n"
         snippet += "images = torch.from_numpy(numpy.load('../images.npy'))\n"

@@ -12,6 +12,7 @@ from tools import ROOT
 from tools.coordinator import lines
 
 Scalars = dict[str, dict[int, float]]
+ONNX_EXAMPLE = (ROOT / "coordinator/server/src/observe/model_card/onnx_example.py.txt").read_text()
 
 
 def read(folder: pathlib.Path) -> EventAccumulator:
@@ -86,4 +87,5 @@ def check_card(test: unittest.TestCase, run: pathlib.Path) -> None:
     test.assertEqual(found["Accuracy"], best["validation_accuracy"])
     test.assertEqual(found["Top-5 accuracy"], best["validation_top5_accuracy"])
     test.assertEqual({result.dataset_name for result in data.eval_results}, {"demo"})
-    test.assertCountEqual(snippets(card.text), snippets((ROOT / "docs/reference/export-formats.md").read_text()))
+    in_manual = snippets((ROOT / "docs/reference/export-formats.md").read_text())
+    test.assertCountEqual(snippets(card.text), [ONNX_EXAMPLE, *in_manual])

@@ -30,6 +30,8 @@ const AFFINE_TOLERANCE: f64 = 2.0;
 
 /// The share of the budget for comparing linear probes, as long as fine-tuning needs the rest.
 const PROBES_SHARE: f64 = 0.1;
+/// The same if the probe is ahead. On CPUs, `--effort normal` can then pay for a second backbone on any data set.
+const LEADING_PROBES_SHARE: f64 = 0.25;
 const THOROUGH_PROBES_SHARE: f64 = 0.4;
 /// The share of the budget for the fine-tuning trials. It also bounds the trials of step 2 within a time limit.
 const TRIALS_SHARE: f64 = 0.1;
@@ -130,9 +132,10 @@ impl Search<'_> {
         if !has_features && self.is_lower_by(all_stages.loss, probe_loss, CLEAR_MARGIN) {
             return Some((self.with_final_epochs(&best), Reason::Trials));
         }
-        let is_thorough = self.constraints.effort == Effort::Thorough;
-        let share = if is_thorough {
+        let share = if self.constraints.effort == Effort::Thorough {
             THOROUGH_PROBES_SHARE
+        } else if self.is_lower_by(probe_loss, all_stages.loss, 1.0) {
+            LEADING_PROBES_SHARE
         } else {
             PROBES_SHARE
         };

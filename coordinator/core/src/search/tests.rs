@@ -225,6 +225,20 @@ fn a_probe_that_is_clearly_ahead_spends_the_work_of_fine_tuning_on_other_backbon
 }
 
 #[test]
+fn a_probe_that_is_slightly_ahead_takes_the_work_for_a_second_backbone_from_the_epochs() {
+    let ahead = Data {
+        loss: |choice| if choice.model == "vit" { 0.2 } else { 0.28 },
+        ..CLOSE
+    };
+    let decision = ahead.search(OPEN, &SMALL);
+    assert_eq!(decision.fallback().unwrap().trial.choice.model, "vit");
+    let epochs = |data: Data| data.fine_tuning(OPEN, &SMALL).1.epochs;
+    assert!(epochs(ahead) < epochs(CLOSE));
+    let quick = ahead.search(with_effort(Effort::Quick), &SMALL);
+    assert_eq!(quick.fallback().unwrap().trial.choice.model, "large");
+}
+
+#[test]
 fn a_large_gain_from_the_earlier_stages_keeps_fine_tuning_in_the_race() {
     let mut data = Data {
         loss: |_| 0.06,

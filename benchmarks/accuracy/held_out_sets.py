@@ -119,6 +119,15 @@ def faces(source: Path) -> Parts:
     return [one for each in train for one in each[:80]], [one for each in test for one in each[:60]]
 
 
+def standardised_thumbnail(image: Image.Image) -> np.ndarray:
+    pixels = np.asarray(image.convert("L").resize((16, 16)), float).ravel()
+    return (pixels - pixels.mean()) / pixels.std()
+
+
+def is_distinct(thumbnail: np.ndarray, others: list[np.ndarray]) -> bool:
+    return all(thumbnail @ other / thumbnail.size <= 0.95 for other in others)
+
+
 def beetles(source: Path) -> Parts:
     """Nine genera of tiger beetles in the authors' split, reduced to at most 640 px. An image is left out if its
     thumbnail has a correlation above 0.95 with that of an earlier one."""
@@ -132,9 +141,22 @@ def beetles(source: Path) -> Parts:
             image = Image.open(file)
             image.thumbnail((640, 640))
             image = ImageOps.exif_transpose(image)
-            thumbnail = np.asarray(image.convert("L").resize((16, 16)), float).ravel()
-            thumbnail = (thumbnail - thumbnail.mean()) / thumbnail.std()
-            if all(thumbnail @ earlier / thumbnail.size <= 0.95 for earlier in seen):
+            thumbnail = standardised_thumbnail(image)
+            if is_distinct(thumbnail, seen):
                 part.append((label, f"{len(part):03}.jpg", image))
             seen.append(thumbnail)
+    return parts
+
+
+def scans(source: Path) -> Parts:
+    """MRI slices of the brain with one of three tumours or none: 400 of the authors' training images and at most 300 of
+    their test images. The repository repeats slices in both, so they are filtered like the beetles."""
+    parts: Parts = ([], [])
+    seen: list[np.ndarray] = []
+    for part, folder, most in zip(parts, ("Training", "Testing"), (400, 300)):
+        for label, _, file in shuffled(image_folder(source / folder)):
+            thumbnail = standardised_thumbnail(Image.open(file))
+            if len(part) < most and is_distinct(thumbnail, seen):
+                part.append((label, f"{len(part):03}.jpg", file))
+                seen.append(thumbnail)
     return parts

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from held_out_sets import beetles, cracks, faces, screws
+from held_out_sets import beetles, cracks, faces, scans, screws
 from public_sets import (
     boards,
     cells,
@@ -121,6 +121,7 @@ SETS = [
     DataSet("screws", "2Obe/BSData", screws, held_out=True),
     DataSet("faces", "muxspace/facial_expressions", faces, "balanced_accuracy", held_out=True),
     DataSet("beetles", "lakminia/Tiger-beetle-image-dataset", beetles, held_out=True),
+    DataSet("scans", "SartajBhuvaji/Brain-Tumor-Classification-DataSet", scans, held_out=True),
 ]
 # The names that select sets. A held-out set is measured only if it is asked for.
 SELECTIONS = {

@@ -9,6 +9,12 @@ from .process import Command
 _NO_RUN = 6
 # The exit codes of a run whose results the bucket lacks: it has lost its lease, or the upload has failed.
 NOT_UPLOADED = (6, 11)
+# The starts of the names of the variables that configure access to a bucket.
+_VARIABLES = ("AWS_", "AZURE_", "GOOGLE_", "IDENTITY_", "SERVICE_ACCOUNT")
+
+
+def without_credentials(environment: dict[str, str]) -> dict[str, str]:
+    return {name: value for name, value in environment.items() if not name.startswith(_VARIABLES)}
 
 
 def is_url(name: object) -> bool:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from . import programs
+from . import buckets, programs
 from .errors import DataError
 from .images import as_file
 
@@ -79,7 +79,7 @@ class Predictor:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._log,
-            env=programs.environment(),
+            env=buckets.without_credentials(programs.environment()),
             start_new_session=True,
         )
         self.close = weakref.finalize(self, _end, self._process, self._log)

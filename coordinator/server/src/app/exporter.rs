@@ -38,6 +38,7 @@ pub fn run(purpose: &str, packages: &str, arguments: &[&OsStr]) -> Result<(), Fa
         Failure::new(ExitCode::Environment, line)
     };
     let mut command = Command::new(&python);
+    bucket::withhold_credentials(&mut command);
     command.args(["-m", "finetune_rs.exporter"]).args(arguments);
     let output = command
         .stdin(Stdio::null())

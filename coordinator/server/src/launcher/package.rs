@@ -123,6 +123,7 @@ impl Package {
         let own = Some(self.root.join("bin/python3")).filter(|python| python.exists());
         let python = variable("FINETUNE_PYTHON").or(own);
         let mut command = Command::new(python.unwrap_or_else(|| "python3".into()));
+        bucket::withhold_credentials(&mut command);
         command.args(["-c", FIND_TORCH]).stdin(Stdio::null());
         let said = String::from_utf8(command.output().ok()?.stdout).ok()?;
         said.lines().last().map(PathBuf::from)

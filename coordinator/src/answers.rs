@@ -150,7 +150,7 @@ fn collect<A>(
 
 fn command(program: &Path, arguments: &[OsString], threads: usize) -> Command {
     let mut command = Command::new(program);
-    bucket::withhold_credentials(&mut command);
+    bucket::data::pass_on(&mut command);
     command.args(arguments);
     command.args(["--threads", &threads.to_string()]);
     // By default, idle OpenMP threads spin and take CPU time from other programs.
@@ -226,6 +226,7 @@ fn end<A>(mut worker: Worker<A>, broken: Option<io::Error>) -> Result<(), Failur
         (None, Some(code)) => {
             let message = said.lines().last().unwrap_or("a worker failed");
             let code = match code {
+                3 => ExitCode::Data,
                 4 => ExitCode::Weights,
                 8 => ExitCode::Environment,
                 _ => ExitCode::Internal,

@@ -91,6 +91,7 @@ fn new_split(
             .map(|file| (file.image as u32, file.error.clone()))
             .collect(),
     };
+    published.check().map_err(error::data)?;
     if files.origin(&run_spec) != SplitOrigin::Stratified || images != assigned.files.len() {
         return Ok(None);
     }

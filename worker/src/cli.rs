@@ -39,7 +39,7 @@ pub struct Cli {
     pub token_file: Option<PathBuf>,
 
     /// Data directory, archive, shards or CSV image list on this machine. `demo` generates the demo data set,
-    /// `coordinator` downloads the images from the coordinator, and a URL such as `s3://BUCKET/photos` from a bucket [default: the coordinator's --data]
+    /// `coordinator` downloads the images from the coordinator, and a URL such as `s3://BUCKET/photos` reads a bucket [default: the coordinator's --data]
     #[arg(long, value_name = "DIR|FILE|demo|coordinator", env = "FINETUNE_DATA")]
     pub data: Option<String>,
 
@@ -56,9 +56,9 @@ pub struct Cli {
     )]
     pub cache_dir: PathBuf,
 
-    /// With --data coordinator or a URL: refuse a data set that needs more than this in --cache-dir, in MiB, before
-    /// downloading any of it [default: no limit]
-    #[arg(long, value_name = "MIB")]
+    /// Space for downloaded images in --cache-dir, in MiB. With --data coordinator, a larger data set is refused. Of
+    /// data in a bucket, the rest is read again when it is needed [default: no limit; for a bucket, half of the free space]
+    #[arg(long, value_name = "MIB", env = "FINETUNE_DOWNLOAD_LIMIT")]
     pub download_limit: Option<u64>,
 
     /// Memory for the decoded images of this machine, in MiB. Images that do not fit are decoded again in each

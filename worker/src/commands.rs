@@ -29,12 +29,14 @@ fn done<A: Parser>(arguments: &[OsString], run: fn(&A) -> Result<(), PredictErro
     let prepared = c10d::environment::prepare(None, None).map_err(|error| error.to_string());
     kernels::keep_freed_memory();
     let done = prepared.map_err(PredictError::Device);
+    let done = done.and_then(|()| Ok(bucket::data::inherit()?));
     match done.and_then(|()| run(&arguments)) {
         Ok(()) => 0,
         Err(error) => {
             report_fatal(false, &input::text::printable(&error.to_string()));
             // These match the exit codes in `coordinator --help`.
             match error {
+                PredictError::Bucket(_) => 3,
                 PredictError::Weights { .. } => 4,
                 PredictError::Device(_) => 8,
                 PredictError::Compute(_) | PredictError::Io(_) => 9,

@@ -16,7 +16,7 @@ fn main() {
         c10d::process::exit(code);
     }
     let json = asks_for_json(&arguments, std::env::var_os("FINETUNE_LOG_FORMAT"));
-    let mut cli: Cli = match command_line::parse(&arguments) {
+    let cli: Cli = match command_line::parse(&arguments) {
         Ok(cli) => cli,
         Err(refusal) => std::process::exit(refusal.report(json == Some(true)).into()),
     };
@@ -37,18 +37,6 @@ fn main() {
         report_fatal(json, &format!("cannot start the log: {error}"));
         std::process::exit(1)
     });
-    if let Err(error) = agent::download_data(&mut cli) {
-        tracing::error!("{}", input::text::printable(&error.to_string()));
-        let ending = match error.kind {
-            bucket::Kind::Unavailable => Ending::Unreachable,
-            _ => Ending::Usage,
-        };
-        c10d::process::exit(if supervised {
-            ending.code_for_launcher()
-        } else {
-            ending.code()
-        });
-    }
     let runtime = Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()

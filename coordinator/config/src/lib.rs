@@ -232,24 +232,14 @@ impl RunConfig {
         }
     }
 
-    /// Returns the location of all images in `data`, with the cache directory of local workers. Data in a
-    /// bucket is read from its local copy.
+    /// Returns the location of all images in `data`, with the cache directory of local workers.
     pub fn source_at(data: &Path, layout: Layout) -> Source {
         Source {
-            data: Self::local_data(data),
+            data: data.to_owned(),
             layout,
             cache_dir: Self::cache_dir(),
             ..Source::default()
         }
-    }
-
-    pub fn has_data_in_bucket(&self) -> bool {
-        bucket::is_url(self.data.describe()) || self.validation.as_ref().is_some_and(bucket::is_url)
-    }
-
-    /// Returns `data`, or the path of its local copy if it is a URL.
-    pub fn local_data(data: &Path) -> PathBuf {
-        bucket::data::local_path(data, &Self::cache_dir())
     }
 
     /// Returns the location of the images, or `None` for the demo set, which workers generate.
@@ -257,7 +247,7 @@ impl RunConfig {
         match &self.data {
             DataSource::Demo => None,
             DataSource::Directory(data) => Some(Source {
-                validation: self.validation.as_deref().map(Self::local_data),
+                validation: self.validation.clone(),
                 limit_per_class: self.limit_per_class,
                 ..Self::source_at(data, self.layout.clone())
             }),

@@ -83,7 +83,7 @@ pub struct RunConfig {
     /// how they are read. A .zip or .tar file of such a folder is read without unpacking. WebDataset .tar shards
     /// and Hugging Face .parquet files are given as one file, as their folder, or in brace notation, such as
     /// `train-{000..123}.tar` in quotes. `demo` is a built-in data set, on which a smaller ResNet18 trains unless you
-    /// pass --model or --pretrained. Data at a URL such as `s3://BUCKET/photos` is downloaded before training
+    /// pass --model or --pretrained. Data at a URL such as `s3://BUCKET/photos` is read from the bucket
     #[arg(long, value_name = "DIR|FILE|demo", default_value = "demo", hide_default_value = true,
         help_heading = DATA)]
     pub data: DataSource,

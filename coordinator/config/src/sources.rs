@@ -15,10 +15,11 @@ use super::{BrokenRule, ConfigError, Given, Preset, auto_weights, run_file};
 const PREFIX: &str = "FINETUNE_";
 /// The `FINETUNE_` variables that are not run settings: those of the worker, of `fetch` and of the container
 /// images, and those that select which settings to load.
-pub const OTHER_VARIABLES: [&str; 18] = [
+pub const OTHER_VARIABLES: [&str; 20] = [
     "FINETUNE_TLS_SERVER_NAME",
     "FINETUNE_COORDINATOR",
     "FINETUNE_CACHE_DIR",
+    "FINETUNE_DOWNLOAD_LIMIT",
     "FINETUNE_ADVERTISE",
     "FINETUNE_GPU",
     "FINETUNE_NPROC_PER_NODE",
@@ -26,6 +27,7 @@ pub const OTHER_VARIABLES: [&str; 18] = [
     "FINETUNE_PREEMPTION_FILE",
     "FINETUNE_LOCAL_RANK",
     dataset::machine_cache::VARIABLE,
+    bucket::data::VARIABLE,
     "FINETUNE_CONFIG",
     "FINETUNE_PYTHON",
     "FINETUNE_RESUME_IF_EXISTS",

@@ -34,7 +34,7 @@ pub enum MirrorError {
     )]
     NoWorkingCopy(Url),
     #[error(
-        "{cause}; the results are only in {directory}, and `coordinator upload {url}` uploads them"
+        "{cause}; the results are in {directory}, but not all are in the bucket, and `coordinator upload {url}` uploads them"
     )]
     NotUploaded {
         cause: String,

@@ -4,6 +4,7 @@
 //! directory, and `session` connects the two on a thread of their own. [`read`] serves the commands that only read a
 //! run.
 
+mod deleted;
 mod error;
 mod protocol;
 pub mod read;

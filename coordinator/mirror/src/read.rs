@@ -10,10 +10,10 @@ use rundir::{BEST_WEIGHTS, REPORT};
 
 use crate::MirrorError;
 use crate::snapshot::is_log;
-use crate::store::{Found, committed_files};
+use crate::store::{Found, committed_files, damaged};
 
-/// The number of downloads after which a run that keeps changing is taken as it is, as a local one would be.
-const ATTEMPTS: usize = 3;
+/// The number of times that the download of a run which keeps changing is continued with its newer files.
+const ATTEMPTS: usize = 10;
 const RUNS_AT_ONCE: usize = 8;
 
 /// The part of a run that a command needs.
@@ -121,23 +121,26 @@ async fn download(bucket: &Bucket, cache_dir: &Path, part: Part) -> Result<Local
     let wanted = |found: &Found| {
         Vec::from_iter(committed_files(&found.index).filter_map(|file| part.select(file)))
     };
-    for attempt in 1..=ATTEMPTS {
+    for _ in 0..ATTEMPTS {
         let files = wanted(&found);
         let gone = refresh(&copy, bucket, files.clone()).await?;
-        // A file changes under its own name only after the index has changed.
-        found = read().await?;
-        if wanted(&found) == files || attempt == ATTEMPTS && gone.is_empty() {
+        let Some(file) = gone.iter().find(|file| !is_log(&file.name)) else {
             let directory = copy.directory();
             return Ok(LocalRun {
                 directory,
                 is_active,
             });
+        };
+        // A file changes under its own name only after the index has changed.
+        found = read().await?;
+        if wanted(&found) == files {
+            return Err(damaged(bucket, file).into());
         }
     }
     Err(changing(url))
 }
 
-/// Brings `copy` up to date, and returns the files that could not be found.
+/// Brings `copy` up to date, and returns the files whose objects are missing or have other contents.
 async fn refresh(
     copy: &LocalCopy,
     bucket: &Bucket,
@@ -145,7 +148,7 @@ async fn refresh(
 ) -> Result<Vec<Wanted>, Error> {
     let lock = copy.create()?;
     lock.lock().map_err(Error::local(&copy.directory()))?;
-    copy.download(bucket, copy.prune(files)?, drop).await
+    copy.download(bucket, copy.prune(files)?).await
 }
 
 fn changing(url: &Url) -> MirrorError {

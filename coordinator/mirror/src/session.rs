@@ -10,7 +10,7 @@ use rundir::CONFIG;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
-use crate::protocol::{Claim, Index, LEASE, Lease, LeaseError, Writer};
+use crate::protocol::{Claim, Index, LEASE, Lease, LeaseError, Milestone, Writer};
 use crate::snapshot::{Captured, Scanner, is_log};
 use crate::store::Found;
 use crate::{MirrorError, Watch, WorkingCopy};
@@ -146,9 +146,11 @@ impl Task {
         let has_results = Cell::new(false);
         let work = async {
             let index = lease.index().await;
-            if !claim.continues(&index)
-                && let Err(error) = self.restore(&bucket, &index).await
-            {
+            let restored = match claim.continues(&index) {
+                true => self.copy.complete(&bucket, &index).await,
+                false => self.restore(&bucket, &index).await,
+            };
+            if let Err(error) = restored {
                 // Otherwise the lease expires by itself.
                 let _ = lease.release().await;
                 return Err(error.into());
@@ -257,14 +259,14 @@ impl Uploads<'_> {
         let catch_up = || watch.catch_up(snapshot.checkpoint);
         if is_due {
             watch.fall_behind();
-            self.writer.mirror(&snapshot, false, catch_up).await?;
+            self.writer.mirror(&snapshot, false, |_| catch_up()).await?;
         } else {
             catch_up();
         }
         Ok(is_due)
     }
 
-    /// Uploads the results. Sets `has_results` once the bucket has them, and then only tidies up.
+    /// Uploads the results. Sets `has_results` once the bucket has them under their own names, and then only tidies up.
     async fn finish(&mut self, patience: Duration, has_results: &Cell<bool>) -> Done {
         let (give_up, watch) = (Instant::now() + patience, &self.task.watch);
         let advice = format!(
@@ -276,11 +278,11 @@ impl Uploads<'_> {
             watch.fall_behind();
             let result = match self.capture().await {
                 Ok(snapshot) => {
-                    let committed = || {
-                        has_results.set(true);
-                        watch.catch_up(snapshot.checkpoint);
+                    let reached = |milestone| match milestone {
+                        Milestone::Committed => watch.catch_up(snapshot.checkpoint),
+                        Milestone::Published => has_results.set(true),
                     };
-                    self.writer.mirror(&snapshot, true, committed).await
+                    self.writer.mirror(&snapshot, true, reached).await
                 }
                 Err(error) => Err(error.into()),
             };

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use bucket::cache::checksum_of;
 use bucket::{Error, Kind};
 use rundir::checkpoints::MANIFEST;
 use rundir::journal::EVENTS;
@@ -19,6 +20,7 @@ use rundir::tensorboard::TENSORBOARD;
 use rundir::{CONFIG, LOCK, LOGS, is_partial};
 use twox_hash::XxHash3_64;
 
+use crate::deleted::deleted_weights;
 use crate::protocol::{Content, Files, INDEX, STAGED, Snapshot};
 
 /// The size up to which a file is read at once, so that a snapshot keeps few files open.
@@ -75,18 +77,9 @@ impl Source {
     fn content(&self, bytes: u64) -> io::Result<Content> {
         let checksum = match self {
             Self::Read(bytes) => XxHash3_64::oneshot(bytes),
-            Self::Open(file) => {
-                let (mut hasher, mut piece) = (XxHash3_64::new(), vec![0; SMALL as usize]);
-                for offset in (0..bytes).step_by(piece.len()) {
-                    let piece = &mut piece[..SMALL.min(bytes - offset) as usize];
-                    file.read_exact_at(piece, offset)?;
-                    std::hash::Hasher::write(&mut hasher, piece);
-                }
-                std::hash::Hasher::finish(&hasher)
-            }
+            Self::Open(file) => checksum_of(file, bytes)?,
         };
-        let checksum = format!("{checksum:016x}");
-        Ok(Content { bytes, checksum })
+        Ok(Content::new(bytes, checksum))
     }
 }
 
@@ -165,6 +158,7 @@ impl Scanner {
                 sources.insert(name.clone(), Source::open(&root.join(name), stamp.bytes)?);
             }
         }
+        let deleted = deleted_weights(root, committed);
         let matters = |(name, _): &(&String, &Stamp)| !is_log(name);
         if before
             .iter()
@@ -181,12 +175,19 @@ impl Scanner {
             }
         }
         let manifests = before.iter().filter(|(name, _)| name.ends_with(MANIFEST));
-        let files = self.known.iter();
+        let local = self
+            .known
+            .iter()
+            .map(|(name, (_, content))| (name, content));
+        let kept = deleted
+            .into_iter()
+            .map(|name| (name, &committed[name].content));
+        let files = local
+            .chain(kept)
+            .map(|(name, content)| (name.clone(), content.clone()));
         Ok(Some(Captured {
             root: root.to_owned(),
-            files: files
-                .map(|(name, (_, content))| (name.clone(), content.clone()))
-                .collect(),
+            files: files.collect(),
             sources,
             checkpoint: manifests.map(|(_, stamp)| stamp.modified).max(),
         }))
@@ -275,6 +276,19 @@ mod tests {
         assert_eq!(Vec::from_iter(second.sources.keys()), ["best", EVENTS]);
         assert!(second.changes(&files).all(|name| name != CONFIG));
         assert_eq!(second.changes(&committed(&second)).count(), 0);
+    }
+
+    #[test]
+    fn deleted_weights_stay_in_the_snapshot() {
+        let (folder, mut scanner) = (tempfile::tempdir().unwrap(), Scanner::default());
+        let root = folder.path();
+        for name in [CONFIG, EVENTS, rundir::BEST_WEIGHTS] {
+            fs::write(root.join(name), name).unwrap();
+        }
+        let files = committed(&scanner.capture(root, &Files::new()).unwrap());
+        fs::remove_file(root.join(rundir::BEST_WEIGHTS)).unwrap();
+        let captured = scanner.capture(root, &files).unwrap();
+        assert_eq!(captured.changes(&files).count(), 0);
     }
 
     #[test]

@@ -4,9 +4,12 @@ use std::time::{Duration, SystemTime};
 
 use bucket::cache::Wanted;
 use bucket::{Bucket, Error, Kind, Version};
+use rundir::journal::EVENTS;
 use rundir::{CONFIG, LOCK};
 
 use crate::protocol::{Content, Entry, INDEX, Index, LEASE, STAGED, Store};
+
+const WITHOUT_INDEX: &str = "while no coordinator runs, and the other objects are used as they are";
 
 /// What a bucket holds at a run's URL.
 pub(crate) struct Found {
@@ -66,20 +69,21 @@ impl Found {
             read => read?,
         };
         let index = serde_json::from_slice(&bytes).map_err(|error| {
-            let url = bucket.url().join(INDEX);
-            let advice =
-                "delete it while no coordinator runs, and the other objects are used as they are";
+            let (url, advice) = (bucket.url().join(INDEX), WITHOUT_INDEX);
             Error::new(
                 Kind::Refused,
-                format!("{url} is damaged: {error}; {advice}"),
+                format!("{url} is damaged: {error}; delete it {advice}"),
             )
         })?;
         let stored = Some((object.version, object.modified));
         Ok(Some(Self { index, stored }))
     }
 
+    /// Returns whether the files are those of a run. Many other programs have a `config.toml` too.
     pub(crate) fn has_run(&self) -> bool {
-        self.index.files.contains_key(CONFIG)
+        [CONFIG, EVENTS]
+            .iter()
+            .all(|name| self.index.files.contains_key(*name))
     }
 
     /// Returns whether a coordinator seems to be working on the run. This compares clocks, so it is only for display.
@@ -97,8 +101,17 @@ pub(crate) fn committed_files(index: &Index) -> impl Iterator<Item = Wanted> {
         object: entry.staged.as_ref().unwrap_or(name).clone(),
         bytes: entry.content.bytes,
         version: entry.content.checksum.clone(),
+        checksum: entry.content.hash(),
         header_only: false,
     })
+}
+
+/// Returns the error for a file whose object is not what the index says.
+pub(crate) fn damaged(bucket: &Bucket, file: &Wanted) -> Error {
+    let url = bucket.url().join(&file.object);
+    let message =
+        format!("{url} is missing or damaged; restore it, or delete {INDEX} {WITHOUT_INDEX}");
+    Error::new(Kind::Refused, message)
 }
 
 impl Store for Bucket {

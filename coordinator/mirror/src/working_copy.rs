@@ -3,14 +3,16 @@
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
-use bucket::cache::LocalCopy;
+use bucket::cache::{LocalCopy, Wanted, write_durably};
 use bucket::{Bucket, Error, Url};
 use rundir::CONFIG;
 use rundir::journal::EVENTS;
 
 use crate::MirrorError;
+use crate::deleted::deleted_weights;
 use crate::protocol::Index;
-use crate::store::committed_files;
+use crate::snapshot::is_log;
+use crate::store::{committed_files, damaged};
 
 /// The extension of the file that holds the copy's id.
 const ID: &str = "id";
@@ -73,24 +75,31 @@ impl WorkingCopy {
         Ok(Some(aside))
     }
 
-    /// Replaces the directory with the run in `index`. A file that somebody has deleted or damaged in the bucket
-    /// is treated as it is in any run directory.
+    /// Replaces the directory with the run in `index`.
     pub(crate) async fn restore(&self, bucket: &Bucket, index: &Index) -> Result<(), Error> {
         let id = self.copy.note(ID);
-        fs::write(&id, "").map_err(Error::local(&id))?;
+        write_durably(&id, "").map_err(Error::local(&id))?;
         self.copy.clear()?;
         // Without settings, the files are the leftovers of a failed start.
         if index.files.contains_key(CONFIG) {
             let files = self.copy.prune(committed_files(index).collect())?;
-            self.copy.download(bucket, files, drop).await?;
-            // The id must not outlast the files if the power fails.
-            for path in index.files.keys().map(|name| self.directory().join(name)) {
-                if let Ok(file) = File::open(&path) {
-                    file.sync_all().map_err(Error::local(&path))?;
-                }
-            }
+            self.download(bucket, files).await?;
         }
-        fs::write(&id, &index.source).map_err(Error::local(&id))
+        write_durably(&id, &index.source).map_err(Error::local(&id))
+    }
+
+    /// Downloads the weights in `index` that somebody has deleted from the directory.
+    pub(crate) async fn complete(&self, bucket: &Bucket, index: &Index) -> Result<(), Error> {
+        let deleted = deleted_weights(&self.directory(), &index.files);
+        let files = committed_files(index).filter(|file| deleted.contains(&&file.name));
+        self.download(bucket, files.collect()).await
+    }
+
+    /// Fails if a file that the run needs is missing or damaged, because the next upload would make that final.
+    async fn download(&self, bucket: &Bucket, files: Vec<Wanted>) -> Result<(), Error> {
+        let gone = self.copy.download(bucket, files).await?;
+        let needed = gone.iter().find(|file| !is_log(&file.name));
+        needed.map_or(Ok(()), |file| Err(damaged(bucket, file)))
     }
 }
 
@@ -125,6 +134,40 @@ mod tests {
             fs::write(copy.directory().join(EVENTS), journal).unwrap();
             assert_eq!(copy.id(&index).as_deref(), expected);
         }
+    }
+
+    #[tokio::test]
+    async fn a_restore_fails_on_a_missing_or_damaged_object_other_than_a_log() {
+        let (cache, url) = (
+            tempfile::tempdir().unwrap(),
+            Url::of("s3://b/a").unwrap().unwrap(),
+        );
+        let (copy, bucket) = (WorkingCopy::new(cache.path(), &url), Bucket::in_memory(url));
+        let _lock = copy.lock().unwrap();
+        let mut index = Index {
+            source: "one".to_owned(),
+            ..Index::default()
+        };
+        let content = Content::new(5, twox_hash::XxHash3_64::oneshot(b"sound"));
+        for name in [CONFIG, EVENTS, "logs/absent"] {
+            let entry = Entry {
+                content: content.clone(),
+                staged: None,
+            };
+            index.files.insert(name.to_owned(), entry);
+        }
+        bucket.write(EVENTS, b"sound".to_vec()).await.unwrap();
+        for next in ["wrong", "sound"] {
+            let error = copy.restore(&bucket, &index).await.unwrap_err().to_string();
+            assert!(
+                error.starts_with("s3://b/a/config.toml is missing or damaged"),
+                "{error}"
+            );
+            assert_eq!(copy.id(&index), None);
+            bucket.write(CONFIG, next.into()).await.unwrap();
+        }
+        copy.restore(&bucket, &index).await.unwrap();
+        assert_eq!(copy.id(&index).as_deref(), Some("one"));
     }
 
     #[test]

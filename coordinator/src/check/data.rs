@@ -11,6 +11,7 @@ use coordinator_core::event::{DataError, DataFile, DataFolder, Difference, Liste
 use coordinator_core::run::Files;
 use dataset::image_file::ImageFile;
 use dataset::manifest::{Cells, Manifest, ManifestError, Reading};
+use dataset::storage;
 use input::content::{SNIFF_BYTES, not_an_image};
 use rundir::StoredRun;
 use scoring::{Objective, moments};
@@ -101,6 +102,7 @@ pub(super) fn look(
                 same_files(split, run.files()?, &manifest).map_err(error::data)?;
             }
             let found = divide(manifest, spec, split).map_err(error::data)?;
+            found.manifest.check().map_err(error::data)?;
             (Some(found), None)
         }
         Err(ManifestError::NotFound { .. }) if demo => {
@@ -157,8 +159,12 @@ fn divide(
     resumed: Option<rundir::Split>,
 ) -> Result<Found, DataError> {
     let (all, objective) = (&manifest.files, spec.objective);
-    let reason = |sample| Some((sample, reason(&manifest.image(sample)?)?));
-    let bad: BTreeMap<u32, String> = (0..all.len() as u32).filter_map(reason).collect();
+    let reason = |sample: &u32| Some((*sample, reason(&manifest.image(*sample)?)?));
+    let reasons = storage::read_each(&Vec::from_iter(0..all.len() as u32), reason);
+    manifest
+        .check()
+        .map_err(|error| DataError::Reported(error.to_string()))?;
+    let bad: BTreeMap<u32, String> = reasons.into_iter().flatten().collect();
     let path = |sample: &u32| all[*sample as usize].path.clone();
     if let Some((sample, error)) = bad.first_key_value()
         && spec.strict_data

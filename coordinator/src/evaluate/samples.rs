@@ -1,18 +1,18 @@
 //! Selects the images to evaluate, with their labels.
 
 use std::collections::BTreeMap;
-use std::fs::canonicalize;
 use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
 use coordinator::app::exit::Failure;
 use coordinator::app::find::FindError;
-use coordinator::app::remote::download_data;
+use coordinator::app::remote::mount_data;
 use coordinator_config::{RunConfig, resolve_path};
 use coordinator_core::split::Set;
 use coordinator_core::words::{count, few};
 use dataset::image_file::ImageFile;
 use dataset::manifest::{CATEGORIES, Layout, Manifest, ManifestError, Part, Source, is_list};
+use dataset::storage::{self, canonicalize};
 use input::text::{printable, quoted};
 use report::duplicates::RunFiles;
 use rundir::StoredRun;
@@ -107,8 +107,7 @@ impl Samples {
             // The weights have been fitted to the validation images too.
             split.train.append(&mut split.validation);
         }
-        let data = data.map(|data| download_data(data, false)).transpose()?;
-        let data = data.as_deref();
+        mount_data(data)?;
         let mut own = source(&stored, data.is_none())?;
         own.layout = cells.applied_to(own.layout);
         let other = data.filter(|data| !same(data, &own.data));
@@ -127,6 +126,7 @@ impl Samples {
         };
         let known = data.map(|_| RunFiles::read(&stored, &split)).transpose()?;
         let copies = known.map_or(0, |known| recognize(&mut manifest, &known, chosen));
+        manifest.check().map_err(error::data)?;
         let chosen = chosen.or(data.is_none().then_some(SplitChoice::Validation));
         let is_meant = |part| chosen.map_or(part != Part::Train, |chosen| chosen.has(part));
         let gone = gone.into_iter().filter(|part| is_meant(*part)).count();
@@ -257,16 +257,17 @@ fn advice(has_data: bool, chosen: Option<SplitChoice>, copies: usize) -> &'stati
 /// `chosen` split, or in all if there is none.
 fn recognize(manifest: &mut Manifest, run: &RunFiles, chosen: Option<SplitChoice>) -> usize {
     let mut copies = 0;
-    for at in 0..manifest.files.len() {
-        let file = &manifest.files[at];
-        let read = || manifest.image(at as u32)?.read().ok();
-        let part = match run.set_of(&file.path, file.size, read) {
+    let files = Vec::from_iter(manifest.files.iter().zip(0..));
+    let sets = storage::read_each(&files, |(file, at)| {
+        run.set_of(&file.path, file.size, || manifest.read(*at).ok())
+    });
+    for (file, set) in manifest.files.iter_mut().zip(sets) {
+        let part = match set {
             Some(Set::Train) => Part::Train,
             Some(Set::Validation) => Part::Validation,
             Some(Set::Test) => Part::Test,
             None => continue,
         };
-        let file = &mut manifest.files[at];
         if file.part == Part::Any || (part == Part::Train && chosen.is_none()) {
             file.part = part;
         }
@@ -276,7 +277,7 @@ fn recognize(manifest: &mut Manifest, run: &RunFiles, chosen: Option<SplitChoice
     copies
 }
 
-/// Returns the location of the run's own data. Data in a bucket is downloaded if it `is_needed`.
+/// Returns the location of the run's own data. Data in a bucket is mounted if it `is_needed`.
 fn source(run: &StoredRun, is_needed: bool) -> Result<Source, Failure> {
     let settings = report::facts::settings(run)?;
     let there = |path: &str| PathBuf::from(resolve_path(&run.settings, &run.path, path));
@@ -288,20 +289,13 @@ fn source(run: &StoredRun, is_needed: bool) -> Result<Source, Failure> {
     };
     let layout = settings::values::<Layout>(|key| settings.get(key).cloned());
     let mut source = RunConfig::source_at(&data, settings::read(layout).map_err(error::data)?);
-    let validation = setting("validation");
-    source.validation = validation.as_deref().map(RunConfig::local_data);
-    for data in [Some(data), validation]
-        .iter()
-        .flatten()
-        .filter(|_| is_needed)
-    {
-        download_data(data, false)?;
-    }
+    source.validation = setting("validation");
+    mount_data(source.paths().filter(|_| is_needed))?;
     Ok(source)
 }
 
 fn same(one: &Path, other: &Path) -> bool {
-    let folder = |data: &Path| canonicalize(data.join(CATEGORIES)).or_else(|_| canonicalize(data));
+    let folder = |data: &Path| canonicalize(&data.join(CATEGORIES)).or_else(|_| canonicalize(data));
     // Shards in brace notation and directories in archives have no canonical path.
     let folder = |data: &Path| folder(data).or_else(|_| std::path::absolute(data));
     folder(one).is_ok_and(|one| folder(other).is_ok_and(|other| one == other))

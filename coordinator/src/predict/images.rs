@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use coordinator::app::exit::Failure;
-use coordinator::app::remote::download_data;
+use coordinator::app::remote::mount_data;
 use coordinator_config::RunConfig;
 use dataset::image_file::ImageFile;
 use dataset::manifest::{
@@ -82,8 +82,8 @@ impl ImageArgs {
     fn images(&self) -> Result<Images, Failure> {
         let (mut images, mut found, mut empty) = (Vec::new(), SkippedFiles::default(), Vec::new());
         let plain = |path: &OsStr| ImageFile::Plain(to_text(path));
+        mount_data(self.paths.iter().map(PathBuf::as_path))?;
         for path in &self.paths {
-            let path = &download_data(path, false)?;
             let before = images.len();
             if path.as_os_str() == STANDARD_INPUT {
                 for line in std::io::stdin().lock().split(b'\n') {
@@ -96,7 +96,7 @@ impl ImageArgs {
                 continue;
             } else if is_collection(path) {
                 images.extend(list_images(&self.source(path)).map_err(error::data)?);
-            } else if path.is_dir() {
+            } else if dataset::storage::is_dir(path) {
                 let below = images_below(path, &mut found).map_err(error::data)?;
                 images.extend(below.iter().map(|path| plain(path.as_os_str())));
             } else {

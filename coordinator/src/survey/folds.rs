@@ -36,6 +36,7 @@ pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<Ex
     };
     let mut found = pass.run(&config, &manifest)?;
     notes.extend(leave_out_trained(&config, &manifest, &mut found));
+    manifest.check().map_err(error::data)?;
     let identical = pass::duplicates(&found).identical;
     notes.extend(conflicts(&manifest.files, &identical).map(|note| note.to_string()));
     for failed in &found.unreadable {

@@ -185,6 +185,8 @@ fn variables() -> String {
     add(proto::LOCAL_RANK_VARIABLE, local_rank);
     let cache = "None. A launcher sets it for its workers, which share its image cache.";
     add(dataset::machine_cache::VARIABLE, cache);
+    let listings = "None. The coordinator sets it for its workers, which share its listing of data in a bucket.";
+    add(bucket::data::VARIABLE, listings);
     let python =
         "None. It names the Python interpreter that [exports models](../guides/own-models.md).";
     add("FINETUNE_PYTHON", python);

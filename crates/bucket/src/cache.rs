@@ -8,6 +8,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File, Permissions};
+use std::hash::Hasher;
 use std::io::{self, Write};
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, PermissionsExt};
@@ -16,15 +17,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use tempfile::NamedTempFile;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
+use twox_hash::XxHash3_64;
 
-use crate::transport::AT_ONCE;
 use crate::url::is_plain;
 use crate::{Bucket, Error, Kind, Object, Url, Version};
 
-const BUCKETS: &str = "buckets";
+pub(crate) const BUCKETS: &str = "buckets";
 const URL: &str = "url";
+/// The number of requests that a download keeps in flight.
+const AT_ONCE: usize = 32;
 /// The number of bytes in one request for a large object.
 const PIECE: u64 = 8 << 20;
 /// The number of pieces of one object that are requested at once.
@@ -41,6 +44,8 @@ pub struct Wanted {
     pub bytes: u64,
     /// A text that changes whenever the contents do.
     pub version: String,
+    /// The XXH3 hash of the contents, if it is known.
+    pub checksum: Option<u64>,
     /// Whether to download only the header of this safetensors file, and to leave its tensors zero.
     pub header_only: bool,
 }
@@ -53,6 +58,7 @@ impl From<Object> for Wanted {
             object: object.name.clone(),
             name: object.name,
             bytes: object.bytes,
+            checksum: None,
             header_only: false,
         }
     }
@@ -81,7 +87,7 @@ pub struct LocalCopy {
 impl LocalCopy {
     /// Names the copy, without creating it. Copies for different purposes do not affect each other.
     pub fn new(cache_dir: &Path, url: &Url, purpose: &str) -> Self {
-        let hash = twox_hash::XxHash3_64::oneshot(url.to_string().as_bytes());
+        let hash = XxHash3_64::oneshot(url.to_string().as_bytes());
         let folder = cache_dir
             .join(BUCKETS)
             .join(format!("{hash:016x}"))
@@ -149,22 +155,20 @@ impl LocalCopy {
         remove_others(&self.folder, &kept)
             .and_then(|_| fs::create_dir_all(&directory))
             .and_then(|()| {
-                fs::write(
-                    self.note("jsonl"),
-                    String::from_iter(current.iter().map(line)),
-                )
+                // An outdated version must be forgotten for good before its file is replaced.
+                let versions = String::from_iter(current.iter().map(line));
+                write_durably(&self.note("jsonl"), &versions)
             })
             .map_err(Error::local(&directory))?;
         Ok(missing)
     }
 
-    /// Downloads `files`, each of which appears only once it is complete. Calls `progress` with the bytes of each.
-    /// Returns the files whose object was deleted or replaced in the meantime. The caller holds the lock.
+    /// Downloads `files`, each of which appears only once it is complete and on disk. Returns the files whose object
+    /// is missing or has other contents. The caller holds the lock.
     pub async fn download(
         &self,
         bucket: &Bucket,
         files: Vec<Wanted>,
-        mut progress: impl FnMut(u64),
     ) -> Result<Vec<Wanted>, Error> {
         let path = self.note("jsonl");
         let versions = File::options().create(true).append(true).open(&path);
@@ -181,12 +185,9 @@ impl LocalCopy {
         let mut gone = Vec::new();
         while let Some((file, result)) = downloads.next().await {
             match result {
-                Ok(()) => {
-                    versions
-                        .write_all(line(&file).as_bytes())
-                        .map_err(Error::local(&path))?;
-                    progress(file.bytes);
-                }
+                Ok(()) => versions
+                    .write_all(line(&file).as_bytes())
+                    .map_err(Error::local(&path))?,
                 Err(error) if matches!(error.kind, Kind::NotFound | Kind::Conflict) => {
                     gone.push(file)
                 }
@@ -208,9 +209,7 @@ impl LocalCopy {
         });
         let end = end.min(object.bytes);
 
-        let mut partial = tempfile::Builder::new();
-        let partial = partial.permissions(Permissions::from_mode(0o666));
-        let partial = partial.tempfile_in(&self.folder).map_err(failed)?;
+        let partial = partial_in(&self.folder).map_err(failed)?;
         let target = partial.as_file();
         target.write_all_at(&start, 0).map_err(failed)?;
         let version = Some(&object.version);
@@ -224,16 +223,58 @@ impl LocalCopy {
         pieces
             .try_for_each_concurrent(PIECES_AT_ONCE, piece)
             .await?;
-        target
-            .set_len(object.bytes)
-            .and_then(|()| target.set_modified(object.modified))
-            .and_then(|()| path.parent().map_or(Ok(()), fs::create_dir_all))
-            .map_err(failed)?;
-        partial
-            .persist(&path)
-            .map(drop)
-            .map_err(|error| failed(error.error))
+        let is_sound = |checksum| checksum_of(target, end).is_ok_and(|found| found == checksum);
+        if object.bytes != file.bytes || !file.header_only && !file.checksum.is_none_or(is_sound) {
+            let message = format!("{} has other contents", self.url.join(&file.object));
+            return Err(Error::new(Kind::Conflict, message));
+        }
+        let (folder, path) = (self.folder.clone(), path.clone());
+        let store = move || {
+            partial.as_file().set_len(object.bytes)?;
+            partial.as_file().set_modified(object.modified)?;
+            persist_durably(partial, &path, &folder)
+        };
+        // Waiting for the disk must not delay the other tasks of this thread, such as the renewal of a lease.
+        let stored = tokio::task::spawn_blocking(store).await;
+        stored.map_err(io::Error::other).flatten().map_err(failed)
     }
+}
+
+/// Returns the XXH3 hash of the first `bytes` of a file.
+pub fn checksum_of(file: &File, bytes: u64) -> io::Result<u64> {
+    const AT_A_TIME: u64 = 1 << 20;
+    let (mut hasher, mut piece) = (XxHash3_64::new(), vec![0; AT_A_TIME as usize]);
+    for offset in (0..bytes).step_by(piece.len()) {
+        let piece = &mut piece[..AT_A_TIME.min(bytes - offset) as usize];
+        file.read_exact_at(piece, offset)?;
+        hasher.write(piece);
+    }
+    Ok(hasher.finish())
+}
+
+/// Replaces the file at `path`, which has its old or its new text after a power failure.
+pub fn write_durably(path: &Path, text: &str) -> io::Result<()> {
+    let folder = path.parent().unwrap_or(path);
+    let mut partial = partial_in(folder)?;
+    partial.write_all(text.as_bytes())?;
+    persist_durably(partial, path, folder)
+}
+
+fn partial_in(folder: &Path) -> io::Result<NamedTempFile> {
+    let mut partial = tempfile::Builder::new();
+    let partial = partial.permissions(Permissions::from_mode(0o666));
+    partial.tempfile_in(folder)
+}
+
+/// Syncs a file, renames it to `path`, and syncs the folders from there up to `top`.
+fn persist_durably(partial: NamedTempFile, path: &Path, top: &Path) -> io::Result<()> {
+    partial.as_file().sync_all()?;
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    partial.persist(path)?;
+    let folders = path.ancestors().skip(1);
+    folders
+        .take_while(|folder| folder.starts_with(top))
+        .try_for_each(|folder| File::open(folder)?.sync_all())
 }
 
 fn line(file: &Wanted) -> String {
@@ -275,15 +316,9 @@ impl Requests<'_> {
     ) -> Result<(Bytes, Object), Error> {
         // The semaphore is never closed.
         let _permit = self.permits.acquire().await;
-        let give_up = Instant::now() + PATIENCE;
-        loop {
-            match self.bucket.read(name, range.clone(), version).await {
-                Err(error) if error.kind == Kind::Unavailable && Instant::now() < give_up => {
-                    tokio::time::sleep(Duration::from_secs(1)).await;
-                }
-                result => return result,
-            }
-        }
+        self.bucket
+            .read_patiently(name, range, version, PATIENCE)
+            .await
     }
 }
 
@@ -296,7 +331,7 @@ mod tests {
         let objects = bucket.list("").await.unwrap().into_iter();
         let missing = copy.prune(objects.map(Wanted::from).collect()).unwrap();
         let names = missing.iter().map(|file| file.name.clone()).collect();
-        assert_eq!(copy.download(bucket, missing, drop).await.unwrap(), []);
+        assert_eq!(copy.download(bucket, missing).await.unwrap(), []);
         names
     }
 
@@ -304,7 +339,7 @@ mod tests {
     async fn only_what_has_changed_is_downloaded_again() {
         let (cache, bucket) = (
             tempfile::tempdir().unwrap(),
-            Bucket::in_memory("s3://b/set"),
+            Bucket::in_memory(Url::of("s3://b/set").unwrap().unwrap()),
         );
         let copy = LocalCopy::new(cache.path(), bucket.url(), "data");
         copy.create().unwrap();
@@ -333,6 +368,25 @@ mod tests {
         assert_eq!(origin(&copy.directory()), Path::new("s3://b/set"));
     }
 
+    #[tokio::test]
+    async fn an_object_with_other_contents_leaves_no_file() {
+        let cache = tempfile::tempdir().unwrap();
+        let bucket = Bucket::in_memory(Url::of("s3://b/run").unwrap().unwrap());
+        let copy = LocalCopy::new(cache.path(), bucket.url(), "all");
+        copy.create().unwrap();
+        bucket.write("a", b"one".to_vec()).await.unwrap();
+        let file = Wanted {
+            checksum: Some(XxHash3_64::oneshot(b"one")),
+            ..bucket.find("a").await.unwrap().unwrap().into()
+        };
+        for (contents, is_sound) in [("two", false), ("on", false), ("one", true)] {
+            bucket.write("a", contents.into()).await.unwrap();
+            let gone = copy.download(&bucket, vec![file.clone()]).await.unwrap();
+            let exists = copy.directory().join("a").exists();
+            assert_eq!((gone.is_empty(), exists), (is_sound, is_sound));
+        }
+    }
+
     #[test]
     fn no_name_leads_out_of_the_copy() {
         let (cache, url) = (
@@ -347,6 +401,7 @@ mod tests {
                 object: "a".to_owned(),
                 bytes: 0,
                 version: String::new(),
+                checksum: None,
                 header_only: false,
             };
             assert_eq!(

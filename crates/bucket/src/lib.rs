@@ -1,7 +1,7 @@
 //! Object storage: S3, Google Cloud Storage and Azure Blob Storage, through the `object_store` crate.
 //!
-//! [`Bucket`] reads and writes the objects below a [`Url`]. [`cache`] keeps local copies of objects, and [`data`]
-//! uses it for data sets. This crate knows nothing about run directories.
+//! [`Bucket`] reads and writes the objects below a [`Url`]. [`cache`] keeps local copies of whole objects, and
+//! [`data`] reads data sets in place. This crate knows nothing about run directories.
 
 mod aws;
 pub mod cache;
@@ -16,6 +16,7 @@ use std::process::Command;
 
 pub use error::{Error, Kind};
 pub use store::{Bucket, Object, Version};
+pub use transport::requests_sent;
 pub use url::{Url, is_url};
 
 /// The environment variables that hold secrets, or lead to them.

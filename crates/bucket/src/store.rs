@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use object_store::{
     BackoffConfig, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig,
     UpdateVersion,
 };
+use tokio::time::{Instant, sleep};
 
 use crate::error::explain;
 use crate::transport::Transport;
@@ -72,6 +73,8 @@ impl Object {
 pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     url: Url,
+    /// The time of the last warning about an outage.
+    warned: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Bucket {
@@ -112,17 +115,17 @@ impl Bucket {
                 Arc::new(builder.build().map_err(failed)?)
             }
         };
-        let url = url.clone();
-        Ok(Self { store, url })
+        Ok(Self::new(store, url.clone()))
     }
 
-    /// Returns an empty store in memory.
-    #[cfg(test)]
-    pub(crate) fn in_memory(url: &str) -> Self {
-        Self {
-            store: Arc::new(object_store::memory::InMemory::new()),
-            url: Url::of(url).unwrap().unwrap(),
-        }
+    fn new(store: Arc<dyn ObjectStore>, url: Url) -> Self {
+        let warned = Arc::default();
+        Self { store, url, warned }
+    }
+
+    /// Returns an empty store in memory, for tests.
+    pub fn in_memory(url: Url) -> Self {
+        Self::new(Arc::new(object_store::memory::InMemory::new()), url)
     }
 
     pub fn url(&self) -> &Url {
@@ -131,8 +134,10 @@ impl Bucket {
 
     /// Returns the objects below `url`, which must be in the same bucket.
     pub fn at(&self, url: Url) -> Self {
-        let store = Arc::clone(&self.store);
-        Self { store, url }
+        Self {
+            url,
+            ..self.clone()
+        }
     }
 
     fn key(&self, name: &str) -> Result<Key, Error> {
@@ -172,6 +177,35 @@ impl Bucket {
         let found = found.map_err(self.failed(name))?;
         let object = Object::new(name, &found.meta);
         Ok((found.bytes().await.map_err(self.failed(name))?, object))
+    }
+
+    /// Is like [`read`](Self::read), but waits for up to `patience` while the store is unavailable.
+    pub(crate) async fn read_patiently(
+        &self,
+        name: &str,
+        range: Option<Range<u64>>,
+        version: Option<&Version>,
+        patience: Duration,
+    ) -> Result<(Bytes, Object), Error> {
+        let give_up = Instant::now() + patience;
+        loop {
+            match self.read(name, range.clone(), version).await {
+                Err(error) if error.kind == Kind::Unavailable && Instant::now() < give_up => {
+                    self.warn_about(&error);
+                    sleep(Duration::from_secs(1)).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Logs one warning in a minute, however many requests are waiting.
+    fn warn_about(&self, outage: &Error) {
+        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned.is_none_or(|warned| warned.elapsed() >= Duration::from_secs(60)) {
+            *warned = Some(Instant::now());
+            tracing::warn!("{outage}; the download is retried");
+        }
     }
 
     /// Returns the size and the version of an object, or `None` if there is none.
@@ -265,11 +299,6 @@ impl Bucket {
     }
 
     fn name_of<'a>(&self, key: &'a Key) -> Option<&'a str> {
-        let rest = key.as_ref().strip_prefix(&self.url.key)?;
-        let name = match self.url.key.is_empty() {
-            true => rest,
-            false => rest.strip_prefix('/')?,
-        };
-        is_plain(name).then_some(name)
+        self.url.name_of(key.as_ref()).filter(|name| is_plain(name))
     }
 }

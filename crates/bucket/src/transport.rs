@@ -1,6 +1,7 @@
 //! Sends the requests of `object_store` with ureq. Each request occupies a thread, and both bodies are in memory.
 
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -19,8 +20,15 @@ use crate::{Error, Kind};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time for which a connection may make no progress. A transfer as a whole has no limit.
 const SILENCE: Duration = Duration::from_secs(30);
-/// The number of requests that a transfer of many objects keeps in flight.
-pub(crate) const AT_ONCE: usize = 32;
+/// The number of connections that are kept open, which suffices for all reading threads of a worker.
+const CONNECTIONS: usize = 128;
+
+static REQUESTS: AtomicU64 = AtomicU64::new(0);
+
+/// Returns the number of requests that this process has sent. While it grows, the process is not hanging.
+pub fn requests_sent() -> u64 {
+    REQUESTS.load(Ordering::Relaxed)
+}
 
 #[derive(Debug, Clone)]
 pub(crate) struct Transport(ureq::Agent);
@@ -43,8 +51,8 @@ impl Transport {
             .tls_config(TlsConfig::builder().root_certs(roots).build())
             .http_status_as_error(false)
             .max_redirects(0)
-            .max_idle_connections(AT_ONCE)
-            .max_idle_connections_per_host(AT_ONCE)
+            .max_idle_connections(CONNECTIONS)
+            .max_idle_connections_per_host(CONNECTIONS)
             .timeout_connect(Some(CONNECT_TIMEOUT))
             .timeout_per_read(Some(SILENCE))
             .timeout_per_write(Some(SILENCE))
@@ -95,6 +103,7 @@ impl HttpConnector for Transport {
 #[async_trait]
 impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        REQUESTS.fetch_add(1, Ordering::Relaxed);
         let (head, body) = request.into_parts();
         let host = head.uri.host().unwrap_or_default().to_owned();
         let port = head.uri.port().map(|port| format!(":{port}"));

@@ -77,6 +77,38 @@ impl Url {
         Err(Error::new(Kind::Invalid, problem))
     }
 
+    /// Parses a path that was built from a URL, and resolves the `.`, `..` and repeated slashes in it.
+    pub(crate) fn resolve(path: &Path) -> Option<Self> {
+        let (service, rest) = Service::split(path.to_str()?)?;
+        let (bucket, rest) = rest.split_once('/').unwrap_or((rest, ""));
+        let mut parts = Vec::new();
+        for part in rest.split('/') {
+            match part {
+                "" | "." => {}
+                ".." => drop(parts.pop()),
+                name => parts.push(name),
+            }
+        }
+        Some(Self {
+            service,
+            bucket: bucket.to_owned(),
+            key: parts.join("/"),
+        })
+    }
+
+    pub(crate) fn is_in_bucket_of(&self, other: &Self) -> bool {
+        self.service == other.service && self.bucket == other.bucket
+    }
+
+    /// Returns the rest of `key` below this URL, which is empty for the URL's own key.
+    pub(crate) fn name_of<'a>(&self, key: &'a str) -> Option<&'a str> {
+        let rest = key.strip_prefix(&self.key)?;
+        match self.key.is_empty() || rest.is_empty() {
+            true => Some(rest),
+            false => rest.strip_prefix('/'),
+        }
+    }
+
     /// Returns the URL of `name` below this one.
     pub fn join(&self, name: &str) -> Self {
         let key = format!("{}/{name}", self.key);

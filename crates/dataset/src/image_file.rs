@@ -5,7 +5,6 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::os::unix::fs::FileExt;
 
 use deflate64::Deflate64Decoder;
 use flate2::Crc;
@@ -13,11 +12,15 @@ use flate2::bufread::DeflateDecoder;
 use input::file_name::to_path;
 use serde::{Deserialize, Serialize};
 
+use crate::storage;
+
 /// The maximum size of an image file in bytes. For an entry of an archive, it limits the inflated size.
 pub const MAX_BYTES: u64 = 256 << 20;
 
 /// The length of a zip entry's local header without its name and extra fields (APPNOTE.TXT, 4.3.7).
 const LOCAL_HEADER: usize = 30;
+/// The number of bytes that usually suffices for a local header with its name and extra fields.
+const WHOLE_HEADER: u64 = 1024;
 /// The number of bytes that suffices for the Huffman tables at the start of a deflate stream.
 const TABLES: usize = 4096;
 
@@ -26,13 +29,22 @@ const TABLES: usize = 4096;
 pub enum ReadError {
     /// The file or its archive is missing, unreadable or changed. The image itself may be sound.
     #[error("cannot be read: {0}")]
-    Io(#[from] io::Error),
+    Io(#[source] io::Error),
+    /// The bucket has failed, or the object has changed. That says nothing about the image, which must not be skipped.
+    #[error("cannot be read: {0}")]
+    Bucket(#[from] bucket::Error),
     /// The file is larger than [`MAX_BYTES`].
     #[error("has {0} bytes, more than the limit of {MAX_BYTES}")]
     TooManyBytes(u64),
     /// The archive is readable, but this entry is not what its directory says.
     #[error("is damaged in its archive: {0}")]
     Damaged(&'static str),
+}
+
+impl From<io::Error> for ReadError {
+    fn from(error: io::Error) -> Self {
+        error.downcast().map_or_else(Self::Io, Self::Bucket)
+    }
 }
 
 /// An image that any process of this machine can read without listing its archive again. The serialised form
@@ -107,10 +119,18 @@ impl ImageFile {
         }
     }
 
+    pub fn is_in_bucket(&self) -> bool {
+        bucket::is_url(self.path())
+    }
+
     /// Returns all bytes of the image, of which there are at most [`MAX_BYTES`].
     pub fn read(&self) -> Result<Vec<u8>, ReadError> {
         match self {
             Self::Plain(path) => {
+                if let Some(object) = storage::object(path.as_ref())? {
+                    within_limit(object.size())?;
+                    return Ok(object.read(0, MAX_BYTES)?.into());
+                }
                 let file = File::open(to_path(path))?;
                 let length = within_limit(file.metadata()?.len())?;
                 // Enforce the limit even if the file grows while it is read.
@@ -123,7 +143,10 @@ impl ImageFile {
     /// Returns at most the first `bytes` bytes of the image, without verifying its checksum.
     pub fn start(&self, bytes: usize) -> Result<Vec<u8>, ReadError> {
         match self {
-            Self::Plain(path) => Ok(first(File::open(to_path(path))?, bytes as u64, bytes)?),
+            Self::Plain(path) => match storage::object(path.as_ref())? {
+                Some(object) => Ok(object.read(0, bytes as u64)?.into()),
+                None => Ok(first(File::open(to_path(path))?, bytes as u64, bytes)?),
+            },
             Self::Archived(entry) => {
                 let start = entry.unpack(bytes + TABLES, bytes);
                 let mut start = start.or_else(|_| entry.read())?;
@@ -156,8 +179,8 @@ impl ArchivedFile {
 
     /// Reads at most `read` bytes of the extent. If they are deflated, inflates them to at most `inflated`.
     fn unpack(&self, read: usize, inflated: usize) -> Result<Vec<u8>, ReadError> {
-        let file = File::open(to_path(&self.archive.path))?;
-        let (now, was) = (file.metadata()?.len(), self.archive.length);
+        let file = storage::File::open(&to_path(&self.archive.path))?;
+        let (now, was) = (file.size(), self.archive.length);
         if now != was {
             let changed = format!("its archive has {now} bytes, and had {was} when it was listed");
             return Err(io::Error::other(changed).into());
@@ -174,6 +197,7 @@ impl ArchivedFile {
         let Packing::Zip { method, .. } = self.extent.packing else {
             return range(offset, length);
         };
+        file.will_read(offset, WHOLE_HEADER + length as u64)?;
         let header = range(offset, LOCAL_HEADER)?;
         let [b'P', b'K', 3, 4, .., a, b, c, d] = header[..] else {
             return Err(ReadError::Damaged("its header is missing"));

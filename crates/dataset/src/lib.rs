@@ -1,4 +1,4 @@
-//! Describes a data set without decoding it: the list of its images, their bytes in folders and archives, and
+//! Describes a data set without decoding it: the list of its images, their bytes in folders, archives and buckets, and
 //! the memory that they need once decoded.
 
 mod archive;
@@ -7,6 +7,7 @@ pub mod image_file;
 pub mod machine_cache;
 pub mod manifest;
 pub mod memory;
+pub mod storage;
 
 pub use archive::ArchiveError;
 pub use archive::convert::print_progress;

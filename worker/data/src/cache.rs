@@ -14,6 +14,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dataset::image_file::ReadError;
+use dataset::manifest::ManifestError;
+use dataset::storage::{REQUESTS_AT_ONCE, read_each};
 use protocol::Decoded;
 use tch::{Device, Tensor};
 
@@ -197,7 +199,12 @@ impl Cache {
             let bytes = shared.manifest.read(*sample).ok()?;
             decode::size(&bytes, shared.transform.preprocessing).ok()
         };
-        let mut sizes = Vec::from_iter(samples.iter().filter_map(size));
+        let sizes = match shared.manifest.is_in_bucket() {
+            true => read_each(samples, size),
+            false => samples.iter().map(size).collect(),
+        };
+        shared.check_bucket()?;
+        let mut sizes = Vec::from_iter(sizes.into_iter().flatten());
         sizes.sort_by_key(|[width, height]| u64::from(*width) * u64::from(*height));
         Ok(sizes.get(sizes.len() / 2).copied().unwrap_or_default())
     }
@@ -272,13 +279,21 @@ impl Cache {
         let largest = batches.iter().map(Vec::len).fold(1, usize::max);
         let pipeline = Pipeline {
             threads: self.threads,
+            min_readers: if shared.manifest.is_in_bucket() {
+                REQUESTS_AT_ONCE
+            } else {
+                1
+            },
             ahead: BATCHES_AHEAD.max(images / largest),
             read: &|file: Missing| Source::File(file, shared.manifest.read(file.sample)),
             decode: &decode,
         };
         pipeline.run(batches.iter().map(|batch| shared.find(batch)), |loaded| {
             for batch in loaded {
-                let (reads, images) = batch?.into_iter().unzip();
+                let (reads, images): (Vec<Read>, _) = batch?.into_iter().unzip();
+                if reads.iter().any(|read| read.error.is_some()) {
+                    shared.check_bucket()?;
+                }
                 if !consume(reads, images)? {
                     break;
                 }
@@ -389,6 +404,11 @@ impl Shared {
             self.bad().insert(read.sample);
             report.bad.push((read.sample, error.to_string()));
         }
+    }
+
+    /// Fails if a bucket has failed, which must not pass for a corrupt image.
+    fn check_bucket(&self) -> Result<(), DataError> {
+        Ok(self.manifest.check().map_err(ManifestError::from)?)
     }
 
     fn has_free_memory(&self) -> bool {

@@ -33,6 +33,8 @@ pub(crate) enum Work<F, D> {
 pub(crate) struct Pipeline<'a, F, D, T> {
     /// The number of decoding threads.
     pub(crate) threads: usize,
+    /// The least number of concurrent reads, for storage with a long latency.
+    pub(crate) min_readers: usize,
     /// The number of batches that are loaded beyond the one that the caller waits for.
     pub(crate) ahead: usize,
     pub(crate) read: &'a (dyn Fn(F) -> D + Sync),
@@ -116,7 +118,8 @@ impl<F: Send, D: Send, T: Send> Pipeline<'_, F, D, T> {
                     let _ = after_reading.send((ticket, caught(self.read, file)));
                 }
             };
-            let mut readers = 0..(READERS_PER_THREAD * self.threads).min(MAX_READERS);
+            let mut readers =
+                0..(READERS_PER_THREAD * self.threads).clamp(self.min_readers, MAX_READERS);
             let mut budget = Budget {
                 files: 0,
                 bytes: 0,
@@ -202,6 +205,7 @@ mod tests {
     fn load(bytes: u64, read: impl Fn(u32) + Sync, decode: impl Fn(u32) + Sync) {
         let pipeline = Pipeline {
             threads: 1,
+            min_readers: 1,
             ahead: 3,
             read: &|file| {
                 read(file);

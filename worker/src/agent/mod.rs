@@ -34,7 +34,6 @@ use self::health::Health;
 use self::leaving::LeaveRequests;
 use self::serve::Trainer;
 use self::session::{Identity, Session};
-pub use self::setup::download_data;
 use crate::cli::Cli;
 use crate::error::AgentError;
 

@@ -1,7 +1,6 @@
 //! Builds a worker's setup: the source of its images, the address at which peers reach it, and the preflight
 //! warnings.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -46,18 +45,6 @@ pub(super) fn cache(cli: &Cli) -> Result<Arc<MachineCache>, AgentError> {
     cache.map(Arc::new).map_err(failed)
 }
 
-/// Downloads the data that `cli` names by a URL, and replaces the URL with the path of the copy.
-pub fn download_data(cli: &mut Cli) -> Result<(), bucket::Error> {
-    let say = |line: &str| tracing::info!("{}", input::text::printable(line));
-    let download =
-        |data: &Path| bucket::data::download(data, &cli.cache_dir, cli.download_limit, &say);
-    if let Some(data) = &mut cli.data {
-        *data = download(data.as_ref())?.to_string_lossy().into_owned();
-    }
-    cli.validation = cli.validation.as_deref().map(download).transpose()?;
-    Ok(())
-}
-
 /// Builds the setup from the worker's flags and the settings that the coordinator sent.
 pub(super) async fn prepare(
     cli: &Cli,
@@ -88,15 +75,18 @@ pub(super) async fn prepare(
             limit_per_class,
         },
         (FROM_COORDINATOR, _) => Images::Coordinator(list(cli, session).await?),
-        (data, _) => Images::Local(Source {
-            data: data.into(),
-            validation: (cli.validation.clone())
-                .or_else(|| sent.validation.clone().map(Into::into)),
-            limit_per_class,
-            layout: settings::read(sent.layout.clone())
-                .map_err(|refused| AgentError::Refused(refused.to_string()))?,
-            cache_dir: cli.cache_dir.clone(),
-        }),
+        (data, _) => Images::Own {
+            download_limit: cli.download_limit,
+            source: Source {
+                data: data.into(),
+                validation: (cli.validation.clone())
+                    .or_else(|| sent.validation.clone().map(Into::into)),
+                limit_per_class,
+                layout: settings::read(sent.layout.clone())
+                    .map_err(|refused| AgentError::Refused(refused.to_string()))?,
+                cache_dir: cli.cache_dir.clone(),
+            },
+        },
     };
     Ok(Prepared {
         hold_timeout: Duration::from_secs(sent.hold_timeout_seconds.into()),

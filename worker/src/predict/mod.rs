@@ -31,13 +31,14 @@ use std::panic::resume_unwind;
 pub(crate) use cli::parse_model;
 pub use cli::{ComputeArgs, EmbedArgs, PredictArgs};
 use common::inference::{Bytes, Prediction};
+use dataset::storage;
 use model::Trained;
 pub(crate) use model::{l2_normalize, pretrained};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tch::{Device, Kind, Tensor};
-use worker_data::decode::{DecodeError, decode_file};
-use worker_data::{ImageFile, Normaliser, Transform};
+use worker_data::decode::{DecodeError, decode_bytes, decode_file};
+use worker_data::{ImageFile, Normaliser, ReadError, Transform};
 
 use crate::model::{Explained, Statistics, no_grad};
 use crate::objective::activation_maps;
@@ -51,6 +52,8 @@ const BATCH_SIZE: usize = 32;
 /// instead.
 #[derive(Debug, thiserror::Error)]
 pub enum PredictError {
+    #[error(transparent)]
+    Bucket(#[from] bucket::Error),
     #[error("{path}: {reason}")]
     Weights { path: String, reason: String },
     #[error("{0}")]
@@ -127,7 +130,7 @@ fn serve(
     while lines.peek().is_some() {
         let requests = next_batch(&mut lines)?;
         let files = Vec::from_iter(requests.iter().map(Request::file));
-        let decoded = decode_all(&files, transform, threads);
+        let decoded = decode_all(&files, transform, threads)?;
         let (readable, pixels): (Vec<_>, Vec<_>) = (requests.iter().zip(&decoded))
             .filter_map(|(request, decoded)| Some((request, decoded.as_deref().ok()?)))
             .unzip();
@@ -160,16 +163,35 @@ fn next_batch(lines: impl Iterator<Item = io::Result<String>>) -> io::Result<Vec
 type Failed = Box<dyn std::error::Error>;
 type Decoded = Vec<Result<Vec<u8>, DecodeError>>;
 
-/// Decodes images on `threads` threads, and returns the results in the order of `files`.
-pub(crate) fn decode_all(files: &[&ImageFile], transform: Transform, threads: u32) -> Decoded {
+/// Decodes images on `threads` threads, and returns the results in the order of `files`. Fails if a bucket does.
+pub(crate) fn decode_all(
+    files: &[&ImageFile],
+    transform: Transform,
+    threads: u32,
+) -> Result<Decoded, PredictError> {
+    let mut sources = Vec::from_iter(files.iter().map(|file| (*file, None)));
+    if files.iter().any(|file| file.is_in_bucket()) {
+        let read = storage::read_each(files, |file| file.read());
+        for ((_, downloaded), bytes) in sources.iter_mut().zip(read) {
+            *downloaded = match bytes {
+                Err(ReadError::Bucket(error)) => return Err(error.into()),
+                bytes => bytes.ok(),
+            };
+        }
+    }
     let each = files.len().div_ceil(threads.max(1) as usize).max(1);
-    let decode = |file: &&ImageFile| decode_file(file, transform);
+    let decode = |(file, downloaded): &(&ImageFile, Option<Vec<u8>>)| match downloaded {
+        Some(bytes) => decode_bytes(bytes, transform),
+        None => decode_file(file, transform),
+    };
     std::thread::scope(|scope| {
-        let parts = files.chunks(each).map(|part| part.iter().map(decode));
+        let parts = sources.chunks(each).map(|part| part.iter().map(decode));
         // Collect, so that all threads start before the first is joined.
         let threads = Vec::from_iter(parts.map(|part| scope.spawn(|| Vec::from_iter(part))));
         let parts = threads.into_iter().map(|thread| thread.join());
-        Vec::from_iter(parts.flat_map(|part| part.unwrap_or_else(|panic| resume_unwind(panic))))
+        Ok(parts
+            .flat_map(|part| part.unwrap_or_else(|panic| resume_unwind(panic)))
+            .collect())
     })
 }
 

@@ -122,7 +122,7 @@ fn read(
     for (batch, first) in images.chunks(BATCH_SIZE).zip((0..).step_by(BATCH_SIZE)) {
         let mut pixels = Vec::new();
         let files: Vec<&ImageFile> = batch.iter().map(|(file, ..)| file).collect();
-        let decoded = decode_all(&files, transform, arguments.compute.threads);
+        let decoded = decode_all(&files, transform, arguments.compute.threads)?;
         for (decoded, line) in decoded.into_iter().zip(first..) {
             let image = decoded.as_ref().ok();
             pass.signatures

@@ -15,8 +15,8 @@ pub struct Snapshot {
     pub activity: Activity,
     /// When the activity began or last made progress.
     pub since: Instant,
-    /// The number of layers that had been computed at the last snapshot.
-    layers: u64,
+    /// The number of layers that had been computed, and of requests that had been sent, at the last snapshot.
+    work: u64,
 }
 
 /// The current activity, written by the training thread and read by the agent.
@@ -30,7 +30,7 @@ impl Default for ActivityTracker {
             position: Position::default(),
             activity: Activity::Idle,
             since: Instant::now(),
-            layers: 0,
+            work: 0,
         })))
     }
 }
@@ -60,14 +60,14 @@ impl ActivityTracker {
     }
 
     /// Returns the current activity. Each computed layer counts as progress, because one step can take
-    /// minutes on a slow machine.
+    /// minutes on a slow machine. So does each request to a bucket, whose outage another worker would meet too.
     pub fn snapshot(&self) -> Snapshot {
-        self.snapshot_at(kernels::layers_computed())
+        self.snapshot_at(kernels::layers_computed() + bucket::requests_sent())
     }
 
-    fn snapshot_at(&self, layers: u64) -> Snapshot {
+    fn snapshot_at(&self, work: u64) -> Snapshot {
         self.change(|now| {
-            if std::mem::replace(&mut now.layers, layers) != layers {
+            if std::mem::replace(&mut now.work, work) != work {
                 now.since = Instant::now();
             }
             *now

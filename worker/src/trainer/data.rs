@@ -219,7 +219,18 @@ fn scan(setup: &Setup) -> Result<Manifest, TrainError> {
             let folder = demo::ensure(folder).map_err(data_failure)?;
             Manifest::scan(&folder, *limit_per_class)
         }
-        Images::Local(source) => source.read_known(&setup.settings.known_files),
+        Images::Own {
+            source,
+            download_limit,
+        } => {
+            let paths = Vec::from_iter(source.paths());
+            bucket::data::mount(&paths, &source.cache_dir, *download_limit).map_err(|error| {
+                data_failure(format!(
+                    "{error}; a worker without access to the bucket needs --data coordinator"
+                ))
+            })?;
+            source.read_known(&setup.settings.known_files)
+        }
     };
     scanned.map_err(data_failure)
 }

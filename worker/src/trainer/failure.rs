@@ -17,7 +17,9 @@ pub(super) fn data_failure(error: impl Display) -> TrainError {
 /// Returns the error for a batch of images that could not be loaded.
 pub(super) fn loading(error: DataError) -> TrainError {
     match error {
-        DataError::Unreadable { .. } | DataError::Download(_) => data_failure(error),
+        DataError::Unreadable { .. } | DataError::Download(_) | DataError::Manifest(_) => {
+            data_failure(error)
+        }
         // The next session requests the images again.
         DataError::Interrupted(_) => collective(error),
         _ => internal(error),

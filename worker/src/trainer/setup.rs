@@ -83,8 +83,12 @@ pub enum Images {
         /// The maximum number of images per class; `None` for all.
         limit_per_class: Option<usize>,
     },
-    /// A data directory or an image list on this machine.
-    Local(Source),
+    /// A data directory or an image list that this worker reads itself, on this machine or in a bucket.
+    Own {
+        source: Source,
+        /// The limit of the cache for data in a bucket, in MiB.
+        download_limit: Option<u64>,
+    },
     /// The coordinator's manifest, whose files are downloaded to this machine.
     Coordinator(Manifest),
 }

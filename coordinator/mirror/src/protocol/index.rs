@@ -17,6 +17,19 @@ pub(crate) struct Content {
     pub(crate) checksum: String,
 }
 
+impl Content {
+    pub(crate) fn new(bytes: u64, hash: u64) -> Self {
+        let checksum = format!("{hash:016x}");
+        Self { bytes, checksum }
+    }
+
+    /// Returns the XXH3 hash, unless the checksum is an ETag.
+    pub(crate) fn hash(&self) -> Option<u64> {
+        let hash = u64::from_str_radix(&self.checksum, 16).ok();
+        hash.filter(|hash| *self == Self::new(self.bytes, *hash))
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     #[serde(flatten)]

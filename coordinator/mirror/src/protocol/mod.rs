@@ -27,7 +27,7 @@ use std::time::Duration;
 use bucket::{Error, Version};
 pub(crate) use index::{Content, Entry, Files, INDEX, Index, STAGED};
 pub(crate) use lease::{Claim, LEASE, Lease, LeaseError};
-pub(crate) use writer::{Snapshot, Writer};
+pub(crate) use writer::{Milestone, Snapshot, Writer};
 
 /// The objects of one run. A request that fails may nevertheless have taken effect.
 pub(crate) trait Store {

@@ -150,7 +150,7 @@ impl<'a> Connection<'a> {
                     .borrow_mut()
                     .snapshots
                     .insert(self.writer.clone(), snapshot);
-                match writer.mirror(&directory, round == rounds, || {}).await {
+                match writer.mirror(&directory, round == rounds, drop).await {
                     Ok(()) => {}
                     Err(LeaseError::Store(_)) if round < rounds => {}
                     Err(error) => return Err(error),

@@ -18,6 +18,13 @@ pub(crate) trait Snapshot {
     async fn read(&self, name: &str) -> Result<Vec<u8>, Error>;
 }
 
+pub(crate) enum Milestone {
+    /// A coordinator would restore the snapshot.
+    Committed,
+    /// Other programs find it too, under the files' own names.
+    Published,
+}
+
 pub(crate) struct Writer<'a, S> {
     lease: &'a Lease<'a, S>,
     serial: u64,
@@ -51,24 +58,25 @@ impl<'a, S: Store> Writer<'a, S> {
         }
     }
 
-    /// Makes `snapshot` the state of the run, all at once, and calls `committed` as soon as it is. After the `last`
+    /// Makes `snapshot` the state of the run, all at once, and reports each milestone to `reached`. After the `last`
     /// snapshot, it releases the lease. After an error, the next call may bring a newer snapshot.
     pub(crate) async fn mirror(
         &mut self,
         snapshot: &impl Snapshot,
         last: bool,
-        committed: impl FnOnce(),
+        reached: impl Fn(Milestone),
     ) -> Result<(), LeaseError> {
         let was_tidy = std::mem::take(&mut self.is_tidy);
         let files = self.stage(snapshot).await?;
         let index = self.lease.update(|index| index.commit(&files)).await?;
         self.uploaded.clear();
-        committed();
+        reached(Milestone::Committed);
         if !was_tidy {
             // This takes the source from any copy that a former writer may still request.
             self.sweep(&index).await?;
         }
         self.publish(&index).await?;
+        reached(Milestone::Published);
         let settle = |index: &mut Index| {
             index.settle();
             index.held = !last;

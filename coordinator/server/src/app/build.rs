@@ -1,7 +1,6 @@
 //! Assembles a run: starts the gRPC server, the HTTP server, the launcher and the driver. This module makes
 //! no training decisions.
 
-use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,7 +94,7 @@ pub(super) async fn build(
         logs: opened.store.root().join(rundir::LOGS),
         placement: reserved.placement,
         log_format: config.log_format,
-        environment: worker_variables(config, reserved.cache.as_ref()),
+        environment: reserved.cache.iter().map(MachineCache::variable).collect(),
     });
     let (launcher, processes) = spec.map(Launcher::new).unzip();
     if launcher.is_none() {
@@ -140,20 +139,6 @@ pub(super) async fn build(
             metrics_linger: config.metrics_linger,
         },
     })
-}
-
-/// Leads local workers to their shared cache, and to this machine's copy of data in a bucket.
-fn worker_variables(config: &RunConfig, cache: Option<&MachineCache>) -> Vec<(OsString, OsString)> {
-    let mut variables = Vec::from_iter(cache.map(MachineCache::variable));
-    if let Some(source) = config.source().filter(|_| config.has_data_in_bucket()) {
-        variables.push(("FINETUNE_DATA".into(), source.data.into()));
-        variables.extend(
-            source
-                .validation
-                .map(|path| ("FINETUNE_VALIDATION".into(), path.into())),
-        );
-    }
-    variables
 }
 
 /// Interrupts the run when another coordinator takes it over in its bucket.

@@ -79,12 +79,10 @@ fn initial_weights(run: &StoredRun) -> Option<PathBuf> {
 
 /// Reads the checksums that tell whether the images of `manifest` are among `images`, for a command without workers.
 pub fn checksums(images: &UsedImages, manifest: &Manifest) -> Vec<Option<Checksum>> {
-    let files = manifest.files.iter().zip(0..);
-    files
-        .map(|(file, sample)| {
-            checksum_for(images, file.size, || manifest.image(sample)?.read().ok())
-        })
-        .collect()
+    let files = Vec::from_iter(manifest.files.iter().zip(0..));
+    dataset::storage::read_each(&files, |(file, sample)| {
+        checksum_for(images, file.size, || manifest.read(*sample).ok())
+    })
 }
 
 /// Returns notes on how `config` differs from the run that trained `weights`. `asked` are the user's own settings.

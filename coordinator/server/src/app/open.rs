@@ -101,15 +101,15 @@ impl Request {
         resume: Option<PathBuf>,
         settings: Given,
     ) -> Result<Self, Failure> {
+        let saved = resume.as_ref().map(|directory| directory.join(CONFIG));
+        // The defaults depend on the data.
+        remote::mount_data_sets(&Sources::of_process(
+            saved.or(file.clone()),
+            settings.clone(),
+        ))?;
         let own_file = file.clone().filter(|_| resume.is_none());
         let mut settings = model_source::resolve(Sources::of_process(own_file, settings))?;
         let listen_asked = settings.has("listen");
-        let saved = resume.as_ref().map(|directory| directory.join(CONFIG));
-        let sources = Sources::of_process(saved.or(file.clone()), settings.clone());
-        // The defaults depend on the data. Invalid settings are reported below.
-        if let Ok(asked) = sources.merged() {
-            remote::download_data_sets(&asked)?;
-        }
         let mut changes = Vec::new();
         let (loaded, resume) = match resume {
             None => (load_new(Sources::of_process(file, settings))?, None),
@@ -132,6 +132,10 @@ impl Request {
                 (loaded, Some(Resume { changed, saved }))
             }
         };
+        if let Some(source) = loaded.config.source() {
+            let checked = source.paths().try_for_each(dataset::storage::check);
+            checked.map_err(remote::data_failure)?;
+        }
         Ok(Self {
             settings: loaded.listed(),
             config: loaded.config,
@@ -149,8 +153,7 @@ impl Request {
         let Some(source) = self.config.source().filter(|_| is_here) else {
             return Ok(());
         };
-        let mut paths = [&source.data].into_iter().chain(&source.validation);
-        let found = match paths.all(|path| exists(path)) {
+        let found = match source.paths().all(exists) {
             true => source.prepare(),
             false => source.read().map(drop),
         };

@@ -1,10 +1,10 @@
-//! Connects a run to object storage. The rest of the program sees only local paths.
+//! Connects a run to object storage. The rest of the program sees a local run directory, and mounted data.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bucket::Url;
-use coordinator_config::{Given, RunConfig, Sources, TrainArgs};
+use coordinator_config::{RunConfig, Sources, TrainArgs};
 use input::text::printable;
 use mirror::read::{self, Part};
 use mirror::{Intent, MirrorError, Session, WorkingCopy};
@@ -15,6 +15,8 @@ use crate::app::exit_code::ExitCode;
 
 /// The time for which a run that has not trained tries to release its lease.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The variable of the workers' `--download-limit`, which applies to the cache that the coordinator shares with its own.
+const DOWNLOAD_LIMIT: &str = "FINETUNE_DOWNLOAD_LIMIT";
 
 /// Parses the name of a run, or returns `None` if it is a local path.
 pub fn url(name: impl AsRef<Path>) -> Result<Option<Url>, MirrorError> {
@@ -98,23 +100,27 @@ pub(super) async fn close(
     result
 }
 
-/// Downloads the data sets that the `asked` settings name by a URL.
-pub(super) fn download_data_sets(asked: &Given) -> Result<(), Failure> {
-    let json = asked.text("log-format").as_deref() == Some("json");
-    for data in ["data", "validation"]
-        .iter()
-        .filter_map(|key| asked.text(key))
-    {
-        download_data(data.as_ref(), json)?;
-    }
-    Ok(())
+/// Mounts the data sets that the settings in `sources` name by a URL. Invalid settings are reported when they are
+/// loaded.
+pub(super) fn mount_data_sets(sources: &Sources) -> Result<(), Failure> {
+    let asked = sources.merged().unwrap_or_default();
+    let names = ["data", "validation"].map(|key| asked.text(key));
+    mount_data(names.iter().flatten().map(Path::new))
 }
 
-/// Downloads `data` if it is a URL, and returns its local path.
-pub fn download_data(data: &Path, json: bool) -> Result<PathBuf, Failure> {
-    let downloaded = bucket::data::download(data, &RunConfig::cache_dir(), None, &printer(json));
-    downloaded.map_err(|error| {
-        let error = MirrorError::from(error);
-        Failure::new(ExitCode::of_bucket(&error, ExitCode::Data), error)
-    })
+/// Lists those of `paths` that are URLs, so that they can be read like local paths.
+pub fn mount_data<'a>(paths: impl IntoIterator<Item = &'a Path>) -> Result<(), Failure> {
+    let urls = Vec::from_iter(paths.into_iter().filter(|path| bucket::is_url(path)));
+    let limit = std::env::var(DOWNLOAD_LIMIT)
+        .ok()
+        .filter(|_| !urls.is_empty());
+    let limit = limit.map(|limit| limit.parse()).transpose();
+    let limit =
+        limit.map_err(|_| Failure::usage(format!("{DOWNLOAD_LIMIT} must be a number of MiB")))?;
+    bucket::data::mount(&urls, &RunConfig::cache_dir(), limit).map_err(data_failure)
+}
+
+pub fn data_failure(error: bucket::Error) -> Failure {
+    let error = MirrorError::from(error);
+    Failure::new(ExitCode::of_bucket(&error, ExitCode::Data), error)
 }

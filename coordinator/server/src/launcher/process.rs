@@ -118,7 +118,7 @@ fn environment(spec: &LaunchSpec, local_rank: u32, command: &mut Command) {
     for variable in MANUAL_WORKER_VARIABLES {
         command.env_remove(variable);
     }
-    bucket::withhold_credentials(command.as_std_mut());
+    bucket::data::pass_on(command.as_std_mut());
     command.env(proto::LOCAL_RANK_VARIABLE, local_rank.to_string());
     command.env("FINETUNE_LOG_FORMAT", word(&spec.log_format));
     command.env(

@@ -14,6 +14,7 @@ use sha2::{Digest, Sha256};
 use super::parquet::Parquet;
 use super::{ArchiveError, Listing, Result, check_size};
 use crate::extension::is_image;
+use crate::storage;
 
 /// The subdirectory of the cache directory that holds the converted files.
 const FOLDER: &str = "parquet";
@@ -146,8 +147,11 @@ fn images_in(converted: &Path) -> Result<Listing> {
     Ok(listing)
 }
 
-/// Returns a name that changes with the path, the size and the modification time of a file.
+/// Returns a name that changes with the path, the size and the modification time of a file, or the ETag of an object.
 fn key(path: &Path) -> io::Result<String> {
+    if let Some(object) = storage::object(path)? {
+        return Ok(format!("{:.32x}", Sha256::digest(object.identity())));
+    }
     let metadata = fs::metadata(path)?;
     let mut hash = Sha256::new();
     hash.update(fs::canonicalize(path)?.as_os_str().as_encoded_bytes());

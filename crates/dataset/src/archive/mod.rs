@@ -8,7 +8,6 @@ pub(crate) mod zip;
 pub(crate) mod zip_name;
 
 use std::ffi::OsStr;
-use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -19,6 +18,7 @@ use input::text::{excerpt, printable};
 
 use crate::extension::extension;
 use crate::image_file::{Archive, Extent, MAX_BYTES};
+use crate::storage::File;
 
 /// The maximum length in bytes of an entry's path or label, which is Linux's `PATH_MAX`.
 const MAX_NAME: usize = 4096;
@@ -97,7 +97,7 @@ impl Format {
     /// not an archive, and an error if it is one that cannot be read in place.
     pub(crate) fn of(file: &Path) -> Result<Option<Self>> {
         let mut start = Vec::new();
-        (File::open(file)?.take(SNIFF_BYTES as u64)).read_to_end(&mut start)?;
+        (File::open(file)?.at(0).take(SNIFF_BYTES as u64)).read_to_end(&mut start)?;
         match start[..] {
             // This comes first, because a tar file starts with a name, which may look like any signature.
             _ if start.get(257..262) == Some(b"ustar") => Ok(Some(Self::Tar)),
@@ -162,7 +162,7 @@ fn open(path: &Path) -> io::Result<(File, Archive)> {
     let file = File::open(path)?;
     let archive = Archive {
         path: to_text(path.as_os_str()),
-        length: file.metadata()?.len(),
+        length: file.size(),
     };
     Ok((file, archive))
 }

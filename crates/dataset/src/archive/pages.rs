@@ -1,6 +1,5 @@
 //! Reads the pages of a column of a parquet file, and decompresses those in Zstandard, Polars' default.
 
-use std::fs::File;
 use std::io::Read;
 use std::sync::Arc;
 
@@ -10,6 +9,8 @@ use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::ColumnChunkMetaData;
 use parquet::file::serialized_reader::SerializedPageReader;
 use ruzstd::decoding::StreamingDecoder;
+
+use crate::storage::File;
 
 pub(super) fn of(
     file: &Arc<File>,

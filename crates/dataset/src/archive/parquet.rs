@@ -1,9 +1,7 @@
 //! Reads the columns of a parquet file: its images as bytes, and all others as text.
 
 use std::collections::HashSet;
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
@@ -20,6 +18,7 @@ use parquet::schema::types::{ColumnDescPtr, ColumnDescriptor};
 use serde_json::Value;
 
 use super::{ArchiveError, Result, pages};
+use crate::storage::File;
 
 /// The names of image and label columns on the Hugging Face Hub, in order of preference.
 const IMAGES: [&str; 2] = ["image", "img"];
@@ -56,7 +55,7 @@ impl Parquet {
     /// Reads the footer of a parquet file.
     pub(crate) fn of(file: File) -> Result<Self> {
         let mut end = [0; 4];
-        if let Some(last) = file.metadata()?.len().checked_sub(4) {
+        if let Some(last) = file.size().checked_sub(4) {
             file.read_exact_at(&mut end, last)?;
         }
         match &end {

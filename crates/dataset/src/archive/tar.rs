@@ -1,9 +1,7 @@
 //! Lists a tar file from its headers, seeking over the bytes of the images.
 
 use std::cell::Cell;
-use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use tar::EntryType;
@@ -11,6 +9,7 @@ use tar::EntryType;
 use super::{ArchiveError, Entry, Listing, Result, check_size, entry_name, open};
 use crate::extension::is_image;
 use crate::image_file::{Extent, Packing};
+use crate::storage::{Cursor, File};
 
 const BLOCK: u64 = 512;
 /// The size of a read. It covers the headers and the label that lie between two images of a shard.
@@ -36,7 +35,7 @@ pub(crate) fn list(path: &Path, most: usize) -> Result<Listing> {
     let (file, archive) = open(path)?;
     let allowance = Cell::new(MAX_HEADERS);
     let mut tar = tar::Archive::new(Skipping {
-        reader: BufReader::with_capacity(BUFFER, &file),
+        reader: BufReader::with_capacity(BUFFER, file.at(0)),
         position: 0,
         allowance: &allowance,
     });
@@ -111,7 +110,7 @@ fn refused(error: io::Error) -> ArchiveError {
 
 /// A buffered reader that keeps its buffer when it seeks, unlike [`BufReader::seek`].
 struct Skipping<'a> {
-    reader: BufReader<&'a File>,
+    reader: BufReader<Cursor>,
     position: u64,
     /// The number of bytes that may still be read before the next entry.
     allowance: &'a Cell<u64>,

@@ -30,7 +30,8 @@ pub(crate) fn list(path: &Path, most: usize, names: Names) -> Result<Listing> {
     let (file, archive) = open(path)?;
     let mut buffer = vec![0; MAX_CENTRAL_DIRECTORY_RECORD_SIZE];
     let locator = ZipLocator::new().max_search_space(TAIL);
-    let zip = (locator.locate_in_file(file, &mut buffer)).map_err(|(_, error)| refused(error))?;
+    let zip = (locator.locate_in_reader(file, &mut buffer, archive.length))
+        .map_err(|(_, error)| refused(error))?;
     let (mut records, mut has_slashes) = (zip.entries(&mut buffer), false);
     while !has_slashes && let Some(record) = records.next_entry().map_err(refused)? {
         has_slashes = record.file_path().as_ref().contains(&b'/');

@@ -14,6 +14,9 @@ pub(super) type Result<T, E = ManifestError> = std::result::Result<T, E>;
 /// The reason why a data set cannot be listed. Each message is one line that names the path and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum ManifestError {
+    #[error(transparent)]
+    Bucket(#[from] bucket::Error),
+
     #[error(
         "no data folder at `{}`: give {flag} {}; in a container, is the volume mounted there?",
         .path.display(), wanted(flag)

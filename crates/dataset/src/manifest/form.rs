@@ -2,8 +2,6 @@
 //! such a directory, or a set of shards.
 
 use std::collections::{HashSet, VecDeque};
-use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use input::file_name::{to_path, to_text};
@@ -15,6 +13,7 @@ use super::walk::is_system_folder;
 use crate::archive::Format;
 use crate::archive::parquet::Parquet;
 use crate::extension::is_image;
+use crate::storage;
 
 /// The maximum number of shards that the brace notation may name.
 const MAX_SHARDS: usize = 100_000;
@@ -56,15 +55,18 @@ impl ShardFiles {
 /// archive or the first shard must exist.
 pub fn exists(data: &Path) -> bool {
     let first_shard = || numbered(data).ok()??.paths().into_iter().next();
-    data.exists() || holder(data).is_some() || first_shard().is_some_and(|file| file.exists())
+    storage::exists(data)
+        || holder(data).is_some()
+        || first_shard().is_some_and(|file| storage::exists(&file))
 }
 
 pub(super) fn of(data: &Path) -> Result<Form> {
-    if data.is_dir() {
+    if storage::is_dir(data) {
         return Ok(shards_below(data)?.map_or(Form::Folder, Form::Shards));
     }
     let Some(file) = holder(data) else {
-        let first_exists = |shards: &ShardFiles| shards.paths().iter().any(|file| file.exists());
+        let first_exists =
+            |shards: &ShardFiles| shards.paths().iter().any(|file| storage::exists(file));
         return Ok((numbered(data)?.filter(first_exists)).map_or(Form::Folder, Form::Shards));
     };
     Ok(match Format::of(file).map_err(in_archive(file))? {
@@ -79,7 +81,7 @@ pub(super) fn of(data: &Path) -> Result<Form> {
 
 /// Returns the regular file that `path` is or passes through.
 fn holder(path: &Path) -> Option<&Path> {
-    path.ancestors().find(|above| above.is_file())
+    path.ancestors().find(|above| storage::is_file(above))
 }
 
 /// Returns the split that a shard's file name denotes, or else the nearest of its directories, as in
@@ -143,22 +145,21 @@ fn shards_below(root: &Path) -> Result<Option<ShardFiles>> {
     let (mut prefixes, mut seen) = (VecDeque::from([String::new()]), HashSet::new());
     while let Some(prefix) = prefixes.pop_front() {
         let folder = root.join(to_path(&prefix));
-        let entries =
-            fs::metadata(&folder).and_then(|metadata| Ok((metadata, fs::read_dir(&folder)?)));
         // Listing the class folders reports the error.
-        let Ok((metadata, entries)) = entries else {
+        let (Ok(identity), Ok(entries)) = (storage::identity(&folder), storage::names(&folder))
+        else {
             return Ok(None);
         };
-        if !seen.insert((metadata.dev(), metadata.ino())) {
+        if identity.is_some_and(|identity| seen.contains(&identity)) {
             continue;
         }
-        for entry in entries.flatten() {
-            let name = to_text(&entry.file_name());
+        seen.extend(identity);
+        for (entry, is_folder) in entries {
+            let name = to_text(&entry);
             if name.starts_with('.') || is_system_folder(&name) {
                 continue;
             }
-            let is_file = entry.file_type().is_ok_and(|kind| kind.is_file());
-            if !is_file && entry.path().is_dir() {
+            if is_folder.unwrap_or_else(|| storage::is_dir(&folder.join(&entry))) {
                 prefixes.push_back(format!("{prefix}{name}/"));
             } else if is_image(&name) && !prefix.is_empty() {
                 with_images += 1;
@@ -166,7 +167,7 @@ fn shards_below(root: &Path) -> Result<Option<ShardFiles>> {
             } else if let Some(Format::Tar | Format::Parquet) = Format::named(Path::new(&name)) {
                 names.push(format!("{prefix}{name}"));
             } else if COMPRESSED_TARS.iter().any(|end| name.ends_with(end))
-                || name.ends_with(".arrow") && folder.join("state.json").exists()
+                || name.ends_with(".arrow") && storage::exists(&folder.join("state.json"))
             {
                 compressed.push(format!("{prefix}{name}"));
             }

@@ -16,6 +16,7 @@ use super::{Archived, Manifest, Request, Source, unpacked};
 use crate::archive::{Entry, Listing};
 use crate::extension::{extension, is_image};
 use crate::image_file::{Archive, Extent, Packing};
+use crate::storage;
 
 /// Returns `other`, the result of reading class folders and lists, unless it found no classes and the files beside
 /// the images have the labels.
@@ -77,6 +78,13 @@ fn as_shard(
         tree.read(&folder.join(to_path(&entry.name)))
             .map_err(io::Error::other)
     };
+    if bucket::is_url(folder) {
+        // This fills the cache, from which they are then read one by one.
+        let sidecars = Vec::from_iter(entries.iter().filter(|entry| !is_image(&entry.name)));
+        storage::read_each(&sidecars, |entry| {
+            drop(storage::read(&folder.join(&entry.name)))
+        });
+    }
     let table = sidecars::read(&entries, Some(request), content).ok()?;
     let (column, absent) = match &layout.label_column {
         _ if sidecars::has_targets(&table, request) => (table.names.len() - 1, sidecars::ABSENT),

@@ -57,6 +57,7 @@ pub use walk::SkippedFiles;
 
 use crate::archive::Format;
 use crate::image_file::{Archive, Extent, ImageFile, ReadError};
+use crate::storage;
 
 /// The directory that holds the class folders in Caltech101's archive.
 pub const CATEGORIES: &str = "101_ObjectCategories";
@@ -213,27 +214,39 @@ impl Source {
     }
 
     fn read_as(&self, purpose: Purpose, rules: Rules, known: &[String]) -> Result<Manifest> {
-        open::read(&Request {
+        self.checked(open::read(&Request {
             source: self,
             purpose,
             rules,
             known,
-        })
+        }))
+    }
+
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        [&self.data]
+            .into_iter()
+            .chain(&self.validation)
+            .map(PathBuf::as_path)
+    }
+
+    /// Returns `result`, unless a bucket has failed. Listing would take that for a damaged or irrelevant file.
+    fn checked<T>(&self, result: Result<T>) -> Result<T> {
+        self.paths().try_for_each(storage::check)?;
+        result
     }
 
     /// Converts parquet files into the cache directory now, which listing the images would otherwise do.
     pub fn prepare(&self) -> Result<()> {
-        let paths = [&self.data].into_iter().chain(&self.validation);
-        let mut paths = paths.filter(|path| !is_list(path));
-        paths.try_for_each(|path| open::prepare(path, self))
+        let mut paths = self.paths().filter(|path| !is_list(path));
+        self.checked(paths.try_for_each(|path| open::prepare(path, self)))
     }
 
     /// Whether the source has at least `images` images, judging by file names, rows or lines. This is
     /// much faster than building the manifest, which is done only if a list or a setting may leave images out.
     pub fn has(&self, images: usize) -> bool {
         let holds_list = || {
-            let entries = std::fs::read_dir(&self.data);
-            entries.is_ok_and(|all| all.flatten().any(|entry| is_list(&entry.path())))
+            let entries = storage::names(&self.data);
+            entries.is_ok_and(|mut all| all.any(|(name, _)| is_list(&self.data.join(name))))
         };
         let is_confirmed = || {
             let all = Self {
@@ -252,7 +265,7 @@ impl Source {
         if !list::is_list(&self.data) || Format::named(&self.data).is_some() {
             return open::count(&self.data, images) == images;
         }
-        std::fs::read(&self.data).is_ok_and(|text| {
+        storage::read(&self.data).is_ok_and(|text| {
             let lines = text.iter().filter(|byte| **byte == b'\n');
             lines.take(images).count() == images
         })
@@ -478,6 +491,17 @@ impl Manifest {
         let (mut extents, mut files) = (kept.iter(), kept.iter());
         (self.archived.extents).retain(|_| extents.next() == Some(&true));
         self.files.retain(|_| files.next() == Some(&true));
+    }
+
+    pub fn is_in_bucket(&self) -> bool {
+        self.places.iter().any(|(_, folder)| bucket::is_url(folder))
+    }
+
+    /// Fails if a bucket has failed while images were read, whatever the caller has made of that.
+    pub fn check(&self) -> Result<(), bucket::Error> {
+        self.places
+            .iter()
+            .try_for_each(|(_, folder)| storage::check(folder))
     }
 
     /// Returns the bytes of the image with this index. Any number of threads may call this at once.

@@ -1,8 +1,6 @@
 //! Opens the archives and shards of a source, and hands them to the listing that fits their content.
 
-use std::fs::File;
 use std::num::NonZeroUsize;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use rayon::prelude::*;
@@ -25,6 +23,7 @@ use crate::archive::parquet::Parquet;
 use crate::archive::zip::Names;
 use crate::archive::{ArchiveError, Entry, Format, Listing, tar, zip};
 use crate::extension::is_image;
+use crate::storage::{self, File};
 
 /// The number of shards that are indexed at once. Indexing waits for small reads, so this may exceed the
 /// number of processors.
@@ -64,7 +63,7 @@ pub(super) fn read(request: &Request) -> Result<Manifest> {
 
 /// Mounts the archive that holds `file`, if there is one.
 pub(super) fn mount_holder(tree: &mut Tree, file: &Path, names: Names) -> Result<()> {
-    if !file.exists()
+    if !storage::exists(file)
         && let Form::Archived(archive, format) = form::of(file)?
     {
         tree.mount(&archive, vec![list(&archive, format, usize::MAX, names)?]);

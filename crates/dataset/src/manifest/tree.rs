@@ -1,11 +1,11 @@
-//! The directory tree that a listing sees: the file system, in which zip and tar files may be mounted as
-//! directories. The path `photos.zip/cat` names the directory `cat` in the archive `photos.zip`.
+//! The directory tree that a listing sees: the file system or a bucket, in which zip and tar files may be
+//! mounted as directories. The path `photos.zip/cat` names the directory `cat` in the archive `photos.zip`.
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use bucket::data::{self, Location};
 use input::file_name::{is_utf8, to_path, to_text};
 use input::text::{excerpt, printable};
 use rustix::io::Errno;
@@ -14,9 +14,7 @@ use super::error::{ManifestError, Result, failed};
 use super::exclusion::Exclusion;
 use crate::archive::{Entry, Listing, zip_name};
 use crate::image_file::{Archive, Extent, ImageFile, ReadError};
-
-/// The device and inode numbers that identify a directory.
-pub(super) type Identity = (u64, u64);
+use crate::storage::{self, Identity};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -116,8 +114,7 @@ impl Tree {
         if let Some((_, entry)) = self.entry(file) {
             return Some(entry.size);
         }
-        let metadata = fs::metadata(file).ok()?;
-        metadata.is_file().then_some(metadata.len())
+        storage::size(file)
     }
 
     pub(super) fn file(&self, file: &Path) -> ImageFile {
@@ -134,7 +131,7 @@ impl Tree {
                 Err(io::Error::from(io::ErrorKind::NotFound).into())
             }
             // A list may be larger than an image.
-            ImageFile::Plain(_) => Ok(fs::read(file)?),
+            ImageFile::Plain(_) => Ok(storage::read(file)?),
             archived => archived.read(),
         }
     }
@@ -143,7 +140,7 @@ impl Tree {
     pub(super) fn canonical(&self, folder: &Path) -> io::Result<PathBuf> {
         match self.inside(folder) {
             Some(_) => Ok(folder.to_owned()),
-            None => fs::canonicalize(folder.join(".")),
+            None => storage::canonicalize(&folder.join(".")),
         }
     }
 
@@ -179,13 +176,17 @@ impl Tree {
     pub(super) fn is_folder(&self, path: &Path) -> bool {
         match self.below(path) {
             Some((entries, prefix)) => prefix == 0 || !entries.is_empty(),
-            None => path.is_dir(),
+            None => storage::is_dir(path),
         }
     }
 
     pub(super) fn require_directory(&self, path: &Path, flag: &'static str) -> Result<()> {
         let named = path.to_path_buf();
-        match fs::metadata(path) {
+        let found = match bucket::is_url(path) {
+            true => storage::canonicalize(path).map(drop),
+            false => fs::metadata(path).map(drop),
+        };
+        match found {
             _ if self.is_folder(path) => Ok(()),
             Ok(_) => Err(ManifestError::NotADirectory { flag, path: named }),
             Err(error)
@@ -200,8 +201,10 @@ impl Tree {
     /// Whether two paths resolve to the same directory.
     pub(super) fn same(&self, one: &Path, other: &Path) -> bool {
         let resolved = |path: &Path| match self.inside(path) {
-            Some((at, rest)) => fs::canonicalize(&self.mounted[at].0).map(|file| file.join(rest)),
-            None => fs::canonicalize(path),
+            Some((at, rest)) => {
+                storage::canonicalize(&self.mounted[at].0).map(|file| file.join(rest))
+            }
+            None => storage::canonicalize(path),
         };
         resolved(one).is_ok_and(|one| resolved(other).is_ok_and(|other| one == other))
     }
@@ -211,7 +214,7 @@ impl Tree {
         if self.inside(folder).is_some() {
             return Ok(None);
         }
-        fs::metadata(folder).map(|metadata| Some((metadata.dev(), metadata.ino())))
+        storage::identity(folder)
     }
 }
 
@@ -233,8 +236,16 @@ fn children(mut entries: &[Mounted], prefix: usize) -> Vec<(String, Kind)> {
     found
 }
 
-/// Returns the visible entries of a directory of the file system. Symbolic links are followed.
+/// Returns the visible entries of a directory outside archives. Symbolic links are followed.
 fn read_directory(folder: &Path) -> Result<Vec<(String, Kind)>> {
+    if let Some(location) = Location::of(folder) {
+        let entries = location.children().into_iter();
+        let visible = entries.filter(|(name, _)| !name.starts_with('.'));
+        return Ok(Vec::from_iter(visible.map(|(name, entry)| match entry {
+            data::Entry::Folder => (name, Kind::Folder),
+            data::Entry::File(size) => (name, Kind::File(size)),
+        })));
+    }
     let mut found = Vec::new();
     let read = || failed("read the folder", folder);
     for entry in fs::read_dir(folder).map_err(read())? {

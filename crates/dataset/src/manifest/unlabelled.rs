@@ -14,15 +14,16 @@ use crate::archive::zip::Names;
 use crate::archive::{Entry, Listing, tar};
 use crate::extension::is_image;
 use crate::image_file::ImageFile;
+use crate::storage;
 
 /// Whether `path` is a list, an archive, a parquet file or a set of shards, rather than an image or a folder of images.
 pub fn is_collection(path: &Path) -> bool {
-    if is_image(&path.to_string_lossy()) && path.is_file() || !form::exists(path) {
+    if is_image(&path.to_string_lossy()) && storage::is_file(path) || !form::exists(path) {
         return false;
     }
     match form::of(path) {
         Ok(Form::Folder) => list::is_list(path),
-        Ok(Form::Shards(files)) if path.is_dir() => {
+        Ok(Form::Shards(files)) if storage::is_dir(path) => {
             walk::count(path, 1) == 0
                 || files
                     .names
@@ -36,6 +37,10 @@ pub fn is_collection(path: &Path) -> bool {
 
 /// Returns the images of `source.data` in the order of its rows or entries. Those of a folder are sorted by path.
 pub fn list_images(source: &Source) -> Result<Vec<ImageFile>> {
+    source.checked(images_of(source))
+}
+
+fn images_of(source: &Source) -> Result<Vec<ImageFile>> {
     let (data, mut tree) = (&source.data, Tree::without(Exclusion::of(source)?));
     if list::is_list(data) {
         open::mount_holder(&mut tree, data, Names::Careful)?;

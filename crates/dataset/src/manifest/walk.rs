@@ -1,15 +1,15 @@
 //! Walks the folders of a data set.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use input::file_name::to_path;
 use input::text::printable;
 
 use super::error::{Result, failed};
-use super::tree::{Identity, Kind, Tree};
+use super::tree::{Kind, Tree};
 use crate::extension::{extension, is_image};
+use crate::storage::{self, Identity};
 
 /// A class name, with the path and size of each of its images.
 pub(super) type Class = (String, Vec<(String, u64)>);
@@ -30,14 +30,14 @@ const SYSTEM_FOLDERS: [&str; 8] = [
 /// Counts the images below `folder`, stopping at `most`.
 pub(super) fn count(folder: &Path, most: usize) -> usize {
     let mut found = 0;
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+    for (name, is_folder) in storage::names(folder).into_iter().flatten() {
         if found == most {
             break;
         }
-        found += if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            count(&entry.path(), most - found)
+        found += if is_folder == Some(true) {
+            count(&folder.join(name), most - found)
         } else {
-            is_image(&entry.file_name().to_string_lossy()).into()
+            is_image(&name.to_string_lossy()).into()
         };
     }
     found

@@ -32,11 +32,7 @@ impl MessageContext {
     pub fn new(config: &RunConfig, run_id: String, known_files: String) -> Self {
         let text = |path: &PathBuf| path.to_string_lossy().into_owned();
         let settings = v1::Settings {
-            // A worker that names no data itself may have no credentials.
-            data: match config.has_data_in_bucket() {
-                true => "coordinator".to_owned(),
-                false => config.data.describe(),
-            },
+            data: config.data.describe(),
             validation: config.validation.as_ref().map(text),
             limit_per_class: config.limit_per_class.unwrap_or(0) as u32,
             image_size: config.image_size,

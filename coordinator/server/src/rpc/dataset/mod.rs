@@ -9,6 +9,8 @@ use common::blob;
 use coordinator_config::RunConfig;
 use dataset::image_file::ReadError;
 use dataset::manifest::{Manifest, Source};
+use dataset::storage::REQUESTS_AT_ONCE;
+use futures_util::{StreamExt, stream};
 use input::text::printable;
 use pace::RateLimiter;
 use proto::v1;
@@ -87,8 +89,15 @@ impl Dataset {
         tokio::spawn(async move {
             // The semaphore is never closed.
             let _permit = dataset.streams.acquire().await;
-            for sample in samples {
-                let chunks = match dataset.read(&manifest, sample).await {
+            let at_once = if manifest.is_in_bucket() {
+                REQUESTS_AT_ONCE
+            } else {
+                1
+            };
+            let reads = stream::iter(samples).map(|sample| dataset.read(&manifest, sample));
+            let mut reads = reads.buffered(at_once);
+            while let Some(read) = reads.next().await {
+                let chunks = match read {
                     Ok(chunks) => chunks,
                     // Sending fails if the worker has disconnected.
                     Err(status) => return drop(sender.send(Err(status)).await),
@@ -120,6 +129,7 @@ impl Dataset {
                     "the coordinator cannot read the file: {error}"
                 )));
             }
+            Err(error @ ReadError::Bucket(_)) => return Err(lost(format!("it {error}"))),
             // The worker finds no image in these zeros, and skips it as a worker with the data would.
             Err(error) => {
                 tracing::warn!("{} {error}", printable(&entry.path));

@@ -17,6 +17,7 @@ use crate::manifest::table::rows::{self, Format, Row};
 use crate::manifest::table::{Labels, Table, folders, json, labels, parquet, text};
 use crate::manifest::tree::Tree;
 use crate::manifest::{ListReading, Purpose, Request};
+use crate::storage::File;
 
 pub(super) struct List {
     pub(super) file: PathBuf,
@@ -180,7 +181,7 @@ fn parquet_table(tree: &Tree, list: &Path, request: &Request) -> Result<Table, A
         archived => {
             let mut copy = tempfile::tempfile()?;
             copy.write_all(&archived.read().map_err(std::io::Error::other)?)?;
-            Parquet::of(copy)?
+            Parquet::of(File::local(copy)?)?
         }
     };
     if file.columns.iter().any(|column| column.holds_images) {

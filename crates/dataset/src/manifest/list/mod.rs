@@ -24,15 +24,16 @@ use super::tree::Tree;
 use super::{ListReading, Manifest, Part, Purpose, Reading, Request, targets};
 use crate::archive::parquet::Parquet;
 use crate::extension::extension;
+use crate::storage;
 
 const EXTENSIONS: [&str; 6] = ["csv", "tsv", "txt", "lst", "jsonl", "json"];
 
 /// Whether `data` is a table that names its images. A parquet file is one unless it holds the images itself.
 pub fn is_list(data: &Path) -> bool {
     match extension(data).as_str() {
-        "parquet" if data.is_file() => Parquet::lacks_images(data),
-        "parquet" => data.ancestors().any(Path::is_file),
-        other => EXTENSIONS.contains(&other) && !data.is_dir(),
+        "parquet" if storage::is_file(data) => Parquet::lacks_images(data),
+        "parquet" => data.ancestors().any(storage::is_file),
+        other => EXTENSIONS.contains(&other) && !storage::is_dir(data),
     }
 }
 

@@ -4,7 +4,6 @@
 mod tables;
 
 use std::collections::{BTreeSet, HashMap};
-use std::fs::canonicalize;
 use std::path::{Path, PathBuf};
 
 use input::file_name::to_path;
@@ -21,6 +20,7 @@ use super::{
 };
 use crate::archive::{ArchiveError, Listing};
 use crate::image_file::{Archive, Extent};
+use crate::storage::canonicalize;
 
 /// The indexed shards of `--data` or of `--validation`.
 pub(super) struct Shards {
@@ -216,11 +216,11 @@ fn parts(data: &ShardFiles, validation: Option<&ShardFiles>) -> Vec<Option<Part>
     let has_training = named.contains(&Some(Part::Train));
     let others = validation.into_iter().flat_map(|files| {
         let paths = files.paths().into_iter().zip(validation_parts(files));
-        paths.filter_map(|(path, part)| part.and(canonicalize(path).ok()))
+        paths.filter_map(|(path, part)| part.and(canonicalize(&path).ok()))
     });
     let others: BTreeSet<_> = others.collect();
     let is_other = |name: &str| {
-        let path = || canonicalize(data.root.join(to_path(name)));
+        let path = || canonicalize(&data.root.join(to_path(name)));
         !others.is_empty() && path().is_ok_and(|path| others.contains(&path))
     };
     let part = |(name, part): (&String, &Option<Part>)| match (part, validation) {

@@ -5,13 +5,13 @@ use std::collections::HashMap;
 use input::class_name;
 use input::text::excerpt;
 use protocol::Targets;
-use rayon::prelude::*;
 use sha2::{Digest, Sha256};
 
 use crate::manifest::Manifest;
 use crate::manifest::error::counted;
 use crate::manifest::groups::Numbers;
 use crate::manifest::table::numbers::number;
+use crate::storage;
 
 /// Returns the name and the value of the target that a folder gives to its images, for a model with `known` targets.
 pub(super) fn value<'a>(folder: &str, known: &'a [String]) -> Result<(&'a str, f32), String> {
@@ -69,12 +69,12 @@ pub(super) fn merge_copies(manifest: &mut Manifest) {
             .any(|at| files[*at].targets != files[same[0]].targets)
     };
     let by_size = order.chunk_by(|one, other| key(one) == key(other));
-    let candidates = Vec::from_iter(by_size.filter(differ).flatten());
+    let candidates = Vec::from_iter(by_size.filter(differ).flatten().copied());
     let hashed = |at: &usize| Some((*at, Sha256::digest(manifest.read(*at as u32).ok()?)));
-    let hashes: Vec<_> = candidates.into_par_iter().filter_map(hashed).collect();
+    let hashes = storage::read_each(&candidates, hashed);
     let (files, mut firsts) = (&mut manifest.files, HashMap::new());
     let mut kept = vec![true; files.len()];
-    for (at, hash) in hashes {
+    for (at, hash) in hashes.into_iter().flatten() {
         let first = *firsts.entry((files[at].part, hash)).or_insert(at);
         let both = files[first].targets.iter().chain(files[at].targets.iter());
         files[first].targets = both.collect();

@@ -1,4 +1,5 @@
 mod archives;
+mod buckets;
 mod cells;
 mod containers;
 mod fixture;

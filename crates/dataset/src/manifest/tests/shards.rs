@@ -168,7 +168,7 @@ fn indexing_a_tar_seeks_over_the_images() {
 
 /// Returns a parquet file as `datasets` writes it, with two rows per row group. Each row has the bytes of an
 /// image, which are null if they are empty, and a label.
-fn parquet(label: &str, rows: &[(&str, i64)]) -> Vec<u8> {
+pub(super) fn parquet(label: &str, rows: &[(&str, i64)]) -> Vec<u8> {
     let schema = format!(
         "message schema {{ optional group image {{ optional binary bytes; }} required int64 {label}; }}"
     );

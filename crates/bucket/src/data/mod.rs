@@ -1,0 +1,255 @@
+//! Data sets in a bucket, which are read in place.
+//!
+//! [`mount`] lists the objects of a data set once. From then on, any thread of the process can use their URLs like the
+//! paths of a read-only file system, through a [`Location`]. Names and sizes come from the listing. Bytes come from a
+//! cache on disk, or from the store on the condition that the object is still the listed one.
+//!
+//! A request that fails for good breaks its mount, so that code which skips unreadable files cannot hide it: the
+//! caller of that code asks [`Location::check`] afterwards.
+
+mod blocks;
+mod listing;
+mod reader;
+mod selection;
+#[cfg(test)]
+mod tests;
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, LazyLock, OnceLock, PoisonError, RwLock, RwLockReadGuard, mpsc};
+
+use blocks::BlockCache;
+pub use listing::Entry;
+use listing::Listing;
+pub use reader::Reader;
+use rustix::fs::{MemfdFlags, memfd_create};
+use selection::Selection;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::{Bucket, Error, Kind, Url};
+
+/// The environment variable that leads a child process to the mounts of its parent.
+pub const VARIABLE: &str = "FINETUNE_BUCKET_LISTINGS";
+
+static MOUNTS: RwLock<Mounts> = RwLock::new(Mounts {
+    all: Vec::new(),
+    shared: None,
+});
+
+struct Mounts {
+    all: Vec<Arc<Mount>>,
+    /// A file in memory with all listings, for child processes.
+    shared: Option<File>,
+}
+
+struct Mount {
+    /// The objects below the folder of the listing.
+    bucket: Bucket,
+    listing: Listing,
+    cache: BlockCache,
+    failure: OnceLock<Error>,
+}
+
+fn mounts() -> RwLockReadGuard<'static, Mounts> {
+    MOUNTS.read().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Lists those of `paths` that are URLs, unless this process or its parent already has. The cache in `cache_dir` gets
+/// at most `limit` MiB, or else half of the free space.
+pub fn mount(paths: &[&Path], cache_dir: &Path, limit: Option<u64>) -> Result<(), Error> {
+    let urls = paths.iter().filter_map(|path| Url::of(path).transpose());
+    let urls = urls.collect::<Result<Vec<_>, _>>()?;
+    if urls.is_empty() {
+        return Ok(());
+    }
+    if let Err(error) = inherit() {
+        tracing::warn!("{error}; the data is listed again");
+    }
+    let mut buckets = Vec::new();
+    for url in urls {
+        buckets.push(connect(url, &buckets)?);
+    }
+    mount_opened(buckets, cache_dir, limit)
+}
+
+/// Is like [`mount`], for the URLs of buckets that are already open.
+pub fn mount_opened(
+    buckets: Vec<Bucket>,
+    cache_dir: &Path,
+    limit: Option<u64>,
+) -> Result<(), Error> {
+    let mut mounts = MOUNTS.write().unwrap_or_else(PoisonError::into_inner);
+    let (mut folders, mut listings) = (Vec::new(), Vec::new());
+    for bucket in buckets {
+        let url = bucket.url().clone();
+        let selection = Selection::of(&url);
+        let is_same = |listing: &Listing| Selection::of(&listing.url) == selection;
+        if !mounts.listings().chain(&listings).any(is_same) {
+            let folder = bucket.at(selection.folder);
+            listings.push(list(folder.clone(), url)?);
+            folders.push(folder);
+        }
+    }
+    if listings.is_empty() {
+        return Ok(());
+    }
+    let cache = BlockCache::in_cache_dir(cache_dir);
+    let earlier = Vec::from_iter(mounts.listings());
+    let limit = limit.map(|mebibytes| mebibytes.saturating_mul(1 << 20));
+    let planned = cache.plan(&earlier, &mut listings, limit);
+    planned.map_err(Error::local(cache.folder()))?;
+    for (bucket, listing) in folders.into_iter().zip(listings) {
+        mounts.share(&listing).map_err(Error::local(cache_dir))?;
+        mounts.add(bucket, listing, cache.clone());
+    }
+    Ok(())
+}
+
+fn connect(url: Url, open: &[Bucket]) -> Result<Bucket, Error> {
+    match open.iter().find(|other| other.url().is_in_bucket_of(&url)) {
+        Some(other) => Ok(other.at(url)),
+        None => wait_for(async move { Bucket::open(&url).await }),
+    }
+}
+
+fn list(folder: Bucket, url: Url) -> Result<Listing, Error> {
+    let selection = Selection::of(&url);
+    let objects = wait_for(async move { selection.list(&folder).await })?;
+    if objects.is_empty() {
+        let message = format!("there are no objects at {url}");
+        return Err(Error::new(Kind::NotFound, message));
+    }
+    Ok(Listing::new(url, objects))
+}
+
+impl Mounts {
+    fn listings(&self) -> impl Iterator<Item = &Listing> {
+        self.all.iter().map(|mount| &mount.listing)
+    }
+
+    fn add(&mut self, bucket: Bucket, listing: Listing, cache: BlockCache) {
+        self.all.push(Arc::new(Mount {
+            bucket,
+            listing,
+            cache,
+            failure: OnceLock::new(),
+        }));
+    }
+
+    fn share(&mut self, listing: &Listing) -> io::Result<()> {
+        let file = match self.shared.take() {
+            Some(file) => file,
+            None => memfd_create("finetune-listings", MemfdFlags::CLOEXEC)?.into(),
+        };
+        let file = self.shared.insert(file);
+        file.write_all(listing.to_text().as_bytes())
+    }
+}
+
+/// Prepares the environment of a worker process. If this process has mounted data, the worker gets the same listings,
+/// and keeps the credentials with which to read the objects. Otherwise it needs none.
+pub fn pass_on(command: &mut Command) {
+    let mounts = mounts();
+    let Some((file, mount)) = mounts.shared.as_ref().zip(mounts.all.first()) else {
+        return crate::withhold_credentials(command);
+    };
+    let (process, descriptor) = (std::process::id(), file.as_raw_fd());
+    let mut value = OsString::from(format!("/proc/{process}/fd/{descriptor}:"));
+    value.push(mount.cache.folder());
+    command.env(VARIABLE, value);
+}
+
+/// Mounts what the parent process has passed on, without a request.
+pub fn inherit() -> Result<(), Error> {
+    let mut mounts = MOUNTS.write().unwrap_or_else(PoisonError::into_inner);
+    let Some(value) = std::env::var_os(VARIABLE).filter(|_| mounts.all.is_empty()) else {
+        return Ok(());
+    };
+    let invalid = || Error::new(Kind::Invalid, format!("{VARIABLE} names no listings"));
+    let mut paths = value.as_bytes().splitn(2, |byte| *byte == b':');
+    let mut path = || Some(PathBuf::from(OsStr::from_bytes(paths.next()?)));
+    let (file, cache) = path().zip(path()).ok_or_else(invalid)?;
+    let text = fs::read_to_string(&file).map_err(Error::local(&file))?;
+    let mut buckets = Vec::new();
+    for listing in Listing::all_in(&text).ok_or_else(invalid)? {
+        let bucket = connect(listing.folder.clone(), &buckets)?;
+        buckets.push(bucket.clone());
+        mounts.add(bucket, listing, BlockCache::new(cache.clone()));
+    }
+    Ok(())
+}
+
+/// Returns whether this process has mounted any data.
+pub fn is_mounted() -> bool {
+    !mounts().all.is_empty()
+}
+
+/// Runs `task` on the runtime of all mounts, so that the caller may be any thread, even one of another runtime.
+fn wait_for<T: Send + 'static>(
+    task: impl Future<Output = Result<T, Error>> + Send + 'static,
+) -> Result<T, Error> {
+    static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
+        let mut builder = Builder::new_multi_thread();
+        let builder = builder.worker_threads(1).thread_name("bucket");
+        builder.enable_time().build()
+    });
+    let failed = |error: &dyn std::error::Error| Error::new(Kind::Local, error);
+    let runtime = RUNTIME.as_ref().map_err(|error| failed(error))?;
+    let (reply, answer) = mpsc::channel();
+    runtime.spawn(async move { reply.send(task.await).is_ok() });
+    answer.recv().map_err(|error| failed(&error))?
+}
+
+/// A path in a bucket. Nothing exists there unless it has been mounted.
+pub struct Location(Url);
+
+impl Location {
+    /// Returns `None` for a local path.
+    pub fn of(path: &Path) -> Option<Self> {
+        Url::resolve(path).map(Self)
+    }
+
+    /// Returns the path without `.` and `..`.
+    pub fn canonical(&self) -> PathBuf {
+        self.0.to_string().into()
+    }
+
+    pub fn entry(&self) -> Option<Entry> {
+        mounts()
+            .listings()
+            .find_map(|listing| listing.entry(&self.0))
+    }
+
+    /// Returns the names directly below this folder in bytewise order.
+    pub fn children(&self) -> Vec<(String, Entry)> {
+        let mounts = mounts();
+        let children = mounts.listings().map(|listing| listing.children(&self.0));
+        let mut children = Vec::from_iter(children.flatten());
+        children.sort_by(|(one, _), (other, _)| one.cmp(other));
+        children.dedup_by(|(one, _), (other, _)| one == other);
+        children
+    }
+
+    /// Opens the object here, without a request.
+    pub fn open(&self) -> Option<Reader> {
+        let open = |mount: &Arc<Mount>| {
+            let position = mount.listing.position(&self.0)?;
+            Some(Reader::new(Arc::clone(mount), position))
+        };
+        mounts().all.iter().find_map(open)
+    }
+
+    /// Fails if an object in the same bucket could not be read.
+    pub fn check(&self) -> Result<(), Error> {
+        let mounts = mounts();
+        let is_near = |mount: &&Arc<Mount>| mount.listing.folder.is_in_bucket_of(&self.0);
+        let mut near = mounts.all.iter().filter(is_near);
+        let failure = near.find_map(|mount| mount.failure.get().cloned());
+        failure.map_or(Ok(()), Err)
+    }
+}

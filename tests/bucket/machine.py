@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class Machine:
-    """Its commands know only the proxy, both as the store and as the source of an instance's credentials."""
+    """Its commands know only the proxy, both as the store and as the source of temporary credentials."""
 
     def __init__(self, programs: Path, disk: Path, proxy: Proxy) -> None:
         self.programs, self.disk, self.proxy = programs, disk, proxy
@@ -29,6 +29,7 @@ class Machine:
             "HOME": str(disk),
             "OMP_NUM_THREADS": "1",
             "AWS_ENDPOINT_URL": proxy.url,
+            "AWS_ENDPOINT_URL_STS": f"{proxy.url}/sts",
             "AWS_EC2_METADATA_SERVICE_ENDPOINT": proxy.url,
             "AWS_ACCESS_KEY_ID": KEY,
             "AWS_SECRET_ACCESS_KEY": SECRET,

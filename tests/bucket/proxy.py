@@ -1,4 +1,4 @@
-"""An HTTP proxy before the S3 server, which adds delay and faults. It also stands in for EC2's metadata service."""
+"""An HTTP proxy before the S3 server, which adds delay and faults. It also mocks STS and EC2's metadata service."""
 
 import contextlib
 import http.client
@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
-from urllib.parse import unquote
+from urllib.parse import parse_qs, unquote, urlsplit
 
 from store import KEY, SECRET
 
@@ -25,6 +25,7 @@ class Faults:
     unanswered: float = 0
     is_down: bool = False
     ignores_conditions: bool = False
+    fails_to_copy: bool = False
     # It is called with the method and the path before a request is passed on, and may hold it up.
     before: Callable[[str, str], object] = field(default=lambda method, path: None)
 
@@ -38,6 +39,7 @@ class Proxy(ThreadingHTTPServer):
         # The method, the path and the size of the reply of each request that the store has answered.
         self.answered: list[tuple[str, str, int]] = []
         self.injected = self.credentials_issued = 0
+        self.identity_tokens: set[str] = set()
         self.url = f"http://127.0.0.1:{self.server_port}"
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
@@ -77,13 +79,21 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(b"" if self.command == "HEAD" else body)
 
-    def instance_role(self) -> bytes:
+    def issue_keys(self) -> dict[str, str]:
         """Issues keys that are about to expire, so that the client has to renew them all the time."""
-        if not self.path.endswith("/role"):
-            return b"role"
         self.server.credentials_issued += 1
         expiry = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 60))
-        return json.dumps({"AccessKeyId": KEY, "SecretAccessKey": SECRET, "Token": "", "Expiration": expiry}).encode()
+        return {"AccessKeyId": KEY, "SecretAccessKey": SECRET, "Expiration": expiry}
+
+    def instance_role(self) -> bytes:
+        return json.dumps({**self.issue_keys(), "Token": ""}).encode() if self.path.endswith("/role") else b"role"
+
+    def web_identity(self) -> bytes:
+        self.server.identity_tokens.update(parse_qs(urlsplit(self.path).query)["WebIdentityToken"])
+        fields = "".join(f"<{name}>{text}</{name}>" for name, text in {**self.issue_keys(), "SessionToken": ""}.items())
+        action = "AssumeRoleWithWebIdentity"
+        result = f"<{action}Result><Credentials>{fields}</Credentials></{action}Result>"
+        return f"<{action}Response>{result}</{action}Response>".encode()
 
     def relay(self) -> None:
         proxy, faults = self.server, self.server.faults
@@ -91,6 +101,8 @@ class Handler(BaseHTTPRequestHandler):
         body = self.rfile.read(length)
         if self.path.startswith("/latest/"):
             return self.reply(200, self.instance_role())
+        if self.path.startswith("/sts?"):
+            return self.reply(200, self.web_identity())
         faults.before(self.command, unquote(self.path))
         time.sleep(faults.delay)
         if faults.is_down or len(body) < length:
@@ -98,6 +110,8 @@ class Handler(BaseHTTPRequestHandler):
         if proxy.strikes(faults.failing):
             if proxy.random.random() < 0.5:
                 raise ConnectionResetError
+            return self.reply(503, UNAVAILABLE)
+        if faults.fails_to_copy and "x-amz-copy-source" in self.headers:
             return self.reply(503, UNAVAILABLE)
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", proxy.upstream, timeout=120)) as store:
             store.request(self.command, self.path, body, dict(self.headers.items()))

@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import random
+import re
 import shutil
 import signal
 import sys
@@ -11,6 +12,8 @@ import tarfile
 import threading
 import time
 import unittest
+import zipfile
+from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import cache
 from pathlib import Path
@@ -55,7 +58,7 @@ def undisturbed(job: Sequence[str]) -> Path:
     """Returns the directory of the job, run without a bucket."""
     proxy = Proxy(store().port, SEED)
     machine = Machine(RunTest.programs, RunTest.folder / f"undisturbed-{abs(hash(job))}", proxy)
-    machine.run(*job, "--run-dir=run")
+    machine.run(*job, *{"--run-dir=run"} - {*job})
     proxy.close()
     assert not proxy.answered
     return machine.disk / "run"
@@ -137,7 +140,7 @@ class Short(Scenario):
 
 
 class Faulty(Scenario):
-    def kill_at_random(self, job: Sequence[str], kills: int, failing: float = 0) -> None:
+    def kill_at_random(self, job: Sequence[str], kills: int, failing: float = 0, local: Sequence[str] = ()) -> None:
         """Repeats the command on new machines. Each is lost during a random write, or a random time after it."""
         generator, done, jobs = random.Random(SEED), 0, 0
         while done < kills:
@@ -154,7 +157,7 @@ class Faulty(Scenario):
                 done += 1
                 say(f"kill {done}: {moment}, after {machine.log.read_text().splitlines()[-1:]}")
             machine.ends()
-            self.check_result(job)
+            self.check_result(local or job)
 
     def start_with_fuse(
         self, machine: Machine, job: Sequence[str], generator: random.Random
@@ -174,6 +177,12 @@ class Faulty(Scenario):
 
     def test_kills(self) -> None:
         self.kill_at_random(JOB, KILLS // 2)
+
+    def test_kills_with_the_data_in_the_bucket(self) -> None:
+        images = undisturbed(JOB).parent / "data/demo"
+        store().upload(images, "demo")
+        job = (*SMALL, *JOB[len(SMALL) + 1 :], "--model=mobilenetv3_large_100", "--pretrained=none", "--streaming=on")
+        self.kill_at_random((*job, f"--data=s3://{BUCKET}/demo"), KILLS // 5, 0.1, (*job, f"--data={images}"))
 
     def test_kills_while_requests_fail(self) -> None:
         self.kill_at_random(JOB, KILLS // 4, failing=0.1)
@@ -213,6 +222,36 @@ class Faulty(Scenario):
         machine.run("upload", self.url)
         self.check_result()
 
+    def test_results_that_are_only_staged_are_no_success(self) -> None:
+        machine = self.machine(Faults(fails_to_copy=True))
+        self.assertIn("uploads them", machine.run(*self.command(), "--upload-timeout=0", code=11))
+        self.assertNotIn(BEST, store().names(self.key))
+        machine.proxy.faults = Faults()
+        machine.run("upload", self.url)
+        self.check_result()
+
+    def test_weights_that_are_deleted_locally_come_back_from_the_bucket(self) -> None:
+        machine = self.machine()
+        machine.run(*self.command())
+        (directory,) = machine.disk.glob("data/buckets/*/work/*")
+        shutil.rmtree(directory / "checkpoints")
+        (directory / BEST).unlink()
+        machine.run("upload", self.url)
+        self.check_result()
+        shutil.rmtree(directory / "checkpoints")
+        self.assertIn("resuming after 6 epochs", machine.run("--resume", self.url, "--epochs=7"))
+
+    def test_a_damaged_run_is_not_restored(self) -> None:
+        self.machine().run(*self.command())
+        weights = store().request("GET", f"{self.key}/{BEST}")
+        for method, body in [("PUT", weights[:-4] + b"oops"), ("DELETE", b"")]:
+            store().request(method, f"{self.key}/{BEST}", body)
+            for command in (["--resume", self.url, "--epochs=7"], ["export", self.url]):
+                (line,) = self.machine().run(*command, code=6).splitlines()
+                self.assertIn(f"{BEST} is missing or damaged", line)
+        store().request("PUT", f"{self.key}/{BEST}", weights)
+        self.check_result()
+
     def test_of_two_coordinators_one_is_refused(self) -> None:
         machines = [self.machine(Faults(delay=0.03)) for _ in range(2)]
         for machine in machines:
@@ -250,7 +289,7 @@ class Commands(Scenario):
             (["export", self.url], "model.onnx: ", True),
             (["predict", self.url, image], image.name, True),
             (["embed", f"{self.url}/{BEST}", image, "--output=features.npy"], "features.npy", True),
-            (["evaluate", self.url, "--data", image.parents[1], "--part=validation"], "macro average", True),
+            (["evaluate", self.url, "--data", image.parents[1], "--part=validation"], "16 evaluation images", True),
         ]
         for command, expected, needs_weights in cases:
             with self.subTest(command[0]):
@@ -259,6 +298,17 @@ class Commands(Scenario):
                 answered = machine.proxy.answered
                 self.assertFalse([path for method, path, _ in answered if method == "PUT" or "checkpoints" in path])
                 self.assertEqual(sum(size for _, path, size in answered if BEST in path) >= weights, needs_weights)
+
+    @unittest.skipUnless(shutil.which("strace"), "needs strace")
+    def test_a_download_is_on_disk_before_it_counts(self) -> None:
+        store().upload(undisturbed(JOB), self.key)
+        machine = self.machine()
+        machine.run("-fy", "-otrace", "-etrace=fsync,rename,renameat,renameat2,write", self.programs / "coordinator",
+                    "download", self.url, program=str(shutil.which("strace")))
+        trace = (machine.disk / "trace").read_text()
+        ((partial, folder),) = re.findall(rf'rename.*/(\.tmp\w+)", .*"(.*)/{BEST}"', trace)
+        calls = [rf"fsync.*{partial}>", rf"rename.*{partial}", rf"fsync.*{folder}>", rf"write.*\.jsonl>.*{BEST}"]
+        self.assertRegex(trace, r"(?s:.*)".join(calls))
 
     def test_other_clients_copy_runs_in_both_directions(self) -> None:
         store().upload(undisturbed(JOB), self.key)
@@ -271,6 +321,7 @@ class Commands(Scenario):
 
     def test_mistakes_get_one_line(self) -> None:
         store().request("PUT", "occupied/notes.txt", b"mine")
+        store().request("PUT", "website/config.toml", b"title = 'mine'")
         closed = f"http://127.0.0.1:{free_port()}"
         for url, variables, code, cause in [
             (self.url, {"AWS_SECRET_ACCESS_KEY": "wrong"}, 6, "the secret key is wrong"),
@@ -285,6 +336,10 @@ class Commands(Scenario):
                 self.assertIn(cause, line)
         self.assertIn("there is no run", self.machine().run("--resume", self.url, code=6))
         self.assertEqual((store().names(self.key), store().names("occupied")), ([], ["notes.txt"]))
+        website = f"s3://{BUCKET}/website"
+        self.assertIn("there is no run", self.machine().run("--resume", website, code=6))
+        self.assertIn("holds files", self.machine().run(*JOB, f"--run-dir={website}", "--resume-if-exists", code=6))
+        self.assertEqual(store().names("website"), ["config.toml"])
         careless = self.machine(Faults(ignores_conditions=True))
         self.assertIn("does not support conditional writes", careless.run(*self.command(), code=6))
 
@@ -294,6 +349,37 @@ class Commands(Scenario):
         machine.run(*self.command(), variables=variables)
         self.assertGreater(machine.proxy.credentials_issued, 1)
         self.check_result()
+
+    def test_a_web_identity_is_renewed_with_the_current_token(self) -> None:
+        machine, token = self.machine(), self.folder / "token"
+        token.write_text("token-one")
+        rotated = token.with_suffix(".next")
+        rotated.write_text("token-two")
+        variables = {"AWS_ACCESS_KEY_ID": "", "AWS_SECRET_ACCESS_KEY": "", "RUST_LOG": "trace",
+                     "AWS_WEB_IDENTITY_TOKEN_FILE": str(token), "AWS_ROLE_ARN": "arn:aws:iam::0:role/tests"}
+        machine.start(*self.command(), variables=variables)
+        machine.reaches("the first keys", lambda: machine.proxy.identity_tokens)
+        rotated.replace(token)
+        self.assertNotRegex(machine.ends(), "token-(one|two)")
+        self.assertEqual(machine.proxy.identity_tokens, {"token-one", "token-two"})
+        self.check_result()
+
+    def test_the_exporter_gets_no_credentials(self) -> None:
+        machine, python = self.machine(), self.folder / "python"
+        python.write_text("#!/bin/sh\nenv >environment\nexit 1\n")
+        python.chmod(0o755)
+        machine.run(*DEMO, "--model=timm:regnety_004", "--pretrained=none", f"--run-dir={self.url}", code=4,
+                    variables={"FINETUNE_PYTHON": str(python)})
+        self.assertNotIn(SECRET, (machine.disk / "environment").read_text())
+
+    def test_the_initial_weights_come_from_a_bucket(self) -> None:
+        store().upload(undisturbed(JOB), self.key)
+        weights = []
+        for name in (undisturbed(JOB), self.url, f"{self.url}/{BEST}"):
+            machine = self.machine()
+            machine.run(*DEMO, "--epochs=1", f"--pretrained={name}", "--run-dir=run")
+            weights.append(tensors((machine.disk / "run" / BEST).read_bytes()))
+        self.assertTrue(weights[0] == weights[1] == weights[2])
 
     def test_keys_come_from_a_profile(self) -> None:
         machine = self.machine()
@@ -317,7 +403,9 @@ if sys.argv[1] == "train":
 else:
     run = ft.Run({self.url!r}).resume(epochs=3, on_epoch=follow)
 print(run, epochs, len(run.history), run.predict({str(image)!r}).label in run.classes)
+print(open(f"/proc/{{run._predictor._process.pid}}/environ").read())
 """
+        # The output has the environment of the predictor, and every output is searched for the keys.
         variables = {"PYTHONPATH": str(ROOT / "python")}
         for action, expected in [("train", "[1, 2] 2 True"), ("resume", "[3] 3 True")]:
             output = self.machine().run("-Bc", script, action, program=sys.executable, variables=variables)
@@ -326,6 +414,9 @@ print(run, epochs, len(run.history), run.predict({str(image)!r}).label in run.cl
 
 class Data(Scenario):
     JOB = (*SMALL, "--model=mobilenetv3_large_100", "--pretrained=none", "--epochs=1", "--global-batch=8")
+    # The decoded images exceed their cache, so that each epoch reads files again.
+    STREAMING = (*SMALL[1:], "--model=mobilenetv3_large_100", "--pretrained=none", "--epochs=2",
+                 "--global-batch=8", "--image-size=160", "--cache-size=1", "--streaming=on", "--run-dir=run")
 
     def setUp(self) -> None:
         super().setUp()
@@ -337,39 +428,103 @@ class Data(Scenario):
                 shutil.copy(image, self.images / name / f"{number} +%2Fü{image.suffix}")
         store().upload(self.images, f"data/{self.name}")
 
+    def image_requests(self, machine: Machine) -> list[str]:
+        return sorted(path for _, path, _ in machine.proxy.answered if path.endswith(".jpg"))
+
     def test_training_equals_that_on_local_files(self) -> None:
         machine = self.machine(Faults(failing=0.1))
-        machine.run(*self.JOB, f"--data={self.data}", f"--run-dir={self.url}")
-        self.check_result((*self.JOB, f"--data={self.images}"))
+        machine.run(*self.JOB, "--workers=2", f"--data={self.data}", f"--run-dir={self.url}")
+        self.check_result((*self.JOB, "--workers=2", f"--data={self.images}"))
+        self.assertEqual(sum(f"prefix=data/{self.name}" in path for _, path, _ in machine.proxy.answered), 1)
         machine.proxy.answered.clear()
         machine.run("evaluate", self.url)
-        self.assertFalse([path for _, path, _ in machine.proxy.answered if path.endswith(".jpg")])
+        self.assertEqual(self.image_requests(machine), [])
+        there, here = (self.machine().run("predict", self.url, data) for data in (self.data, self.images))
+        self.assertEqual(there.replace(self.data, ""), here.replace(str(self.images), ""))
 
-        one, other = sorted(self.images.glob("a b/*"))[:2]
-        store().request("PUT", f"data/{self.name}/a b/{one.name}", other.read_bytes())
+        # A JPEG file may have any bytes after its end, so the size stays the same.
+        image = min(self.images.glob("a b/*"))
+        store().request("PUT", f"data/{self.name}/a b/{image.name}", image.read_bytes()[:-3] + b"\0\xff\xd9")
         self.assertIn("changed", machine.run("--resume", self.url, "--epochs=2", code=3))
+
+    def test_later_epochs_request_only_what_the_cache_has_no_room_for(self) -> None:
+        # The first 13 images fit the cache of decoded images. A small disk cache keeps the last 5, which are smaller.
+        for number, image in enumerate(sorted(self.images.glob("*/*"))):
+            image.write_bytes(image.read_bytes().ljust(200_000 if number >= 19 else 300_000, b"\0"))
+        store().upload(self.images, f"data/{self.name}")
+        counts = []
+        for limit in ("8", "1"):
+            machine = self.machine()
+            machine.run(*self.STREAMING, f"--data={self.data}", variables={"FINETUNE_DOWNLOAD_LIMIT": limit})
+            self.check_weights(machine, *self.STREAMING)
+            cached = machine.disk.glob("data/buckets/objects/*")
+            self.assertLessEqual(sum(file.stat().st_blocks * 512 for file in cached), int(limit) << 20)
+            counts.append(list(Counter(self.image_requests(machine)).values()))
+        self.assertEqual(counts[0], [1] * 24)
+        self.assertEqual(counts[1].count(1), 13 + 5)
+
+    def check_weights(self, machine: Machine, *job: str) -> None:
+        local = undisturbed((*job, f"--data={self.images}"))
+        found, expected = (tensors((run / BEST).read_bytes()) for run in (machine.disk / "run", local))
+        self.assertTrue(found == expected)
+        self.assertFalse(any(file.read_text() for file in machine.disk.glob("run/bad-files.jsonl")))
+
+    def test_an_outage_marks_no_image_as_corrupt_and_evicts_no_worker(self) -> None:
+        machine = self.machine()
+        machine.proxy.faults.before = lambda _, path: path.endswith(".jpg") and machine.proxy.go_down()
+        machine.start(*self.STREAMING, f"--data={self.data}", "--stall-timeout=10", "--collective-timeout=5")
+        machine.printed("streaming")
+        machine.reaches("the outage", lambda: "is retried" in (machine.disk / "run/logs/worker-0.log").read_text())
+        time.sleep(OUTAGE)
+        machine.proxy.faults = Faults()
+        machine.ends()
+        self.assertNotIn('"lost"', (machine.disk / "run/events.jsonl").read_text())
+        self.check_weights(machine, *self.STREAMING)
+
+    def test_an_object_that_changes_during_a_run_ends_it(self) -> None:
+        key = f"data/{self.name}/a b/{min(self.images.glob('a b/*')).name}"
+        sound = store().request("GET", key)
+        for streaming, method, code in [("on", "PUT", 7), ("off", "PUT", 3), ("off", "DELETE", 3)]:
+            store().request("PUT", key, sound)
+            machine = self.machine()
+            machine.proxy.faults.before = lambda _, path, method=method: (  # type: ignore[misc]
+                path.endswith(key) and store().request(method, key, sound[::-1] if method == "PUT" else b"")
+            )
+            flags = (f"--data={self.data}", f"--streaming={streaming}", "--run-dir=run")
+            output = machine.run(*self.JOB, *flags, code=code)
+            self.assertIn(f"{key} has been changed or deleted since it was listed", output)
+            self.assertFalse(any(file.read_text() for file in machine.disk.glob("run/bad-files.jsonl")))
 
     def test_workers_read_the_bucket_or_the_coordinator(self) -> None:
         coordinator, reader, served = self.machine(), self.machine(), self.machine()
-        coordinator.start(*self.JOB, f"--data={self.data}", "--workers=2", "--no-spawn", "--listen=127.0.0.1:0")
+        job = (*self.JOB, "--workers=2")
+        coordinator.start(*job, f"--data={self.data}", "--no-spawn", "--listen=127.0.0.1:0", "--run-dir=run")
         address = coordinator.printed(r"worker --coordinator ([^\s`]+)")[1]
-        reader.start(f"--coordinator={address}", f"--data={self.data}", program="worker")
-        served.start(f"--coordinator={address}", program="worker", variables={"AWS_SECRET_ACCESS_KEY": "wrong"})
+        reader.start(f"--coordinator={address}", program="worker")
+        served.start(f"--coordinator={address}", "--data=coordinator", program="worker",
+                     variables={"AWS_SECRET_ACCESS_KEY": "wrong"})
         for machine in (coordinator, reader, served):
             machine.ends()
-        self.assertEqual((bool(reader.proxy.answered), served.proxy.answered), (True, []))
+        self.assertEqual((len(self.image_requests(reader)), served.proxy.answered), (24, []))
+        self.check_weights(coordinator, *job)
 
-    def test_lists_and_shards(self) -> None:
+    def test_lists_shards_and_archives(self) -> None:
         files = sorted(path.relative_to(self.images) for path in self.images.glob("*/*"))
-        rows = "".join(f"{file},{file.parent}\n" for file in files)
-        store().request("PUT", f"data/{self.name}/list.csv", f"path,label\n{rows}".encode())
+        (self.images / "list.csv").write_text("path,label\n" + "".join(f"{file},{file.parent}\n" for file in files))
         for shard in range(2):
-            with tarfile.open(self.folder / "shard.tar", "w") as archive:
+            with tarfile.open(self.images / f"part-{shard}.tar", "w") as archive:
                 for file in files[shard::2]:
                     archive.add(self.images / file, str(file))
-            store().request("PUT", f"data/{self.name}/part-{shard}.tar", (self.folder / "shard.tar").read_bytes())
-        for name in ("list.csv", "part-{0..1}.tar"):
-            self.assertRegex(self.machine().run("check", *self.JOB, f"--data={self.data}/{name}"), r"c\+d%20é +10 +2")
+        with zipfile.ZipFile(self.images / "all.zip", "w", zipfile.ZIP_DEFLATED) as packed:
+            for file in files:
+                packed.write(self.images / file, file)
+        store().upload(self.images, f"data/{self.name}")
+        for name in ("list.csv", "part-{0..1}.tar", "all.zip"):
+            with self.subTest(name):
+                machine = self.machine(Faults(failing=0.1))
+                machine.run(*self.JOB, f"--data={self.data}/{name}", f"--run-dir={self.url}")
+                self.check_result((*self.JOB, f"--data={self.images}/{name}"))
+                self.key += "-next"
         self.assertIn("no objects", self.machine().run("check", f"--data={self.data}-absent", code=3))
 
 

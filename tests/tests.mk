@@ -135,14 +135,17 @@ judge-test: setup ## Plant faults in the files of a real run, and in a running s
 SEAWEEDFS := 4.18
 WEED ?= $(or $(shell command -v weed),$(abspath $(TARGET))/seaweedfs/bin/weed)
 
-# ONLY= names a class or a test of scenarios.py.
-.PHONY: bucket-test
-bucket-test: setup ## Lose machines and requests of runs in a real S3 server (ONLY= KILLS=20 OUTAGE=120 SEED= WEED=)
+.PHONY: weed
+weed:
 	@if test -x "$(WEED)"; then :; \
 	elif conda=$$(command -v micromamba || command -v conda); then \
 	    "$$conda" create --yes --quiet --prefix $(abspath $(TARGET))/seaweedfs --override-channels \
 	        --channel conda-forge seaweedfs=$(SEAWEEDFS); \
 	else echo "missing: SeaweedFS; install it, micromamba or conda, or name its program with WEED=" >&2; exit 1; fi
+
+# ONLY= names a class or a test of scenarios.py.
+.PHONY: bucket-test
+bucket-test: setup weed ## Lose machines and requests of runs in a real S3 server (ONLY= KILLS=20 OUTAGE=120 SEED= WEED=)
 	cargo build $(TESTED)
 	WEED="$(WEED)" KILLS="$(KILLS)" OUTAGE="$(OUTAGE)" SEED="$(SEED)" \
 	    $(TOOLS) python3 tests/bucket/scenarios.py --programs $(TARGET)/release $(ONLY)
@@ -218,7 +221,7 @@ timm-test: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Load a run of each model fam
 LINTED := benchmarks/speed/inference.py benchmarks/speed/input_pipeline.py benchmarks/speed/regression.py \
     benchmarks/speed/step.py deploy/wheel/backend.py deploy/dist/package/own_wheel.py benchmarks/accuracy tests/tools \
     tests/deploy/engine tests/deploy/k8s tests/compat worker/tests/fixtures/record_families.py \
-    tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py
+    tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py benchmarks/bucket
 # Tests that are linted only.
 LINTED_TESTS := tests/deploy/check/compiler_wrapper.py tests/export/awkward.py tests/export/contract.py \
     tests/export/tasks.py tests/bucket
@@ -228,7 +231,7 @@ deploy-check: setup $(UV) ## Check images, Compose file, manifests, rules and da
 	cargo build $(TESTED)
 	$(call install,$(TARGET)/deploy-check,-r tests/deploy/check/requirements.txt)
 	$(TARGET)/deploy-check/bin/ruff check --no-cache $(LINTED) $(LINTED_TESTS)
-	MYPYPATH=deploy/dist/package:tests $(TARGET)/deploy-check/bin/mypy --strict --cache-dir=/dev/null $(LINTED)
+	MYPYPATH=deploy/dist/package:tests:tests/bucket $(TARGET)/deploy-check/bin/mypy --strict --cache-dir=/dev/null $(LINTED)
 	$(CACHING_TOOLS) $(TARGET)/deploy-check/bin/python tests/deploy/check
 
 .PHONY: k8s-test

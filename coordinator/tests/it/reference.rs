@@ -218,6 +218,10 @@ fn variables() -> String {
             "A launcher sets it for its workers, which share its image cache.",
         ),
         (
+            vec![bucket::data::VARIABLE],
+            "The coordinator sets it for its workers, which share its listing of data in a bucket.",
+        ),
+        (
             vec!["RUST_LOG"],
             "The [log level](../guides/monitoring.md#logs).",
         ),

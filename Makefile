@@ -134,6 +134,8 @@ $(STAMP):
 	set -- $${CXX:-c++}; \
 	command -v "$$1" >/dev/null 2>&1 || \
 	    fail "a C++ compiler ($$1); on Debian or Ubuntu: apt install g++"; \
+	"$$@" -std=c++20 -fsyntax-only -x c++ /dev/null 2>/dev/null || \
+	    fail "C++20 in $$1; install a newer g++, and name it in CXX"; \
 	for python in python3 python3.14 python3.13 python3.12 python3.11 python3.10 none; do \
 	    test "$$python" != none || \
 	        fail "Python 3.10 to 3.14 with venv; on Debian or Ubuntu: apt install python3 python3-venv"; \
@@ -144,9 +146,11 @@ $(STAMP):
 	    echo "making .venv with $$python"; \
 	    "$$python" -m venv .venv; \
 	fi
-	rm -rf $(SITE)
-	TMPDIR="$(CURDIR)/.venv" .venv/bin/pip install --disable-pip-version-check --no-compile --no-deps --target $(SITE) \
+	rm -rf $(SITE).new
+	TMPDIR="$(CURDIR)/.venv" .venv/bin/pip install --disable-pip-version-check --no-compile --no-deps --target $(SITE).new \
 	    --python-version $(WHEEL_PYTHON) --ignore-requires-python $(PACKAGES_$(WHEELS)) $(HEADERS)
+	rm -rf $(SITE)
+	mv $(SITE).new $(SITE)
 	ln -sfn $(SITE)/torch .libtorch
 	touch $(SITE)/cpu-$(PINS_SUM).stamp $@
 

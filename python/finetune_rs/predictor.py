@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from . import buckets, programs
+from . import programs
 from .errors import DataError
 from .images import as_file
 
@@ -71,7 +71,7 @@ def prediction(answer: dict[str, Any], number: int, temporary: str | None) -> ob
 class Predictor:
     """A worker process. It ends with `close`, with this object, or with Python."""
 
-    def __init__(self, arguments: Sequence[str]) -> None:
+    def __init__(self, arguments: Sequence[str], environment: dict[str, str]) -> None:
         program = os.environ.get("FINETUNE_WORKER_BINARY") or programs.find("worker")
         self._log = tempfile.TemporaryFile()  # noqa: SIM115
         self._process = subprocess.Popen(
@@ -79,7 +79,7 @@ class Predictor:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=self._log,
-            env=buckets.without_credentials(programs.environment()),
+            env=environment,
             start_new_session=True,
         )
         self.close = weakref.finalize(self, _end, self._process, self._log)

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
 
-from . import buckets, history, inputs, models
+from . import buckets, history, inputs, models, programs
 from .errors import DataError, FinetuneError, ResultWarning
 from .history import Callback, Metrics
 from .images import is_single
@@ -139,7 +139,11 @@ class Run:
         with self._lock:
             if self._predictor is None or self._loaded != wanted or not self._predictor.is_running():
                 self.close()
-                self._predictor, self._loaded = Predictor(arguments), wanted
+                # The credentials beside a local run are not meant for it, and a script around the worker may need them.
+                environment = programs.environment()
+                if self.url:
+                    environment = buckets.without_credentials(environment)
+                self._predictor, self._loaded = Predictor(arguments, environment), wanted
             return self._predictor.predict([images])[0] if is_one else self._predictor.predict(images)
 
     @with_keywords(EmbedOptions)

@@ -5,6 +5,7 @@
 //! that led to them, or with the files that describe them.
 
 use std::fs::{self, File};
+use std::io::ErrorKind;
 use std::path::Path;
 
 use bucket::cache::checksum_of;
@@ -59,9 +60,10 @@ fn has_discarded_epochs(root: &Path, committed: &Files) -> bool {
     committed.get(METRICS).is_some_and(|entry| {
         let start =
             File::open(root.join(METRICS)).and_then(|file| checksum_of(&file, entry.content.bytes));
-        start.map_or(true, |found| {
-            entry.content.hash().is_some_and(|hash| hash != found)
-        })
+        match start {
+            Ok(found) => entry.content.hash().is_some_and(|hash| hash != found),
+            Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof),
+        }
     })
 }
 

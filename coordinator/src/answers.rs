@@ -229,6 +229,7 @@ fn end<A>(mut worker: Worker<A>, broken: Option<io::Error>) -> Result<(), Failur
                 3 => ExitCode::Data,
                 4 => ExitCode::Weights,
                 8 => ExitCode::Environment,
+                11 => ExitCode::Fetch,
                 _ => ExitCode::Internal,
             };
             Err(Failure::new(code, message.trim_start_matches("error: ")))

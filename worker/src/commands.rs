@@ -36,6 +36,7 @@ fn done<A: Parser>(arguments: &[OsString], run: fn(&A) -> Result<(), PredictErro
             report_fatal(false, &input::text::printable(&error.to_string()));
             // These match the exit codes in `coordinator --help`.
             match error {
+                PredictError::Bucket(error) if error.kind == bucket::Kind::Unavailable => 11,
                 PredictError::Bucket(_) => 3,
                 PredictError::Weights { .. } => 4,
                 PredictError::Device(_) => 8,

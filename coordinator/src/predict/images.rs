@@ -91,6 +91,11 @@ impl ImageArgs {
                         error::data(format!("standard input cannot be read: {error}"))
                     })?;
                     line.pop_if(|last| *last == b'\r');
+                    if bucket::is_url(OsStr::from_bytes(&line)) {
+                        return Err(Failure::usage(
+                            "standard input takes local paths only: give a URL as an argument",
+                        ));
+                    }
                     images.extend((!line.is_empty()).then(|| plain(OsStr::from_bytes(&line))));
                 }
                 continue;

@@ -1,7 +1,9 @@
 //! This worker's copy of the data set: its files, their targets, and the decoded images in host or GPU memory.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use dataset::manifest::Source;
 use protocol::EpochPlan;
 use protocol::groups::{Groups, Pair};
 use tch::{Device, Kind, Tensor};
@@ -209,6 +211,23 @@ fn select<T: Copy>(all: &[T], samples: &[u32]) -> Vec<T> {
     samples.iter().map(|sample| all[*sample as usize]).collect()
 }
 
+/// Lists the data if it is in a bucket. The coordinator has reached the store, so an outage is worth waiting for.
+fn mount(source: &Source, download_limit: Option<u64>) -> Result<(), TrainError> {
+    let paths = Vec::from_iter(source.paths());
+    let give_up = Instant::now() + bucket::data::PATIENCE;
+    loop {
+        let Err(error) = bucket::data::mount(&paths, &source.cache_dir, download_limit) else {
+            return Ok(());
+        };
+        if error.kind != bucket::Kind::Unavailable || Instant::now() >= give_up {
+            let advice = "a worker without access to the bucket needs --data coordinator";
+            return Err(data_failure(format!("{error}; {advice}")));
+        }
+        tracing::warn!("{error}; the listing is retried");
+        std::thread::sleep(Duration::from_secs(5));
+    }
+}
+
 fn scan(setup: &Setup) -> Result<Manifest, TrainError> {
     let scanned = match &setup.images {
         Images::Coordinator(listed) => return Ok(listed.clone()),
@@ -223,12 +242,7 @@ fn scan(setup: &Setup) -> Result<Manifest, TrainError> {
             source,
             download_limit,
         } => {
-            let paths = Vec::from_iter(source.paths());
-            bucket::data::mount(&paths, &source.cache_dir, *download_limit).map_err(|error| {
-                data_failure(format!(
-                    "{error}; a worker without access to the bucket needs --data coordinator"
-                ))
-            })?;
+            mount(source, *download_limit)?;
             source.read_known(&setup.settings.known_files)
         }
     };

@@ -8,11 +8,13 @@
 //! blocks during a run would not make the cache hit more often.
 
 use std::collections::HashMap;
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::Duration;
 
 use twox_hash::XxHash3_64;
 
@@ -165,10 +167,18 @@ impl Blocks {
         self.create()?.write_all_at(&records, with_checksums(start))
     }
 
-    /// Waits until no other process is downloading a long range of the object, if the block at `start` is kept.
+    /// Waits until no other process is downloading a long range of the object, if the block at `start` is kept. That
+    /// process may be paused, so the wait ends after ten seconds.
     pub(super) fn lock(&self, start: u64) -> Option<File> {
         let file = (start < self.kept).then(|| self.create())?.ok()?;
-        file.lock().ok().map(|()| file)
+        for _ in 0..1000 {
+            match file.try_lock() {
+                Ok(()) => return Some(file),
+                Err(TryLockError::WouldBlock) => sleep(Duration::from_millis(10)),
+                Err(TryLockError::Error(_)) => break,
+            }
+        }
+        None
     }
 
     fn create(&self) -> io::Result<File> {

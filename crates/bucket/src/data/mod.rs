@@ -4,10 +4,11 @@
 //! paths of a read-only file system, through a [`Location`]. Names and sizes come from the listing. Bytes come from a
 //! cache on disk, or from the store on the condition that the object is still the listed one.
 //!
-//! A request that fails for good breaks its mount, so that code which skips unreadable files cannot hide it: the
+//! A mount remembers a request that has failed for good, so that code which skips unreadable files cannot hide it: the
 //! caller of that code asks [`Location::check`] afterwards.
 
 mod blocks;
+mod failure;
 mod listing;
 mod reader;
 mod selection;
@@ -21,9 +22,11 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, LazyLock, OnceLock, PoisonError, RwLock, RwLockReadGuard, mpsc};
+use std::sync::{Arc, LazyLock, PoisonError, RwLock, RwLockReadGuard, mpsc};
+use std::time::Duration;
 
 use blocks::BlockCache;
+use failure::LastFailure;
 pub use listing::Entry;
 use listing::Listing;
 pub use reader::Reader;
@@ -35,6 +38,9 @@ use crate::{Bucket, Error, Kind, Url};
 
 /// The environment variable that leads a child process to the mounts of its parent.
 pub const VARIABLE: &str = "FINETUNE_BUCKET_LISTINGS";
+
+/// The time for which a worker waits for an unavailable store.
+pub const PATIENCE: Duration = Duration::from_secs(600);
 
 static MOUNTS: RwLock<Mounts> = RwLock::new(Mounts {
     all: Vec::new(),
@@ -52,7 +58,7 @@ struct Mount {
     bucket: Bucket,
     listing: Listing,
     cache: BlockCache,
-    failure: OnceLock<Error>,
+    failure: LastFailure,
 }
 
 fn mounts() -> RwLockReadGuard<'static, Mounts> {
@@ -137,7 +143,7 @@ impl Mounts {
             bucket,
             listing,
             cache,
-            failure: OnceLock::new(),
+            failure: LastFailure::default(),
         }));
     }
 
@@ -249,7 +255,7 @@ impl Location {
         let mounts = mounts();
         let is_near = |mount: &&Arc<Mount>| mount.listing.folder.is_in_bucket_of(&self.0);
         let mut near = mounts.all.iter().filter(is_near);
-        let failure = near.find_map(|mount| mount.failure.get().cloned());
+        let failure = near.find_map(|mount| mount.failure.get());
         failure.map_or(Ok(()), Err)
     }
 }

@@ -2,17 +2,15 @@
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, Once, PoisonError};
-use std::time::Duration;
+use std::time::Instant;
 
 use bytes::Bytes;
 
 use super::blocks::{BLOCK, Blocks};
 use super::listing::Listed;
-use super::{Mount, wait_for};
+use super::{Mount, PATIENCE, wait_for};
 use crate::{Error, Kind, Version};
 
-/// The time for which a read waits for an unavailable store.
-const PATIENCE: Duration = Duration::from_secs(600);
 /// The gap between two reads that takes about as long to download as a further request takes to answer.
 const NEAR: u64 = 1 << 20;
 const MOST_AHEAD: u64 = 8 << 20;
@@ -119,8 +117,8 @@ impl Reader {
     }
 
     fn download(&self, range: Range<u64>) -> Result<Bytes, Error> {
-        if let Some(error) = self.mount.failure.get() {
-            return Err(error.clone());
+        if let Some(error) = self.mount.failure.in_force(Instant::now()) {
+            return Err(error);
         }
         let (bucket, object) = (self.mount.bucket.clone(), self.object());
         let (name, length) = (object.name.clone(), range.end - range.start);
@@ -143,6 +141,6 @@ impl Reader {
                 Error::new(Kind::Conflict, message)
             }
         };
-        Err(self.mount.failure.get_or_init(|| error).clone())
+        Err(self.mount.failure.record(error, Instant::now()))
     }
 }

@@ -32,7 +32,7 @@ fn remount(bucket: &Bucket, cache_dir: &Path, limit: u64) -> Arc<Mount> {
         bucket: bucket.clone(),
         listing,
         cache,
-        failure: OnceLock::new(),
+        failure: LastFailure::default(),
     })
 }
 

@@ -93,7 +93,8 @@ impl ImageArgs {
                     line.pop_if(|last| *last == b'\r');
                     if bucket::is_url(OsStr::from_bytes(&line)) {
                         return Err(Failure::usage(
-                            "standard input takes local paths only: give a URL as an argument",
+                            "standard input takes local paths only: give a URL as an argument"
+                                .to_owned(),
                         ));
                     }
                     images.extend((!line.is_empty()).then(|| plain(OsStr::from_bytes(&line))));

@@ -1,4 +1,4 @@
-"""The held-out sets. Each is drawn so as to avoid a shortcut that its repository offers."""
+"""The sets that are, or once were, held out. Each is drawn so as to avoid a shortcut that its repository offers."""
 
 import csv
 import json

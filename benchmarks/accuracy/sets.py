@@ -117,7 +117,7 @@ SETS = [
     DataSet("collages", "caltech101", collages, "map"),
     DataSet("severity", "esgario/lara2018", leaves("severity"), "mae"),
     DataSet("cells", "Shenggan/BCCD_Dataset", cells, "mae"),
-    DataSet("cracks", "stoy95536/KolektorSDD_Yolov8_Datasets", cracks, "balanced_accuracy", held_out=True),
+    DataSet("cracks", "stoy95536/KolektorSDD_Yolov8_Datasets", cracks, "balanced_accuracy"),
     DataSet("screws", "2Obe/BSData", screws, held_out=True),
     DataSet("faces", "muxspace/facial_expressions", faces, "balanced_accuracy", held_out=True),
     DataSet("beetles", "lakminia/Tiger-beetle-image-dataset", beetles, held_out=True),

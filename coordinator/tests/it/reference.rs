@@ -162,35 +162,9 @@ fn settings() -> String {
     text
 }
 
-fn variables() -> String {
-    let variable_of = |flag: &str| format!("FINETUNE_{}", flag.replace('-', "_").to_uppercase());
-    let mut documented = Vec::from_iter(
-        arguments(&settings::command::<RunConfig>())
-            .filter_map(Arg::get_long)
-            .map(variable_of),
-    );
-    let mut text = "# Environment variables\n\n\
-        Every [setting](settings.md) has a variable that is named after its flag, such as `FINETUNE_IMAGE_SIZE` for\n\
-        `--image-size`. A flag overrides its variable. These options of the [commands](commands.md) follow the same rule:\n\n"
-        .to_owned();
-    let (coordinator, worker) = (Cli::command(), worker_cli::Cli::command());
-    let fetch = coordinator.find_subcommand("fetch").unwrap();
-    for (name, command) in [
-        ("coordinator", &coordinator),
-        ("coordinator fetch", fetch),
-        ("worker", &worker),
-    ] {
-        let mut flags = Vec::new();
-        for argument in arguments(command) {
-            if let (Some(variable), Some(flag)) = (argument.get_env(), argument.get_long()) {
-                assert_eq!(variable.to_string_lossy(), variable_of(flag));
-                documented.push(variable_of(flag));
-                flags.push(code(&format!("--{flag}")));
-            }
-        }
-        text += &format!("- `{name}`: {}\n", flags.join(", "));
-    }
-    let others = [
+/// Returns the variables that are not named after a flag, in groups with their meaning.
+fn variables_without_flags() -> Vec<(Vec<&'static str>, &'static str)> {
+    vec![
         (
             vec![
                 "FINETUNE_FETCH_CALTECH101_URL",
@@ -225,7 +199,38 @@ fn variables() -> String {
             vec!["RUST_LOG"],
             "The [log level](../guides/monitoring.md#logs).",
         ),
-    ];
+    ]
+}
+
+fn variables() -> String {
+    let variable_of = |flag: &str| format!("FINETUNE_{}", flag.replace('-', "_").to_uppercase());
+    let mut documented = Vec::from_iter(
+        arguments(&settings::command::<RunConfig>())
+            .filter_map(Arg::get_long)
+            .map(variable_of),
+    );
+    let mut text = "# Environment variables\n\n\
+        Every [setting](settings.md) has a variable that is named after its flag, such as `FINETUNE_IMAGE_SIZE` for\n\
+        `--image-size`. A flag overrides its variable. These options of the [commands](commands.md) follow the same rule:\n\n"
+        .to_owned();
+    let (coordinator, worker) = (Cli::command(), worker_cli::Cli::command());
+    let fetch = coordinator.find_subcommand("fetch").unwrap();
+    for (name, command) in [
+        ("coordinator", &coordinator),
+        ("coordinator fetch", fetch),
+        ("worker", &worker),
+    ] {
+        let mut flags = Vec::new();
+        for argument in arguments(command) {
+            if let (Some(variable), Some(flag)) = (argument.get_env(), argument.get_long()) {
+                assert_eq!(variable.to_string_lossy(), variable_of(flag));
+                documented.push(variable_of(flag));
+                flags.push(code(&format!("--{flag}")));
+            }
+        }
+        text += &format!("- `{name}`: {}\n", flags.join(", "));
+    }
+    let others = variables_without_flags();
     documented.extend(
         others
             .iter()
@@ -238,7 +243,7 @@ fn variables() -> String {
             "{name} is not documented"
         );
     }
-    let rows = others.map(|(names, meaning)| {
+    let rows = others.into_iter().map(|(names, meaning)| {
         let names = Vec::from_iter(names.into_iter().map(code));
         [names.join(", "), meaning.to_owned()]
     });

@@ -242,7 +242,9 @@ timm-test: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Load a run of each model fam
 LINTED := benchmarks/speed/inference.py benchmarks/speed/input_pipeline.py benchmarks/speed/regression.py \
     benchmarks/speed/step.py deploy/wheel/backend.py deploy/dist/package/own_wheel.py benchmarks/accuracy tests/tools \
     tests/deploy/engine tests/deploy/k8s tests/compat worker/tests/fixtures/record_families.py \
-    tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py tests/aarch64.py benchmarks/bucket
+    tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py tests/aarch64.py
+# Its module `machine` is that of tests/bucket, and not that of tests/deploy/engine, so mypy checks it separately.
+LINTED_WITH_BUCKET := benchmarks/bucket
 # Tests that are linted only.
 LINTED_TESTS := tests/deploy/check/compiler_wrapper.py tests/export/awkward.py tests/export/contract.py \
     tests/export/tasks.py tests/bucket
@@ -251,8 +253,9 @@ LINTED_TESTS := tests/deploy/check/compiler_wrapper.py tests/export/awkward.py t
 deploy-check: setup $(UV) ## Check images, Compose file, manifests, rules and dashboards
 	cargo build $(TESTED)
 	$(call install,$(TARGET)/deploy-check,-r tests/deploy/check/requirements.txt)
-	$(TARGET)/deploy-check/bin/ruff check --no-cache $(LINTED) $(LINTED_TESTS)
-	MYPYPATH=deploy/dist/package:tests:tests/bucket $(TARGET)/deploy-check/bin/mypy --strict --cache-dir=/dev/null $(LINTED)
+	$(TARGET)/deploy-check/bin/ruff check --no-cache $(LINTED) $(LINTED_WITH_BUCKET) $(LINTED_TESTS)
+	MYPYPATH=deploy/dist/package:tests $(TARGET)/deploy-check/bin/mypy --strict --cache-dir=/dev/null $(LINTED)
+	MYPYPATH=tests:tests/bucket $(TARGET)/deploy-check/bin/mypy --strict --cache-dir=/dev/null $(LINTED_WITH_BUCKET)
 	$(CACHING_TOOLS) $(TARGET)/deploy-check/bin/python tests/deploy/check
 
 .PHONY: k8s-test

@@ -131,7 +131,7 @@ fn an_abort_waits_for_a_collective_that_starts() {
     recovers_with(run, workers[0], 1);
 }
 
-/// The watchdog's own abort must wait too. With slow launches, it nearly always finds the failure during one.
+/// The watchdog's own abort must wait too. Slow launches let it find the failure during one, though not in every run.
 #[test]
 fn the_watchdog_waits_for_a_collective_that_starts() {
     let Some(gpu) = FakeGpu::new() else { return };

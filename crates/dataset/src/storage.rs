@@ -90,7 +90,7 @@ pub(crate) fn object(path: &Path) -> io::Result<Option<Reader>> {
     Location::of(path).map(open).transpose()
 }
 
-/// Fails if reading from the bucket of `path` has failed, even if that has passed for an unreadable file.
+/// Returns the error of any failed request to the bucket of `path`, which a scan may have skipped as an unreadable file.
 pub fn check(path: &Path) -> Result<(), bucket::Error> {
     Location::of(path).map_or(Ok(()), |location| location.check())
 }

@@ -30,7 +30,8 @@ const AFFINE_TOLERANCE: f64 = 2.0;
 
 /// The share of the budget for comparing linear probes, as long as fine-tuning needs the rest.
 const PROBES_SHARE: f64 = 0.1;
-/// The same if the probe is ahead. On CPUs, `--effort normal` can then pay for a second backbone on any data set.
+/// That share if the linear probe has a lower cross-validated loss than the probe on all stages. On CPUs, it lets
+/// `--effort normal` try a second backbone even on a small data set.
 const LEADING_PROBES_SHARE: f64 = 0.25;
 const THOROUGH_PROBES_SHARE: f64 = 0.4;
 /// The share of the budget for the fine-tuning trials. It also bounds the trials of step 2 within a time limit.

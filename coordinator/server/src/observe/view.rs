@@ -202,7 +202,7 @@ impl RunView {
         }
     }
 
-    /// Gives each rank its share of the batch, at the start of an epoch that has `completed` steps already.
+    /// Records each rank's fraction of the global batch when an epoch starts, or resumes after `completed` steps.
     fn share_batch(&mut self, slices: &[u32], completed: u32) {
         let batch: u32 = slices.iter().sum();
         for (worker, samples) in self.workers.iter_mut().zip(slices) {

@@ -215,7 +215,7 @@ fn wait_for<T: Send + 'static>(
 pub struct Location(Url);
 
 impl Location {
-    /// Returns `None` for a local path.
+    /// Parses a path such as `s3://bucket/key`. Returns `None` if it is a local path instead.
     pub fn of(path: &Path) -> Option<Self> {
         Url::resolve(path).map(Self)
     }

@@ -11,9 +11,11 @@ use super::listing::Listed;
 use super::{Mount, PATIENCE, wait_for};
 use crate::{Error, Kind, Version};
 
-/// The gap between two reads that takes about as long to download as a further request takes to answer.
-const NEAR: u64 = 1 << 20;
-const MOST_AHEAD: u64 = 8 << 20;
+/// A read that starts at most this many bytes after the last one counts as sequential, and triggers read-ahead.
+/// Downloading that gap takes about as long as the latency of another request.
+const MAX_GAP: u64 = 1 << 20;
+/// The maximum read-ahead, in bytes.
+const MAX_READ_AHEAD: u64 = 8 << 20;
 
 pub struct Reader {
     mount: Arc<Mount>,
@@ -38,9 +40,10 @@ impl Window {
 
     /// Returns how far a download from `start` on should read ahead.
     fn ahead_of(&self, start: u64) -> u64 {
-        let follows = !self.bytes.is_empty() && (self.start..=self.end() + NEAR).contains(&start);
+        let follows =
+            !self.bytes.is_empty() && (self.start..=self.end() + MAX_GAP).contains(&start);
         match follows {
-            true => (2 * self.ahead).clamp(NEAR, MOST_AHEAD),
+            true => (2 * self.ahead).clamp(MAX_GAP, MAX_READ_AHEAD),
             false => 0,
         }
     }

@@ -121,11 +121,11 @@ pub(super) fn choose(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) ->
         return None;
     }
     let files = source.read().ok()?.files;
-    let of = |part| files.iter().filter(|file| file.part == part).count();
-    let drawn = |part, share| if of(part) == 0 { share } else { 0.0 };
+    let files_in = |part| files.iter().filter(|file| file.part == part).count();
+    let drawn = |part, share| if files_in(part) == 0 { share } else { 0.0 };
     let drawn =
         drawn(Part::Validation, draft.validation_fraction) + drawn(Part::Test, draft.test_fraction);
-    let images = (of(Part::Any) + of(Part::Train)) as f64 * (1.0 - drawn);
+    let images = (files_in(Part::Any) + files_in(Part::Train)) as f64 * (1.0 - drawn);
     let images = images.round() as usize;
     let batch = fitting(images);
     if batch >= DEFAULT {

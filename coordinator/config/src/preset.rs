@@ -382,9 +382,9 @@ mod tests {
 
     #[test]
     fn other_families_default_to_finetune_whatever_else_is_set() {
-        let of = |model, more| load(&format!("model = '{model}'\n{more}")).unwrap().config;
+        let config_for = |model, more| load(&format!("model = '{model}'\n{more}")).unwrap().config;
         for model in Model::ALL.iter().filter(|model| !model.is_resnet()) {
-            let config = of(model.name(), "layer-lr = 1e-3\nmicro-batch = 4");
+            let config = config_for(model.name(), "layer-lr = 1e-3\nmicro-batch = 4");
             assert_eq!(config.recipe, Preset::Finetune);
             let frozen = config.training.frozen_stages(2);
             assert_eq!(frozen, model.fine_tuning().frozen_stages);
@@ -392,11 +392,14 @@ mod tests {
             assert_repeats(&config);
         }
         for settings in ["optimizer = 'sgd'", "weight-decay = 0\nepochs = 1"] {
-            assert_eq!(of("convnext_tiny", settings).training.weight_decay, 0.0);
+            assert_eq!(
+                config_for("convnext_tiny", settings).training.weight_decay,
+                0.0
+            );
         }
-        let probe = of("convnext_tiny", "recipe = 'probe'");
+        let probe = config_for("convnext_tiny", "recipe = 'probe'");
         assert_eq!((probe.epochs, probe.training.frozen_stages(1)), (1, 5));
-        let transfer = of("convnext_tiny", "recipe = 'transfer'\nmicro-batch = 4");
+        let transfer = config_for("convnext_tiny", "recipe = 'transfer'\nmicro-batch = 4");
         let frozen = transfer.training.frozen_stages(1);
         assert_eq!(frozen, 4, "there is no BatchNorm to synchronize");
     }

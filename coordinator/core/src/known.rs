@@ -55,10 +55,10 @@ impl ClassCentroids {
                 .iter()
                 .map(|(class, features)| (*class, direction(features))),
         );
-        for (class, of) in &images {
+        for (class, features) in &images {
             let class = all.get_mut(*class as usize)?;
             class.images += 1;
-            for (sum, value) in class.sum.iter_mut().zip(of) {
+            for (sum, value) in class.sum.iter_mut().zip(features) {
                 *sum += value;
             }
         }
@@ -129,14 +129,14 @@ mod tests {
 
     #[test]
     fn too_little_or_too_much_is_not_known() {
-        let of = |class| (class, &[1, 2][..]);
+        let image = |class| (class, &[1, 2][..]);
         for (images, classes) in [
             (vec![], 1),
-            (vec![of(0), of(1)], 2),
-            (vec![of(0), (0, &[1][..])], 1),
+            (vec![image(0), image(1)], 2),
+            (vec![image(0), (0, &[1][..])], 1),
             (vec![(0, &[][..]); 2], 1),
-            (vec![of(0), of(0), of(7)], 1),
-            (vec![of(0), of(0)], MAX_BYTES),
+            (vec![image(0), image(0), image(7)], 1),
+            (vec![image(0), image(0)], MAX_BYTES),
         ] {
             assert_eq!(ClassCentroids::of(&images, classes), None, "{images:?}");
         }

@@ -52,7 +52,7 @@ pub struct Epoch {
     /// The epoch number, counted from 1.
     pub number: u32,
     /// The expected number of epochs in the run.
-    pub of: u32,
+    pub total: u32,
     /// The number of steps in each epoch.
     pub steps: u32,
 }
@@ -108,7 +108,7 @@ impl Schedule {
         };
         // A time limit or --epochs may shorten a run that starts with a probe. Its last epoch still has a decay.
         let warmup_epochs = match self.probes_first {
-            true => self.warmup_epochs.min(epoch.of.saturating_sub(2)),
+            true => self.warmup_epochs.min(epoch.total.saturating_sub(2)),
             false => self.warmup_epochs,
         };
         // Time is counted in steps or in epochs.
@@ -127,7 +127,7 @@ impl Schedule {
                 gamma.powf(((before - warmup_epochs) / every.max(1)).into())
             }
             Decay::Cosine => {
-                let span = time(epoch.of.saturating_sub(probe + warmup_epochs).max(1));
+                let span = time(epoch.total.saturating_sub(probe + warmup_epochs).max(1));
                 let progress = (now - warmup).min(span) / span;
                 0.5 * (1.0 + (std::f64::consts::PI * progress).cos())
             }
@@ -151,7 +151,7 @@ mod tests {
     fn of_six(number: u32) -> Epoch {
         Epoch {
             number,
-            of: 6,
+            total: 6,
             steps: 4,
         }
     }
@@ -196,7 +196,10 @@ mod tests {
         }
         assert!(lrs[8..].windows(2).all(|pair| pair[1] < pair[0]), "{lrs:?}");
         assert!(0.0 < lrs[23] && lrs[23] < 0.01, "{lrs:?}");
-        let only = Epoch { of: 2, ..of_six(2) };
+        let only = Epoch {
+            total: 2,
+            ..of_six(2)
+        };
         assert_eq!(schedule.lrs(only)[0], 1.0, "no warm-up in the only epoch");
     }
 

@@ -131,10 +131,16 @@ mod tests {
     #[test]
     fn the_neighbour_is_the_sample_before_in_a_ring() {
         let order = [7, 3, 9, 1, 5, 8, 2];
-        let of = |world, rank| shard(&order, 5, rank, &Shares::equal(world)).neighbours;
-        assert_eq!(of(1, 0), [5, 2]);
-        assert_eq!((of(2, 0), of(2, 1)), (vec![5, 2], vec![3, 8]));
-        assert_eq!((of(3, 1), of(3, 2)), (vec![7, 2], vec![9, 8]));
+        let neighbours = |world, rank| shard(&order, 5, rank, &Shares::equal(world)).neighbours;
+        assert_eq!(neighbours(1, 0), [5, 2]);
+        assert_eq!(
+            (neighbours(2, 0), neighbours(2, 1)),
+            (vec![5, 2], vec![3, 8])
+        );
+        assert_eq!(
+            (neighbours(3, 1), neighbours(3, 2)),
+            (vec![7, 2], vec![9, 8])
+        );
     }
 
     #[test]

@@ -152,13 +152,13 @@ impl Division {
 /// one of `share` times the class size, and at most the class's `room`. The total is `share` of all samples,
 /// but at least one and at most `most`. Returns `None` if there is no room.
 fn allot(sizes: &[usize], room: &[usize], share: f64, most: usize) -> Option<Vec<usize>> {
-    let of = |size: usize| size as f64 * share;
-    let total = (of(sizes.iter().sum()).round().max(1.0) as usize).min(most);
-    let whole = |(size, room): (&usize, &usize)| (*room).min(of(*size) as usize);
+    let quota = |size: usize| size as f64 * share;
+    let total = (quota(sizes.iter().sum()).round().max(1.0) as usize).min(most);
+    let whole = |(size, room): (&usize, &usize)| (*room).min(quota(*size) as usize);
     let mut counts: Vec<usize> = sizes.iter().zip(room).map(whole).collect();
     let mut order: Vec<usize> = (0..sizes.len()).collect();
     // The sort is stable, so the first class wins a tie.
-    let remainder = |class: &usize| of(sizes[*class]).fract();
+    let remainder = |class: &usize| quota(sizes[*class]).fract();
     order.sort_by(|one, other| remainder(other).total_cmp(&remainder(one)));
     let missing = total.saturating_sub(counts.iter().sum());
     order.retain(|class| counts[*class] < room[*class]);
@@ -237,13 +237,13 @@ mod tests {
                 prop_assert!(set.len() as f64 <= most, "{} of {most}", set.len());
             }
             for (label, size) in (0..).zip(&sizes) {
-                let of = |set: &[u32]| {
+                let count_in = |set: &[u32]| {
                     let same = set.iter().filter(|at| samples[**at as usize].1 == label);
                     same.count() as f64
                 };
-                prop_assert!(of(&split.train) >= 1.0, "class {label} of {sizes:?}");
+                prop_assert!(count_in(&split.train) >= 1.0, "class {label} of {sizes:?}");
                 for (set, share) in [(&split.validation, validation), (&split.test, test)] {
-                    let off = of(set) - share * f64::from(*size);
+                    let off = count_in(set) - share * f64::from(*size);
                     prop_assert!(off.abs() <= 1.0, "class {label} of {sizes:?}: off by {off}");
                 }
             }

@@ -63,8 +63,8 @@ fn machines<'a>(workers: &[&'a Processors]) -> BTreeMap<(&'a str, usize), Vec<us
     let mut machines = BTreeMap::<_, Vec<usize>>::new();
     for (place, worker) in workers.iter().enumerate() {
         let alone = if worker.machine.is_empty() { place } else { 0 };
-        let of = machines.entry((worker.machine.as_str(), alone));
-        of.or_default().push(place);
+        let machine = machines.entry((worker.machine.as_str(), alone));
+        machine.or_default().push(place);
     }
     machines
 }

@@ -300,15 +300,15 @@ mod tests {
     #[test]
     fn a_detection_that_is_off_has_its_cause() {
         let classes = ["a", "b"].map(str::to_owned);
-        let of = |centroids: Option<[u8; 4]>, images| {
+        let detection = |centroids: Option<[u8; 4]>, images| {
             Detection::of(centroids.map(Vec::from), &classes, images)
         };
-        assert_eq!(of(Some([1, 0, 0, 1]), 2), Detection::On);
+        assert_eq!(detection(Some([1, 0, 0, 1]), 2), Detection::On);
         assert_eq!(
-            of(Some([1, 0, 0, 0]), 2),
+            detection(Some([1, 0, 0, 0]), 2),
             Detection::Except(vec!["b".to_owned()])
         );
-        assert_eq!(of(None, 1), Detection::TooFewImages);
-        assert_eq!(of(None, 2), Detection::NoCentroids);
+        assert_eq!(detection(None, 1), Detection::TooFewImages);
+        assert_eq!(detection(None, 2), Detection::NoCentroids);
     }
 }

@@ -155,8 +155,8 @@ fn named<'a>(values: impl Iterator<Item = (&'a str, f64)>) -> BTreeMap<String, f
         .collect()
 }
 
-fn value(of: &BTreeMap<String, f64>, field: &str, key: &str) -> Result<f64, String> {
-    let value = of.get(key).copied();
+fn value(values: &BTreeMap<String, f64>, field: &str, key: &str) -> Result<f64, String> {
+    let value = values.get(key).copied();
     value.ok_or_else(|| format!("missing key `{key}` of `{field}`"))
 }
 

@@ -116,8 +116,8 @@ impl Plane {
             for x in (columns.start + 1 + y % 2..columns.end - 1).step_by(2) {
                 let at = y * SIDE + x;
                 let slope = |by: usize| {
-                    let of = |plane: &Self| plane.0[at + by] - plane.0[at - by];
-                    (of(self) + gain * of(other)) / 4.0
+                    let difference = |plane: &Self| plane.0[at + by] - plane.0[at - by];
+                    (difference(self) + gain * difference(other)) / 4.0
                 };
                 let (dx, dy, error) = (slope(1), slope(SIDE), self.0[at] - gain * other.0[at]);
                 let terms = [dx, dx * centred(x), dy, dy * centred(y), 1.0, error];
@@ -148,8 +148,8 @@ fn blur_and_transpose(plane: &[f32; PIXELS]) -> [f32; PIXELS] {
     for y in 0..SIDE {
         let (above, below) = (y.saturating_sub(1), (y + 1).min(SIDE - 1));
         for x in 0..SIDE {
-            let of = |y: usize| plane[y * SIDE + x];
-            blurred[x * SIDE + y] = (of(above) + 2.0 * of(y) + of(below)) / 4.0;
+            let pixel = |y: usize| plane[y * SIDE + x];
+            blurred[x * SIDE + y] = (pixel(above) + 2.0 * pixel(y) + pixel(below)) / 4.0;
         }
     }
     blurred

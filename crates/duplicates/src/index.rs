@@ -102,13 +102,13 @@ fn compare_all(leaf: &mut [(f32, u32)], spectra: &[Spectrum], found: &mut [Vec<N
         let both = [*plain, from_fn(|v| from_fn(|u| plain[u][v]))];
         for (_, earlier) in &leaf[..at] {
             let (distance, orientation) = closest(&spectra[*earlier as usize], &both);
-            for (of, image) in [(*earlier, *later), (*later, *earlier)] {
+            for (owner, image) in [(*earlier, *later), (*later, *earlier)] {
                 let neighbour = Neighbour {
                     image,
                     distance,
                     orientation,
                 };
-                keep(&mut found[of as usize], neighbour);
+                keep(&mut found[owner as usize], neighbour);
             }
         }
     }

@@ -28,7 +28,7 @@ pub trait State {
 #[derive(Debug, Clone)]
 pub struct Best<W> {
     /// The validation result of the best epoch.
-    pub of: EpochResult,
+    pub result: EpochResult,
     pub weights: W,
 }
 

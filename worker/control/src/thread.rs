@@ -134,7 +134,7 @@ impl<S: State> Control<S> {
         RetainedState {
             prepared: self.prepared,
             retained: state.map(State::position),
-            best: self.best.as_ref().map(|best| best.of.epoch),
+            best: self.best.as_ref().map(|best| best.result.epoch),
         }
     }
 
@@ -214,8 +214,8 @@ impl<S: State> Control<S> {
                 progress.phases.validation += seconds;
                 self.doing = Activity::Validating(progress);
             }
-            (Activity::Copying(of), Done::Copied(weights)) => {
-                self.best = Some(Best { of, weights });
+            (Activity::Copying(result), Done::Copied(weights)) => {
+                self.best = Some(Best { result, weights });
                 self.next_epoch();
             }
             (Activity::Predicting(test), _) => self.doing = Activity::Testing(test),

@@ -83,11 +83,12 @@ fn address_on<'a>(
     wanted: &str,
     interfaces: impl Iterator<Item = (&'a str, IpAddr)> + Clone,
 ) -> Option<IpAddr> {
-    let of = |fits: fn(&str, &str) -> bool| {
+    let address_where = |fits: fn(&str, &str) -> bool| {
         let found = interfaces.clone().filter(|(name, _)| fits(name, wanted));
         found.map(|(_, ip)| ip).min_by_key(IpAddr::is_ipv6)
     };
-    of(|name, wanted| name == wanted).or_else(|| of(|name, wanted| name.starts_with(wanted)))
+    address_where(|name, wanted| name == wanted)
+        .or_else(|| address_where(|name, wanted| name.starts_with(wanted)))
 }
 
 fn in_front_of_a_port(ip: IpAddr) -> String {

@@ -92,11 +92,11 @@ pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
         if arguments.raw {
             return rows(&trained.model.forward(images, Statistics::Running)?);
         }
-        let mut of = trained
+        let mut explained = trained
             .model
             .explain_outputs(images, |logits| shown_outputs(&trained, requests, logits))?;
-        of.cam = activation_maps(trained.objective, of.cam);
-        let answer = |(request, at)| response(&trained, request, (&of, at), arguments);
+        explained.cam = activation_maps(trained.objective, explained.cam);
+        let answer = |(request, at)| response(&trained, request, (&explained, at), arguments);
         requests.iter().copied().zip(0..).map(answer).collect()
     })
 }
@@ -235,10 +235,10 @@ fn shown_outputs(trained: &Trained, requests: &[&Request], logits: &Tensor) -> T
 fn response(
     trained: &Trained,
     request: &Request,
-    (of, at): (&Explained, i64),
+    (explained, at): (&Explained, i64),
     arguments: &PredictArgs,
 ) -> Result<Value, Failed> {
-    let logits = &of.logits.f_get(at)?;
+    let logits = &explained.logits.f_get(at)?;
     let mut line = match request {
         _ if !trained.outputs.is_empty() => {
             let row = Vec::<f64>::try_from(logits)?;
@@ -270,7 +270,7 @@ fn response(
                 // A class without validation images has no centroid, so all its images would seem unknown.
                 && directions.f_get(*predicted)?.f_any()?.f_int64_value(&[])? != 0
             {
-                let own = l2_normalize(&of.features.f_narrow(0, at, 1)?);
+                let own = l2_normalize(&explained.features.f_narrow(0, at, 1)?);
                 let nearest = directions.f_matmul(&own.f_tr()?)?.f_max()?;
                 unknown = Some(nearest.f_double_value(&[])? < *below);
             }
@@ -282,8 +282,13 @@ fn response(
         }
     };
     if let Some(size) = arguments.thumbnails {
-        line["thumbnail"] =
-            thumbnail(request.file(), trained.transform, size, &of.cam.f_get(at)?).into();
+        line["thumbnail"] = thumbnail(
+            request.file(),
+            trained.transform,
+            size,
+            &explained.cam.f_get(at)?,
+        )
+        .into();
     }
     Ok(line)
 }

@@ -146,8 +146,8 @@ pub(super) fn shown_images(findings: &Findings, count: usize) -> BTreeSet<usize>
     images
 }
 
-fn numbers(of: &Tensor) -> Vec<f64> {
-    Vec::try_from(of.to_kind(Kind::Double)).unwrap_or_default()
+fn numbers(tensor: &Tensor) -> Vec<f64> {
+    Vec::try_from(tensor.to_kind(Kind::Double)).unwrap_or_default()
 }
 
 /// Returns the mean cosine similarity of each row of `unit` to its nearest neighbours.

@@ -137,9 +137,9 @@ fn read(
         }
         if let Some(network) = network.filter(|_| !pixels.is_empty()) {
             let batch = normalized(&pixels, transform, device).map_err(refused)?;
-            let of =
+            let features =
                 no_grad(|| network.features(0, &batch, Statistics::Running)).map_err(refused)?;
-            pass.features.push(of.to_kind(Kind::Float));
+            pass.features.push(features.to_kind(Kind::Float));
         }
         say(&SurveyLine::Done(first + batch.len()))?;
     }

@@ -27,29 +27,29 @@ pub(super) fn to_file(
     let mut set = |key: &str, value: &dyn Display| metadata.insert(key.into(), value.to_string());
     set("model", &model.name());
     set("classes", &names);
-    set("epoch", &best.of.epoch);
-    set("validation_loss", &best.of.validation_loss);
+    set("epoch", &best.result.epoch);
+    set("validation_loss", &best.result.validation_loss);
     set("image_size", &transform.size);
     if let Some(graph) = model.graph() {
         set(METADATA_KEY, &graph.json);
     }
-    if let Some(temperature) = best.of.temperature {
+    if let Some(temperature) = best.result.temperature {
         set("temperature", &temperature);
     }
-    if let Some(threshold) = best.of.unknown_below {
+    if let Some(threshold) = best.result.unknown_below {
         set("unknown_below", &threshold);
     }
-    if !best.of.known.is_empty() {
-        set("known", &BASE64.encode(&best.of.known));
+    if !best.result.known.is_empty() {
+        set("known", &BASE64.encode(&best.result.known));
     }
-    if settings.training.refits() && best.of.epoch == 1 {
+    if settings.training.refits() && best.result.epoch == 1 {
         set("refit", &true);
     }
     let mut weights = best.weights.tensors()?;
     if let [.., (_, weight), (_, bias)] = &mut weights[..]
         && settings.objective != Objective::default()
     {
-        let stats = serde_json::to_string(&best.of.output_stats).map_err(internal)?;
+        let stats = serde_json::to_string(&best.result.output_stats).map_err(internal)?;
         set(Objective::METADATA_KEY, &settings.objective);
         set(OutputStats::METADATA_KEY, &stats);
         // The snapshot stays as it is, because it may be uploaded again.

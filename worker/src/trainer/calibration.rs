@@ -90,17 +90,20 @@ mod tests {
         let logits = Tensor::from_slice(&[3.0_f32, 0.0, 3.0, 0.0]).view([2, 2]);
         let sums = sums(&logits, &Tensor::from_slice(&[0_i64, 1])).unwrap();
         assert_eq!((sums.len(), sums[0]), (SUMS, 2.0));
-        for (temperature, of) in TEMPERATURES
+        for (temperature, at_temperature) in TEMPERATURES
             .iter()
             .zip(sums[1..].chunks_exact(OF_TEMPERATURE))
         {
             let probability = 1.0 / (1.0 + (-3.0 / temperature).exp());
             let loss = -(probability.ln() + (1.0 - probability).ln());
-            assert!((of[0] - loss).abs() < 1e-5, "{temperature}: {of:?}");
-            let gap: f64 = of[1..].iter().sum();
+            assert!(
+                (at_temperature[0] - loss).abs() < 1e-5,
+                "{temperature}: {at_temperature:?}"
+            );
+            let gap: f64 = at_temperature[1..].iter().sum();
             assert!(
                 (gap - (2.0 * probability - 1.0)).abs() < 1e-5,
-                "{temperature}: {of:?}"
+                "{temperature}: {at_temperature:?}"
             );
         }
     }

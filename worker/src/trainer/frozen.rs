@@ -51,8 +51,8 @@ pub(super) fn outputs(
     for piece in missing.chunks(size) {
         let computed = no_grad(|| replica.forward_frozen(&filled(images, piece, size)))?;
         let computed = to_rows(&computed).narrow(0, 0, piece.len() as i64);
-        let of: Vec<u32> = piece.iter().map(|at| samples[*at]).collect();
-        cache.put(&of, &computed);
+        let missing_samples: Vec<u32> = piece.iter().map(|at| samples[*at]).collect();
+        cache.put(&missing_samples, &computed);
         for (at, row) in piece.iter().zip(computed.unbind(0)) {
             rows[*at] = Some(row);
         }
@@ -156,10 +156,11 @@ mod tests {
             let all = [0, 1, 2, 3, 4, 5];
             let expected = outputs(&mut FeatureCache::default(), &replica, &all, &images).unwrap();
             let mut cache = cache();
-            let mut of = |samples, images: &Tensor| outputs(&mut cache, &replica, samples, images);
-            let _ = of(&all[2..3], &images.narrow(0, 2, 1)).unwrap();
-            assert!(of(&all, &images).unwrap().equal(&expected));
-            assert!(of(&all, &images.zeros_like()).unwrap().equal(&expected));
+            let mut cached =
+                |samples, images: &Tensor| outputs(&mut cache, &replica, samples, images);
+            let _ = cached(&all[2..3], &images.narrow(0, 2, 1)).unwrap();
+            assert!(cached(&all, &images).unwrap().equal(&expected));
+            assert!(cached(&all, &images.zeros_like()).unwrap().equal(&expected));
         }
     }
 

@@ -36,7 +36,7 @@ impl Run {
         let (schedule, number) = (&self.spec.schedule, epoch);
         let scheduled = Epoch {
             number,
-            of: epochs,
+            total: epochs,
             steps,
         };
         let lrs = schedule.lrs(scheduled);

@@ -137,7 +137,7 @@ fn epochs(
     let planned = |number| {
         let epoch = Epoch {
             number,
-            of: tuning.epochs,
+            total: tuning.epochs,
             steps,
         };
         TrialEpoch {

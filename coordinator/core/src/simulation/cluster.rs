@@ -248,7 +248,9 @@ impl Cluster {
             Item::Broken(sid) => self.session_broken(sid),
             Item::Blob(sid, blob) => self.receive(sid, blob),
             Item::Written(incarnation, writer) => self.written(incarnation, writer),
-            Item::Local(of, event) if self.incarnation() == Some(of) => self.submit(event),
+            Item::Local(incarnation, event) if self.incarnation() == Some(incarnation) => {
+                self.submit(event)
+            }
             Item::Wake(pid, token) if self.processes[pid].awaits(token) => self.wake(pid),
             Item::Tick(_) | Item::Local(..) | Item::Wake(..) => {}
             Item::Heartbeat(sid) => self.heartbeat(sid),

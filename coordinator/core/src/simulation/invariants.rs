@@ -55,17 +55,17 @@ impl Cluster {
     /// granted.
     pub(super) fn check_step(
         &mut self,
-        of: (u32, u64),
+        group: (u32, u64),
         ranks: &[usize],
         at: Position,
         samples: &[u32],
     ) {
         // Workers whose sessions broke may keep stepping until they notice. A worker that is still a member
         // must not step in an old generation.
-        let newer = of.0 == self.invariants.newest.0 && of != self.invariants.newest;
+        let newer = group.0 == self.invariants.newest.0 && group != self.invariants.newest;
         let live = !newer || !ranks.iter().any(|pid| self.is_member(*pid));
         let newest = self.invariants.newest;
-        let what = format_args!("{of:?} makes a step, but {newest:?} has begun");
+        let what = format_args!("{group:?} makes a step, but {newest:?} has begun");
         self.check(live, "one generation is live at a time", what);
         let batches = self.scenario.reference.batches.get(at.epoch as usize - 1);
         let expected = batches.and_then(|epoch| epoch.get(at.completed as usize));
@@ -73,7 +73,7 @@ impl Cluster {
         let invariant = "the samples of a step do not depend on the world";
         let what = format_args!("after {at} came {samples:?} and not {expected:?}");
         self.check(same, invariant, what);
-        let granted = self.invariants.granted.get(&(of.0, of.1, at.epoch));
+        let granted = self.invariants.granted.get(&(group.0, group.1, at.epoch));
         let granted = granted.is_some_and(|most| at.completed < *most);
         self.check(granted, "no step runs without a grant", at);
     }

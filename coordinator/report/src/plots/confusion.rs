@@ -45,12 +45,12 @@ pub fn render(classes: &[String], confusion: &Confusion) -> anyhow::Result<Vec<u
     })
 }
 
-fn cells(area: &Area, of: &Confusion, (left, top): Point, cell: u32) -> anyhow::Result<()> {
-    let mut images = vec![0; of.classes() as usize];
-    for (truth, _, count) in of.counts() {
+fn cells(area: &Area, confusion: &Confusion, (left, top): Point, cell: u32) -> anyhow::Result<()> {
+    let mut images = vec![0; confusion.classes() as usize];
+    for (truth, _, count) in confusion.counts() {
         images[truth as usize] += count;
     }
-    for (truth, predicted, count) in of.counts() {
+    for (truth, predicted, count) in confusion.counts() {
         let share = count as f64 / images[truth as usize] as f64;
         let (x, y) = (left + px(predicted * cell), top + px(truth * cell));
         square(area, (x, y), px(cell), shade(share))?;

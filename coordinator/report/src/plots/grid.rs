@@ -332,11 +332,11 @@ mod tests {
 
     #[test]
     fn an_unknown_class_is_neither_right_nor_wrong() {
-        let of = |name: &str| Tile {
+        let named = |name: &str| Tile {
             detail: Detail::File(name.into()),
             ..tile("crab", "")
         };
-        let [one, other] = ["a.jpg", "b.jpg"].map(|name| drawn(&[of(name)]).unwrap());
+        let [one, other] = ["a.jpg", "b.jpg"].map(|name| drawn(&[named(name)]).unwrap());
         assert_ne!(one, other, "the name of the file is drawn");
         assert_eq!([GREEN, VERMILION].map(|colour| count(&one, colour)), [0; 2]);
     }

@@ -54,13 +54,13 @@ pub(super) enum CheckpointError {
     NotFinite { tensor: String },
 }
 
-pub(super) fn write(directory: &Path, position: Position, of: &Blob) -> io::Result<()> {
+pub(super) fn write(directory: &Path, position: Position, state: &Blob) -> io::Result<()> {
     let manifest = Manifest {
         version: VERSION,
         epoch: position.epoch,
         completed: position.completed,
-        bytes: of.bytes().len() as u64,
-        sha256: HEXLOWER.encode(of.sha256()),
+        bytes: state.bytes().len() as u64,
+        sha256: HEXLOWER.encode(state.sha256()),
     };
     atomic::write(&directory.join(MANIFEST), &json_lines([manifest])?)
 }

@@ -223,11 +223,14 @@ async fn a_launch_that_fails_is_reported_and_so_is_a_log_that_cannot_be_read() {
 
 #[test]
 fn only_an_address_that_other_machines_can_use_is_advertised() {
-    let of = |listening: &str| advertised(listening.parse().unwrap());
-    assert_eq!(of("10.0.0.3:7"), Some("10.0.0.3".parse().unwrap()));
-    assert_eq!(of("[::ffff:10.0.0.3]:7"), Some("10.0.0.3".parse().unwrap()));
-    assert_eq!(of("[fd00::3]:7"), Some("fd00::3".parse().unwrap()));
+    let address_for = |listening: &str| advertised(listening.parse().unwrap());
+    assert_eq!(address_for("10.0.0.3:7"), Some("10.0.0.3".parse().unwrap()));
+    assert_eq!(
+        address_for("[::ffff:10.0.0.3]:7"),
+        Some("10.0.0.3".parse().unwrap())
+    );
+    assert_eq!(address_for("[fd00::3]:7"), Some("fd00::3".parse().unwrap()));
     for listening in ["127.0.0.1:7", "[::1]:7", "0.0.0.0:7", "[::]:7"] {
-        assert_eq!(of(listening), None, "{listening}");
+        assert_eq!(address_for(listening), None, "{listening}");
     }
 }

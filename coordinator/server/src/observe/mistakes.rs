@@ -22,7 +22,7 @@ pub fn image(
 /// Returns the contents of the file [`MISTAKES`](rundir::MISTAKES): a JSON list of the images.
 pub fn encode(mistakes: &Predictions) -> anyhow::Result<Vec<u8>> {
     let size = u16::try_from(mistakes.image_size)?;
-    let of = |prediction: &Prediction| {
+    let to_image = |prediction: &Prediction| {
         image(
             prediction.sample,
             prediction.probability,
@@ -30,7 +30,7 @@ pub fn encode(mistakes: &Predictions) -> anyhow::Result<Vec<u8>> {
             size,
         )
     };
-    let images = mistakes.predictions.iter().map(of);
+    let images = mistakes.predictions.iter().map(to_image);
     let images: Vec<MistakeImage> = images.collect::<anyhow::Result<_>>()?;
     Ok(serde_json::to_vec(&images)?)
 }
@@ -41,7 +41,7 @@ mod tests {
 
     #[test]
     fn each_mistake_becomes_a_jpeg() {
-        let of = |pixels: usize| Predictions {
+        let with_pixels = |pixels: usize| Predictions {
             image_size: 16,
             predictions: vec![Prediction {
                 sample: 7,
@@ -50,10 +50,10 @@ mod tests {
                 ..Prediction::default()
             }],
         };
-        let file = encode(&of(256)).unwrap();
+        let file = encode(&with_pixels(256)).unwrap();
         let images: Vec<MistakeImage> = serde_json::from_slice(&file).unwrap();
         assert_eq!((images[0].image, images[0].probability), (7, 0.75));
         assert!(images[0].jpeg.starts_with("/9j/"), "{images:?}");
-        assert!(encode(&of(255)).is_err());
+        assert!(encode(&with_pixels(255)).is_err());
     }
 }

@@ -152,24 +152,25 @@ impl TensorBoard {
     }
 }
 
-fn matrix(epoch: u32, classes: &[String], of: &Confusion) -> Entry {
-    let (classes, of) = (classes.to_vec(), of.clone());
-    let render = Box::new(move || confusion::render(&classes, &of));
+fn matrix(epoch: u32, classes: &[String], counts: &Confusion) -> Entry {
+    let (classes, counts) = (classes.to_vec(), counts.clone());
+    let render = Box::new(move || confusion::render(&classes, &counts));
     Axis::Epochs.entry(epoch.into(), EntryValue::Drawn("confusion", render))
 }
 
-fn scalars(of: &FinishedEpoch) -> Vec<Entry> {
+fn scalars(finished: &FinishedEpoch) -> Vec<Entry> {
     let named = |name: &str, value| (format!("epoch/{name}"), value);
     let mut values = vec![
-        named("train_loss", of.train_loss),
-        named("validation_loss", of.validation_loss),
+        named("train_loss", finished.train_loss),
+        named("validation_loss", finished.validation_loss),
     ];
-    values.extend(prefixed("epoch/validation_", &of.scores));
-    values.push(named("images_per_second", of.images_per_second));
-    for (group, lr) in of.lrs.iter() {
+    values.extend(prefixed("epoch/validation_", &finished.scores));
+    values.push(named("images_per_second", finished.images_per_second));
+    for (group, lr) in finished.lrs.iter() {
         values.push((format!("learning_rate/{group}"), lr));
     }
-    let entry = |(tag, value)| Axis::Epochs.entry(of.epoch.into(), EntryValue::Scalar(tag, value));
+    let entry =
+        |(tag, value)| Axis::Epochs.entry(finished.epoch.into(), EntryValue::Scalar(tag, value));
     values.into_iter().map(entry).collect()
 }
 

@@ -323,11 +323,11 @@ mod tests {
 
     #[test]
     fn names_that_read_alike_are_found() {
-        let of =
+        let warning =
             |names: &[&str]| alike(&names.iter().map(|name| (*name).into()).collect::<Vec<_>>());
-        assert_eq!(of(&["café", "cafe", "cafè", "c+", "c"]), None);
-        assert!(of(&["cat", "cat."]).is_some() && of(&["cat", "ｃａｔ"]).is_some());
-        let line = of(&["Cat", "cafe\u{301}", "caf\u{e9}", "cat"]).unwrap();
+        assert_eq!(warning(&["café", "cafe", "cafè", "c+", "c"]), None);
+        assert!(warning(&["cat", "cat."]).is_some() && warning(&["cat", "ｃａｔ"]).is_some());
+        let line = warning(&["Cat", "cafe\u{301}", "caf\u{e9}", "cat"]).unwrap();
         assert!(
             line.ends_with(": `cafe\u{301}` and `caf\u{e9}`, `Cat` and `cat`"),
             "{line}"

@@ -78,8 +78,8 @@ fn images_of(source: &Source) -> Result<Vec<ImageFile>> {
             let conversion = open::convert(&files, source)?;
             for path in files.paths() {
                 let listing = match &conversion {
-                    Some(it) => open::with_images(&path, source)
-                        .and_then(|(file, at)| it.images(&path, &file, at)),
+                    Some(container) => open::with_images(&path, source)
+                        .and_then(|(file, at)| container.images(&path, &file, at)),
                     None => tar::list(&path, usize::MAX),
                 };
                 add(&path, listing.map_err(in_archive(&path))?, &path);

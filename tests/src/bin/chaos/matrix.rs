@@ -70,7 +70,11 @@ impl Case {
     /// Returns the names of the target, the injection point and the fault.
     fn names(self) -> [String; 3] {
         match self {
-            Self::Local(it) => [it.target.name().into(), it.point.name(), it.fault.name()],
+            Self::Local(injection) => [
+                injection.target.name().into(),
+                injection.point.name(),
+                injection.fault.name(),
+            ],
             Self::Launched(target, fault) => {
                 [target.name().into(), "training".into(), fault.name()]
             }

@@ -167,8 +167,8 @@ fn sharpen(image: &mut [u8], size: usize, before: &mut Vec<u8>, factor: f32) {
 
 type Table = [u8; 256];
 
-fn table(of: impl Fn(u8) -> u8) -> Table {
-    std::array::from_fn(|value| of(value as u8))
+fn table(map: impl Fn(u8) -> u8) -> Table {
+    std::array::from_fn(|value| map(value as u8))
 }
 
 /// Maps each channel through a lookup table, which `table` builds from the channel's histogram.

@@ -58,11 +58,14 @@ fn steps(
     };
     let ranks: Vec<Vec<Batch>> = (0..shares.world_size()).map(load).collect();
     let joined = |step: usize| {
-        let of = |tensor: fn(&Batch) -> &Tensor| {
+        let concatenated = |tensor: fn(&Batch) -> &Tensor| {
             let slices: Vec<&Tensor> = ranks.iter().map(|rank| tensor(&rank[step])).collect();
             Tensor::cat(&slices, 0)
         };
-        Batch::new(of(|batch| &batch.images), of(|batch| &batch.labels))
+        Batch::new(
+            concatenated(|batch| &batch.images),
+            concatenated(|batch| &batch.labels),
+        )
     };
     (0..ranks[0].len()).map(joined).collect()
 }

@@ -90,10 +90,10 @@ fn levels(cache: &Cache, samples: &[u32]) -> Vec<i64> {
 #[test]
 fn filling_and_decoding_on_demand_find_the_same_pixels_checksums_and_bad_files() {
     let (dir, manifest) = manifest();
-    let of = |path| Some(checksum::of(&fs::read(dir.path().join(path)).unwrap()));
+    let checksum_of = |path| Some(checksum::of(&fs::read(dir.path().join(path)).unwrap()));
     let expected = Decoded {
         samples: vec![2, 1, 0],
-        checksums: ["b/3.jpg", "a/2.jpg", "a/1.jpg"].map(of).into(),
+        checksums: ["b/3.jpg", "a/2.jpg", "a/1.jpg"].map(checksum_of).into(),
         bad: vec![(1, "is truncated: no end-of-image marker".to_owned())],
     };
     let (filled, heard) = open(&file(3, SMALL), "run", &manifest, SMALL);

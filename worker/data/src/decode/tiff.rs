@@ -169,8 +169,8 @@ impl Layout {
         let four = |pixel: usize| [0, 1, 2, 3].map(|number| sample(pixel, number));
         let color = |index: u8| {
             let size = self.palette.len() / 3;
-            let of = |plane: usize| self.palette.get(plane * size + usize::from(index));
-            [0, 1, 2].map(|plane| of(plane).map_or(0, |level| (level >> 8) as u8))
+            let level_in = |plane: usize| self.palette.get(plane * size + usize::from(index));
+            [0, 1, 2].map(|plane| level_in(plane).map_or(0, |level| (level >> 8) as u8))
         };
         let pixel = |at: usize| match self.photometric {
             Photometric::BlackIsZero if self.multiplied && alpha.is_some() => {

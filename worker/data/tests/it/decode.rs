@@ -58,12 +58,15 @@ fn a_jpeg_with_more_scans_than_programs_write_is_refused_before_it_takes_hours()
     let scan = jpeg.windows(2).rposition(|marker| marker == [0xFF, 0xDA]);
     let (start, last) = jpeg.split_at(scan.unwrap());
     let last = last.strip_suffix(&[0xFF, 0xD9]).unwrap();
-    let of = |scans| {
+    let decode_scans = |scans| {
         let jpeg = [start, &last.repeat(scans), &[0xFF, 0xD9]].concat();
         decode_bytes(&jpeg, Transform::squash(8))
     };
-    assert!(of(400).is_ok());
-    assert!(matches!(of(500), Err(DecodeError::TooManyScans(501..))));
+    assert!(decode_scans(400).is_ok());
+    assert!(matches!(
+        decode_scans(500),
+        Err(DecodeError::TooManyScans(501..))
+    ));
 }
 
 proptest! {

@@ -65,9 +65,9 @@ fn hidden_colours_do_not_bleed_into_a_resized_image() {
 
 #[test]
 fn only_a_bmp_that_is_transparent_everywhere_counts_as_opaque() {
-    let of = |format| reds(&transparent([(9, 0); 4], format), &[]);
-    assert_eq!(of(ImageFormat::Bmp), [9; 4]);
-    assert_eq!(of(ImageFormat::Png), [255; 4]);
+    let reds_in = |format| reds(&transparent([(9, 0); 4], format), &[]);
+    assert_eq!(reds_in(ImageFormat::Bmp), [9; 4]);
+    assert_eq!(reds_in(ImageFormat::Png), [255; 4]);
 }
 
 #[test]

@@ -126,7 +126,7 @@ fn does_not_depend_on_the_number_of_threads() {
     let shortcut = input.flip([0, 2]);
     let before = tch::get_num_threads();
     for &then in FUSED_OPS.iter().chain(GATED_OPS) {
-        let of = |threads| {
+        let results_with = |threads| {
             tch::set_num_threads(threads);
             let layer = Layer::new(shape[1]);
             let (x, s) = (leaf(&input), leaf(&shortcut));
@@ -134,7 +134,7 @@ fn does_not_depend_on_the_number_of_threads() {
             let upstream = Tensor::linspace(-1.0, 1.0, y.numel() as i64, FLOAT).view_as(&y);
             everything(&layer, &x, &s, &y, &upstream)
         };
-        assert_eq!(of(1), of(3), "{then:?}");
+        assert_eq!(results_with(1), results_with(3), "{then:?}");
     }
     tch::set_num_threads(before);
 }
@@ -161,7 +161,7 @@ fn nan_stays_visible() {
 fn any_memory_format_will_do() {
     let input = noise([2, 16, 6, 6], Kind::Float);
     for then in FUSED_OPS {
-        let of = |input: &Tensor| {
+        let results_for = |input: &Tensor| {
             let layer = Layer::new(16);
             let (x, s) = (leaf(input), leaf(input));
             let y = layer.fused(&x, &s, Batch, then);
@@ -170,7 +170,11 @@ fn any_memory_format_will_do() {
             y.sum(Kind::Float).backward();
             (y.detach(), x.grad(), layer.weight.grad())
         };
-        assert_eq!(of(&input.contiguous()), of(&input), "{then:?}");
+        assert_eq!(
+            results_for(&input.contiguous()),
+            results_for(&input),
+            "{then:?}"
+        );
     }
 }
 

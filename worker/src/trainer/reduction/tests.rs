@@ -64,10 +64,10 @@ fn two_steps(
     let (mut losses, mut gradients) = (Vec::new(), Vec::new());
     for _ in 0..2 {
         let part = reduction.gradients(replica, &micro_batches, |micro_batch| {
-            let of = |tensor: &Tensor| {
+            let slice = |tensor: &Tensor| {
                 tensor.narrow(0, micro_batch.start, micro_batch.end - micro_batch.start)
             };
-            let (images, labels) = (of(&images), of(&labels));
+            let (images, labels) = (slice(&images), slice(&labels));
             let logits = replica.logits(&images, Statistics::Running, None)?;
             let sum = logits.cross_entropy_loss::<Tensor>(&labels, None, Mean::Sum, -100, 0.0);
             Ok(sum / 5.0)

@@ -227,8 +227,8 @@ mod tests {
     use crate::run::tests::spec;
 
     /// Builds a file list from (part, label, count) triples, in the given order.
-    fn files(of: &[(Part, u32, usize)]) -> Vec<DataFile> {
-        let each = of.iter().flat_map(|(part, label, count)| {
+    fn files(counts: &[(Part, u32, usize)]) -> Vec<DataFile> {
+        let each = counts.iter().flat_map(|(part, label, count)| {
             (0..*count).map(move |number| DataFile {
                 part: *part,
                 ..data_file(format!("{part:?}/{label}/{number}.jpg"), *label, None)

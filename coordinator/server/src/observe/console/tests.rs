@@ -42,10 +42,10 @@ fn row(epoch: u32) -> FinishedEpoch {
 
 #[test]
 fn what_goes_on_is_told_with_what_is_left_of_the_run_or_with_its_time() {
-    let of = Activity::step(&view(10), Some(60.0));
+    let activity = Activity::step(&view(10), Some(60.0));
     let line = "epoch 2/15, step 10/50 [=       ]  loss 0.432  12.6 images/s  up to 13:40 left";
-    assert_eq!(of.text(true), line);
-    assert_eq!(of.text(false), line.replace(" [=       ]", ""));
+    assert_eq!(activity.text(true), line);
+    assert_eq!(activity.text(false), line.replace(" [=       ]", ""));
     // Before the first epoch ends, the estimate uses the current pace: 40 + 13 × 50 seconds.
     let text = Activity::step(&view(10), None).text(true);
     assert!(text.ends_with("  up to 11:30 left"), "{text}");

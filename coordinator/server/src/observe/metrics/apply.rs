@@ -125,8 +125,13 @@ impl Metrics {
         self.resize(ranks.len());
         let info = &self.series.worker_info;
         info.reset();
-        for (rank, of) in ranks.iter().enumerate() {
-            let labels = [&rank.to_string(), &of.host, &of.device, &of.gpu_uuid];
+        for (rank, worker) in ranks.iter().enumerate() {
+            let labels = [
+                &rank.to_string(),
+                &worker.host,
+                &worker.device,
+                &worker.gpu_uuid,
+            ];
             info.with_label_values(&labels).set(1.0);
             self.heard(rank, now);
         }

@@ -79,10 +79,10 @@ mod tests {
         let said: Value = serde_json::from_str(&config(&about, &classes, None).unwrap()).unwrap();
         assert_eq!(said["architecture"], "resnet18");
         assert_eq!(said["num_classes"], 2);
-        let of = &said["pretrained_cfg"];
-        assert_eq!(of["input_size"], json!([3, 128, 128]));
-        assert_eq!(of["crop_mode"], "border");
-        assert_eq!(of["mean"], json!([0.485, 0.456, 0.406]));
+        let pretrained = &said["pretrained_cfg"];
+        assert_eq!(pretrained["input_size"], json!([3, 128, 128]));
+        assert_eq!(pretrained["crop_mode"], "border");
+        assert_eq!(pretrained["mean"], json!([0.485, 0.456, 0.406]));
         let tiny = About {
             model: Model::TINY,
             ..about

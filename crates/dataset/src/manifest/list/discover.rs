@@ -117,12 +117,12 @@ pub(in crate::manifest) fn read(
 
 /// Adds to `error` how to use the lists of the splits that have only paths, as those of Food-101 do.
 fn with_lists(error: ManifestError, folder: &Path, lists: &[String]) -> ManifestError {
-    let of = |part| {
+    let list_for = |part| {
         let name = lists.iter().find(|name| split_in(name) == Some(part))?;
         Some(quoted(&to_text(folder.join(to_path(name)).as_os_str())))
     };
-    let held_out = of(Part::Validation).or_else(|| of(Part::Test));
-    match (of(Part::Train), held_out) {
+    let held_out = list_for(Part::Validation).or_else(|| list_for(Part::Test));
+    match (list_for(Part::Train), held_out) {
         (Some(train), Some(other)) => ManifestError::Setting(format!(
             "{error} To keep the split of its lists, give --data {train} --validation {other} --classes-from \
              leaf-folders"

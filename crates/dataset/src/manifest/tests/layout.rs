@@ -27,9 +27,9 @@ fn folders_of_a_split_are_its_parts_under_their_own_names() {
         let dir = divided(&["train", validation, "test", "__MACOSX"]);
         let manifest = dir.manifest();
         assert_eq!(manifest.classes, ["a", "b"]);
-        let of = |folder, part| format!("{folder}/a/1.jpg=a@{part} {folder}/b/2.jpg=b@{part}");
-        let (train, test) = (of("train", "Train"), of("test", "Test"));
-        let expected = [train, of(validation, "Validation"), test].join(" ");
+        let files = |folder, part| format!("{folder}/a/1.jpg=a@{part} {folder}/b/2.jpg=b@{part}");
+        let (train, test) = (files("train", "Train"), files("test", "Test"));
+        let expected = [train, files(validation, "Validation"), test].join(" ");
         assert_eq!(described(&manifest), expected);
         let place = dir.join(validation).join("b/2.jpg");
         assert_eq!(manifest.location(3), Some(place));

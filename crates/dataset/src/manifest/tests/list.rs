@@ -165,15 +165,15 @@ fn a_list_in_utf_16_is_read_and_repeated_rows_count_once() {
 #[test]
 fn a_list_is_the_same_data_only_with_the_same_classes_and_parts() {
     let print = |text: &str| list(text).1.unwrap().fingerprint();
-    let of = print("path,label\nx/1.jpg,a\nx/2.jpg,b\n");
-    assert_eq!(print("label,path\nb,x/2.jpg\na,x/1.jpg\n"), of);
+    let expected = print("path,label\nx/1.jpg,a\nx/2.jpg,b\n");
+    assert_eq!(print("label,path\nb,x/2.jpg\na,x/1.jpg\n"), expected);
     for other in [
         "path,label\nx/1.jpg,b\nx/2.jpg,a\n",
         "path,label\nx/1.jpg,a\nx/2.jpg,c\n",
         "path,label,split\nx/1.jpg,a,train\nx/2.jpg,b,train\n",
         "path,label,split\nx/1.jpg,a,train\nx/2.jpg,b,val\n",
     ] {
-        assert_ne!(print(other), of, "{other}");
+        assert_ne!(print(other), expected, "{other}");
     }
     // A CSV file that lists a directory's images has the same fingerprint as the directory.
     let dir = tree("b/1.jpg a/2.jpg:2");

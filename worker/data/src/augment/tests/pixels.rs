@@ -31,7 +31,7 @@ fn crops_flips_and_operations_give_torchvisions_pixels() {
             .iter()
             .find(|operation| format!("{operation:?}") == name)
         {
-            Some(of) => of.apply(numbers[0] == 1, &mut ours, size, &mut Vec::new()),
+            Some(operation) => operation.apply(numbers[0] == 1, &mut ours, size, &mut Vec::new()),
             None if name == "crop" => {
                 let [left, top, width, height] = numbers;
                 let part = Region::new([left, top], [width, height]);

@@ -17,6 +17,8 @@ from .tables import Usage
 
 # The extensions of lists, archives and shards.
 _COLLECTIONS = {".csv", ".tsv", ".txt", ".lst", ".jsonl", ".json", ".parquet", ".zip", ".tar"}
+# A URL with one of these extensions names one image, since a bucket has no directories to check for.
+_IMAGES = {".jpg", ".jpeg", ".png", ".webp", ".tif", ".tiff", ".bmp", ".gif"}
 
 
 def store(folder: Path, name: str, write: Callable[[Path], object]) -> Path:
@@ -56,7 +58,8 @@ def is_data_set(images: Any) -> bool:
         return isinstance(images, Mapping) or tables.is_table(images) or shards.is_dataset(images)
     path = Path(images)
     if buckets.is_url(images):
-        return True
+        # Unlike `Path.suffix`, this finds no extension before a trailing slash.
+        return os.path.splitext(images)[1].lower() not in _IMAGES
     # A path that passes through a file names a folder in an archive.
     return os.path.isdir(images) or path.suffix.lower() in _COLLECTIONS or any(map(Path.is_file, path.parents))
 

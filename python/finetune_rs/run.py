@@ -126,12 +126,13 @@ class Run:
     def predict(self, images: Any, **options: Unpack[PredictOptions]) -> Any:
         """Returns the prediction for a path, PIL image, array or tensor, and a list of them for several or a data set.
 
-        For images, a worker process is kept until the options or the weights change. A data set, and the options that
-        only `coordinator predict` has, go to that command.
+        For images, a worker process is kept until the options or the weights change. A data set, a URL, and the options
+        that only `coordinator predict` has, go to that command.
         """
-        if inputs.is_data_set(images) or any(options.get(key) is not None for key in _COMMAND_OPTIONS):
+        is_data_set = inputs.is_data_set(images)
+        if is_data_set or buckets.is_url(images) or any(options.get(key) is not None for key in _COMMAND_OPTIONS):
             predictions = self._predict_with_command(images, options)
-            return predictions[0] if is_single(images) and not inputs.is_data_set(images) else predictions
+            return predictions[0] if is_single(images) and not is_data_set else predictions
         weights, is_one = self._weights(), is_single(images)
         arguments = switches({"weights": weights, "threads": len(os.sched_getaffinity(0)), **options})
         status = weights.stat()

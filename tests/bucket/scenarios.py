@@ -392,6 +392,7 @@ class Commands(Scenario):
 
     def test_python(self) -> None:
         image = next((undisturbed(JOB).parent / "data/demo").rglob("*.jpg"))
+        store().request("PUT", f"data/{self.name}.tif/photo.JPG", image.read_bytes())
         script = f"""
 import sys
 import finetune_rs as ft
@@ -403,6 +404,8 @@ if sys.argv[1] == "train":
 else:
     run = ft.Run({self.url!r}).resume(epochs=3, on_epoch=follow)
 print(run, epochs, len(run.history), run.predict({str(image)!r}).label in run.classes)
+one, several = (run.predict("s3://{BUCKET}/data/{self.name}.tif/" + name) for name in ("photo.JPG", ""))
+assert several == [one], (one, several)
 print(open(f"/proc/{{run._predictor._process.pid}}/environ").read())
 """
         # The output has the environment of the predictor, and every output is searched for the keys.

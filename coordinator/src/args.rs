@@ -293,4 +293,11 @@ mod tests {
             assert!(wrong.to_string().contains("--global-batch"), "{wrong}");
         }
     }
+
+    #[test]
+    fn an_unknown_model_gets_a_tip_on_timm() {
+        let words = ["coordinator", "--model=regnety_032"];
+        let wrong = Cli::shown().try_get_matches_from(words).unwrap_err();
+        assert!(wrong.to_string().contains("use timm:NAME"), "{wrong}");
+    }
 }

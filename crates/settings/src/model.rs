@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::path::Path;
 
 use clap::builder::{PossibleValue, TypedValueParser};
+use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Command, Error};
 use models::Model;
 
@@ -21,6 +22,16 @@ pub fn is_source(value: &str) -> bool {
         && (value.contains(['/', '.', ':', '@']) || Path::new(value).exists())
 }
 
+/// An unknown name is often that of a model in timm which is not built in.
+fn with_tip_on_libraries(mut error: Error) -> Error {
+    let tip = "for any other model of timm, use timm:NAME";
+    error.insert(
+        ContextKind::Suggested,
+        ContextValue::StyledStrs(vec![tip.into()]),
+    );
+    error
+}
+
 impl TypedValueParser for ModelParser {
     type Value = String;
 
@@ -36,7 +47,9 @@ impl TypedValueParser for ModelParser {
             {
                 Ok(name.to_owned())
             }
-            _ => Model::names_or_auto().parse_ref(command, flag, value),
+            _ => Model::names_or_auto()
+                .parse_ref(command, flag, value)
+                .map_err(with_tip_on_libraries),
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::fault::{Fault, PATIENCE, Target, kill_and_recover, steps_lost};
 use integration_tests::injection_point::LOGS;
-use integration_tests::{METRICS, Run, SMALL, STEADY, assert_lacks, kill, pause};
+use integration_tests::{METRICS, Run, SMALL, STEADY, assert_lacks, kill, pause, unpause};
 
 use crate::report::Seen;
 use crate::runs::{LOSSES, apart, ended_well, steady, steady_with};
@@ -107,6 +107,8 @@ pub(crate) fn sticky(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
 /// A collective timeout shorter than the roughly 5 s after which the coordinator considers a session lost.
 const TIMEOUT: &str = "--collective-timeout=3";
 const TIMEOUT_SECONDS: f64 = 3.0;
+/// If no collective has timed out this long after a rank was suspended, none was running, and the check tries again.
+const RETRY_AFTER: Duration = Duration::from_secs(15);
 
 /// Waits for both workers, and returns the pids of local ranks 0 and 1.
 fn both(run: &mut Run) -> [u32; 2] {
@@ -126,31 +128,35 @@ fn hang_and_recover(run: &mut Run) -> (f64, (f64, u64)) {
         let [_, other] = both(run);
         let (before, began) = ((timeouts(run), recoveries(run)), Instant::now());
         pause(other);
-        run.until(REASON, |run| (timeouts(run), recoveries(run)) != before);
-        // Between epochs, rank 0 is in no collective. The coordinator then replaces rank 1 without a timeout.
+        run.until(REASON, |run| {
+            (timeouts(run), recoveries(run)) != before || began.elapsed() > RETRY_AFTER
+        });
         if timeouts(run) > before.0 {
             let waited = began.elapsed().as_secs_f64();
             let (seconds, _) = kill_and_recover(run, other);
             return (waited, (seconds, steps_lost(&run.path(), known)));
         }
+        // During validation and between epochs, rank 0 is in no collective. Whether the coordinator has replaced
+        // rank 1 by now depends on `--grace`.
         let steps = run.steps();
+        unpause(other);
         run.until("a step", |run| run.steps() > steps);
     }
 }
 
 pub(crate) fn two_ranks(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
-    let epochs = format!("--epochs={}", setting.pick(24, 12));
+    let epochs = "--epochs=24";
     let shared = setting.shared()?;
     let expected = (!setting.dry).then(|| {
-        let one = ended_well(steady(setting, &FakeGpu::real(), "0", &[&epochs]));
-        let two = ended_well(steady(setting, &shared, "0,0", &[&epochs]));
+        let one = ended_well(steady(setting, &FakeGpu::real(), "0", &[epochs]));
+        let two = ended_well(steady(setting, &shared, "0,0", &[epochs]));
         let apart = apart(&two, Some(&one), LOSSES);
         seen.figure("losses differ by", apart);
         assert!(apart <= 1e-3, "losses differ by {apart}");
         one
     });
 
-    let mut run = steady(setting, &shared, "0,0", &[&epochs, TIMEOUT]);
+    let mut run = steady(setting, &shared, "0,0", &[epochs, TIMEOUT]);
     run.until("an epoch", |run| run.epochs() >= 1);
     let [survivor, other] = both(&mut run);
     let (seconds, lost) = kill_and_recover(&mut run, other);

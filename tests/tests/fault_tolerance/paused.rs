@@ -148,9 +148,14 @@ mod slow {
     fn a_pause_beyond_the_grace_period_costs_sessions_but_no_result() {
         let own = ["--epochs=1", "--grace=1"];
         let undisturbed = Run::start(&flags(&own[..1])).finish();
-        let replaced = paused_in_the_test_phase(&own, WORKERS);
-        assert_eq!(replaced.events("lost").len(), 2, "{}", replaced.output);
-        assert_same_results(&undisturbed, &replaced);
+        // If one worker has delivered its results before the pause, the run can end before that session expires.
+        in_time(|| {
+            let replaced = paused_in_the_test_phase(&own, WORKERS);
+            let lost = replaced.events("lost").len();
+            assert!(matches!(lost, 1 | 2), "{}", replaced.output);
+            assert_same_results(&undisturbed, &replaced);
+            (lost == 2).then_some(())
+        });
 
         for target in [WORKERS, COORDINATOR] {
             let (rejoined, workers) = in_time(|| {

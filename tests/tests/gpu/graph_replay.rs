@@ -208,10 +208,11 @@ fn loss_scale(ended: &Ended) -> f32 {
 #[test]
 fn a_t4_trains_in_fp16_and_its_loss_scale_survives_a_kill_and_a_resume() {
     let Some(gpu) = FakeGpu::new() else { return };
-    // BatchNorm over three images makes the first scaled gradients overflow.
+    // BatchNorm makes the first scaled gradients overflow. A full batch has one ghost group for each rank. With
+    // per-rank BatchNorm, the kill would change the running statistics.
     let flags = demo(
         "--workers=2 --min-workers=2 --precision=auto --clip-grad-norm=0.5 --verify-every=1 --lr-schedule=constant \
-         --validation-fraction=0.2 --batch-norm=per-rank",
+         --limit-per-class=21 --validation-fraction=0.2 --global-batch=32 --batch-norm=ghost",
     );
     let mut run = start(&gpu, &flags, true);
     run.until("replayed steps", |run| run.steps() > 5);

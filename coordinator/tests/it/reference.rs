@@ -162,7 +162,7 @@ fn settings() -> String {
     text
 }
 
-/// Returns the variables that are not named after a flag, in groups with their meaning.
+/// Returns the environment variables that are not named after a flag, grouped by their shared description.
 fn variables_without_flags() -> Vec<(Vec<&'static str>, &'static str)> {
     vec![
         (

@@ -22,7 +22,7 @@ pub fn is_source(value: &str) -> bool {
         && (value.contains(['/', '.', ':', '@']) || Path::new(value).exists())
 }
 
-/// An unknown name is often that of a model in timm which is not built in.
+/// Adds a tip on `timm:NAME` to the error for an unknown model, which is often one of timm's that is not built in.
 fn with_tip_on_libraries(mut error: Error) -> Error {
     let tip = "for any other model of timm, use timm:NAME";
     error.insert(

@@ -148,7 +148,8 @@ mod slow {
     fn a_pause_beyond_the_grace_period_costs_sessions_but_no_result() {
         let own = ["--epochs=1", "--grace=1"];
         let undisturbed = Run::start(&flags(&own[..1])).finish();
-        // If one worker has delivered its results before the pause, the run can end before that session expires.
+        // Both workers are to be lost. If one has sent its test results before the pause, the run can end before that
+        // worker's keepalive timeout, and is then repeated.
         in_time(|| {
             let replaced = paused_in_the_test_phase(&own, WORKERS);
             let lost = replaced.events("lost").len();

@@ -131,7 +131,8 @@ fn an_abort_waits_for_a_collective_that_starts() {
     recovers_with(run, workers[0], 1);
 }
 
-/// The watchdog's own abort must wait too. Slow launches let it find the failure during one, though not in every run.
+/// NCCL's watchdog must not abort a communicator while another thread launches a collective on it. The fake GPU slows
+/// launches down, which makes this race likely, but not certain.
 #[test]
 fn the_watchdog_waits_for_a_collective_that_starts() {
     let Some(gpu) = FakeGpu::new() else { return };

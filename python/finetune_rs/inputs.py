@@ -18,7 +18,7 @@ from .tables import Usage
 # The extensions of lists, archives and shards.
 _COLLECTIONS = {".csv", ".tsv", ".txt", ".lst", ".jsonl", ".json", ".parquet", ".zip", ".tar"}
 # A URL with one of these extensions names one image, since a bucket has no directories to check for.
-_IMAGES = {".jpg", ".jpeg", ".png", ".webp", ".tif", ".tiff", ".bmp", ".gif"}
+_IMAGES = {".jpg", ".jpeg", ".jfif", ".png", ".webp", ".tif", ".tiff", ".bmp", ".gif", ".ppm", ".pgm"}
 
 
 def store(folder: Path, name: str, write: Callable[[Path], object]) -> Path:

@@ -4,8 +4,9 @@ use crate::{Bucket, Error, Object, Url};
 
 const LISTS: [&str; 6] = ["csv", "tsv", "txt", "lst", "jsonl", "json"];
 /// The extensions of the files that need no others.
-const FILES: [&str; 11] = [
-    "zip", "tar", "parquet", "jpg", "jpeg", "png", "webp", "tif", "tiff", "bmp", "gif",
+const FILES: [&str; 14] = [
+    "zip", "tar", "parquet", "jpg", "jpeg", "jfif", "png", "webp", "tif", "tiff", "bmp", "gif",
+    "ppm", "pgm",
 ];
 
 /// The objects that a URL stands for.
@@ -82,6 +83,7 @@ mod tests {
         let names = [
             "set/a.zip",
             "set/cat/1.jpg",
+            "set/cat/2.jfif",
             "set/t-0.tar",
             "set/v-0.tar",
             "set/x.parquet/0",
@@ -90,11 +92,12 @@ mod tests {
         for name in names {
             bucket.write(name, vec![0]).await.unwrap();
         }
-        let all = "a.zip cat/1.jpg t-0.tar v-0.tar x.parquet/0";
+        let all = "a.zip cat/1.jpg cat/2.jfif t-0.tar v-0.tar x.parquet/0";
         for (key, expected) in [
             ("set", all),
             ("set/list.CSV", all),
             ("set/a.zip/train/list.csv", "a.zip"),
+            ("set/cat/2.jfif", "2.jfif"),
             ("set/t-{0..3}.tar", "t-0.tar"),
             ("set/x.parquet", "x.parquet/0"),
         ] {

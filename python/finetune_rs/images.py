@@ -4,6 +4,7 @@ import os
 from pathlib import Path
 from typing import Any
 
+from .buckets import is_url
 from .errors import DataError
 
 
@@ -14,6 +15,8 @@ def is_single(images: Any) -> bool:
 
 def as_file(image: Any, stem: Path) -> str:
     """Returns the absolute path of an image. One that is in memory is written to `stem` with an extension."""
+    if is_url(image):
+        raise DataError(f"{image} is in a bucket; pass it alone, or in a list that holds only URLs")
     if isinstance(image, str | os.PathLike):
         return os.path.abspath(image)
     if hasattr(image, "getexif"):

@@ -64,14 +64,25 @@ def is_data_set(images: Any) -> bool:
     return os.path.isdir(images) or path.suffix.lower() in _COLLECTIONS or any(map(Path.is_file, path.parents))
 
 
+def urls_of(images: Any) -> list[str]:
+    """Returns the URLs if this is a URL, or a list or tuple of nothing else, and otherwise an empty list."""
+    items = list(images) if isinstance(images, list | tuple) else [images]
+    return items if all(map(buckets.is_url, items)) else []
+
+
 @contextlib.contextmanager
-def image_source(images: Any, path_column: object, *, may_skip: bool = False) -> Iterator[tuple[str, dict[str, str]]]:
-    """Yields one absolute path that stands for a data set or for images, and the variables with which to read it.
+def image_sources(
+    images: Any, path_column: object, *, may_skip: bool = False
+) -> Iterator[tuple[list[str], dict[str, str]]]:
+    """Yields the URLs or the one absolute path that stand for these images, and the variables with which to read them.
 
     The coordinator skips an empty row, which shifts the later results. That is an error, or with `may_skip` a warning.
     """
+    if urls := urls_of(images):
+        yield urls, {}
+        return
     if isinstance(images, str | os.PathLike):
-        yield str(images) if buckets.is_url(images) else os.path.abspath(images), {}
+        yield [os.path.abspath(images)], {}
         return
     with tempfile.TemporaryDirectory(prefix="finetune-") as folder:
         path = Path(folder, "data.parquet" if shards.is_dataset(images) else "list.csv")
@@ -91,7 +102,7 @@ def image_source(images: Any, path_column: object, *, may_skip: bool = False) ->
                 raise DataError(f"{cause}; drop such rows, so that each result belongs to its row")
             warnings.warn(f"{cause}; the results have no row for them", stacklevel=4)
         # The coordinator's copy of a temporary parquet file must not outlive that file.
-        yield str(path), {"FINETUNE_CACHE_DIR": folder}
+        yield [str(path)], {"FINETUNE_CACHE_DIR": folder}
 
 
 def _write_images(images: Iterable[Any], path: Path) -> None:

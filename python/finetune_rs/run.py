@@ -126,11 +126,11 @@ class Run:
     def predict(self, images: Any, **options: Unpack[PredictOptions]) -> Any:
         """Returns the prediction for a path, PIL image, array or tensor, and a list of them for several or a data set.
 
-        For images, a worker process is kept until the options or the weights change. A data set, a URL, and the options
+        For images, a worker process is kept until the options or the weights change. A data set, URLs, and the options
         that only `coordinator predict` has, go to that command.
         """
         is_data_set = inputs.is_data_set(images)
-        if is_data_set or buckets.is_url(images) or any(options.get(key) is not None for key in _COMMAND_OPTIONS):
+        if is_data_set or inputs.urls_of(images) or any(options.get(key) is not None for key in _COMMAND_OPTIONS):
             predictions = self._predict_with_command(images, options)
             return predictions[0] if is_single(images) and not is_data_set else predictions
         weights, is_one = self._weights(), is_single(images)
@@ -156,8 +156,8 @@ class Run:
 
         with tempfile.TemporaryDirectory(prefix="finetune-") as folder:
             array = Path(output or f"{folder}/features.npy")
-            with inputs.image_source(images, options.get("path_column"), may_skip=True) as (source, variables):
-                _output(self._command("embed", {"output": array, **options}, source, variables=variables))
+            with inputs.image_sources(images, options.get("path_column"), may_skip=True) as (sources, variables):
+                _output(self._command("embed", {"output": array, **options}, *sources, variables=variables))
             with array.with_suffix(".csv").open(encoding="utf-8", newline="") as file:
                 return numpy.load(array), [row["path"] for row in csv.DictReader(file)]
 
@@ -197,15 +197,15 @@ class Run:
         return inputs.with_data_files(settings, parent / INPUTS, Usage(task, named, has_decimals))
 
     def _predict_with_command(self, images: Any, options: Mapping[str, Any]) -> list[object]:
-        with inputs.image_source(images, options.get("path_column")) as (source, variables):
-            command = self._command("predict", {**options, "json": True}, source, variables=variables)
+        with inputs.image_sources(images, options.get("path_column")) as (sources, variables):
+            command = self._command("predict", {**options, "json": True}, *sources, variables=variables)
             try:
                 _output(command, stacklevel=4)
             except DataError:
                 # An unreadable image has an answer, which names it better than the exit code.
                 if not any("error" in json.loads(line) for line in command.stdout):
                     raise
-        temporary = os.path.dirname(source) if variables else None
+        temporary = os.path.dirname(sources[0]) if variables else None
         return [prediction(json.loads(line), number, temporary) for number, line in enumerate(command.stdout)]
 
     def _command(

@@ -66,6 +66,8 @@ def test_the_worker_is_kept_across_bad_images(run, photo):
     expected, (worker,) = run.predict(photo), programs()
     with pytest.raises(ft.DataError, match="image 1 .*missing.png"):
         run.predict([photo, "missing.png", photo])
+    with pytest.raises(ft.DataError, match="s3://photos/a.png .* only URLs"):
+        run.predict([photo, "s3://photos/a.png"])
     for array in (np.zeros((40, 40, 3)), np.zeros((3, 40, 40), "uint8")):
         with pytest.raises(ft.DataError, match="pass uint8"):
             run.predict(array)

@@ -393,6 +393,7 @@ class Commands(Scenario):
     def test_python(self) -> None:
         image = next((undisturbed(JOB).parent / "data/demo").rglob("*.jpg"))
         store().request("PUT", f"data/{self.name}.tif/photo.JPG", image.read_bytes())
+        store().request("PUT", f"data/{self.name}/photo.jfif", image.read_bytes())
         script = f"""
 import sys
 import finetune_rs as ft
@@ -406,6 +407,9 @@ else:
 print(run, epochs, len(run.history), run.predict({str(image)!r}).label in run.classes)
 one, several = (run.predict("s3://{BUCKET}/data/{self.name}.tif/" + name) for name in ("photo.JPG", ""))
 assert several == [one], (one, several)
+urls = [one.path, "s3://{BUCKET}/data/{self.name}/photo.jfif", one.path]
+assert [prediction.path for prediction in run.predict(urls)] == urls
+assert run.predict(urls[1]) == one
 print(open(f"/proc/{{run._predictor._process.pid}}/environ").read())
 """
         # The output has the environment of the predictor, and every output is searched for the keys.

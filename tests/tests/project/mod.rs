@@ -2,5 +2,6 @@
 
 pub(crate) mod architecture;
 mod docs;
+mod format_version_1;
 mod quick_start;
 mod released;

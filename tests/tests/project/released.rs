@@ -1,5 +1,5 @@
-//! Tests that the current programs open run directories written by released versions. `released/` holds those
-//! files unchanged. The images and weights, which are large, are generated here.
+//! Tests that the current programs open run directories written by the releases before f9b7219a. `released/`
+//! holds those files unchanged. Their images and weights, which are large, are generated here.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -19,6 +19,8 @@ from .tables import Usage
 _COLLECTIONS = {".csv", ".tsv", ".txt", ".lst", ".jsonl", ".json", ".parquet", ".zip", ".tar"}
 # A URL with one of these extensions names one image, since a bucket has no directories to check for.
 _IMAGES = {".jpg", ".jpeg", ".jfif", ".png", ".webp", ".tif", ".tiff", ".bmp", ".gif", ".ppm", ".pgm"}
+# Each URL is an argument of the coordinator, and costs a request before the first image is read.
+_MAX_URLS = 1000
 
 
 def store(folder: Path, name: str, write: Callable[[Path], object]) -> Path:
@@ -66,8 +68,15 @@ def is_data_set(images: Any) -> bool:
 
 def urls_of(images: Any) -> list[str]:
     """Returns the URLs if this is a URL, or a list or tuple of nothing else, and otherwise an empty list."""
-    items = list(images) if isinstance(images, list | tuple) else [images]
-    return items if all(map(buckets.is_url, items)) else []
+    if not isinstance(images, list | tuple):
+        return [images] if buckets.is_url(images) else []
+    if not all(map(buckets.is_url, images)):
+        return []
+    if len(images) > _MAX_URLS:
+        raise DataError(f"a list may hold {_MAX_URLS} URLs, not {len(images)}; pass the URL of a folder or a CSV file")
+    if url := next(filter(is_data_set, images), None):
+        raise DataError(f"{url} is not the URL of an image; pass it alone, so that each result belongs to its item")
+    return list(images)
 
 
 @contextlib.contextmanager

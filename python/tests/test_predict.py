@@ -62,12 +62,24 @@ def test_pil_images_keep_orientation_transparency_and_bit_depth(photos, photo):
             assert run.predict(Image.open(name)) == run.predict(name), name
 
 
+@pytest.mark.parametrize(
+    ("others", "cause"),
+    [
+        (["local.png"], "s3://photos/a.png is in a bucket"),
+        (["s3://photos/cats"], "s3://photos/cats is not the URL of an image"),
+        (["s3://photos/b.png"] * 1000, "may hold 1000 URLs, not 1001"),
+    ],
+)
+def test_a_list_of_urls_holds_a_limited_number_of_images_and_nothing_else(run, others, cause, monkeypatch):
+    monkeypatch.setattr("finetune_rs.run.Command", lambda *_, **__: pytest.fail("the coordinator was started"))
+    with pytest.raises(ft.DataError, match=cause):
+        run.predict(["s3://photos/a.png", *others])
+
+
 def test_the_worker_is_kept_across_bad_images(run, photo):
     expected, (worker,) = run.predict(photo), programs()
     with pytest.raises(ft.DataError, match="image 1 .*missing.png"):
         run.predict([photo, "missing.png", photo])
-    with pytest.raises(ft.DataError, match="s3://photos/a.png .* only URLs"):
-        run.predict([photo, "s3://photos/a.png"])
     for array in (np.zeros((40, 40, 3)), np.zeros((3, 40, 40), "uint8")):
         with pytest.raises(ft.DataError, match="pass uint8"):
             run.predict(array)

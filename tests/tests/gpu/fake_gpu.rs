@@ -157,7 +157,9 @@ fn an_error_of_the_gpu_is_not_blamed_on_a_peer() {
     block_rank_0(&gpu, &mut run, &workers);
     gpu.break_gpu_of(workers[0]);
     run.until("the end of rank 0", |run| {
-        run.log(0).contains("an illegal memory access") && !run.workers().contains(&workers[0])
+        // If the upload of a checkpoint meets the error first, only the coordinator names it.
+        let said = run.log(0) + &run.output();
+        said.contains("an illegal memory access") && !run.workers().contains(&workers[0])
     });
     assert_lacks(&run.kill_all().said(), &[LOST_PEER]);
 }

@@ -1,9 +1,9 @@
 // Process groups behind the C interface: Gloo here, NCCL through csrc/cuda.cc.
+#include "abortable_gloo.h"
 #include "group.h"
 #include "nccl_backend.h"
 #include "store.h"
 
-#include <torch/csrc/distributed/c10d/ProcessGroupGloo.hpp>
 #include <torch/csrc/distributed/c10d/comm.hpp>
 
 #include <cstdlib>
@@ -13,57 +13,6 @@
 namespace {
 
 using std::chrono::milliseconds;
-
-std::atomic<uint64_t> collectives_ended{0};
-
-c10::intrusive_ptr<c10d::Work> counted(c10::intrusive_ptr<c10d::Work> work) {
-  work->getFuture()->addCallback([](c10::ivalue::Future&) { ++collectives_ended; });
-  return work;
-}
-
-// Gloo has no abort in libtorch 2.16: Backend::abort is empty. Signalling an
-// exception on each connection is what gloo itself does when an operation times
-// out: everything pending fails at once, here and, as the sockets close, on the peers.
-// The exception is a receive whose message has partly arrived: Gloo leaves it to the timeout.
-class AbortableGloo final : public shim::GuardedBackend<c10d::ProcessGroupGloo> {
- public:
-  using GuardedBackend::GuardedBackend;
-
-  c10::intrusive_ptr<c10d::Work> allreduce(
-      std::vector<at::Tensor>& tensors, const c10d::AllreduceOptions& options) override {
-    return counted(GuardedBackend::allreduce(tensors, options));
-  }
-
-  c10::intrusive_ptr<c10d::Work> broadcast(
-      std::vector<at::Tensor>& tensors, const c10d::BroadcastOptions& options) override {
-    return counted(GuardedBackend::broadcast(tensors, options));
-  }
-
-  void abort() override {
-    *aborted_ = true;
-    fail_connections();
-  }
-
-  // The base class joins threads that may still be blocked in a collective whose
-  // caller gave up on it (a failed backward leaves some): they must not wait for a peer.
-  ~AbortableGloo() override {
-    shim::swallowed([this] { fail_connections(); });
-  }
-
- private:
-  void fail_connections() {
-    for (const auto& context : contexts_) {
-      for (int peer = 0; peer < getSize(); ++peer) {
-        // The only transport of Linux builds is TCP (plain or TLS), whose Pair has
-        // transport::Pair as first base: both pointers have one value.
-        if (auto& pair = context->getPair(peer)) {
-          reinterpret_cast<gloo::transport::tcp::Pair*>(pair.get())
-              ->signalExceptionExternal("the process group was aborted");
-        }
-      }
-    }
-  }
-};
 
 // Returns the Gloo transport devices. They connect eagerly, so that abort finds every connection.
 std::vector<std::shared_ptr<gloo::transport::Device>> devices(const char* host) {
@@ -193,7 +142,7 @@ Status c10d_group_new_gloo(
     auto options = c10d::ProcessGroupGloo::Options::create(milliseconds(connect_ms));
     options->devices = devices(host);
     options->threads = static_cast<int>(options->devices.size()) * 2;
-    auto backend = c10::make_intrusive<AbortableGloo>(aborted, view, rank, world_size, options);
+    auto backend = c10::make_intrusive<shim::AbortableGloo>(aborted, view, rank, world_size, options);
     backend->setTimeout(milliseconds(timeout_ms));
     return backend;
   };
@@ -287,9 +236,14 @@ Status c10d_group_abort(ShimGroup* group) {
 }
 
 void c10d_group_free(ShimGroup* group) {
+  // Gloo's destructor joins threads that may still be blocked in a collective whose caller gave up on it. A failed
+  // backward pass leaves some, and they must not wait for a peer.
+  if (!group->device) {
+    shim::swallowed([&] { group->backend->abort(); });
+  }
   shim::swallowed([&] { delete group; });
 }
 
 uint64_t c10d_collectives_ended() {
-  return collectives_ended;
+  return shim::collectives_ended;
 }

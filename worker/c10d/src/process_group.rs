@@ -204,8 +204,9 @@ impl ProcessGroup {
     }
 
     /// Aborts the group; any thread may call this. Blocked and later collectives and backward passes fail
-    /// immediately on this rank, and on the peers once their connections close. With NCCL it also stops
-    /// waiting kernels, so that a blocked synchronisation returns. Idempotent.
+    /// on this rank, and on the peers once their connections close. With Gloo, the call takes a second if a
+    /// message is partly sent or received. With NCCL it also stops waiting kernels, so that a blocked
+    /// synchronisation returns. Idempotent.
     ///
     /// # Errors
     /// [`Error::Failed`] if NCCL could not be stopped cleanly. The group still counts as aborted.

@@ -85,6 +85,41 @@ fn abort_from_another_thread_ends_a_blocked_backward() {
     });
 }
 
+/// Broadcasts a long message, and aborts both ranks once its first value has arrived. Returns whether its last value
+/// is still missing.
+fn abort_during_a_broadcast() -> bool {
+    const LENGTH: i64 = 1 << 25;
+    let (began, has_arrived) = (Instant::now(), Barrier::new(2));
+    let cut = run(2, |group| {
+        let is_root = group.rank() == 0;
+        let message = Tensor::full([LENGTH], i64::from(is_root), (Kind::Float, Device::Cpu));
+        let (watched, aborter, has_arrived) =
+            (message.shallow_clone(), group.clone(), &has_arrived);
+        let result = std::thread::scope(|scope| {
+            scope.spawn(move || {
+                while watched.double_value(&[0]) == 0.0 && began.elapsed() < PATIENCE {
+                    std::thread::yield_now();
+                }
+                has_arrived.wait();
+                aborter.abort().unwrap();
+            });
+            group.broadcast(&[message.shallow_clone()], 0)
+        });
+        let is_cut = message.double_value(&[LENGTH - 1]) == 0.0;
+        assert!(!is_cut || result.is_err());
+        is_cut
+    });
+    assert_ended_early(began);
+    cut[1]
+}
+
+/// Gloo itself leaves such a message to the timeout, and so would the group's destructor.
+#[test]
+fn abort_ends_a_message_that_has_partly_arrived() {
+    // On a busy machine, the whole message may arrive before the abort.
+    assert!((0..20).any(|_| abort_during_a_broadcast()));
+}
+
 #[test]
 fn a_collective_takes_no_longer_than_the_timeout() {
     let (store, _) = Store::serve(HOST).unwrap();

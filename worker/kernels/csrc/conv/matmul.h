@@ -120,45 +120,42 @@ struct RowGroup {
   Prefetches prefetches;
 };
 
+// Calls body(sum, row, vector) for each sum. An unrolled loop would get its constant indices too late in the
+// compilation, and GCC would keep storing the sums to memory.
+template <int Index = 0, int Vectors, typename Body>
+INLINED void each_sum(Floats (&sums)[kGroupRows][Vectors], Body body) {
+  body(sums[Index / Vectors][Index % Vectors], Index / Vectors, Index % Vectors);
+  if constexpr (Index + 1 < kGroupRows * Vectors) {
+    each_sum<Index + 1>(sums, body);
+  }
+}
+
 // Adds the product of the column of A at `at` and the row of B at `b`.
 template <int Vectors>
 INLINED void add_term(Floats (&sums)[kGroupRows][Vectors], const float* (&a)[kGroupRows], int64_t at, const float* b) {
   Floats row[Vectors];
   UNROLLED for (int v = 0; v < Vectors; ++v) {
     row[v] = load(b + v * kLanes);
-  }
-  UNROLLED for (int r = 0; r < kGroupRows; ++r) {
-    const Floats factor = splat(a[r][at]);
-    UNROLLED for (int v = 0; v < Vectors; ++v) {
-      sums[r][v] = multiply_add(factor, row[v], sums[r][v]);
+    // With AVX-512, a strip does not fit in the L1 cache.
+    if constexpr (kLanes == 16) {
+      __builtin_prefetch(b + 4 * kStrip + v * kLanes);
     }
   }
-}
-
-// Calls body(sum, address) for each sum and its place in a matrix.
-template <int Vectors, typename Float, typename Body>
-INLINED void each_sum(Floats (&sums)[kGroupRows][Vectors], Float* matrix, int64_t stride, Body body) {
-  UNROLLED for (int r = 0; r < kGroupRows; ++r) {
-    UNROLLED for (int v = 0; v < Vectors; ++v) {
-      body(sums[r][v], matrix + r * stride + v * kLanes);
-    }
-  }
+  each_sum(sums, [&](Floats& sum, int r, int v) INLINED_LAMBDA { sum = multiply_add(splat(a[r][at]), row[v], sum); });
 }
 
 // Computes `columns` columns from `first` on. The values of a row of A are `Step` floats apart.
 template <int Vectors, int Step>
 __attribute__((noinline)) void multiply_strip(const RowGroup& group, const float* b, int64_t first, int64_t columns) {
-  const int64_t stride = group.stride, rows = group.rows;
+  const int64_t stride = group.stride;
   float* const c = group.c + first;
   const float* const factors = group.factors;
   Floats sums[kGroupRows][Vectors];
   const float* a[kGroupRows];
   UNROLLED for (int r = 0; r < kGroupRows; ++r) {
     a[r] = Step == 1 ? group.a[r] : group.a[0] + r;
-    UNROLLED for (int v = 0; v < Vectors; ++v) {
-      sums[r][v] = Floats{};
-    }
   }
+  each_sum(sums, [](Floats& sum, int, int) INLINED_LAMBDA { sum = Floats{}; });
   // The prefetches are spread over pairs of terms: first two in each pair if there are many, then one, then none.
   const float* const* line = group.prefetches.lines;
   const int64_t end = group.depth * Step, count = group.prefetches.count, pairs = group.depth / 2;
@@ -183,29 +180,24 @@ __attribute__((noinline)) void multiply_strip(const RowGroup& group, const float
   }
   const float* const addend = group.addend;
   const int64_t addend_stride = group.addend_stride;
-  if (rows == kGroupRows && columns >= Vectors * kLanes) {
-    if (addend) {
-      each_sum(sums, addend + first, addend_stride, [](Floats& sum, const float* at) { sum += load(at); });
-    }
-    if (factors) {
-      each_sum(sums, factors + first, stride, [](Floats& sum, const float* at) { sum *= load(at); });
-    }
-    return each_sum(sums, c, stride, [](Floats& sum, float* at) { store(at, sum); });
-  }
-  const Lanes last(columns - (Vectors - 1) * kLanes);
-  UNROLLED for (int r = 0; r < kGroupRows; ++r) {
-    UNROLLED for (int v = 0; v < Vectors; ++v) {
+  const auto write = [&](int64_t rows, auto last) INLINED_LAMBDA {
+    each_sum(sums, [&](Floats sum, int r, int v) INLINED_LAMBDA {
       if (r < rows) {
-        const auto read = [&](const float* row) {
-          return v == Vectors - 1 ? last.load(row + first + v * kLanes) : load(row + first + v * kLanes);
+        const int64_t column = first + v * kLanes;
+        const auto read = [&](const float* row) INLINED_LAMBDA {
+          return v == Vectors - 1 ? last.load(row + column) : load(row + column);
         };
-        Floats value = addend ? sums[r][v] + read(addend + r * addend_stride) : sums[r][v];
-        value = factors ? value * read(factors + r * stride) : value;
-        float* to = c + r * stride + v * kLanes;
-        v == Vectors - 1 ? last.store(to, value) : store(to, value);
+        sum = addend ? sum + read(addend + r * addend_stride) : sum;
+        sum = factors ? sum * read(factors + r * stride) : sum;
+        float* const to = c + r * stride + v * kLanes;
+        v == Vectors - 1 ? last.store(to, sum) : store(to, sum);
       }
-    }
+    });
+  };
+  if (group.rows == kGroupRows && columns >= Vectors * kLanes) {
+    return write(kGroupRows, AllLanes{});
   }
+  write(group.rows, Lanes(columns - (Vectors - 1) * kLanes));
 }
 
 template <int Step, int Vectors = kStripVectors>

@@ -13,6 +13,7 @@
 // Loops over registers must be unrolled, and their helpers inlined, or the values would live in memory.
 #define UNROLLED _Pragma("GCC unroll 32")
 #define INLINED inline __attribute__((always_inline))
+#define INLINED_LAMBDA __attribute__((always_inline))
 
 namespace conv {
 namespace {

@@ -161,32 +161,35 @@ fn a_model_on_one_machine_survives_a_kill_and_a_resume_bit_for_bit() {
     Baseline::of(&settings).assert_within(&ended, EXACT);
 }
 
-/// Up to 128 images per GPU, one all-reduce lies between two CUDA graphs. Above, it overlaps the backward pass.
+/// Up to 128 images per GPU, one all-reduce lies between two CUDA graphs.
 #[test]
 fn gpus_on_two_hosts_are_timed_and_compress_as_cpus_do() {
+    compare_gpus_with_cpus("--global-batch=16");
+}
+
+/// Above 128 images per GPU, the all-reduce overlaps the backward pass.
+#[test]
+fn gpus_compress_as_cpus_do_during_the_backward_pass() {
+    compare_gpus_with_cpus("--global-batch=260 --limit-per-class=34");
+}
+
+fn compare_gpus_with_cpus(batches: &str) {
     let (Some(network), Some(gpu)) = (Network::with_hosts(2), FakeGpu::new()) else {
         return;
     };
-    for batch in ["--global-batch=16", "--global-batch=260"] {
-        let settings = [
-            STEADY,
-            COMPRESSED,
-            &["--epochs=2", batch, "--limit-per-class=34"],
-        ]
-        .concat();
-        let mut run = start(&network, &[SMALL, &settings, &["--device=cuda"]].concat());
-        let workers = [0, 1].map(|host| {
-            run.join_with(|command: &mut Command| {
-                gpu.prepare_to_compute(command, &host.to_string());
-                *command = network.on(host, command);
-            })
-        });
-        let ended = run.finish().left_no_process();
-        assert_succeeded(workers);
-        ended.assert_said(0, &["network: the all-reduce over 2 machines", "over NCCL"]);
-        assert!(ended.column("one_worker_images_per_second")[0] > 0.0);
-        Baseline::of(&settings).assert_within(&ended, 1e-4);
-    }
+    let settings = [STEADY, COMPRESSED, &["--epochs=2"], &words(batches)].concat();
+    let mut run = start(&network, &[SMALL, &settings, &["--device=cuda"]].concat());
+    let workers = [0, 1].map(|host| {
+        run.join_with(|command: &mut Command| {
+            gpu.prepare_to_compute(command, &host.to_string());
+            *command = network.on(host, command);
+        })
+    });
+    let ended = run.finish().left_no_process();
+    assert_succeeded(workers);
+    ended.assert_said(0, &["network: the all-reduce over 2 machines", "over NCCL"]);
+    assert!(ended.column("one_worker_images_per_second")[0] > 0.0);
+    Baseline::of(&settings).assert_within(&ended, 1e-4);
 }
 
 /// The two GPUs of the first host train, and the GPU of the second host is a spare.
@@ -216,10 +219,6 @@ fn a_model_on_one_machine_replays_cuda_graphs_in_mixed_precision() {
 mod slow {
     use super::*;
 
-    /// Gloo does not end a receive that is half done when its connection closes. On a slow link, a kill is likely to hit
-    /// one, and only this timeout then frees the worker.
-    const CUT_RECEIVE: &[&str] = &["--collective-timeout=30"];
-
     /// The batch is doubled only from 16,000 images on.
     #[test]
     fn a_doubled_batch_is_stored_and_survives_a_kill_and_a_resume_bit_for_bit() {
@@ -244,10 +243,7 @@ mod slow {
             pretrained(folder.path(), "tiny"),
         );
         let train = |is_disturbed: bool| {
-            let mut run = start(
-                &network,
-                &[&words(&flags), NO_TIMEOUTS, CUT_RECEIVE].concat(),
-            );
+            let mut run = start(&network, &[&words(&flags), NO_TIMEOUTS].concat());
             let [first, mut second] = [0, 1].map(|host| join(&mut run, &network, host));
             run.until("an epoch", |run| run.epochs() > 0);
             if is_disturbed {

@@ -37,7 +37,6 @@ fn traced(workers: usize, further: &[&str], refused: usize) -> Option<(String, S
     let workers = format!("--workers={workers}");
     let ours = [
         &workers,
-        "--model=resnet18",
         "--device=cuda",
         "--precision=bf16",
         "--batch-norm=per-rank",
@@ -113,9 +112,10 @@ fn steps_of_an_exported_model_with_dropout_are_replayed() {
 #[test]
 fn large_steps_of_two_ranks_are_launched() {
     let many = words("--limit-per-class=100 --validation-fraction=0.02 --epochs=5");
-    let large = |batch| [&many[..], &[batch]].concat();
+    let large = |flags| [&many[..], &words(flags)].concat();
     assert_steady(2, &large("--global-batch=256"), 7, 4);
-    assert_steady(2, &large("--global-batch=258"), 396, 3);
+    // ResNet18's gradients fill several buckets.
+    assert_steady(2, &large("--global-batch=258 --model=resnet18"), 396, 3);
 }
 
 /// With the feature cache, the stem runs in the first epoch only. Its max pooling, the model's only one,
@@ -123,7 +123,7 @@ fn large_steps_of_two_ranks_are_launched() {
 #[test]
 fn frozen_layers_compute_nothing_after_the_first_epoch() {
     let stems = |epochs| {
-        let (trace, _) = traced(1, &[KEPT, &[epochs, "--model=tiny"]].concat(), 1)?;
+        let (trace, _) = traced(1, &[KEPT, &[epochs]].concat(), 1)?;
         Some(trace.matches("max_pool_forward").count())
     };
     let once = stems("--epochs=1");
@@ -135,7 +135,7 @@ fn frozen_layers_compute_nothing_after_the_first_epoch() {
 /// gradients of the captured step.
 #[test]
 fn without_a_recording_of_the_gradients_the_update_is_launched_too() {
-    let Some((trace, said)) = traced(1, &["--model=tiny"], 1) else {
+    let Some((trace, said)) = traced(1, &[], 1) else {
         return;
     };
     assert_eq!(said.matches("cannot capture").count(), 1, "{said}");
@@ -181,40 +181,61 @@ fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], repl
 
 /// Of three epochs with five steps each, eleven steps follow the capture. Each of the two epoch ends between
 /// them adds launches to at most two. Misses of a feature cache would add launches to all.
-#[test]
-fn transfer_is_replayed_on_two_and_on_eight_gpus() {
+fn assert_transfer_scales(gpus: usize) {
     // The demo set has defaults of its own, so its images are passed as a folder.
     let data = flag("data", demo_set());
     let own = words("--recipe=transfer --limit-per-class=20 --image-size=33");
     let flags = [METRICS, &own, &[&data, "--threads-per-worker=1"]].concat();
-    for gpus in [2, 8] {
-        assert_default_recipe_scales("tiny", gpus, &flags, 7);
-    }
+    assert_default_recipe_scales("tiny", gpus, &flags, 7);
 }
 
-/// One epoch of six steps follows the linear probe. Two follow the capture, and one may contain a checkpoint.
 #[test]
-fn the_default_recipe_of_every_other_family_is_replayed_on_two_gpus() {
-    let flags = [FEW, &["--epochs=2", "--global-batch=4"]].concat();
-    for model in [
-        "convnext_tiny",
-        "efficientnet_b0",
-        "vit_small_patch14_dinov2",
-    ] {
-        assert_default_recipe_scales(model, 2, &flags, 1);
-    }
+fn transfer_is_replayed_on_two_gpus() {
+    assert_transfer_scales(2);
+}
+
+/// The flags leave no trial to run.
+fn assert_auto_scales(model: &str, gpus: usize) {
+    let chosen = "--recipe=auto --head=random --freeze=none --layer-lr=1e-4 --hflip=0.5 --vflip=0 --epochs=1 --global-batch=8 --limit-per-class=9";
+    assert_default_recipe_scales(model, gpus, &[FEW, &words(chosen)].concat(), 4);
 }
 
 /// The ViT has the most parameter groups, each with a new learning rate in every step, and EfficientNet has ghost
-/// BatchNorm. The flags leave no trial to run.
+/// BatchNorm.
 #[test]
-fn the_auto_recipe_is_replayed_on_two_and_on_eight_gpus() {
-    let chosen = "--recipe=auto --head=random --freeze=none --layer-lr=1e-4 --hflip=0.5 --vflip=0 --epochs=1 --global-batch=8 --limit-per-class=9";
-    for (model, gpus) in [
-        ("vit_small_patch14_dinov2", 2),
-        ("efficientnet_b0", 2),
-        ("tiny", 8),
+fn the_auto_recipe_is_replayed_on_two_gpus() {
+    for model in [
+        "convnext_tiny",
+        "vit_small_patch14_dinov2",
+        "efficientnet_b0",
     ] {
-        assert_default_recipe_scales(model, gpus, &[FEW, &words(chosen)].concat(), 4);
+        assert_auto_scales(model, 2);
+    }
+}
+
+#[test]
+fn the_auto_recipe_is_replayed_on_eight_gpus() {
+    assert_auto_scales("tiny", 8);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn transfer_is_replayed_on_eight_gpus() {
+        assert_transfer_scales(8);
+    }
+
+    /// One epoch of six steps follows the linear probe. Two follow the capture, and one may contain a checkpoint.
+    #[test]
+    fn the_default_recipe_of_every_other_family_is_replayed_on_two_gpus() {
+        let flags = [FEW, &["--epochs=2", "--global-batch=4"]].concat();
+        for model in [
+            "convnext_tiny",
+            "efficientnet_b0",
+            "vit_small_patch14_dinov2",
+        ] {
+            assert_default_recipe_scales(model, 2, &flags, 1);
+        }
     }
 }

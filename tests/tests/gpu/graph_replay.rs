@@ -11,6 +11,7 @@ use integration_tests::{
 use settings::training::Training;
 
 use crate::training::backbones::{EXACT, pretrained};
+use crate::training::own_models::MODEL;
 
 /// 28 images train, in four full batches and a partial one.
 const DEMO: &str =
@@ -104,9 +105,8 @@ fn compare_recipe(recipe: &str, workers: &[usize]) {
 }
 
 #[test]
-fn the_auto_recipe_and_the_default_recipe() {
+fn the_auto_recipe() {
     compare_recipe("auto --freeze=none --candidates=1", &[2]);
-    compare_recipe("transfer", &[2]);
 }
 
 fn compare_tasks(workers: usize) {
@@ -124,13 +124,14 @@ fn every_task() {
     compare_tasks(2);
 }
 
+fn compare_exported_model(workers: usize) {
+    let flags = format!("{MODEL} --batch-norm=per-rank");
+    compare(None, &demo(&flags), &[workers]);
+}
+
 #[test]
 fn an_exported_model_with_dropout() {
-    let flags = format!(
-        "{} --batch-norm=per-rank",
-        crate::training::own_models::MODEL
-    );
-    compare(None, &demo(&flags), &[1, 2]);
+    compare_exported_model(2);
 }
 
 /// To save time, only the last stage trains, twice on 10 images in batches of 3.
@@ -147,12 +148,6 @@ fn compare_model(model: &str, workers: usize) {
 #[test]
 fn a_model_with_depthwise_convolutions() {
     compare_model("mobilenetv3_large_100", 2);
-}
-
-/// The all-reduce depends on the parameters' strides, so a model without BatchNorm has two workers too.
-#[test]
-fn the_first_choice_of_the_auto_recipe() {
-    compare_model("convnext_tiny", 2);
 }
 
 #[test]
@@ -204,15 +199,21 @@ fn loss_scale(ended: &Ended) -> f32 {
     f32::from_le_bytes(scale.data().try_into().unwrap())
 }
 
+/// A CPU computes slowly in fp16, so this test takes the smallest model. Faint images and a high learning rate make its
+/// gradients overflow.
 #[test]
 fn a_t4_trains_in_fp16_and_its_loss_scale_survives_a_kill_and_a_resume() {
+    kill_and_resume_in_fp16(&format!("{MODEL} --std=1000,1000,1000 --layer-lr=0.1"));
+}
+
+fn kill_and_resume_in_fp16(model: &str) {
     let Some(gpu) = FakeGpu::new() else { return };
     // BatchNorm makes the first scaled gradients overflow. A full batch has one ghost group for each rank. With
     // per-rank BatchNorm, the kill would change the running statistics.
-    let flags = demo(
+    let flags = demo(&format!(
         "--workers=2 --min-workers=2 --precision=auto --clip-grad-norm=0.5 --verify-every=1 --lr-schedule=constant \
-         --limit-per-class=21 --validation-fraction=0.2 --global-batch=32 --batch-norm=ghost",
-    );
+         --limit-per-class=21 --validation-fraction=0.2 --global-batch=32 --batch-norm=ghost {model}",
+    ));
     let mut run = start(&gpu, &flags, true);
     run.until("replayed steps", |run| run.steps() > 5);
     kill(run.workers()[1]);
@@ -241,34 +242,6 @@ fn two_gpus_train_as_one_cpu_does() {
     Baseline::from(&cpu).assert_within(&gpus, 1e-3);
 }
 
-mod slow {
-    use super::*;
-
-    #[test]
-    fn every_training_setting_and_task_on_one_rank() {
-        for flags in SETTINGS {
-            compare(Some("tiny"), &demo(flags), &[1]);
-        }
-        compare_tasks(1);
-    }
-
-    /// `probe` has no step to capture, and neither has the SyncBatchNorm of `quick` and `strong` on two ranks.
-    #[test]
-    fn every_recipe() {
-        for recipe in ["auto --freeze=none", "transfer", "quick", "strong"] {
-            compare_recipe(recipe, &[1]);
-        }
-        compare_recipe("finetune --epochs=3", &[1, 2]);
-        compare_recipe("notebook", &[1, 2]);
-    }
-
-    #[test]
-    fn every_other_family() {
-        compare_model("efficientnet_b0", 1);
-        compare_model("vit_small_patch14_dinov2", 1);
-    }
-}
-
 #[test]
 fn rectangles_with_five_bands() {
     let data = crate::data::measurements::arrays();
@@ -278,4 +251,45 @@ fn rectangles_with_five_bands() {
         data.path().display()
     );
     compare(Some("tiny"), &format!("{flags} --precision=bf16"), &[2]);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn every_training_setting_and_task_on_one_rank() {
+        for flags in SETTINGS {
+            compare(Some("tiny"), &demo(flags), &[1]);
+        }
+        compare_tasks(1);
+        compare_exported_model(1);
+    }
+
+    /// `probe` has no step to capture, and neither has the SyncBatchNorm of `quick` and `strong` on two ranks.
+    #[test]
+    fn every_recipe() {
+        for recipe in ["auto --freeze=none", "transfer", "quick", "strong"] {
+            compare_recipe(recipe, &[1]);
+        }
+        compare_recipe("transfer", &[2]);
+        compare_recipe("finetune --epochs=3", &[1, 2]);
+        compare_recipe("notebook", &[1, 2]);
+    }
+
+    #[test]
+    fn every_other_family() {
+        compare_model("efficientnet_b0", 1);
+        compare_model("vit_small_patch14_dinov2", 1);
+    }
+
+    /// The all-reduce depends on the parameters' strides, so a model without BatchNorm has two workers too.
+    #[test]
+    fn the_first_choice_of_the_auto_recipe() {
+        compare_model("convnext_tiny", 2);
+    }
+
+    #[test]
+    fn a_built_in_model_in_fp16() {
+        kill_and_resume_in_fp16("--model=tiny");
+    }
 }

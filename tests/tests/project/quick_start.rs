@@ -19,15 +19,14 @@ fn commands(heading: &str) -> Vec<Vec<&'static str>> {
     Vec::from_iter(lines.map(|line| words(line.split(" # ").next().unwrap())))
 }
 
-/// The test stays offline with random "pretrained" weights, and stays short with small images.
-#[test]
-fn the_commands_of_the_readme_train_resume_evaluate_predict_and_export() {
+/// The commands stay offline with random "pretrained" weights of these `models`, and stay short with small images.
+fn run_the_commands(models: &[&str], variables: &[(&str, &str)]) {
     let (folder, photos) = (tempfile::tempdir().unwrap(), two_classes());
     let here = folder.path();
     symlink(photos.path(), here.join("photos")).unwrap();
     let photo = &sorted(&sorted(photos.path())[0])[0];
     fs::copy(photo, here.join("photo.jpg")).unwrap();
-    for model in ["efficientnet_b0", "resnet18"] {
+    for model in models {
         write_weights(here, model);
     }
     for arguments in commands("## Train on your own images") {
@@ -38,7 +37,7 @@ fn the_commands_of_the_readme_train_resume_evaluate_predict_and_export() {
             ("FINETUNE_THREADS_PER_WORKER", "1"),
             ("FINETUNE_GRACE", "300"),
         ]);
-        let output = printed(&mut command, 0).concat();
+        let output = printed(command.envs(variables.iter().copied()), 0).concat();
         if arguments.contains(&"auto") {
             for line in ["metrics: ", "page: ", "data: "] {
                 assert_eq!(output.matches(line).count(), 1, "{line}in {output}");
@@ -51,4 +50,22 @@ fn the_commands_of_the_readme_train_resume_evaluate_predict_and_export() {
     assert!(!events(selected, "recipe_chosen").is_empty());
     assert!(!events(resumed, "resumed").is_empty());
     assert!(resumed.join("model.onnx").is_file());
+}
+
+#[test]
+fn the_commands_of_the_readme_train_resume_evaluate_predict_and_export() {
+    let variables = [
+        ("FINETUNE_MODEL", "tiny"),
+        ("FINETUNE_PRETRAINED", "data/weights/tiny.safetensors"),
+    ];
+    run_the_commands(&["tiny"], &variables);
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_commands_of_the_readme_choose_their_own_models() {
+        run_the_commands(&["efficientnet_b0", "resnet18"], &[]);
+    }
 }

@@ -274,22 +274,21 @@ fn a_refit_changes_only_the_saved_head_and_no_figure_uses_it_on_validation_image
     assert_eq!(plain, refitted);
 }
 
-#[test]
-fn trials_and_training_run_on_two_fake_gpus() {
+fn assert_two_fake_gpus_choose(flags: &[&str], chosen: &str) {
     let Some(gpu) = FakeGpu::new() else { return };
     let folder = Folder::new("tiny");
-    for (flags, chosen) in [
-        (FINE_TUNES, "fine-tuning"),
-        (&FINE_TUNES[..2], "fine-tuning"),
-        (&["--limit-per-class=10", ONLY_PROBES], "a linear probe"),
-    ] {
-        let flags = [flags, &["--workers=2", "--device=cuda", "--precision=bf16"]].concat();
-        let run = Run::start_with(&folder.with(&flags), |command| {
-            gpu.prepare(command.current_dir(&folder.folder), "0,1")
-        });
-        let ended = run.wait();
-        ended.assert_said(0, &["NCCL", &format!("recipe auto chose {chosen}")]);
-    }
+    let flags = [flags, &["--workers=2", "--device=cuda", "--precision=bf16"]].concat();
+    let run = Run::start_with(&folder.with(&flags), |command| {
+        gpu.prepare(command.current_dir(&folder.folder), "0,1")
+    });
+    let ended = run.wait();
+    ended.assert_said(0, &["NCCL", &format!("recipe auto chose {chosen}")]);
+}
+
+#[test]
+fn trials_and_training_run_on_two_fake_gpus() {
+    assert_two_fake_gpus_choose(&FINE_TUNES[..2], "fine-tuning");
+    assert_two_fake_gpus_choose(&["--limit-per-class=10", ONLY_PROBES], "a linear probe");
 }
 
 /// Returns the arguments of the README's command that has `word`, for the demo set.
@@ -434,5 +433,10 @@ mod slow {
         let devices = (1..=ended.candidates().len())
             .map(|number| ended.events_of(number, "formed")[0]["workers"][0][1].to_string());
         assert_eq!(BTreeSet::from_iter(devices).len(), 8, "{}", ended.output);
+    }
+
+    #[test]
+    fn two_fake_gpus_fine_tune_without_a_probe_to_compare_with() {
+        assert_two_fake_gpus_choose(FINE_TUNES, "fine-tuning");
     }
 }

@@ -88,11 +88,6 @@ fn a_kill_and_a_resume_change_no_bit(model: &str, further: &[&str]) {
     Baseline::from(&undisturbed).assert_within(&stopped.resume(&[]).finish(), EXACT);
 }
 
-#[test]
-fn a_kill_and_a_resume_change_no_bit_of_convnext() {
-    a_kill_and_a_resume_change_no_bit("convnext_tiny", &[]);
-}
-
 /// MobileNet has channel counts that are not multiples of 16, which the fused BatchNorm needs.
 #[test]
 fn a_kill_and_a_resume_change_no_bit_of_mobilenet_with_synchronized_batch_norm() {
@@ -199,5 +194,10 @@ mod slow {
     #[test]
     fn a_kill_and_a_resume_change_no_bit_of_a_vit_in_micro_batches() {
         a_kill_and_a_resume_change_no_bit("vit_small_patch14_dinov2", &["--micro-batch=2"]);
+    }
+
+    #[test]
+    fn a_kill_and_a_resume_change_no_bit_of_convnext() {
+        a_kill_and_a_resume_change_no_bit("convnext_tiny", &[]);
     }
 }

@@ -27,6 +27,10 @@ const COMMON: &[&str] = &["--epochs=2", "--layer-lr=uniform=1e-5", "--seed=7"];
 /// global batch.
 #[test]
 fn a_recipe_is_the_same_on_any_number_of_workers() {
+    compare_recipe_with_one_worker(4);
+}
+
+fn compare_recipe_with_one_worker(workers: usize) {
     // The last batch of an epoch has 3 samples, so one of 4 ranks gets none.
     let odd: &[&str] = &["--batch-norm=sync", "--global-batch=31"];
     // Pretrain on different classes, so that the head is initialized with a linear probe.
@@ -37,10 +41,8 @@ fn a_recipe_is_the_same_on_any_number_of_workers() {
     let arguments = &[COMMON, RECIPE, odd, head].concat();
     let alone = Run::small(1, arguments).finish();
     assert_eq!(alone.epochs().len(), 2);
-    for workers in [2, 4] {
-        let together = Run::small(workers, arguments).finish();
-        assert_same(&alone, &together, &format!("{workers} workers"));
-    }
+    let together = Run::small(workers, arguments).finish();
+    assert_same(&alone, &together, &format!("{workers} workers"));
 }
 
 #[test]
@@ -93,5 +95,14 @@ fn validation_is_the_same_for_any_number_of_workers() {
     let alone = validated(1);
     for workers in [2, 5] {
         assert_eq!(validated(workers), alone, "{workers} workers");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_recipe_is_the_same_on_two_workers() {
+        compare_recipe_with_one_worker(2);
     }
 }

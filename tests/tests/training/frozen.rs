@@ -11,7 +11,11 @@ use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use crate::training::backbones::EXACT;
 
 #[test]
-fn workers_that_keep_outputs_end_with_the_bits_of_those_that_cannot() {
+fn workers_with_a_feature_cache_end_with_the_bits_of_those_without() {
+    compare_with_a_full_cache(3);
+}
+
+fn compare_with_a_full_cache(workers: usize) {
     let arguments = [STEADY, SYNC, KEPT, &["--epochs=2"]].concat();
     // A machine cache whose file of features cannot grow.
     let images = tempfile::tempfile().expect("a file");
@@ -20,22 +24,20 @@ fn workers_that_keep_outputs_end_with_the_bits_of_those_that_cannot() {
     fcntl_add_seals(&features, SealFlags::GROW).expect("a seal");
     let (images, features) = (images.as_raw_fd(), features.as_raw_fd());
     let cache = format!("1:{}:{images}:{features}", std::process::id());
-    for workers in [1, 3] {
-        let keeping = Run::small(workers, &arguments).finish();
-        let mut run = Run::small(workers, &[&arguments[..], &["--no-spawn"]].concat());
-        let mut command = worker(&run.url());
-        command
-            .env("FINETUNE_MACHINE_CACHE", &cache)
-            .stderr(Stdio::piped());
-        let joined: Vec<_> = (0..workers).map(|_| command.spawn()).collect();
-        Baseline::from(&keeping).assert_within(&run.finish(), EXACT);
-        let warning = "the feature cache is full";
-        assert!(!keeping.said().contains(warning));
-        for worker in joined {
-            let ended = worker.and_then(|worker| worker.wait_with_output());
-            let said = ended.expect("the worker ran").stderr;
-            assert!(String::from_utf8_lossy(&said).contains(warning));
-        }
+    let keeping = Run::small(workers, &arguments).finish();
+    let mut run = Run::small(workers, &[&arguments[..], &["--no-spawn"]].concat());
+    let mut command = worker(&run.url());
+    command
+        .env("FINETUNE_MACHINE_CACHE", &cache)
+        .stderr(Stdio::piped());
+    let joined: Vec<_> = (0..workers).map(|_| command.spawn()).collect();
+    Baseline::from(&keeping).assert_within(&run.finish(), EXACT);
+    let warning = "the feature cache is full";
+    assert!(!keeping.said().contains(warning));
+    for worker in joined {
+        let ended = worker.and_then(|worker| worker.wait_with_output());
+        let said = ended.expect("the worker ran").stderr;
+        assert!(String::from_utf8_lossy(&said).contains(warning));
     }
 }
 
@@ -50,7 +52,6 @@ fn the_result_is_that_of_the_whole_network_with_the_same_layers_frozen() {
 
 #[test]
 fn a_kill_and_a_resume_change_no_bit_up_to_the_epoch_that_trains_all_layers() {
-    kill_and_resume(&["--batch-norm=sync"]);
     kill_and_resume(&["--batch-norm=ghost", "--global-batch=32"]);
 }
 
@@ -104,5 +105,19 @@ fn frozen_groups_keep_their_weights_and_statistics_where_ranks_average_the_other
     for ((name, before), (_, after)) in before.weights().iter().zip(&after.weights()) {
         let trains = ["layer3", "layer4", "fc"].map(|group| name.starts_with(group));
         assert_eq!(before != after, trains.contains(&true), "{name}");
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_kill_and_a_resume_change_no_bit_with_synchronized_batch_norm() {
+        kill_and_resume(&["--batch-norm=sync"]);
+    }
+
+    #[test]
+    fn one_worker_with_a_feature_cache_ends_with_the_bits_of_one_without() {
+        compare_with_a_full_cache(1);
     }
 }

@@ -172,18 +172,21 @@ fn the_automatic_choices_score_each_task_by_its_own_metric() {
 
 #[test]
 fn two_fake_gpus_run_trials_and_replay_the_steps() {
+    let [labels, _] = cases(IMAGES);
+    train_on_two_fake_gpus(&labels);
+}
+
+fn train_on_two_fake_gpus(case: &Case) {
     let Some(gpu) = FakeGpu::new() else { return };
-    for case in cases(IMAGES) {
-        let flags = format!(
-            "{} --workers=2 --device=cuda --precision=bf16 --recipe=auto --head=soft --epochs=3 --test-fraction=0.1",
-            case.options()
-        );
-        let ended = case
-            .start_with(&flags, |command| gpu.prepare(command, "0,1"))
-            .wait();
-        ended.assert_said(0, &["NCCL", "chose fine-tuning"]);
-        assert!(!ended.said().contains("cannot"), "{}", ended.said());
-    }
+    let flags = format!(
+        "{} --workers=2 --device=cuda --precision=bf16 --recipe=auto --head=soft --epochs=3 --test-fraction=0.1",
+        case.options()
+    );
+    let ended = case
+        .start_with(&flags, |command| gpu.prepare(command, "0,1"))
+        .wait();
+    ended.assert_said(0, &["NCCL", "chose fine-tuning"]);
+    assert!(!ended.said().contains("cannot"), "{}", ended.said());
 }
 
 #[test]
@@ -198,5 +201,15 @@ fn a_setting_that_makes_no_sense_gets_one_line() {
         let ended = numbers.start(flag).wait();
         ended.assert_said(2, &[cause]);
         assert_eq!(ended.output.lines().count(), 1, "{}", ended.output);
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[test]
+    fn two_fake_gpus_train_a_regression() {
+        let [_, numbers] = cases(IMAGES);
+        train_on_two_fake_gpus(&numbers);
     }
 }

@@ -89,10 +89,13 @@ test: setup ## Build and run the tests (SLOW_TESTS=1 adds those in modules named
 	else cargo test $(TESTED) $(SKIP_SLOW); fi; \
 	if test -e "$$SKIPPED_TESTS"; then sort -u "$$SKIPPED_TESTS" >&2; fi
 
+# The tests of a file share their fixtures, so one process runs them all. `ARGS=-n0` uses a single process.
+PYTEST_WORKERS := --numprocesses=auto --maxprocesses=4 --dist=loadfile
+
 .PHONY: python-test
 python-test: setup python-lint ## Test the Python package and execute the notebook (PYTHON=; ARGS="..." for pytest)
 	cargo build $(TESTED) --bins --examples
-	$(WITH_PACKAGE) -m pytest python/tests $(ARGS)
+	$(WITH_PACKAGE) -m pytest python/tests $(PYTEST_WORKERS) $(ARGS)
 
 .PHONY: lint
 lint: format-check clippy dependency-check rustdoc ## Check formatting, lints, documentation, and dependencies (with cargo-deny)

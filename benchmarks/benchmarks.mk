@@ -3,7 +3,7 @@
 ##@ Benchmarks of accuracy
 
 # SOURCES=DIR has the repositories that benchmarks/accuracy/sets.py names, and WEIGHTS=DIR the files NAME.safetensors.
-# SETS= has names of sets, `development` (the default) or `held-out`. RUNS="--recipe auto; --model auto" are flags of
+# SETS= has names of sets, `development` (the default), `held-out` or `tasks`. RUNS="--recipe auto; --model auto" are flags of
 # the coordinator. PYTHON= has timm and scikit-learn. `ARGS=--help` lists the other options.
 # What is in benchmarks/accuracy/results.jsonl is not measured again.
 .PHONY: recipes
@@ -13,10 +13,6 @@ recipes: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare --recipe auto with a t
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/accuracy/recipes.py --programs $(TARGET)/release \
 	    --sources "$(or $(SOURCES),data)" --weights "$(or $(WEIGHTS),data/weights)" --state $(TARGET)/recipes \
 	    $(if $(SETS),--sets $(SETS)) $(if $(RUNS),--runs="$(RUNS)") $(ARGS)
-
-.PHONY: tasks
-tasks: SETS = tasks
-tasks: recipes ## Run `make recipes` on the multi-label and regression sets
 
 .PHONY: recipes-table
 recipes-table: $(if $(PYTHON),,$(BENCH_STAMP)) ## Print the stored results of `make recipes` (PYTHON= ARGS=)
@@ -82,14 +78,6 @@ bench-step: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare a training step of 
 bench-input: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare the input pipeline with torchvision's DataLoader (PHOTOS= PYTHON= ARGS=)
 	cargo build $(TESTED) --example pipeline
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/input_pipeline.py --programs $(TARGET)/release $(ARGS) $(PHOTOS)
-
-# DATA= LIMIT= SIZE= EPOCHS= ROUNDS= PYTHON=; root sets the CPU quota of a cgroup.
-.PHONY: bench-unequal
-bench-unequal: setup ## Time steps of two workers, one at half speed, by --balance (DATA= PYTHON=)
-	$(BUILD)
-	$(TOOLS) python3 benchmarks/speed/unequal.py --programs $(TARGET)/release $(if $(DATA),--data "$(DATA)") \
-	    $(if $(LIMIT),--limit $(LIMIT)) $(if $(SIZE),--size $(SIZE)) $(if $(EPOCHS),--epochs $(EPOCHS)) \
-	    $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PYTHON),--python "$(PYTHON)")
 
 .PHONY: bench-sweep
 bench-sweep: setup ## Time a sweep on one machine and on two, also across 100 Mbit/s (root; DATA= ARGS=)

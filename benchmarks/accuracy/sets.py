@@ -1,4 +1,4 @@
-"""The data sets of the benchmark, and their layout on disk. The manual lists their authors and licences."""
+"""The data sets of the benchmark, and their layout on disk. README.md lists their authors and licences."""
 
 import csv
 import shutil

@@ -62,7 +62,7 @@ pub enum Preset {
 pub enum Effort {
     /// Fine-tune for fewer epochs, in about 0.7 times the time of normal
     Quick,
-    /// Train a linear probe and a fine-tuned model, unless one is clearly ahead, and keep the better
+    /// Train a linear probe and two fine-tuned models, unless one kind is clearly ahead, and keep the best
     Normal,
     /// Also try more backbones, learning rates, and images of up to 448 px, in about five times the time
     Thorough,

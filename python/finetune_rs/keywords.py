@@ -318,8 +318,6 @@ class EvaluateOptions(TypedDict, total=False):
     --data, all images except the training images and copies of them."""
     report: StrPath | None
     """Also write an HTML report with per-class metrics, the confusion matrix and the worst mistakes."""
-    force: bool | None
-    """Overwrite the --report file if it exists."""
     presence_column: str | int | None
     """Column of --data that says whether the label of its row is present, or `none`. Command-line default: as in the
     run."""
@@ -327,12 +325,14 @@ class EvaluateOptions(TypedDict, total=False):
     """What an empty cell of --data means for a multi-label run. Command-line default: as in the run."""
     minus_one: Literal["unknown", "negative", "positive"] | None
     """What a -1 in --data means for a multi-label run. Command-line default: as in the run."""
+    force: bool | None
+    """Overwrite the --report file if it exists."""
+    worker_binary: StrPath | None
+    """Path of the worker program. Command-line default: `worker` next to this program."""
     workers: int | None
     """Number of worker processes to divide the images among. Command-line default: `1`."""
     device: Literal["auto", "cpu", "cuda"] | None
     """Device on which the workers run the model. Command-line default: `auto`."""
-    worker_binary: StrPath | None
-    """Path of the worker program. Command-line default: `worker` next to this program."""
 
 
 class ExportOptions(TypedDict, total=False):
@@ -351,21 +351,21 @@ class ExportOptions(TypedDict, total=False):
 class PredictOptions(TypedDict, total=False):
     """The keywords of `Run.predict`."""
 
-    path_column: str | int | None
-    """Column of a list that holds the image paths, by name or by number from 1. Command-line default: detected."""
-    allow_unreadable: bool | None
-    """Do not fail because some images cannot be read."""
     top: int | None
     """Number of classes to print per image, most probable first. Command-line default: 5."""
     uncalibrated: bool | None
     """Print the plain softmax probabilities, without temperature scaling, and do not mark out-of-distribution images as
     unknown."""
+    worker_binary: StrPath | None
+    """Path of the worker program. Command-line default: `worker` next to this program."""
     workers: int | None
     """Number of worker processes to divide the images among. Command-line default: `1`."""
     device: Literal["auto", "cpu", "cuda"] | None
     """Device on which the workers run the model. Command-line default: `auto`."""
-    worker_binary: StrPath | None
-    """Path of the worker program. Command-line default: `worker` next to this program."""
+    path_column: str | int | None
+    """Column of a list that holds the image paths, by name or by number from 1. Command-line default: detected."""
+    allow_unreadable: bool | None
+    """Do not fail because some images cannot be read."""
     threads: int | None
     """Number of CPU threads, for images but not for a data set. Default: all."""
 
@@ -373,15 +373,15 @@ class PredictOptions(TypedDict, total=False):
 class EmbedOptions(TypedDict, total=False):
     """The keywords of `Run.embed`."""
 
-    path_column: str | int | None
-    """Column of a list that holds the image paths, by name or by number from 1. Command-line default: detected."""
-    allow_unreadable: bool | None
-    """Do not fail because some images cannot be read."""
     force: bool | None
     """Overwrite the array and its list of paths if they exist."""
     workers: int | None
     """Number of worker processes to divide the images among. Command-line default: one per GPU, or 1."""
-    device: Literal["auto", "cpu", "cuda"] | None
-    """Device on which the workers run the model. Command-line default: `auto`."""
     worker_binary: StrPath | None
     """Path of the worker program. Command-line default: `worker` next to this program."""
+    device: Literal["auto", "cpu", "cuda"] | None
+    """Device on which the workers run the model. Command-line default: `auto`."""
+    path_column: str | int | None
+    """Column of a list that holds the image paths, by name or by number from 1. Command-line default: detected."""
+    allow_unreadable: bool | None
+    """Do not fail because some images cannot be read."""

@@ -91,6 +91,12 @@ def annotation_of(value: str, choices: list[str]) -> str:
     return " | ".join(dict.fromkeys(types + ([f"Literal[{', '.join(literals)}]"] if literals else [])))
 
 
+def shared(section: str, shared_options: str) -> list[Keyword]:
+    """Reads the flags that a command's section only names, from the section that describes them."""
+    names = "".join(re.findall(r"^\[Shared options].*", section, flags=re.MULTILINE))
+    return [keyword for keyword in keywords(shared_options) if f"`--{keyword.name.replace('_', '-')}`" in names]
+
+
 def typed_dict(name: str, base: str, docstring: str, members: list[Keyword]) -> str:
     return f'\n\nclass {name}({base}, total=False):\n    """{docstring}"""\n\n' + "".join(map(Keyword.source, members))
 
@@ -98,7 +104,7 @@ def typed_dict(name: str, base: str, docstring: str, members: list[Keyword]) -> 
 def generate() -> str:
     settings = keywords((REFERENCE / "settings.md").read_text(encoding="utf-8"))
     sections = re.split(r"^## ", (REFERENCE / "commands.md").read_text(encoding="utf-8"), flags=re.MULTILINE)
-    commands = {section.partition("\n")[0]: keywords(section) for section in sections}
+    commands = {section.partition("\n")[0]: keywords(section) + shared(section, sections[-1]) for section in sections}
 
     def options(command: str, *unused: str) -> list[Keyword]:
         """Leaves out the flags that the package sets itself, or that have no use in Python."""

@@ -105,15 +105,16 @@ fn description(argument: &Arg, explains_values: bool) -> String {
     text
 }
 
-fn options<'a>(
-    arguments: impl Iterator<Item = &'a Arg>,
-    explains_values: impl Fn(&Arg) -> bool,
-) -> String {
-    let row = |argument| {
-        let description = description(argument, explains_values(argument));
-        [usage(argument), default(argument), description]
-    };
-    table(["Option", "Default", "Description"], arguments.map(row))
+/// The usage, the default and the description of an argument.
+type Row = [String; 3];
+
+fn row(argument: &Arg, explains_values: bool) -> Row {
+    let description = description(argument, explains_values);
+    [usage(argument), default(argument), description]
+}
+
+fn options(rows: impl IntoIterator<Item = Row>) -> String {
+    table(["Option", "Default", "Description"], rows)
 }
 
 fn is_setting(argument: &Arg) -> bool {
@@ -122,9 +123,34 @@ fn is_setting(argument: &Arg) -> bool {
     all.any(|setting| setting.get_long() == argument.get_long())
 }
 
+fn has_settings(command: &Command) -> bool {
+    matches!(command.get_name(), "train" | "sweep" | "check" | "settings")
+}
+
+/// Returns the arguments of a command that the page of the settings does not describe.
+fn own_rows(command: &Command) -> Vec<Row> {
+    let own = arguments(command).filter(|argument| !has_settings(command) || !is_setting(argument));
+    Vec::from_iter(own.map(|argument| row(argument, !is_setting(argument))))
+}
+
+/// Returns the options that several commands have with the same default and description. If two such options have the
+/// same name, only the first is returned.
+fn shared_rows(coordinator: &Command) -> Vec<Row> {
+    let all = Vec::from_iter(coordinator.get_subcommands().flat_map(own_rows));
+    let mut shared: Vec<Row> = Vec::new();
+    for (at, row) in all.iter().enumerate() {
+        let is_new = shared.iter().all(|other| other[0] != row[0]);
+        if row[0].starts_with("`--") && is_new && all[at + 1..].contains(row) {
+            shared.push(row.clone());
+        }
+    }
+    shared
+}
+
 fn commands() -> String {
     let coordinator = Cli::command();
     let worker = worker_cli::Cli::command();
+    let shared = shared_rows(&coordinator);
     let subcommands = coordinator.get_subcommands();
     let named = subcommands.map(|command| (format!("coordinator {}", command.get_name()), command));
     let mut text = "# Commands\n\n`coordinator` without a command is `coordinator train`. An option with the name of a\n\
@@ -132,15 +158,24 @@ fn commands() -> String {
         .to_owned();
     for (name, command) in named.chain([("worker".to_owned(), &worker)]) {
         let about = command.get_long_about().or(command.get_about()).unwrap();
-        text += &format!("\n## {name}\n\n{}\n\n", cell(&about.to_string()));
-        let has_settings = matches!(command.get_name(), "train" | "sweep" | "check" | "settings");
-        if has_settings {
-            text += "It takes all [settings](settings.md), and these options:\n\n";
+        text += &format!("\n## {name}\n\n{}\n", cell(&about.to_string()));
+        if has_settings(command) {
+            text += "It takes all [settings](settings.md).\n";
         }
-        let own = arguments(command).filter(|argument| !has_settings || !is_setting(argument));
-        text += &options(own, |argument| !is_setting(argument));
+        let rows = own_rows(command).into_iter();
+        let (common, own): (Vec<_>, Vec<_>) = rows.partition(|row| shared.contains(row));
+        if !common.is_empty() {
+            let flags = common
+                .iter()
+                .flat_map(|row| row[0].split(['`', ' ']).nth(1));
+            let flags = Vec::from_iter(flags.map(code)).join(", ");
+            text += &format!("[Shared options](#shared-options): {flags}.\n");
+        }
+        if !own.is_empty() {
+            text += &format!("\n{}", options(own));
+        }
     }
-    text
+    text + "\n## Shared options\n\n" + &options(shared)
 }
 
 fn settings() -> String {
@@ -156,7 +191,8 @@ fn settings() -> String {
             headings.push(heading);
             let below =
                 arguments(&command).filter(|argument| argument.get_help_heading() == Some(heading));
-            text += &format!("\n## {heading}\n\n{}", options(below, |_| true));
+            let rows = below.map(|argument| row(argument, true));
+            text += &format!("\n## {heading}\n\n{}", options(rows));
         }
     }
     text
@@ -258,13 +294,13 @@ fn metrics() -> String {
         [name, kind, labels.join(", "), cell(metric.help)]
     });
     let process = Process::new().unwrap().collect();
-    let process = process.iter().map(|family| {
-        let kind = format!("{:?}", family.get_field_type()).to_lowercase();
-        let name = code(family.name());
-        [name, kind, String::new(), cell(family.help())]
-    });
-    "# Metrics\n\nThe coordinator exports these metrics at `/metrics`. See [Monitoring](../guides/monitoring.md).\n\n".to_owned()
-        + &table(["Metric", "Type", "Labels", "Description"], own.chain(process))
+    let process = Vec::from_iter(process.iter().map(|family| code(family.name())));
+    format!(
+        "# Metrics\n\nThe coordinator exports these metrics at `/metrics`. See [Monitoring](../guides/monitoring.md).\n\n\
+         {}\nIt also has Prometheus's standard process metrics: {}.\n",
+        table(["Metric", "Type", "Labels", "Description"], own),
+        process.join(", "),
+    )
 }
 
 fn exit_codes() -> String {

@@ -1,7 +1,7 @@
 //! Tests that a run's result depends on its settings and seed, but not on the number of workers.
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{Ended, RECIPE, Run, flag, two_classes, words};
+use integration_tests::{Ended, RECIPE, Run, copied, flag, two_classes, words};
 
 use crate::training::backbones::EXACT;
 
@@ -51,6 +51,16 @@ fn micro_batches_give_the_same_result() {
     let arguments = [COMMON, &["--micro-batch=3"]].concat();
     let pieces = Run::small(2, &arguments).finish();
     assert_same(&whole, &pieces, "micro-batches");
+}
+
+/// As in PyTorch, each step divides by the total weight of its own batch.
+#[test]
+fn class_weights_cancel_out_in_batches_of_one_image() {
+    let images = copied(&[12, 4]);
+    let flags = [COMMON, &["--global-batch=1", "--epochs=1"]].concat();
+    let [plain, weighted] = ["--class-weights=none", "--class-weights=balanced"]
+        .map(|weights| Run::on_data(images.path(), &[&flags[..], &[weights]].concat()));
+    assert_same(&plain, &weighted, "class weights");
 }
 
 fn assert_same(one: &Ended, other: &Ended, name: &str) {

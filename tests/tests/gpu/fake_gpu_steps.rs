@@ -114,7 +114,7 @@ fn large_steps_of_two_ranks_are_launched() {
     let many = words("--limit-per-class=100 --validation-fraction=0.02 --epochs=5");
     let large = |flags| [&many[..], &words(flags)].concat();
     assert_steady(2, &large("--global-batch=256"), 7, 4);
-    // ResNet18's gradients fill several buckets.
+    // DDP overlaps the all-reduce bucket by bucket, and the gradients of `tiny` are too small for its 25 MiB buckets.
     assert_steady(2, &large("--global-batch=258 --model=resnet18"), 396, 3);
 }
 
@@ -194,14 +194,14 @@ fn transfer_is_replayed_on_two_gpus() {
     assert_transfer_scales(2);
 }
 
-/// The flags leave no trial to run.
+/// Checks that `--recipe auto` replays CUDA graphs. The flags fix every hyperparameter, so the recipe runs no trials.
 fn assert_auto_scales(model: &str, gpus: usize) {
     let chosen = "--recipe=auto --head=random --freeze=none --layer-lr=1e-4 --hflip=0.5 --vflip=0 --epochs=1 --global-batch=8 --limit-per-class=9";
     assert_default_recipe_scales(model, gpus, &[FEW, &words(chosen)].concat(), 4);
 }
 
-/// The ViT has the most parameter groups, each with a new learning rate in every step, and EfficientNet has ghost
-/// BatchNorm.
+/// The number of kernel launches must grow neither with the parameter groups, of which the ViT has the most, nor with
+/// EfficientNet's ghost BatchNorm.
 #[test]
 fn the_auto_recipe_is_replayed_on_two_gpus() {
     for model in [
@@ -226,7 +226,8 @@ mod slow {
         assert_transfer_scales(8);
     }
 
-    /// One epoch of six steps follows the linear probe. Two follow the capture, and one may contain a checkpoint.
+    /// After the linear probe, the model is fine-tuned for six steps. The last two replay the CUDA graphs, and one of
+    /// them may also launch the kernels that copy a checkpoint, so only one is required to have few launches.
     #[test]
     fn the_default_recipe_of_every_other_family_is_replayed_on_two_gpus() {
         let flags = [FEW, &["--epochs=2", "--global-batch=4"]].concat();

@@ -19,7 +19,8 @@ fn commands(heading: &str) -> Vec<Vec<&'static str>> {
     Vec::from_iter(lines.map(|line| words(line.split(" # ").next().unwrap())))
 }
 
-/// The commands stay offline with random "pretrained" weights of these `models`, and stay short with small images.
+/// Runs the README's commands with these environment `variables`, on small images. Random weights stand in for the
+/// pretrained weights of `models`, so nothing is downloaded.
 fn run_the_commands(models: &[&str], variables: &[(&str, &str)]) {
     let (folder, photos) = (tempfile::tempdir().unwrap(), two_classes());
     let here = folder.path();

@@ -88,11 +88,11 @@ class AbortableGloo final : public GuardedBackend<c10d::ProcessGroupGloo> {
   }
 
   void abort() override {
-    if (aborted_->exchange(true) && was_abandoned_) {
-      return;
+    *aborted_ = true;
+    if (!was_abandoned_) {
+      fail_connections();
+      abandon_stuck_collectives();
     }
-    fail_connections();
-    abandon_stuck_collectives();
   }
 
  private:
@@ -134,7 +134,7 @@ class AbortableGloo final : public GuardedBackend<c10d::ProcessGroupGloo> {
 
   // A failed connection does not end a message that is partly sent or received: Gloo leaves that to the timeout.
   // Such a collective no longer writes to its tensors. Others may still add what they have received, so they get a
-  // second to end. It is counted in polls, which do not pass while the process is stopped.
+  // second to end. A count of polls measures that second, because a deadline would also expire during a SIGSTOP.
   void abandon_stuck_collectives() {
     for (int poll = 0; poll < 1000 && !running().empty(); ++poll) {
       std::this_thread::sleep_for(std::chrono::milliseconds(1));

@@ -5,7 +5,8 @@ use models::Model;
 use super::*;
 use crate::trainer::reduction::tests::settings;
 
-/// Tests with real processes resume the families with BatchNorm.
+/// Saves and loads the model's and the optimizer's state dicts. ResNet and MobileNet need no such test, because the
+/// integration tests resume their runs from a checkpoint.
 #[test]
 fn a_snapshot_restores_every_tensor_of_the_families_with_layer_norm() {
     for name in ["convnext_tiny", "vit_small_patch14_dinov2"] {

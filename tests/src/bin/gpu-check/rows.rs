@@ -125,7 +125,7 @@ pub(crate) const ROWS: &[Row] = &[
         part: 3,
         number: 20,
         check: recipe::auto,
-        run: "`--recipe auto --candidates 3`, beside the CPU",
+        run: "`--recipe auto --candidates 2`, beside the CPU",
         must: "losses of probes within 1 %, and of candidates within 10 %; no worker lost",
     },
     Row {

@@ -53,10 +53,15 @@ impl Ended {
 
     /// Returns the coordinator's output, followed by the current contents of the workers' logs.
     pub fn said(&self) -> String {
-        let logs = std::fs::read_dir(self.path().join("logs"));
-        let logs = logs.into_iter().flatten().flatten();
-        let logs: Vec<String> = logs.map(|log| read(log.path())).collect();
-        format!("{}{}", self.output, logs.concat())
+        format!("{}{}", self.output, logs_of(&self.path()))
+    }
+
+    /// Like [`Self::said`], and with the logs of a study's candidates.
+    pub fn said_with_candidates(&self) -> String {
+        let candidates = std::fs::read_dir(self.path().join("candidates"));
+        let candidates = candidates.into_iter().flatten().flatten();
+        let logs = String::from_iter(candidates.map(|candidate| logs_of(&candidate.path())));
+        format!("{}{logs}", self.said())
     }
 
     /// Checks that the run succeeded.
@@ -187,4 +192,11 @@ pub(crate) fn weights(run_dir: &Path) -> Vec<(String, Vec<f32>)> {
 /// Converts the bytes of a float32 tensor to its values, like `torch.frombuffer`.
 pub fn floats(bytes: &[u8]) -> Vec<f32> {
     bytemuck::pod_collect_to_vec(bytes)
+}
+
+/// Returns the contents of all logs in a run directory.
+fn logs_of(run: &Path) -> String {
+    let logs = std::fs::read_dir(run.join("logs"));
+    let logs = logs.into_iter().flatten().flatten();
+    logs.map(|log| read(log.path())).collect()
 }

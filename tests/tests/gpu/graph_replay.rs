@@ -52,8 +52,8 @@ fn start_with(gpu: &FakeGpu, flags: &str, captures: bool, variables: &[(&str, &s
 
 fn assert_equal(replayed: &Ended, eager: &Ended) {
     // The refusal shows that the run gets as far as a capture.
-    assert!(eager.said().contains("cannot capture"), "{}", eager.said());
-    assert_lacks(&replayed.said(), &["cannot capture"]);
+    assert_contains(&eager.said_with_candidates(), &["cannot capture"]);
+    assert_lacks(&replayed.said_with_candidates(), &["cannot capture"]);
     Baseline::from(eager).assert_within(replayed, EXACT);
 }
 

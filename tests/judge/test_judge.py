@@ -120,6 +120,11 @@ class Judged(RunTest):
         with Run(self.programs, run, resume=True) as resumed:
             return resumed.ends(code)
 
+    def accept_edited_metrics(self, run):
+        """The program refuses the edited file until the checksums are deleted, as its message advises."""
+        self.assertIn("metrics.jsonl is damaged or has been edited", self.resumed(run, code=6))
+        (run / "checksums.json").unlink()
+
     def test_faults_in_the_files(self):
         run = self.copy(self.twin)
         self.assertEqual(judge(run, "--twin", self.twin), (0, []))
@@ -165,6 +170,7 @@ class Judged(RunTest):
         """The program notices, and goes back to a checkpoint that fits."""
         run = self.copy(self.killed)
         change(run / METRICS, lambda epochs: epochs.__delitem__(slice(1, None)))
+        self.accept_edited_metrics(run)
         self.assertIn("metrics.jsonl records only 1 epoch;", self.resumed(run))
         self.assertEqual(judge(run, "--twin", self.twin), (0, []))
 
@@ -173,6 +179,7 @@ class Judged(RunTest):
         run = self.copy(self.killed)
         change(run / METRICS, lambda epochs: epochs.pop(0))
         self.found(METRICS, "epoch-missing", run)
+        self.accept_edited_metrics(run)
         self.assertRegex(self.resumed(run, code=6), "metrics.jsonl.*the first epoch is 2")
 
     def test_an_older_checkpoint(self):

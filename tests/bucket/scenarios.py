@@ -49,6 +49,17 @@ def tensors(weights: bytes) -> dict[str, bytes]:
     return {name: weights[start + span[0] : start + span[1]] for name, span in ranges.items() if span}
 
 
+def column(records: bytes, key: str) -> list[object]:
+    """Returns one field of each line of a JSONL file."""
+    return [json.loads(line)[key] for line in records.splitlines()]
+
+
+def ended_without_training(journal: bytes) -> bool:
+    """Returns whether a run that had trained was resumed, and then ended without forming a process group."""
+    events = [event for event in column(journal, "event") if event in ("formed", "resumed")]
+    return "formed" in events and events[-1] == "resumed"
+
+
 @once
 def store() -> Store:
     started = STORE(Path(os.environ[STORE.PROGRAM]), RunTest.folder / "store")
@@ -114,7 +125,7 @@ class Scenario(RunTest):
         with contextlib.suppress(ProcessLookupError):
             os.kill(worker, signal.SIGCONT)
 
-    def check_result(self, job: Sequence[str] = JOB) -> None:
+    def check_result(self, job: Sequence[str] = JOB, *, killed_at_random: bool = False) -> None:
         """Checks that the bucket has the weights of an undisturbed run, and nothing that does not belong there."""
         everything = store().objects(self.key)
         # Each candidate of a study is a run of its own.
@@ -125,7 +136,13 @@ class Scenario(RunTest):
         states = [name for name in objects if name.endswith("state.safetensors")]
         self.assertIn(len(states), (1, 2), states)
         last = max(undisturbed(job).glob("checkpoints/*/state.safetensors"))
-        for name, file in [(BEST, undisturbed(job) / BEST), (max(states), last)]:
+        compared = {BEST: undisturbed(job) / BEST, max(states): last}
+        if killed_at_random and ended_without_training(objects["events.jsonl"]):
+            # The bucket had every epoch, but maybe not the final checkpoint. A resume does not train for that alone.
+            del compared[max(states)]
+            metrics = (undisturbed(job) / "metrics.jsonl").read_bytes()
+            self.assertEqual(column(objects["metrics.jsonl"], "validation_loss"), column(metrics, "validation_loss"))
+        for name, file in compared.items():
             found, expected = tensors(objects[name]), tensors(file.read_bytes())
             expected.pop("counters", None)  # The end of an epoch and the start of the next are the same state.
             self.assertEqual([key for key in expected if found[key] != expected[key]], [], f"{name} and {file}")
@@ -176,7 +193,7 @@ class Faulty(Scenario):
                 done += 1
                 say(f"kill {done}: {moment}, after {machine.log.read_text().splitlines()[-1:]}")
             machine.ends()
-            self.check_result(local or job)
+            self.check_result(local or job, killed_at_random=True)
 
     def start_with_fuse(
         self, machine: Machine, job: Sequence[str], generator: random.Random
@@ -472,7 +489,9 @@ class Data(Scenario):
         store().upload(self.images, f"data/{self.name}")
 
     def image_requests(self, machine: Machine) -> list[str]:
-        return sorted(path for _, path, _ in machine.proxy.answered if path.endswith(".jpg"))
+        """Returns the requests for images of the data set, in order. A run's directory has a JPEG file of its own."""
+        paths = (path for _, path, _ in machine.proxy.answered)
+        return [path for path in paths if path.endswith(".jpg") and not path.endswith("/inputs.jpg")]
 
     def test_training_equals_that_on_local_files(self) -> None:
         machine = self.machine(Faults(failing=0.1))
@@ -495,16 +514,18 @@ class Data(Scenario):
         for number, image in enumerate(sorted(self.images.glob("*/*"))):
             image.write_bytes(image.read_bytes().ljust(200_000 if number >= 19 else 300_000, b"\0"))
         store().upload(self.images, f"data/{self.name}")
-        counts = []
+        requests = []
         for limit in ("8", "1"):
             machine = self.machine()
             machine.run(*self.STREAMING, f"--data={self.data}", variables={"FINETUNE_DOWNLOAD_LIMIT": limit})
             self.check_weights(machine, *self.STREAMING)
             cached = machine.disk.glob("data/buckets/objects/*")
             self.assertLessEqual(sum(file.stat().st_blocks * 512 for file in cached), int(limit) << 20)
-            counts.append(list(Counter(self.image_requests(machine)).values()))
-        self.assertEqual(counts[0], [1] * 24)
-        self.assertEqual(counts[1].count(1), 13 + 5)
+            requests.append(self.image_requests(machine))
+        self.assertEqual(list(Counter(requests[0]).values()), [1] * 24)
+        # After training, the run reads the files of its 5 validation images for inputs.jpg. The disk cache has 2.
+        training = Counter(requests[1][: -(5 - 2)])
+        self.assertEqual(Counter(training.values()), {1: 13 + 5, 2: 24 - 13 - 5})
 
     def check_weights(self, machine: Machine, *job: str) -> None:
         local = undisturbed((*job, f"--data={self.images}"))

@@ -7,12 +7,14 @@ destroy a sound copy, and a refused one must change nothing. A local run obeys e
 import re
 import shutil
 import signal
+import unittest
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
 from machine import Machine
-from scenarios import BEST, DEMO, Scenario, store, tensors
+from scenarios import BEST, DEMO, STORE, Scenario, store, tensors
+from store import Store
 from tools import say
 
 Files = dict[str, bytes]
@@ -21,6 +23,7 @@ INDEX = "mirror.json"
 REMEDY = re.compile(r"\b(restore|delete|fix) (it|one|that line)\b")
 # The files whose contents only describe other files.
 BOOKKEEPING = (INDEX, "checksums.json", "lock")
+only_once = unittest.skipUnless(STORE is Store, "uses no store, and runs with SeaweedFS")
 
 
 def damaged(files: Files) -> Iterator[tuple[str, str, Files]]:
@@ -167,9 +170,11 @@ class Damage(Scenario):
     def tearDown(self) -> None:
         say(f"{self.name}: {', '.join(f'{count} {what}' for what, count in sorted(self.outcomes.items()))}")
 
+    @only_once
     def test_a_finished_local_run(self) -> None:
         self.local(is_stopped=False)
 
+    @only_once
     def test_a_stopped_local_run(self) -> None:
         self.local(is_stopped=True)
 

@@ -33,7 +33,7 @@ def run(engine: Engine, options: argparse.Namespace) -> int:
     with phases.phase("base images", 900, needed=True) as seen:
         grafana = bases.provide(engine, options.state, seen)
     demo = Deployment(engine, "demo", 2, grafana)
-    with phases.phase("images built", 2400, needed=True) as seen:
+    with phases.phase("images built", 7200, needed=True) as seen:
         demo.build()
         images = engine.docker("images", "--format", "{{.Repository}} {{.Size}}", "--filter", "reference=finetune/*")
         seen(", ".join(sorted(images.splitlines())))

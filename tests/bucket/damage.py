@@ -4,6 +4,7 @@ Every command must then give the bits of an undisturbed run, or one line that na
 destroy a sound copy, and a refused one must change nothing. A local run obeys edited settings, with such a line.
 """
 
+import json
 import re
 import shutil
 import signal
@@ -177,6 +178,16 @@ class Damage(Scenario):
     @only_once
     def test_a_stopped_local_run(self) -> None:
         self.local(is_stopped=True)
+
+    def test_a_wrong_checksum_of_the_journal_in_the_index(self) -> None:
+        self.train(self.url, is_stopped=False)
+        (directory,) = self.trainer.disk.glob("data/buckets/*/work/*")
+        objects, copy = store().objects(self.key), read(directory)
+        index = json.loads(objects[INDEX])
+        index["files"]["events.jsonl"] |= {"checksum": "0" * 16, "etag": None}
+        for files in ({**objects, INDEX: json.dumps(index).encode()}, without(objects, INDEX)):
+            self.check_upload(directory, INDEX, files, copy, sound=objects)
+        self.assertEqual(self.outcomes, {"upload refused": 1, "upload identical": 1})
 
     def test_a_finished_run_in_the_bucket(self) -> None:
         self.in_the_bucket(is_stopped=False)

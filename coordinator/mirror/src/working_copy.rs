@@ -11,7 +11,7 @@ use rundir::{Role, StoredRun};
 
 use crate::audit::{Fault, Faults};
 use crate::plan::holds_a_run;
-use crate::protocol::Index;
+use crate::protocol::{INDEX, Index};
 use crate::store::{as_it_is, committed, damaged};
 use crate::{MirrorError, Watch};
 
@@ -68,9 +68,14 @@ impl WorkingCopy {
     /// Returns the error for an essential file that neither the copy nor the bucket has as the run wrote it.
     pub(crate) fn lost(&self, name: &str, faults: &Faults) -> Error {
         let (path, url) = (self.directory().join(name), self.url.join(name));
-        let (bucket, remedy) = match faults.contains_key(name) {
-            true => (format!("so is {url}"), "start a new run"),
-            false => (
+        let (bucket, remedy) = match faults.get(name) {
+            Some(Fault::Missing) => (format!("so is {url}"), "start a new run"),
+            // The index has no checksum of its own, and a wrong entry makes both copies look damaged.
+            Some(Fault::Altered(_)) => (
+                format!("so is {url}, unless {} is", self.url.join(INDEX)),
+                "delete that index and try again, or start a new run",
+            ),
+            None => (
                 "the bucket has no copy that fits the other files".to_owned(),
                 "repeat the training command, which continues from what the bucket has",
             ),

@@ -137,8 +137,9 @@ class Scenario(RunTest):
         self.assertIn(len(states), (1, 2), states)
         last = max(undisturbed(job).glob("checkpoints/*/state.safetensors"))
         compared = {BEST: undisturbed(job) / BEST, max(states): last}
-        if killed_at_random and ended_without_training(objects["events.jsonl"]):
-            # The bucket had every epoch, but maybe not the final checkpoint. A resume does not train for that alone.
+        is_older = Path(max(states)).parent.name < last.parent.name
+        if killed_at_random and is_older and ended_without_training(objects["events.jsonl"]):
+            # The bucket had every epoch, but not the final checkpoint. A resume does not train for that alone.
             del compared[max(states)]
             metrics = (undisturbed(job) / "metrics.jsonl").read_bytes()
             self.assertEqual(column(objects["metrics.jsonl"], "validation_loss"), column(metrics, "validation_loss"))

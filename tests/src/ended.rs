@@ -56,7 +56,8 @@ impl Ended {
         format!("{}{}", self.output, logs_of(&self.path()))
     }
 
-    /// Like [`Self::said`], and with the logs of a study's candidates.
+    /// Returns the coordinator's output and the workers' logs, including those of each candidate run of a sweep or
+    /// of the auto recipe.
     pub fn said_with_candidates(&self) -> String {
         let candidates = std::fs::read_dir(self.path().join("candidates"));
         let candidates = candidates.into_iter().flatten().flatten();

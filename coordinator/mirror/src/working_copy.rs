@@ -70,7 +70,8 @@ impl WorkingCopy {
         let (path, url) = (self.directory().join(name), self.url.join(name));
         let (bucket, remedy) = match faults.get(name) {
             Some(Fault::Missing) => (format!("so is {url}"), "start a new run"),
-            // The index has no checksum of its own, and a wrong entry makes both copies look damaged.
+            // mirror.json has no checksum of its own. If its entry for this file is corrupt, both the local file and
+            // the object in the bucket appear damaged.
             Some(Fault::Altered(_)) => (
                 format!("so is {url}, unless {} is", self.url.join(INDEX)),
                 "delete that index and try again, or start a new run",

@@ -72,7 +72,8 @@ pub(crate) fn auto(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let weights = folder.path().join("tiny.safetensors");
     std::fs::copy(small.path().join("best.safetensors"), &weights).expect("a copy");
     let weights = flag("pretrained", weights);
-    // The third candidate's high learning rate amplifies rounding: its loss differs by 6 % even between CPUs.
+    // Only two candidates are compared. A third would train at a learning rate of 3e-3, where rounding errors grow
+    // until its validation loss differs by 6 % between the instruction sets of one CPU.
     let search = words(
         "--recipe=auto --candidates=2 --freeze=none --model=tiny --workers=1 --limit-per-class=16 \
          --image-size=42 --global-batch=32 --epochs=4 --precision=fp32 --seed=11",

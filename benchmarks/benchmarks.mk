@@ -96,12 +96,12 @@ bench-exported: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare the training s
 	$(BUILD)
 	$(WITH_PACKAGE) benchmarks/own-models/speed.py --programs $(TARGET)/release $(ARGS)
 
-# DATA= has class folders of photos. ONLY= is some of job, epoch, scale and build.
+# DATA= has class folders of photos. ONLY= is some of job, epoch and scale.
 .PHONY: bench-bucket
 bench-bucket: setup seaweedfs ## Compare runs and data in a bucket with local directories (DATA= ONLY= ARGS=)
 	$(BUILD)
 	WEED="$(WEED)" $(TOOLS):"$(CURDIR)/tests/bucket" python3 benchmarks/bucket/measure.py \
-	    --programs $(TARGET)/release --build "$(BUILD)" $(if $(DATA),--data "$(DATA)") $(ARGS) $(or $(ONLY),job epoch scale build)
+	    --programs $(TARGET)/release $(if $(DATA),--data "$(DATA)") $(ARGS) $(or $(ONLY),job epoch scale)
 
 .PHONY: crowd
 crowd: setup ## Measure one coordinator with many simulated workers (WORKERS=64 SECONDS=20)

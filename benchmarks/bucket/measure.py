@@ -5,7 +5,6 @@ import os
 import re
 import resource
 import statistics
-import subprocess
 import tempfile
 import time
 from argparse import Namespace
@@ -22,12 +21,6 @@ from tools.coordinator import arguments, family, lines, value
 DELAY = 0.03
 COMMON = ("--device=cpu", "--metrics-listen=127.0.0.1:0", "--metrics-linger=0", "--patience=99", "--model=resnet18",
           "--image-size=64", "--global-batch=32", "--recipe=finetune")
-PROGRAMS = ("-p", "coordinator", "-p", "worker")
-# Runs the compiler, and appends its crate and its CPU seconds to a file.
-STOPWATCH = """#!/bin/bash
-TIMEFORMAT="$CARGO_PKG_NAME@$CARGO_PKG_VERSION %U %S"
-{ time "$@" 2>&63; } 63>&2 2>>"$0.log"
-"""
 
 
 class Bench:
@@ -129,49 +122,20 @@ def peak_mebibytes(pid: int) -> int:
     return int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) // 1024
 
 
-def crates(*flags: str) -> set[str]:
-    command = ["cargo", "tree", *PROGRAMS, "--edges=normal,build", "--prefix=none", *flags]
-    tree = subprocess.check_output(command, cwd=ROOT, text=True)
-    return {f"{name}@{version}" for name, version in re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE)}
-
-
-def build(command: str, folder: Path) -> None:
-    """Compiles the crates that only object storage needs again. After `cargo clean`, the total is a fresh build."""
-    added = crates() - crates("--prune=bucket", "--prune=mirror")
-    subprocess.run(["cargo", "clean", "--release", *(f"--package={name}" for name in added)], cwd=ROOT, check=True)
-    stopwatch = folder / "stopwatch"
-    stopwatch.write_text(STOPWATCH)
-    stopwatch.chmod(0o755)
-    before = processor_seconds()
-    subprocess.run(command.split(), cwd=ROOT, env={**os.environ, "RUSTC_WRAPPER": str(stopwatch)}, check=True)
-    seconds = dict.fromkeys(added, 0.0)
-    log = stopwatch.with_suffix(".log").read_text()
-    for name, user, system in re.findall(r"^(\S+) (\S+) (\S+)$", log, re.MULTILINE):
-        if name in added:
-            seconds[name] += float(user) + float(system)
-    say(", ".join(f"{name} {seconds[name]:.1f}" for name in sorted(added)))
-    say(f"build: {sum(seconds.values()):.0f} of {processor_seconds() - before:.0f} CPU s are for object storage")
-
-
 def main() -> None:
     parser = arguments(__doc__)
-    parser.add_argument("parts", nargs="+", choices=["job", "epoch", "scale", "build"])
+    parser.add_argument("parts", nargs="+", choices=["job", "epoch", "scale"])
     parser.add_argument("--data", type=Path, default=ROOT / "data/caltech101/101_ObjectCategories")
     parser.add_argument("--weights", type=Path, default=ROOT / "data/weights/resnet18.tv_in1k.safetensors")
-    parser.add_argument("--build", default=f"cargo build --release {' '.join(PROGRAMS)}")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--epochs", type=int, default=3, help="of the job")
     parser.add_argument("--threads", type=int, default=1, help="of the worker")
     given = parser.parse_args()
     given.weights = given.weights.resolve()
-    with tempfile.TemporaryDirectory() as name:
-        if "build" in given.parts:
-            build(given.build, Path(name))
-        if parts := [part for part in given.parts if part != "build"]:
-            with closing(Store(Path(os.environ["WEED"]), Path(name, "store"))) as store:
-                bench = Bench(given, Path(name), store)
-                for part in parts:
-                    getattr(bench, part)()
+    with tempfile.TemporaryDirectory() as name, closing(Store(Path(os.environ["WEED"]), Path(name, "store"))) as store:
+        bench = Bench(given, Path(name), store)
+        for part in given.parts:
+            getattr(bench, part)()
 
 
 if __name__ == "__main__":

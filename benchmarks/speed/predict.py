@@ -11,9 +11,9 @@ import os
 import random
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from statistics import median
+from statistics import median, quantiles
 
 import finetune_rs as ft
 import torch
@@ -38,12 +38,18 @@ def main() -> None:
     for model in options.models:
         with tempfile.TemporaryDirectory() as folder:
             peer, *ours = measure(model, Path(folder), options)
-        cells = " | ".join(f"{own:.1f} ({own / peer:.2f})" for own in ours)
-        print(f"| {model} | {peer:.1f} | {cells} |", flush=True)
+        cells = " | ".join(compared(own, peer) for own in ours)
+        print(f"| {model} | {median(peer):.1f} | {cells} |", flush=True)
 
 
-def measure(model: str, folder: Path, options: argparse.Namespace) -> list[float]:
-    """Returns the median milliseconds of timm, of `predict` on a file, and of `predict` on a PIL image."""
+def compared(own: Sequence[float], peer: Sequence[float]) -> str:
+    """Returns our median time, and the median and the quartiles of its ratio to the peer's in the same turn."""
+    low, middle, high = quantiles(ours / theirs for ours, theirs in zip(own, peer, strict=True))
+    return f"{median(own):.1f} ({middle:.2f}, quartiles {low:.2f} to {high:.2f})"
+
+
+def measure(model: str, folder: Path, options: argparse.Namespace) -> list[Sequence[float]]:
+    """Returns the milliseconds in each turn of timm, of `predict` on a file, and of `predict` on a PIL image."""
     for number in range(10):
         photo = folder / "photos" / str(number % 2) / f"{number}.jpg"
         photo.parent.mkdir(parents=True, exist_ok=True)
@@ -61,7 +67,7 @@ def measure(model: str, folder: Path, options: argparse.Namespace) -> list[float
     ]
     with run, torch.inference_mode():
         turns = [list(map(milliseconds, calls)) for _ in range(WARM_UP + options.rounds)]
-    return [median(times) for times in zip(*turns[WARM_UP:])]
+    return list(zip(*turns[WARM_UP:]))
 
 
 def milliseconds(call: Callable[[], object]) -> float:

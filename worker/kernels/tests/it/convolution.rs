@@ -163,6 +163,15 @@ fn property_many_blocks_of_tiles_add_up() {
     check_winograd([26, 130, 14, 7], 129, 3);
 }
 
+/// A sum of more than 768 terms is computed in pieces. Only the last one adds the residual and applies the activation.
+#[test]
+fn property_the_pieces_of_a_long_sum_add_up() {
+    for kernel in [1, 2] {
+        let weight = [77, 960, kernel, kernel];
+        check_fused([2, 960, 7, 7], weight, PLAIN, Activation::Hardswish, true);
+    }
+}
+
 #[test]
 fn property_activations_are_accurate_and_keep_nan() {
     let x = activation_inputs();
@@ -182,7 +191,7 @@ fn property_activations_are_accurate_and_keep_nan() {
 /// A process selects its instruction set once, so the tests above run again in another process.
 #[test]
 fn the_avx2_kernels_have_the_same_properties() {
-    crate::rerun("avx2", &["convolution::property_", "--test-threads=1"], 6);
+    crate::rerun("avx2", &["convolution::property_", "--test-threads=1"], 7);
 }
 
 #[test]

@@ -28,7 +28,15 @@ const PORTABLE: InstructionSet = ("baseline", &["-DKERNEL_AVX2=0", "-DKERNEL_AVX
 const X86_64: [InstructionSet; 2] = [
     (
         "avx2",
-        &["-DKERNEL_AVX2=1", "-DKERNEL_AVX512=0", "-mavx2", "-mfma"],
+        &[
+            "-DKERNEL_AVX2=1",
+            "-DKERNEL_AVX512=0",
+            "-mavx2",
+            "-mfma",
+            // Without this flag, GCC turns a write prefetch into a read prefetch. Haswell, which lacks
+            // PREFETCHW, executes it as a no-op.
+            "-mprfchw",
+        ],
     ),
     (
         "avx512",

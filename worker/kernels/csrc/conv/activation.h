@@ -8,12 +8,11 @@ namespace conv {
 namespace {
 
 INLINED Floats clamp(Floats x, float low, float high) {
-  x = x < low ? splat(low) : x;
-  return x > high ? splat(high) : x;
+  return at_most(at_least(x, low), high);
 }
 
 INLINED Floats relu(Floats x) {
-  return x < 0 ? Floats{} : x;
+  return at_least(x, 0);
 }
 
 // Evaluates a polynomial by Horner's rule. The constant coefficient comes first.
@@ -40,8 +39,7 @@ INLINED Floats power_of_two(Floats x) {
 // GELU(x) = ReLU(x) - |x| Q(|x|), where Q is the tail of the normal distribution. The polynomial is a fit of
 // log2 Q on [0, 6], with which the absolute error of GELU is 1e-7.
 INLINED Floats gelu(Floats x) {
-  Floats size = magnitude(x);
-  size = size > 6 ? splat(6) : size;
+  const Floats size = at_most(magnitude(x), 6);
   const Floats exponent = polynomial(
       size, -0.9999991f, -1.15114494f, -0.45893477f, -0.0532052519f, 0.00795391297f, -0.000732370644f,
       2.9048725e-05f);

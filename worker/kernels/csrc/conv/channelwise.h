@@ -22,14 +22,17 @@ INLINED void depthwise_run(
   }
   for (int64_t row = 0; row < rows; ++row) {
     Floats taps[Kernel];
-    UNROLLED for (int tap = 0; tap < Kernel; ++tap) {
-      taps[tap] = lanes.load(weight + (row * Kernel + tap) * channels);
+    UNROLLED for (Floats& tap : taps) {
+      tap = lanes.load(weight);
+      advance(weight, channels);
     }
-    UNROLLED for (int column = 0; column < (kDepthwiseRun - 1) * Stride + Kernel; ++column) {
-      if (!Inside && (left + column < 0 || left + column >= width)) {
+    const float* in = line + (row * width + left) * channels;
+    UNROLLED for (int column = 0; column < (kDepthwiseRun - 1) * Stride + Kernel; ++column, advance(in, channels)) {
+      // As an unsigned number, a negative column exceeds the width too.
+      if (!Inside && static_cast<uint64_t>(left + column) >= static_cast<uint64_t>(width)) {
         continue;
       }
-      const Floats value = lanes.load(line + (row * width + left + column) * channels);
+      const Floats value = lanes.load(in);
       UNROLLED for (int out = 0; out < kDepthwiseRun; ++out) {
         if (const int tap = column - out * Stride; tap >= 0 && tap < Kernel) {
           sums[out] = multiply_add(value, taps[tap], sums[out]);
@@ -38,9 +41,9 @@ INLINED void depthwise_run(
     }
   }
   activate_in_registers(activation, sums);
-  UNROLLED for (int out = 0; out < kDepthwiseRun; ++out) {
+  UNROLLED for (int out = 0; out < kDepthwiseRun; ++out, advance(y, channels)) {
     if (Inside || out < count) {
-      lanes.store(y + out * channels, sums[out]);
+      lanes.store(y, sums[out]);
     }
   }
 }
@@ -125,6 +128,8 @@ void mean(Map x, float* y, int threads) {
         const Lanes lanes(channels - c);
         Floats sum{};
         for (int64_t column = 0; column < x.width; ++column) {
+          // Prefetch the next row, in the order of memory.
+          __builtin_prefetch(in + (channels + c) * x.width + column * kLanes);
           sum += lanes.load(in + column * channels + c);
         }
         lanes.store(out + c, lanes.load(out + c) + sum * share);

@@ -64,7 +64,8 @@ struct Direct {
 
   void compute(Range positions, Range panels) const {
     assert(positions.end - positions.begin <= kDirectPositions);
-    const float* windows[kDirectPositions];
+    // `add_piece` copies kRows pointers, even for a product with fewer rows.
+    const float* windows[kDirectPositions + kRows] = {};
     int64_t column = positions.begin % width, row = positions.begin / width % height;
     int64_t image = positions.begin / (width * height);
     for (int64_t i = 0; i < positions.end - positions.begin; ++i) {
@@ -91,16 +92,16 @@ struct Direct {
     p.c_stride = y.channels;
     p.columns = least(kPanel, y.channels - panel * kPanel);
     p.start = y.bias ? y.bias + panel * kPanel : nullptr;
-    const int64_t piece = p.segments * p.length, offset = done / line * p.segment_stride + done % line;
+    p.offset = done / line * p.segment_stride + done % line;
+    const int64_t piece = p.segments * p.length;
     const bool completes = done + piece == depth;
     p.activation = completes ? y.activation : Activation::kNone;
-    // The first four products prefetch the next piece, which has four cache lines in each row.
+    // The first four products prefetch the next piece, which has four cache lines in each row. The others prefetch the
+    // inputs that follow the first segment of their last row.
     for (int64_t at = positions.begin, group = 0; at < positions.end; at += p.rows, ++group) {
       p.rows = next_rows(positions.end - at);
-      for (int64_t r = 0; r < p.rows; ++r) {
-        p.a[r] = windows[at - positions.begin + r] + offset;
-      }
-      p.ahead = group < 4 ? p.b + piece * (kPanel + 16 * group) : p.b;
+      __builtin_memcpy(p.a, windows + (at - positions.begin), sizeof(p.a));
+      p.ahead = group < 4 ? p.b + piece * (kPanel + 16 * group) : p.a[p.rows - 1] + p.offset + line;
       p.c = y.data + at * y.channels + panel * kPanel;
       p.residual = completes && y.residual ? y.residual + (p.c - y.data) : nullptr;
       if (done > 0) {

@@ -14,11 +14,16 @@ namespace {
 // The rows and vectors of C that fit in the registers: 24 of 32 with AVX-512, and 12 of 16 with AVX2.
 constexpr int64_t kRows = 6;
 constexpr int64_t kVectors = kLanes == 16 ? 4 : 2;
+// How many rows ahead C is prefetched. A short product ends before its own cache lines could arrive. The distance is
+// tuned only for AVX2, on AMD's Zen 3.
+constexpr int64_t kPrefetchRows = kLanes == 16 ? 0 : 2 * kRows;
 
 // C = activation(start + A B + residual), for up to kRows rows and kPanel columns.
 struct Product {
-  // Each row of A has `segments` segments, `segment_stride` floats apart, of `length` values, `step` apart.
+  // Each row of A starts `offset` floats after its pointer. It has `segments` segments, `segment_stride` floats apart,
+  // of `length` values, `step` apart.
   const float* a[kRows];
+  int64_t offset = 0;
   int64_t segments = 1;
   int64_t segment_stride = 0;
   int64_t length;
@@ -47,26 +52,46 @@ struct Product {
   }
 };
 
-// Computes `Vectors` vectors of each row, from the column `first` on.
+// Calls body(sum, address, lanes) for each sum, with its place in a matrix whose rows are `stride` floats apart.
+// `last` has the lanes of each row's last vector.
+template <int Vectors, int Count, typename Pointer, typename Last, typename Body>
+INLINED void each_place(Floats (&sums)[Count], Pointer row, int64_t stride, Last last, Body body) {
+  UNROLLED for (int index = 0; index < Count; index += Vectors, advance(row, stride)) {
+    UNROLLED for (int v = 0; v < Vectors - 1; ++v) {
+      body(sums[index + v], row + v * kLanes, AllLanes{});
+    }
+    body(sums[index + Vectors - 1], row + (Vectors - 1) * kLanes, last);
+  }
+}
+
+// Computes `Vectors` vectors of each row, from the column `first` on. MobileNetV3 has sums of only 16 terms, for which
+// the code around the loop matters, so each condition is tested once for all rows.
 template <int Rows, int Vectors>
 void multiply(const Product& p, int64_t first) {
-  const Lanes last(p.columns - first - (Vectors - 1) * kLanes);
-  const auto read = [&](const float* row, int v) {
-    return v == Vectors - 1 ? last.load(row + first + v * kLanes) : load(row + first + v * kLanes);
+  const int64_t last_columns = p.columns - first - (Vectors - 1) * kLanes;
+  Floats sums[Rows * Vectors];
+  const auto each = [&](auto* matrix, int64_t stride, auto body) INLINED_LAMBDA {
+    with_lanes(last_columns, [&](auto lanes) INLINED_LAMBDA {
+      each_place<Vectors>(sums, matrix + first, stride, lanes, body);
+    });
   };
-  Floats sums[Rows][Vectors];
+  UNROLLED for (Floats& sum : sums) {
+    sum = Floats{};
+  }
+  if (p.start) {
+    each(p.start, p.start_stride, [](Floats& sum, auto* at, auto lanes) INLINED_LAMBDA { sum = lanes.load(at); });
+  }
   const float* a[Rows];
   UNROLLED for (int r = 0; r < Rows; ++r) {
     a[r] = p.a[r];
-    UNROLLED for (int v = 0; v < Vectors; ++v) {
-      sums[r][v] = p.start ? read(p.start + r * p.start_stride, v) : Floats{};
-      __builtin_prefetch(p.c + r * p.c_stride + first + v * kLanes, 1);
+    UNROLLED for (int64_t column = 0; column < Vectors * kLanes; column += kLineFloats) {
+      __builtin_prefetch(p.c + (r + kPrefetchRows) * p.c_stride + first + column, 1);
     }
   }
   const float *b = p.b + first, *ahead = p.ahead;
   const int64_t step = p.step;
   for (int64_t segment = 0; segment < p.segments; ++segment) {
-    int64_t at = segment * p.segment_stride;
+    int64_t at = p.offset + segment * p.segment_stride;
     for (const float* end = b + p.length * kPanel; b != end; b += kPanel, at += step, ahead += 16) {
       __builtin_prefetch(ahead, 0, 2);
       Floats row[Vectors];
@@ -76,28 +101,16 @@ void multiply(const Product& p, int64_t first) {
       UNROLLED for (int r = 0; r < Rows; ++r) {
         const Floats factor = splat(a[r][at]);
         UNROLLED for (int v = 0; v < Vectors; ++v) {
-          sums[r][v] = multiply_add(factor, row[v], sums[r][v]);
+          sums[r * Vectors + v] = multiply_add(factor, row[v], sums[r * Vectors + v]);
         }
       }
     }
   }
-  // Copies, because the compiler must assume that a store changes `p`.
-  float* const c = p.c + first;
-  const float* const residual = p.residual;
-  const int64_t stride = p.c_stride;
-  const Activation activation = p.activation;
-  UNROLLED for (int r = 0; r < Rows; ++r) {
-    if (residual) {
-      UNROLLED for (int v = 0; v < Vectors; ++v) {
-        sums[r][v] += read(residual + r * stride, v);
-      }
-    }
-    activate_in_registers(activation, sums[r]);
-    UNROLLED for (int v = 0; v < Vectors; ++v) {
-      float* to = c + r * stride + v * kLanes;
-      v == Vectors - 1 ? last.store(to, sums[r][v]) : store(to, sums[r][v]);
-    }
+  if (p.residual) {
+    each(p.residual, p.c_stride, [](Floats& sum, auto* at, auto lanes) INLINED_LAMBDA { sum += lanes.load(at); });
   }
+  activate_in_registers(p.activation, sums);
+  each(p.c, p.c_stride, [](Floats& sum, auto* at, auto lanes) INLINED_LAMBDA { lanes.store(at, sum); });
 }
 
 using Multiply = void(const Product&, int64_t);

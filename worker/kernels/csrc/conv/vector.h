@@ -57,6 +57,14 @@ INLINED void store(float* to, Floats value) {
   __builtin_memcpy(to, &value, sizeof(value));
 }
 
+// Moves a pointer, and hides its value from GCC. In an unrolled loop, GCC would otherwise compute all addresses in
+// advance, and spill them to the stack.
+template <typename Float>
+INLINED void advance(Float*& pointer, int64_t floats) {
+  pointer += floats;
+  asm volatile("" : "+r"(pointer));
+}
+
 // The first `count` lanes of a vector, or all if there are no more. Loading gives zeros in the others.
 struct Lanes {
 #ifdef __AVX512F__
@@ -96,6 +104,15 @@ struct AllLanes {
   }
 };
 
+// Calls body(lanes) for the first `count` lanes. With AVX2, where a mask costs time, a whole vector gets none.
+template <typename Body>
+INLINED void with_lanes(int64_t count, Body body) {
+  if (kLanes == 8 && __builtin_expect(count >= kLanes, true)) {
+    return body(AllLanes{});
+  }
+  body(Lanes(count));
+}
+
 // Calls body(first, lanes) for the vectors that cover `count` values. Only a partial last one is masked.
 template <typename Body>
 INLINED void each_vector(int64_t count, Body body) {
@@ -131,6 +148,24 @@ INLINED Floats multiply_add(Floats a, Floats b, Floats c) {
   return _mm512_fmadd_ps(a, b, c);
 #else
   return _mm256_fmadd_ps(a, b, c);
+#endif
+}
+
+// With AVX2, GCC would compile the conditional expression to a comparison and a blend. VMAXPS and VMINPS return their
+// second operand if either is NaN or both are zeros, so `x` must come second.
+INLINED Floats at_least(Floats x, float low) {
+#ifdef __AVX512F__
+  return x < low ? splat(low) : x;
+#else
+  return _mm256_max_ps(splat(low), x);
+#endif
+}
+
+INLINED Floats at_most(Floats x, float high) {
+#ifdef __AVX512F__
+  return x > high ? splat(high) : x;
+#else
+  return _mm256_min_ps(splat(high), x);
 #endif
 }
 

@@ -12,7 +12,7 @@ use coordinator::observe::About;
 use export::{Dtype, Ensemble, Interface, Trained};
 use report::facts::name;
 use report::html::STYLE;
-use rundir::{ENSEMBLE, StoreError, check_output, write_output};
+use rundir::{BEST_WEIGHTS, ENSEMBLE, StoreError, check_output, write_output};
 
 use crate::error;
 use crate::latest::note_skipped_run;
@@ -118,6 +118,7 @@ impl ExportArgs {
         note_skipped_run(&self.run, &run);
         let output = self.output(output_folder(&self.run, &run));
         check_output(&output, self.force)?;
+        protect_weights(&run, &output)?;
         let dtype = if self.half { Dtype::F16 } else { Dtype::F32 };
         let model = find::model(&run)?;
         if model.ends_with(ENSEMBLE) {
@@ -201,6 +202,20 @@ impl ExportArgs {
         let name = format!("model{raw}{half}.{}", settings::word(&self.format()));
         self.output.clone().unwrap_or_else(|| run.join(name))
     }
+}
+
+/// Fails if `output` is the run's own weights, of which there may be no other copy.
+fn protect_weights(run: &Path, output: &Path) -> Result<(), Failure> {
+    // Writing replaces a link at `output` rather than its target, so only the folder is resolved.
+    let folder = output.with_file_name(".").canonicalize();
+    let is_in_run = folder.is_ok_and(|folder| run.canonicalize().is_ok_and(|run| run == folder));
+    if is_in_run && (output.ends_with(BEST_WEIGHTS) || output.ends_with(ENSEMBLE)) {
+        return Err(Failure::usage(format!(
+            "{} is reserved for the run's own weights: choose another --output",
+            printable_path(output)
+        )));
+    }
+    Ok(())
 }
 
 /// Has the Python package translate the backbone of an exported model, and put it in its place in the file `onnx`.

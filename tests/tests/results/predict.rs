@@ -104,6 +104,26 @@ fn an_image_that_cannot_be_read_has_a_line_and_the_weights_of_another_program_no
 }
 
 #[test]
+fn an_export_never_replaces_the_weights_of_its_run() {
+    let ended = Run::small(1, &["--epochs=1"]).finish();
+    let export = |file: &str, code| {
+        let output = format!("--output={}", ended.path().join(file).display());
+        ended.ask("export", &[&output, "--half", "--force"], code)
+    };
+    let weights = ended.weights();
+    for file in [
+        "best.safetensors",
+        "logs/../best.safetensors",
+        "ensemble.safetensors",
+    ] {
+        let [_, error] = export(file, 2);
+        assert_contains(&error, &["the run's own weights"]);
+    }
+    export("logs/best.safetensors", 0);
+    assert!(ended.weights() == weights);
+}
+
+#[test]
 fn an_evaluation_gives_the_figures_that_the_run_reported() {
     let ended = Run::small(2, &["--epochs=2"]).finish();
     let evaluate = |further: &[&str]| {

@@ -285,6 +285,12 @@ fn source(run: &StoredRun, is_needed: bool) -> Result<Source, Failure> {
     let Some(data) = setting("data").filter(|data| data.as_os_str() != DEMO) else {
         let demo = RunConfig::demo_set(None);
         let data = there(&demo.data.to_string_lossy());
+        if is_needed && !data.exists() {
+            return Err(error::data(format!(
+                "the demo set is not in {}: training with --data demo generates it again",
+                quoted(&data.to_string_lossy())
+            )));
+        }
         return Ok(Source { data, ..demo });
     };
     let layout = settings::values::<Layout>(|key| settings.get(key).cloned());

@@ -124,6 +124,16 @@ fn an_export_never_replaces_the_weights_of_its_run() {
 }
 
 #[test]
+fn an_evaluation_says_how_to_restore_a_missing_demo_set() {
+    let ended = Run::small(1, &["--epochs=1"]).finish();
+    let mut command = coordinator();
+    command.arg("evaluate").arg(ended.path());
+    command.env("FINETUNE_CACHE_DIR", ended.path().join("empty"));
+    let [_, error] = printed(&mut command, 3);
+    assert_contains(&error, &["training with --data demo generates it again"]);
+}
+
+#[test]
 fn an_evaluation_gives_the_figures_that_the_run_reported() {
     let ended = Run::small(2, &["--epochs=2"]).finish();
     let evaluate = |further: &[&str]| {

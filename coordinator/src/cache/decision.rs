@@ -9,7 +9,7 @@ pub(super) enum Action {
     /// Remove uploaded working copies, converted parquet files, interrupted downloads, and the CUDA libraries of other
     /// versions
     Prune,
-    /// Also remove downloads, exported models and the demo set
+    /// Also remove downloads, cached exports of PyTorch models and the demo set
     Clean,
 }
 

@@ -116,15 +116,15 @@ docs: $(DOCS_STAMP) ## Build the manual as a site in target/site; a broken link 
 	$(DOCS)/bin/python docs/build.py $(TARGET)/site
 
 # A retry can hide a race, and the release profile lets integers wrap around. NEXTEST_RETRIES takes precedence over
-# .config/nextest.toml.
+# .config/nextest.toml. Without the wrapper of .ci/run, Cargo would compile the workspace again for the later steps.
+# These run side by side, because compat mostly uses one core, and the bucket scenarios often wait.
 .PHONY: release-check
 release-check: export CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS := true
 release-check: export NEXTEST_RETRIES := 0
+release-check: export RUSTC_WORKSPACE_WRAPPER := $(CURDIR)/.ci/rustc
 release-check: ## Run all of CI with the slow tests, all bucket scenarios, compat and asan, with overflow checks and without retries
 	SLOW_TESTS=1 .ci/run
-	$(MAKE) --no-print-directory bucket-full-test
-	$(MAKE) --no-print-directory compat
-	$(MAKE) --no-print-directory asan
+	$(MAKE) --no-print-directory --jobs=2 --keep-going bucket-full-test compat asan
 
 .PHONY: clean
 clean: ## Remove what was built; .venv and runs stay

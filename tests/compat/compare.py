@@ -50,8 +50,12 @@ def build_released(state: Path) -> Path:
         for shared in (".venv", ".libtorch"):
             (source / shared).unlink(missing_ok=True)
             (source / shared).symlink_to(ROOT / shared)
-        # `make release-check` turns overflow checks on, which the release was built without.
-        settings = {"CARGO_TARGET_DIR": str(programs.parent), "CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS": "false"}
+        # `make release-check` turns overflow checks and Clippy on, which the release was built without.
+        settings = {
+            "CARGO_TARGET_DIR": str(programs.parent),
+            "CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS": "false",
+            "RUSTC_WORKSPACE_WRAPPER": "",
+        }
         run(
             "cargo", "build", "--release", "--locked", "-p", "coordinator", "-p", "worker",
             cwd=source, env=os.environ | settings, log=source / "build.log",

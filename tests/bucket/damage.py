@@ -189,6 +189,17 @@ class Damage(Scenario):
             self.check_upload(directory, INDEX, files, copy, sound=objects)
         self.assertEqual(self.outcomes, {"upload refused": 1, "upload identical": 1})
 
+    def test_an_edited_journal_among_restored_objects_is_uploaded_again(self) -> None:
+        """Azure gives each restored object a new ETag, whereas that of S3 depends only on the contents."""
+        self.train(self.url, is_stopped=False)
+        (directory,) = self.trainer.disk.glob("data/buckets/*/work/*")
+        objects, copy = store().objects(self.key), read(directory)
+        edited = objects["events.jsonl"].replace(b"started", b"stArted", 1)
+        self.assertNotEqual(edited, objects["events.jsonl"])
+        self.put({})
+        self.check_upload(directory, "events.jsonl", {**objects, "events.jsonl": edited}, copy, sound=objects)
+        self.assertEqual(self.outcomes, {"upload identical": 1})
+
     def test_a_finished_run_in_the_bucket(self) -> None:
         self.in_the_bucket(is_stopped=False)
 

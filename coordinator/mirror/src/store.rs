@@ -56,14 +56,21 @@ async fn is_replaced(bucket: &Bucket, index: &Index, objects: &Listing) -> Resul
         return Ok(false);
     }
     let (journal, _) = bucket.read(EVENTS, None, None).await?;
-    let start = journal.get(..committed.content.bytes as usize);
-    let extends = start.is_some_and(|start| Content::of(start) == committed.content);
     // Damage to the journal leaves it malformed, or leaves the metrics alone.
-    Ok(is_well_formed(&journal)
-        && match extends {
-            true => journal.len() as u64 > committed.content.bytes,
-            false => may_differ(METRICS),
-        })
+    if !is_well_formed(&journal) {
+        return Ok(false);
+    }
+    let start = journal.get(..committed.content.bytes as usize);
+    if start.is_some_and(|start| Content::of(start) == committed.content) {
+        return Ok(journal.len() as u64 > committed.content.bytes);
+    }
+    if !may_differ(METRICS) {
+        return Ok(false);
+    }
+    // A new ETag does not prove a change: on Azure, an object that is restored from a backup gets one too.
+    let (metrics, _) = bucket.read(METRICS, None, None).await?;
+    let entry = index.files.get(METRICS);
+    Ok(entry.is_none_or(|entry| entry.content != Content::of(&metrics)))
 }
 
 impl Found {
@@ -219,5 +226,33 @@ impl Store for Bucket {
 
     async fn sleep(&self, time: Duration) {
         tokio::time::sleep(time).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether a run counts as replaced after each of its objects was written again, with a new ETag.
+    async fn is_replaced_by(journal: &str, metrics: &str) -> bool {
+        let bucket = Bucket::in_memory(Url::of("s3://b/run").unwrap().unwrap());
+        let mut index = Index::default();
+        for (name, object) in [(CONFIG, "1\n"), (EVENTS, journal), (METRICS, metrics)] {
+            let mut entry = Entry::new(Content::of(b"1\n"), None);
+            entry.etag = Some("former".to_owned());
+            index.files.insert(name.to_owned(), entry);
+            bucket.write(name, object.into()).await.unwrap();
+        }
+        let objects = bucket.objects("").await.unwrap();
+        is_replaced(&bucket, &index, &objects).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn the_contents_of_the_metrics_tell_another_run_from_a_damaged_journal() {
+        assert!(!is_replaced_by("1\n", "1\n").await, "a restored run");
+        assert!(!is_replaced_by("2\n", "1\n").await, "an edited journal");
+        assert!(!is_replaced_by("2", "2\n").await, "a malformed journal");
+        assert!(is_replaced_by("1\n2\n", "1\n").await, "a later state");
+        assert!(is_replaced_by("2\n", "2\n").await, "another run");
     }
 }

@@ -196,7 +196,7 @@ class Damage(Scenario):
         objects, copy = store().objects(self.key), read(directory)
         edited = objects["events.jsonl"].replace(b"started", b"stArted", 1)
         self.assertNotEqual(edited, objects["events.jsonl"])
-        self.put({})
+        self.put({})  # Every object is then written again.
         self.check_upload(directory, "events.jsonl", {**objects, "events.jsonl": edited}, copy, sound=objects)
         self.assertEqual(self.outcomes, {"upload identical": 1})
 

@@ -56,7 +56,6 @@ async fn is_replaced(bucket: &Bucket, index: &Index, objects: &Listing) -> Resul
         return Ok(false);
     }
     let (journal, _) = bucket.read(EVENTS, None, None).await?;
-    // Damage to the journal leaves it malformed, or leaves the metrics alone.
     if !is_well_formed(&journal) {
         return Ok(false);
     }
@@ -64,6 +63,7 @@ async fn is_replaced(bucket: &Bucket, index: &Index, objects: &Listing) -> Resul
     if start.is_some_and(|start| Content::of(start) == committed.content) {
         return Ok(journal.len() as u64 > committed.content.bytes);
     }
+    // Another run has other metrics too, whereas damage to the journal leaves them alone.
     if !may_differ(METRICS) {
         return Ok(false);
     }
@@ -234,6 +234,7 @@ mod tests {
     use super::*;
 
     /// Returns whether a run counts as replaced after each of its objects was written again, with a new ETag.
+    /// An empty text stands for a missing object.
     async fn is_replaced_by(journal: &str, metrics: &str) -> bool {
         let bucket = Bucket::in_memory(Url::of("s3://b/run").unwrap().unwrap());
         let mut index = Index::default();
@@ -241,7 +242,9 @@ mod tests {
             let mut entry = Entry::new(Content::of(b"1\n"), None);
             entry.etag = Some("former".to_owned());
             index.files.insert(name.to_owned(), entry);
-            bucket.write(name, object.into()).await.unwrap();
+            if !object.is_empty() {
+                bucket.write(name, object.into()).await.unwrap();
+            }
         }
         let objects = bucket.objects("").await.unwrap();
         is_replaced(&bucket, &index, &objects).await.unwrap()
@@ -252,6 +255,7 @@ mod tests {
         assert!(!is_replaced_by("1\n", "1\n").await, "a restored run");
         assert!(!is_replaced_by("2\n", "1\n").await, "an edited journal");
         assert!(!is_replaced_by("2", "2\n").await, "a malformed journal");
+        assert!(!is_replaced_by("2\n", "").await, "missing metrics");
         assert!(is_replaced_by("1\n2\n", "1\n").await, "a later state");
         assert!(is_replaced_by("2\n", "2\n").await, "another run");
     }

@@ -116,8 +116,8 @@ docs: $(DOCS_STAMP) ## Build the manual as a site in target/site; a broken link 
 	$(DOCS)/bin/python docs/build.py $(TARGET)/site
 
 # A retry can hide a race, and the release profile lets integers wrap around. NEXTEST_RETRIES takes precedence over
-# .config/nextest.toml. Without the wrapper of .ci/run, Cargo would compile the workspace again for the later steps.
-# These run side by side, because compat mostly uses one core, and the bucket scenarios often wait.
+# .config/nextest.toml. Without the wrapper of .ci/run, Cargo would compile the workspace again for compat and buckets.
+# The last three targets run side by side, because compat mostly uses one core, and the bucket scenarios often wait.
 .PHONY: release-check
 release-check: export CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS := true
 release-check: export NEXTEST_RETRIES := 0

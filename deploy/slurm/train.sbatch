@@ -43,7 +43,8 @@ esac
 
 # mktemp creates a file that only its owner can read.
 token=$(mktemp "$PWD/.join-token.XXXXXX") || exit
-trap 'rm -f "$token"' EXIT
+# When Slurm requeues or cancels the job, it sends SIGTERM to every process, which must not end `rm`.
+trap 'trap "" TERM; rm -f "$token"' EXIT
 head -c 32 /dev/urandom | base64 >"$token"
 
 latest_checkpoint() { cat "$run_dir"/checkpoints/latest "$run_dir"/candidates/*/checkpoints/latest 2>/dev/null; }

@@ -14,6 +14,7 @@ mod google;
 mod pace;
 mod patience;
 mod profile;
+mod runtime;
 mod store;
 mod strays;
 #[cfg(test)]
@@ -28,6 +29,7 @@ use std::process::Command;
 pub use cache_dir::writable_cache_dir;
 pub use error::{Error, Kind};
 pub use patience::print_outages;
+pub use runtime::block_on;
 pub use store::{Bucket, Object, Version};
 pub use transport::requests_sent;
 pub use url::spelling::{check_local_path, check_path_or_url};
@@ -65,21 +67,4 @@ pub fn withhold_credentials(command: &mut Command) {
             command.env_remove(&name);
         }
     }
-}
-
-/// Runs `task` to its end on a thread of its own, so that the caller may itself be inside a runtime.
-pub fn block_on<T: Send, E: From<Error> + Send>(
-    task: impl AsyncFnOnce() -> Result<T, E> + Send,
-) -> Result<T, E> {
-    let run = || {
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        let runtime = builder.enable_time().build();
-        let runtime = runtime.map_err(|error| Error::new(Kind::Local, error))?;
-        let result = runtime.block_on(task());
-        // A request that is no longer awaited must not delay the caller.
-        runtime.shutdown_background();
-        result
-    };
-    let joined = std::thread::scope(|scope| scope.spawn(run).join());
-    joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

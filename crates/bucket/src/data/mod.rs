@@ -25,7 +25,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, LazyLock, PoisonError, RwLock, RwLockReadGuard, mpsc};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use blocks::BlockCache;
@@ -35,8 +35,8 @@ use listing::Listing;
 pub use reader::Reader;
 use rustix::fs::{MemfdFlags, memfd_create};
 use selection::Selection;
-use tokio::runtime::{Builder, Runtime};
 
+use crate::runtime::wait_for;
 use crate::{Bucket, Error, Kind, Url};
 
 /// The environment variable that leads a child process to the mounts of its parent.
@@ -282,22 +282,6 @@ fn inherit_or_warn() {
 /// Returns whether this process has mounted any data.
 pub fn is_mounted() -> bool {
     !mounts().all.is_empty()
-}
-
-/// Runs `task` on the runtime of all mounts, so that the caller may be any thread, even one of another runtime.
-fn wait_for<T: Send + 'static>(
-    task: impl Future<Output = Result<T, Error>> + Send + 'static,
-) -> Result<T, Error> {
-    static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
-        let mut builder = Builder::new_multi_thread();
-        let builder = builder.worker_threads(1).thread_name("bucket");
-        builder.enable_time().build()
-    });
-    let failed = |error: &dyn std::error::Error| Error::new(Kind::Local, error);
-    let runtime = RUNTIME.as_ref().map_err(|error| failed(error))?;
-    let (reply, answer) = mpsc::channel();
-    runtime.spawn(async move { reply.send(task.await).is_ok() });
-    answer.recv().map_err(|error| failed(&error))?
 }
 
 /// A path in a bucket. Nothing exists there unless it has been mounted.

@@ -8,7 +8,8 @@ use bytes::Bytes;
 
 use super::blocks::{BLOCK, Blocks};
 use super::listing::Listed;
-use super::{Mount, PATIENCE, wait_for};
+use super::{Mount, PATIENCE};
+use crate::runtime::wait_for;
 use crate::{Error, Kind, Version};
 
 /// A read that starts at most this many bytes after the last one counts as sequential, and triggers read-ahead.

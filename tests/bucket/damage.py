@@ -83,12 +83,14 @@ class Damage(Scenario):
         """Runs a command. If it fails, it must name the file and a remedy in one line."""
         machine.start(*command)
         assert machine.process is not None
-        has_failed = machine.process.wait(900) != 0
+        code = machine.process.wait(900)
+        has_failed = code != 0
         self.outcomes[f"{command[0].lstrip('-')} {'refused' if has_failed else 'identical'}"] += 1
         if has_failed:
-            (line,) = machine.log.read_text().splitlines()
-            self.assertIn(name, line)
-            self.assertRegex(line, REMEDY)
+            output = machine.log.read_text()
+            self.assertTrue(code > 0 and len(output.splitlines()) == 1, f"exit code {code}:\n{output}")
+            self.assertIn(name, output)
+            self.assertRegex(output, REMEDY)
         return not has_failed
 
     def exported(self, machine: Machine, name: str, run: str) -> bytes | None:

@@ -270,12 +270,14 @@ LINTED_WITH_BUCKET := benchmarks/bucket tests/compat
 # Tests that are linted only.
 LINTED_TESTS := tests/deploy/check/compiler_wrapper.py tests/export/awkward.py tests/export/contract.py \
     tests/export/tasks.py tests/bucket
+# Ruff would take the folder that `make train` creates for the module benchmarks/accuracy/runs.py, and move its import.
+IMPORT_ORDER := --config 'lint.isort.known-third-party=["runs"]'
 
 .PHONY: deploy-check
 deploy-check: setup $(UV) ## Check images, Compose file, manifests, rules and dashboards
 	cargo build $(TESTED)
 	$(call install,$(TARGET)/deploy-check,-r tests/deploy/check/requirements.txt)
-	$(TARGET)/deploy-check/bin/ruff check --no-cache $(LINTED) $(LINTED_WITH_BUCKET) $(LINTED_TESTS)
+	$(TARGET)/deploy-check/bin/ruff check --no-cache $(IMPORT_ORDER) $(LINTED) $(LINTED_WITH_BUCKET) $(LINTED_TESTS)
 	MYPYPATH=deploy/dist/package:tests $(TARGET)/deploy-check/bin/mypy --strict --cache-dir=/dev/null $(LINTED)
 	MYPYPATH=tests:tests/bucket $(TARGET)/deploy-check/bin/mypy --strict --cache-dir=/dev/null $(LINTED_WITH_BUCKET)
 	$(CACHING_TOOLS) $(TARGET)/deploy-check/bin/python tests/deploy/check

@@ -1,6 +1,7 @@
-//! Runs requests for synchronous callers, which may be on any thread, even one of another runtime.
+//! Lets synchronous code call the asynchronous object storage client, through Tokio runtimes (event loops with thread
+//! pools).
 //!
-//! The runtimes last as long as the process. Dropping one would wait for the requests that nobody awaits any more.
+//! These runtimes are never shut down. A normal shutdown would wait for cancelled HTTP requests to finish.
 //! `Runtime::shutdown_background` does not wait, but it detaches the runtime's threads just as they exit, and glibc's
 //! `pthread_detach` can then read a thread's unmapped stack and crash the process.
 
@@ -28,8 +29,9 @@ fn local_error(error: impl std::error::Error) -> Error {
     Error::new(Kind::Local, error)
 }
 
-/// Runs `task` to its end on a thread of its own, so that the caller may itself be inside a runtime.
-/// Requests that the task has abandoned may outlive the call.
+/// Runs the asynchronous `task` and returns its result. It uses a new thread, because the calling thread may already
+/// run an event loop, and Tokio does not allow nested ones.
+/// HTTP requests that the task has cancelled, as after a timeout, may still be in flight when this function returns.
 pub fn block_on<T: Send, E: From<Error> + Send>(
     task: impl AsyncFnOnce() -> Result<T, E> + Send,
 ) -> Result<T, E> {
@@ -38,7 +40,8 @@ pub fn block_on<T: Send, E: From<Error> + Send>(
     joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Runs a task that reads a data set. Unlike [`block_on`], it does not start a thread for each call.
+/// Runs an asynchronous `task` that lists or downloads a data set's objects, and returns its result. The data loader
+/// calls this for each download, so it reuses one background thread, whereas [`block_on`] starts a new one.
 pub(crate) fn wait_for<T: Send + 'static>(
     task: impl Future<Output = Result<T, Error>> + Send + 'static,
 ) -> Result<T, Error> {

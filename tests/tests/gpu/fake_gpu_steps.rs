@@ -8,7 +8,7 @@ use integration_tests::{KEPT, METRICS, Run, SMALL, STEADY, demo_set, flag, words
 use crate::training::backbones::{FEW, pretrained};
 
 /// The numbers of CUDA calls in one training step.
-#[derive(Debug, Default, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Counts {
     launches: usize,
     copies_to_device: usize,
@@ -58,6 +58,9 @@ fn traced(workers: usize, further: &[&str], refused: usize) -> Option<(String, S
 }
 
 /// Returns local rank 0's most common call counts for a step, from one batch to the next.
+///
+/// With several ranks, the host may synchronize once, since no update may follow a failed all-reduce. Whether it
+/// does varies from step to step with the speed of the all-reduce, so that synchronization is not counted.
 fn steady(workers: usize, further: &[&str]) -> Option<Counts> {
     let (trace, _) = traced(workers, further, 0)?;
     assert!(!trace.contains("loader: "), "the images are on the device");
@@ -65,17 +68,19 @@ fn steady(workers: usize, further: &[&str]) -> Option<Counts> {
     // Each step has one addcmul, which normalizes the batch's images.
     let steps = calls.split_inclusive(|call| call.contains("addcmul"));
     let mut seen = HashMap::<Counts, usize>::new();
+    let optional = usize::from(workers > 1);
     for step in steps.skip(1) {
-        *seen.entry(Counts::of(step)).or_default() += 1;
+        let mut counts = Counts::of(step);
+        counts.synchronisations = counts.synchronisations.saturating_sub(optional);
+        *seen.entry(counts).or_default() += 1;
     }
-    let usual = seen.into_iter().max_by_key(|(_, times)| *times);
-    let (step, times) = usual.unwrap_or_default();
-    assert!(times >= 6, "{times} steps are alike");
-    Some(step)
+    let usual = seen.iter().max_by_key(|(_, times)| **times);
+    let (step, &times) = usual.expect("the trace has steps");
+    assert!(times >= 6, "only {times} steps are alike: {seen:#?}");
+    Some(step.clone())
 }
 
-/// Checks the call counts of a typical step. With several ranks, the host may synchronize once, since no
-/// update may follow a failed all-reduce. Whether it does depends on the speed of the all-reduce.
+/// Checks the call counts of a typical step.
 fn assert_steady(workers: usize, further: &[&str], launches: usize, copies_on_device: usize) {
     let Some(counted) = steady(workers, further) else {
         return;
@@ -85,7 +90,7 @@ fn assert_steady(workers: usize, further: &[&str], launches: usize, copies_on_de
         copies_to_device: 0,
         copies_to_host: 1,
         copies_on_device,
-        synchronisations: counted.synchronisations.min(workers - 1),
+        synchronisations: 0,
     };
     assert_eq!(counted, step, "lower the figures if there are fewer");
 }

@@ -1,7 +1,7 @@
 //! Lets synchronous code call the asynchronous object storage client, through Tokio runtimes (event loops with thread
 //! pools).
 //!
-//! These runtimes are never shut down. A normal shutdown would wait for cancelled HTTP requests to finish.
+//! The Tokio runtimes are never shut down, because that would wait for cancelled HTTP requests to finish.
 //! `Runtime::shutdown_background` does not wait, but it detaches the runtime's threads just as they exit, and glibc's
 //! `pthread_detach` can then read a thread's unmapped stack and crash the process.
 

@@ -57,7 +57,7 @@ fn traced(workers: usize, further: &[&str], refused: usize) -> Option<(String, S
     Some((gpu.trace(rank_0), ended.said()))
 }
 
-/// Returns local rank 0's most common call counts for a step, from one batch to the next.
+/// Returns local rank 0's most common numbers of CUDA calls in a training step, from one batch to the next.
 ///
 /// With several ranks, the host may synchronize once, since no update may follow a failed all-reduce. Whether it
 /// does varies from step to step with the speed of the all-reduce, so that synchronization is not counted.
@@ -80,7 +80,7 @@ fn steady(workers: usize, further: &[&str]) -> Option<Counts> {
     Some(step.clone())
 }
 
-/// Checks the call counts of a typical step.
+/// Checks the numbers of CUDA kernel launches, memory copies and host synchronizations in a typical training step.
 fn assert_steady(workers: usize, further: &[&str], launches: usize, copies_on_device: usize) {
     let Some(counted) = steady(workers, further) else {
         return;

@@ -42,7 +42,7 @@ struct ScaleTask {
   int64_t image;
   // The index of its first value.
   int64_t at;
-  Matrix x;
+  Matrix x{};
 
   static int64_t parts(Map map) {
     return ceil_div(map.height * map.width, kScalePositions);

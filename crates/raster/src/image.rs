@@ -2,6 +2,8 @@
 
 use input::content::{is_dicom, is_npy};
 
+use crate::declared::{Declared, Number, Stored};
+
 /// The most values in all bands of an image. They take 1 GiB.
 pub const MAX_VALUES: u64 = 1 << 28;
 
@@ -89,6 +91,7 @@ pub struct Raster {
     pub alpha: Option<usize>,
     /// The value that the file declares as missing data.
     pub no_data: Option<f32>,
+    pub declared: Declared,
 }
 
 impl Raster {
@@ -113,6 +116,11 @@ impl Raster {
             colours: if bands >= 3 { 3 } else { 1 },
             alpha: None,
             no_data: None,
+            declared: Declared::of(match sample_type {
+                SampleType::U8 => Stored::new(Number::Unsigned, 8),
+                SampleType::U16 => Stored::new(Number::Unsigned, 16),
+                SampleType::Other => Stored::new(Number::Float, 32),
+            }),
         }
     }
 

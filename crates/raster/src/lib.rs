@@ -8,6 +8,7 @@
 //! This crate does no IO and links no tensor library, so that the coordinator can use it too. A damaged file is an
 //! error, and its declared size is checked before anything is allocated.
 
+mod declared;
 pub mod dicom;
 mod image;
 pub mod levels;
@@ -21,6 +22,7 @@ mod tests;
 
 use std::panic::catch_unwind;
 
+pub use self::declared::{Declared, Number, Scaling, Stored};
 pub use self::image::{Error, Format, MAX_VALUES, Raster, SampleType};
 
 /// Reads a file. Returns `None` for a picture whose values are no measurements, such as a JPEG or a TIFF with a palette.

@@ -3,6 +3,7 @@
 
 use half::f16;
 
+use crate::declared::{Declared, Number, Stored};
 use crate::image::{Error, Raster, SampleType, checked_size};
 
 pub(crate) fn read(file: &[u8]) -> Result<Raster, Error> {
@@ -40,7 +41,18 @@ pub(crate) fn read(file: &[u8]) -> Result<Raster, Error> {
         colours: if bands >= 3 { 3 } else { 1 },
         alpha: None,
         no_data: None,
+        declared: Declared::of(stored(dtype)),
     })
+}
+
+/// Describes a `dtype` that [`values`] has accepted.
+fn stored(dtype: &str) -> Stored {
+    let number = match &dtype[1..2] {
+        "f" => Number::Float,
+        "i" => Number::Signed,
+        _ => Number::Unsigned,
+    };
+    Stored::new(number, 8 * dtype[2..].parse().unwrap_or(1_u8))
 }
 
 /// Returns the header, which is a dictionary in Python's syntax, and the data.

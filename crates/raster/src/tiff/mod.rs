@@ -13,6 +13,7 @@ use tiff::TiffError;
 use tiff::decoder::{Decoder, DecodingResult, Limits};
 use tiff::tags::Tag;
 
+use crate::declared::Declared;
 use crate::image::{Error, MAX_VALUES, Raster, SampleType, checked_size};
 
 /// The bits of `NewSubfileType` that mark an overview and a mask.
@@ -233,6 +234,7 @@ pub(crate) fn read(file: &[u8]) -> Result<Option<Raster>, Error> {
         colours: contents.colours(),
         alpha: contents.alpha,
         no_data,
+        declared: Declared::default(),
     };
     for (page, samples) in contents.pages {
         tiff.seek_to_image(page)?;

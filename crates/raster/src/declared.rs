@@ -1,0 +1,83 @@
+//! What a file says about its values.
+
+/// The kind of number that a file stores.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Number {
+    #[default]
+    Unsigned,
+    Signed,
+    Float,
+}
+
+/// The type of the samples in a file, before any scaling.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stored {
+    pub number: Number,
+    /// The width of the type.
+    pub bits: u8,
+    /// The bits that are in use, such as DICOM's `BitsStored`. They equal `bits` unless the file says otherwise.
+    pub significant_bits: u8,
+}
+
+impl Stored {
+    pub const fn new(number: Number, bits: u8) -> Self {
+        Self {
+            number,
+            bits,
+            significant_bits: bits,
+        }
+    }
+}
+
+impl Default for Stored {
+    fn default() -> Self {
+        Self::new(Number::Unsigned, 8)
+    }
+}
+
+/// Writes NumPy's name of the type, such as `uint16`.
+impl std::fmt::Display for Stored {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let name = match self.number {
+            Number::Unsigned => "uint",
+            Number::Signed => "int",
+            Number::Float => "float",
+        };
+        write!(formatter, "{name}{}", self.bits)
+    }
+}
+
+/// A band's values are its stored numbers times `scale`, plus `offset`.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Scaling {
+    pub scale: f64,
+    pub offset: f64,
+}
+
+impl Scaling {
+    pub const NONE: Self = Self {
+        scale: 1.0,
+        offset: 0.0,
+    };
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Declared {
+    pub stored: Stored,
+    /// The units of the values, such as `HU`. Bands with different units have none.
+    pub units: Option<String>,
+    /// The name of each band, which is empty if it has none. There are no entries if no band has a name.
+    pub band_names: Vec<String>,
+    /// The scale and the offset of each band. There are no entries if the file declares none.
+    pub scalings: Vec<Scaling>,
+}
+
+impl Declared {
+    /// Returns the declarations of a file that states only its type.
+    pub fn of(stored: Stored) -> Self {
+        Self {
+            stored,
+            ..Self::default()
+        }
+    }
+}

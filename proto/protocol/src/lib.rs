@@ -14,6 +14,7 @@ mod report;
 pub mod signature;
 mod timing;
 mod trial;
+pub mod warning;
 
 use std::fmt;
 

@@ -30,4 +30,5 @@ mod fixtures;
 mod simulation;
 
 pub use event::{Action, Command, Event, Fact, Outcome, RunError, WorkerId};
+pub use protocol::warning;
 pub use run::{Run, RunSpec};

@@ -5,6 +5,7 @@
 use models::ImageSize;
 use models::bands::{Bands, IntensityRange, MAX_BANDS, PerBand, Window};
 use models::preprocessing::Preprocessing;
+use protocol::warning::{Warning, WarningKind};
 
 use crate::image::{Format, SampleType};
 use crate::levels::{robust_window, selected};
@@ -63,8 +64,10 @@ pub struct Request<'a> {
 pub struct Choice {
     pub bands: Bands,
     pub intensity_range: IntensityRange,
-    /// One line for the user about each thing that was chosen or left out.
+    /// One line for the user about each thing that was chosen.
     pub notes: Vec<String>,
+    /// What the model is going to miss of the files. The counts are those of the sample.
+    pub warnings: Vec<Warning>,
 }
 
 impl Summary {
@@ -182,6 +185,7 @@ pub fn choose(files: &[Summary], sampled: usize, request: Request<'_>) -> Result
         file.has_further_bands() && (request.prefers_all_bands || !file.is_photograph)
     };
     let mut notes = Vec::new();
+    let mut warnings = Vec::new();
     let bands = match request.preprocessing.bands {
         Bands::All(None) if files.is_empty() => Bands::All(Some(3)),
         Bands::All(None) => all_bands(files, None, &mut notes)?,
@@ -193,14 +197,13 @@ pub fn choose(files: &[Summary], sampled: usize, request: Request<'_>) -> Result
             all_bands(files, mask, &mut notes)?
         }
         Bands::Auto => {
-            notes.extend(files.iter().find_map(left_out));
+            notes.extend(files.iter().find_map(transparency_note));
+            warnings.extend(unread_bands(files, sampled));
             Bands::Rgb
         }
         asked => asked,
     };
-    if let Some(file) = files.iter().find(|file| file.other_pages > 0) {
-        notes.push(format!("warning: {} has further pages that --bands cannot select, because of their size, depth or colour space", file.path));
-    }
+    warnings.extend(unread_pages(files, sampled));
     let values = pooled(files, &bands)?;
     let is_wide = |file: &Summary| file.sample_type != SampleType::U8;
     let mut intensity_range = request.preprocessing.intensity_range;
@@ -218,9 +221,14 @@ pub fn choose(files: &[Summary], sampled: usize, request: Request<'_>) -> Result
             Some(windows) => IntensityRange::Fixed(windows),
             None => IntensityRange::None,
         };
-        notes.extend(range_note(&intensity_range, files));
-        notes.extend(flat.filter(|_| intensity_range.is_fixed()).map(|index| format!(
- "warning: the model's band {} has no two different measurements in float32; leave it out with --bands, or subtract a large offset from the files", index + 1)));
+        match intensity_range.is_fixed() {
+            true => notes.push(range_note(&intensity_range, files)),
+            false => warnings.extend(negative_values(files, sampled)),
+        }
+        warnings.extend(
+            flat.filter(|_| intensity_range.is_fixed())
+                .map(constant_band),
+        );
     }
     // Without a range, such files are scaled by themselves in any case. This way, the weights say so.
     if intensity_range == IntensityRange::None
@@ -228,11 +236,12 @@ pub fn choose(files: &[Summary], sampled: usize, request: Request<'_>) -> Result
     {
         intensity_range = IntensityRange::PerImage;
     }
-    notes.extend(outside_note(&intensity_range, &bands, files, sampled));
+    warnings.extend(outside_range(&intensity_range, &bands, files, sampled));
     Ok(Choice {
         bands,
         intensity_range,
         notes,
+        warnings,
     })
 }
 
@@ -252,12 +261,12 @@ fn pooled(files: &[Summary], bands: &Bands) -> Result<Vec<Vec<f32>>, String> {
 }
 
 /// Returns a warning if a fixed range leaves next to nothing of some of the `sampled` files.
-fn outside_note(
+fn outside_range(
     range: &IntensityRange,
     bands: &Bands,
     files: &[Summary],
     sampled: usize,
-) -> Option<String> {
+) -> Option<Warning> {
     let window = range.window(0)?;
     let is_outside = |file: &&Summary| {
         let first =
@@ -271,18 +280,19 @@ fn outside_note(
     let are_wide = files.iter().any(|file| file.sample_type != SampleType::U8);
     let has_bytes =
         sampled > files.len() + 1 || files.iter().any(|file| file.sample_type == SampleType::U8);
-    let cause = match files.iter().find(is_outside) {
-        _ if are_wide && has_bytes => {
-            "some files have 8 bits or cannot be read, and others have more;".to_owned()
-        }
-        outside => format!(
-            "{} lies wholly outside the intensity range {window}; check that range, or",
-            outside?.path
-        ),
-    };
-    Some(format!(
-        "warning: {cause} if the files have different units, pass --intensity-range per-image"
-    ))
+    let remedy = "if the files have different units, pass --intensity-range per-image";
+    if are_wide && has_bytes {
+        let cause = "some files have 8 bits or cannot be read, and others have more";
+        return Some(Warning::new(WarningKind::MixedDepths, cause, remedy));
+    }
+    let outside = Vec::from_iter(files.iter().filter(is_outside));
+    let path = &outside.first()?.path;
+    let warning = Warning::new(
+        WarningKind::OutsideRange,
+        format!("{path} lies wholly outside the intensity range {window}"),
+        format!("check that range, or {remedy}"),
+    );
+    Some(warning.with_share(outside.len(), sampled))
 }
 
 /// Returns the setting for all bands but the `mask`.
@@ -338,23 +348,59 @@ fn all_bands(
     })
 }
 
-/// Returns a note if the reading of photographs does not take all bands of a file as measurements.
-fn left_out(file: &Summary) -> Option<String> {
-    let (path, count) = (&file.path, file.bands.len());
-    let read = if file.colours == 1 {
-        "first is"
-    } else {
-        "first three are"
+/// Returns a note if the reading of photographs takes the only further band of a file for transparency.
+fn transparency_note(file: &Summary) -> Option<String> {
+    let (band, _) = file
+        .alpha
+        .filter(|_| file.bands.len() == file.colours + 1)?;
+    Some(format!(
+        "bands: band {} of {} is taken for transparency; if it holds measurements, pass --bands all",
+        band + 1,
+        file.path
+    ))
+}
+
+/// Returns a warning if the reading of photographs leaves out bands.
+fn unread_bands(files: &[Summary], sampled: usize) -> Option<Warning> {
+    let has_unread =
+        |file: &&Summary| file.bands.len() > file.colours + usize::from(file.alpha.is_some());
+    let affected = Vec::from_iter(files.iter().filter(has_unread));
+    let file = affected.first()?;
+    let read = match file.colours {
+        1 => "first is",
+        _ => "first three are",
     };
-    match file.alpha {
-        Some((band, _)) if count == file.colours + 1 => Some(format!(
-            "bands: band {} of {path} is taken for transparency; if it holds measurements, pass --bands all",
-            band + 1
-        )),
-        _ => (count > file.colours).then(|| {
-            format!("warning: {path} has {count} bands or pages, of which only the {read} read; --bands all takes them all")
-        }),
-    }
+    let cause = format!(
+        "{} has {} bands or pages, of which only the {read} read",
+        file.path,
+        file.bands.len()
+    );
+    let warning = Warning::new(
+        WarningKind::UnreadBands,
+        cause,
+        "--bands all takes them all",
+    );
+    Some(warning.with_share(affected.len(), sampled))
+}
+
+fn unread_pages(files: &[Summary], sampled: usize) -> Option<Warning> {
+    let affected = Vec::from_iter(files.iter().filter(|file| file.other_pages > 0));
+    let cause = format!(
+        "{} has further pages that --bands cannot select, because of their size, depth or colour space",
+        affected.first()?.path
+    );
+    let remedy = "if they matter, save them with the size and the depth of the first";
+    let warning = Warning::new(WarningKind::UnreadPages, cause, remedy);
+    Some(warning.with_share(affected.len(), sampled))
+}
+
+fn constant_band(index: usize) -> Warning {
+    let cause = format!(
+        "the model's band {} has no two different measurements in float32",
+        index + 1
+    );
+    let remedy = "leave it out with --bands, or subtract a large offset from the files";
+    Warning::new(WarningKind::ConstantBand, cause, remedy).with_count(1)
 }
 
 /// Whether the reading of photographs would lose the negative values of `files`, leave them few levels, or scale
@@ -376,22 +422,25 @@ fn is_misread(files: &[Summary], windows: &[Window]) -> bool {
     low < -NEGATIVE * span || span < NARROW * white || files.iter().any(is_scaled_apart)
 }
 
-fn range_note(range: &IntensityRange, files: &[Summary]) -> Option<String> {
-    if range.is_fixed() {
-        let count = files.len();
-        return Some(format!(
-            "intensity range: {range}, estimated from {count} training images (--intensity-range sets another)"
-        ));
-    }
+fn range_note(range: &IntensityRange, files: &[Summary]) -> String {
+    format!(
+        "intensity range: {range}, estimated from {} training images (--intensity-range sets another)",
+        files.len()
+    )
+}
+
+/// Returns a warning if files that are read as photographs have many negative values.
+fn negative_values(files: &[Summary], sampled: usize) -> Option<Warning> {
     let is_negative = |file: &&Summary| {
         file.bands[0].iter().filter(|value| **value < 0.0).count() > file.bands[0].len() / 4
     };
-    let path = &files
-        .iter()
-        .filter(|file| file.is_photograph)
-        .find(is_negative)?
-        .path;
-    Some(format!(
-        "warning: {path} has negative values, which become black; --intensity-range keeps them"
-    ))
+    let photographs = files.iter().filter(|file| file.is_photograph);
+    let affected = Vec::from_iter(photographs.filter(is_negative));
+    let path = &affected.first()?.path;
+    let warning = Warning::new(
+        WarningKind::NegativeValues,
+        format!("{path} has negative values, which become black"),
+        "--intensity-range keeps them",
+    );
+    Some(warning.with_share(affected.len(), sampled))
 }

@@ -276,9 +276,13 @@ fn the_pages_of_a_stack_with_a_lookup_table_are_bands() {
     }
 }
 
+fn warnings_of(choice: &crate::survey::Choice) -> String {
+    Vec::from_iter(choice.warnings.iter().map(ToString::to_string)).join("\n")
+}
+
 #[test]
 fn pages_that_cannot_be_bands_are_pointed_out_unless_they_are_marked_as_overviews() {
-    let notes = |file| chosen(&[file], true).unwrap().notes.concat();
+    let notes = |file| warnings_of(&chosen(&[file], true).unwrap());
     let warning = "file1 has further pages that --bands cannot select";
     assert!(notes(pages_with(&[8, 8, 4], Tag::NewSubfileType, 0)).contains(warning));
     assert!(
@@ -380,8 +384,10 @@ fn further_pages_are_taken_or_pointed_out() {
         (Bands::Rgb, IntensityRange::None)
     );
     assert!(
-        first.notes[0].contains("file1 has 5 bands or pages")
-            && first.notes[0].contains("--bands all")
+        first.warnings[0]
+            .cause
+            .contains("file1 has 5 bands or pages")
+            && first.warnings[0].remedy.contains("--bands all")
     );
 }
 
@@ -441,10 +447,7 @@ fn one_band_in_other_units_and_an_image_without_data_get_a_warning() {
 #[test]
 fn a_band_that_float32_cannot_resolve_gets_a_warning() {
     let values = [1e6, 1e6 + 0.01, 1e6 + 0.02].map(f64::to_le_bytes).concat();
-    let notes = chosen(&[npy("<f8", "1, 3", &values)], false)
-        .unwrap()
-        .notes
-        .concat();
+    let notes = warnings_of(&chosen(&[npy("<f8", "1, 3", &values)], false).unwrap());
     assert!(
         notes.contains("band 1 has no two different measurements"),
         "{notes}"
@@ -460,14 +463,6 @@ fn files_in_other_units_than_most_are_pointed_out() {
         npy("<u2", "1, 2", &[0, 114, 9, 114]),
         bytes,
     ];
-    let notes = chosen(&[&files[..], &files[1..2]].concat(), false)
-        .unwrap()
-        .notes;
-    assert!(
-        notes
-            .last()
-            .unwrap()
-            .ends_with("--intensity-range per-image"),
-        "{notes:?}"
-    );
+    let notes = warnings_of(&chosen(&[&files[..], &files[1..2]].concat(), false).unwrap());
+    assert!(notes.ends_with("--intensity-range per-image"), "{notes:?}");
 }

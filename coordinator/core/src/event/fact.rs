@@ -147,6 +147,8 @@ pub enum Fact {
     Left {
         member: MemberInfo,
     },
+    /// Something casts doubt on the run's results. The journal records it.
+    Warning(protocol::warning::Warning),
     /// A worker reported a non-fatal problem with its host.
     Warned {
         /// The worker's host name.

@@ -20,6 +20,9 @@ pub(super) fn new(mut sources: Sources) -> Result<Loaded, Failure> {
         .set("intensity-range", &choice.intensity_range.to_string());
     let mut loaded = with_earlier_model(sources, &asked)?;
     loaded.notes.splice(0..0, choice.notes);
+    loaded
+        .notes
+        .extend(choice.warnings.iter().map(|warning| warning.line()));
     Ok(loaded)
 }
 

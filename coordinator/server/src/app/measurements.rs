@@ -10,6 +10,7 @@ use coordinator_config::{Given, Preset, RunConfig};
 use coordinator_core::RunSpec;
 use coordinator_core::run::Files;
 use coordinator_core::split::Split;
+use coordinator_core::warning::{Warning, WarningKind};
 use dataset::manifest::Manifest;
 use dataset::storage::read_each;
 use input::text::printable;
@@ -86,9 +87,11 @@ pub(super) fn choose(config: &RunConfig, asked: &Given) -> Result<Option<Choice>
     let mut choice = survey::choose(&summaries, represented, request)
         .map_err(|line| Failure::new(ExitCode::Data, printable(&line)))?;
     if summaries.iter().any(Summary::is_dicom) {
-        choice.notes.extend(shared_patients(&manifest, &split));
+        choice.warnings.extend(shared_patients(&manifest, &split));
     }
     choice.notes = choice.notes.iter().map(|note| printable(note)).collect();
+    let warnings = choice.warnings.into_iter();
+    choice.warnings = Vec::from_iter(warnings.map(|warning| warning.map_text(printable)));
     Ok(Some(choice))
 }
 
@@ -117,7 +120,7 @@ fn start(manifest: &Manifest, sample: u32, bytes: usize) -> Option<Vec<u8>> {
 }
 
 /// Returns a warning if patients of the training set have held-out images too. It names no patient and no file.
-fn shared_patients(manifest: &Manifest, split: &Split) -> Option<String> {
+fn shared_patients(manifest: &Manifest, split: &Split) -> Option<Warning> {
     let patients = |samples: &[u32]| {
         let patient =
             |sample: &u32| raster::dicom::patient(&start(manifest, *sample, PATIENT_BYTES)?);
@@ -134,10 +137,12 @@ fn shared_patients(manifest: &Manifest, split: &Split) -> Option<String> {
     let shared = trained.intersection(&held_out).count();
     // Anonymisation may give all files one ID.
     (shared > 0 && trained.len() > 1).then(|| {
-        format!(
-            "warning: {shared} of {} held-out patients have training images too, so the results may look too good; keep \
-             each patient on one side with --group-pattern or --group-column",
+        let cause = format!(
+            "{shared} of {} held-out patients have training images too, so the results may look too good",
             held_out.len()
-        )
+        );
+        let remedy = "keep each patient on one side with --group-pattern or --group-column";
+        Warning::new(WarningKind::PatientsAcrossSets, cause, remedy)
+            .with_share(shared, held_out.len())
     })
 }

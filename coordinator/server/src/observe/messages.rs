@@ -74,6 +74,7 @@ pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
             }
         }
         Fact::StepsSkipped { epoch, steps } => console.say(&steps_skipped(*epoch, *steps as usize)),
+        Fact::Warning(warning) => console.say_once(printable(&warning.line())),
         Fact::Warned { host, warning } => console.say_once(format!("on {host}: {warning}")),
         Fact::TooManyThreads {
             host,

@@ -1,5 +1,5 @@
 use super::*;
-use protocol::SplitMix64;
+use protocol::{ImageSize, SplitMix64};
 
 const SIZE: usize = 48;
 
@@ -132,4 +132,43 @@ fn a_copy_of_a_photograph_is_found_under_another_label_but_a_crop_is_not() {
 fn one_wrong_label_does_not_dissolve_a_set_of_copies() {
     let images = Vec::from_iter((40..46).map(|size| photo(0, size, 1.0, |x, y| (x, y))));
     assert_eq!(find(&images, &[1, 0, 0, 0, 0, 0]).copies.len(), 5);
+}
+
+/// Returns the signature of a tile of faint measurements, whose first `margin` columns are missing.
+fn tile(number: u64, margin: usize, sign: fn(&[u8], ImageSize) -> Signature) -> Option<Signature> {
+    let mut random = SplitMix64::keyed(&[number]);
+    let pixel = |at: usize| [u8::from(at % SIZE >= margin) * (120 + random.below(40) as u8); 3];
+    let rgb = Vec::from_iter((0..SIZE * SIZE).flat_map(pixel));
+    Some(sign(&rgb, (SIZE as u32).into()))
+}
+
+#[test]
+fn a_shared_margin_of_missing_data_makes_no_duplicates_but_hides_none() {
+    for width in [5, 12, 36] {
+        let found = |sign| {
+            let margin = |number| if number % 6 == 0 { width } else { 0 };
+            let numbers = (0..60).chain([0]);
+            groups(&Vec::from_iter(
+                numbers.map(|number| tile(number, margin(number), sign)),
+            ))
+        };
+        let expected = Vec::from_iter((0..60).chain([0]));
+        assert_eq!(found(Signature::of_measurements), expected, "{width}");
+        assert_ne!(found(Signature::of), expected, "the margin must matter");
+    }
+}
+
+#[test]
+fn measurements_without_missing_data_or_without_other_content_keep_their_signature() {
+    assert_eq!(
+        tile(1, 0, Signature::of_measurements),
+        tile(1, 0, Signature::of)
+    );
+    let mask = (0..SIZE * SIZE).flat_map(|at| [u8::from(at % SIZE > 20) * 255; 3]);
+    let mask = Vec::from_iter(mask);
+    let size = (SIZE as u32).into();
+    assert_eq!(
+        Signature::of_measurements(&mask, size),
+        Signature::of(&mask, size)
+    );
 }

@@ -1,10 +1,20 @@
 //! The signature of a decoded image, by which its copies are recognised without a model.
 
+use std::array::from_fn;
+
 use crate::ImageSize;
 
 /// The side length of a signature's thumbnail in pixels.
 pub const SIDE: usize = 24;
 pub const PIXELS: usize = SIDE * SIDE;
+
+/// A pixel of a thumbnail counts as missing data if one in this many parts of it is black.
+const MISSING_PARTS: u64 = 4;
+/// The fewest pixels of a thumbnail that can tell images apart.
+const MIN_MEASURED: usize = 16;
+
+/// The colour of a thumbnail's pixel, times the area of the image.
+type Cell = [u64; 3];
 
 /// A greyscale thumbnail, stretched to the full range of a byte, followed by the mean colours of the image's
 /// light parts and of its dark parts.
@@ -17,33 +27,32 @@ impl Signature {
     /// Computes the signature of an image of `size`, from interleaved RGB bytes. The
     /// arithmetic is exact, so every machine gets the same bytes.
     pub fn of(rgb: &[u8], size: ImageSize) -> Self {
-        let [height, width] = size.sides().map(|side| side.max(1) as usize);
-        let mut cells = [[0_u64; 3]; PIXELS];
-        let [down, across] =
-            [height, width].map(|side| Vec::from_iter((0..SIDE).map(|cell| span(cell, side))));
-        let mut columns = vec![0_u32; 3 * width];
-        for (cells, rows) in cells.chunks_exact_mut(SIDE).zip(&down) {
-            columns.fill(0);
-            for (row, weight) in rows {
-                let row = rgb.get(3 * width * row..).unwrap_or_default();
-                for (sum, value) in columns.iter_mut().zip(row) {
-                    *sum += weight * u32::from(*value);
-                }
-            }
-            for (cell, span) in cells.iter_mut().zip(&across) {
-                for (column, weight) in span {
-                    for (sum, value) in cell.iter_mut().zip(&columns[3 * column..]) {
-                        *sum += u64::from(weight * value);
-                    }
-                }
-            }
-        }
+        Self::of_cells(&cells(rgb, size), size)
+    }
+
+    /// Like [`Self::of`], for measurements, whose missing data is black. Different images often share a margin of it,
+    /// whose edge would outweigh their content, so the content is continued into it. An image that has no other
+    /// content than that edge keeps it.
+    pub fn of_measurements(rgb: &[u8], size: ImageSize) -> Self {
+        let all = cells(rgb, size);
+        let is_black = |pixel: &[u8]| [u8::from(pixel == [0; 3]); 3];
+        let black = cells(&Vec::from_iter(rgb.chunks(3).flat_map(is_black)), size);
+        let is_missing = |cell: usize| MISSING_PARTS * black[cell][0] >= size.area() as u64;
+        // Resizing has darkened the pixels next to missing data.
+        let measured = from_fn(|cell| (!around(cell).any(is_missing)).then_some(all[cell]));
+        let count = measured.iter().flatten().count();
+        let filled = (count >= MIN_MEASURED).then(|| Self::of_cells(&filled(measured), size));
+        let filled = filled.filter(|signature| !signature.is_blank());
+        filled.unwrap_or_else(|| Self::of_cells(&all, size))
+    }
+
+    fn of_cells(cells: &[Cell; PIXELS], size: ImageSize) -> Self {
         let luma = cells.map(|[red, green, blue]| 77 * red + 150 * green + 29 * blue);
         let least = luma.into_iter().min().unwrap_or(0);
         let range = (luma.into_iter().max().unwrap_or(0) - least).max(1);
         let grey = luma.map(|cell| (cell - least) * 255 / range);
         let mean = |weights: [u64; PIXELS]| {
-            let total = weights.iter().sum::<u64>().max(1) * (height * width) as u64;
+            let total = weights.iter().sum::<u64>().max(1) * size.area().max(1) as u64;
             let cells = || cells.iter().zip(weights);
             [0, 1, 2]
                 .map(|channel| cells().map(|(cell, by)| cell[channel] * by).sum::<u64>() / total)
@@ -51,7 +60,7 @@ impl Signature {
         let [light, dark] =
             [0, 255].map(|from| mean(grey.map(|level| level.abs_diff(from).pow(2))));
         let values = [&grey[..], &light, &dark].concat();
-        Self(Box::new(std::array::from_fn(|at| values[at] as u8)))
+        Self(Box::new(from_fn(|at| values[at] as u8)))
     }
 
     /// Returns `None` unless there are exactly [`Self::BYTES`] bytes.
@@ -86,6 +95,55 @@ impl Signature {
     pub fn is_blank(&self) -> bool {
         self.thumbnail().iter().all(|value| *value == 0)
     }
+}
+
+/// Returns the pixels of the thumbnail of an image of `size`.
+fn cells(rgb: &[u8], size: ImageSize) -> [Cell; PIXELS] {
+    let [height, width] = size.sides().map(|side| side.max(1) as usize);
+    let mut cells = [[0_u64; 3]; PIXELS];
+    let [down, across] =
+        [height, width].map(|side| Vec::from_iter((0..SIDE).map(|cell| span(cell, side))));
+    let mut columns = vec![0_u32; 3 * width];
+    for (cells, rows) in cells.chunks_exact_mut(SIDE).zip(&down) {
+        columns.fill(0);
+        for (row, weight) in rows {
+            let row = rgb.get(3 * width * row..).unwrap_or_default();
+            for (sum, value) in columns.iter_mut().zip(row) {
+                *sum += weight * u32::from(*value);
+            }
+        }
+        for (cell, span) in cells.iter_mut().zip(&across) {
+            for (column, weight) in span {
+                for (sum, value) in cell.iter_mut().zip(&columns[3 * column..]) {
+                    *sum += u64::from(weight * value);
+                }
+            }
+        }
+    }
+    cells
+}
+
+/// Returns a pixel of a thumbnail and its neighbours.
+fn around(cell: usize) -> impl Iterator<Item = usize> {
+    let near = |at: usize| at.saturating_sub(1)..(at + 2).min(SIDE);
+    near(cell / SIDE).flat_map(move |row| near(cell % SIDE).map(move |column| row * SIDE + column))
+}
+
+/// Gives each unknown pixel the mean of its known neighbours, from the known ones outwards.
+fn filled(mut known: [Option<Cell>; PIXELS]) -> [Cell; PIXELS] {
+    for _ in 1..SIDE {
+        if !known.contains(&None) {
+            break;
+        }
+        let mean = |cell: usize| {
+            let neighbours = || around(cell).filter_map(|other| known[other]);
+            let count = neighbours().count() as u64;
+            let sum = |channel: usize| neighbours().map(|other| other[channel]).sum::<u64>();
+            (count > 0).then(|| from_fn(|channel| sum(channel) / count))
+        };
+        known = from_fn(|cell| known[cell].or_else(|| mean(cell)));
+    }
+    known.map(Option::unwrap_or_default)
 }
 
 /// Returns the pixels that `cell` covers along one axis, each with its overlap in units of 1/[`SIDE`] pixel.

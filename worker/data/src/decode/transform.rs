@@ -39,14 +39,18 @@ impl Transform {
     /// Returns the signature of a decoded image, by which duplicates are found. It is that of the mean of the layers.
     pub fn signature(&self, pixels: &[u8]) -> Signature {
         let (layers, bytes) = (self.preprocessing.layers(), 3 * self.size().area());
+        let signature = match self.preprocessing.reads_measurements() {
+            true => Signature::of_measurements,
+            false => Signature::of,
+        };
         if layers == 1 {
-            return Signature::of(pixels, self.size());
+            return signature(&pixels[..bytes], self.size());
         }
         let mean = |at: usize| {
             let levels = (0..layers).map(|layer| usize::from(pixels[layer * bytes + at]));
             (levels.sum::<usize>() / layers) as u8
         };
-        Signature::of(&Vec::from_iter((0..bytes).map(mean)), self.size())
+        signature(&Vec::from_iter((0..bytes).map(mean)), self.size())
     }
 
     /// Returns the bytes of all copies of an image.

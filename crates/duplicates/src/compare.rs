@@ -40,6 +40,17 @@ impl Plane {
         Self(blur_and_transpose(&blur_and_transpose(&plane)))
     }
 
+    /// Returns the horizontal and the vertical gradient of blocks of 2 by 2 pixels, which are `step` pixels apart.
+    pub(crate) fn gradients(&self, step: usize) -> impl Iterator<Item = [f32; 2]> {
+        let starts = move || (0..SIDE - 1).step_by(step);
+        let blocks = starts().flat_map(move |y| starts().map(move |x| y * SIDE + x));
+        blocks.map(|at| {
+            let falling = self.0[at + SIDE + 1] - self.0[at];
+            let rising = self.0[at + 1] - self.0[at + SIDE];
+            [falling + rising, falling - rising]
+        })
+    }
+
     pub(crate) fn distance(&self, other: &Self) -> f32 {
         self.fit(other, &[0..SIDE, 0..SIDE]).0
     }

@@ -2,6 +2,8 @@
 
 use std::array::from_fn;
 
+use serde::{Deserialize, Serialize};
+
 use crate::ImageSize;
 
 /// The side length of a signature's thumbnail in pixels.
@@ -15,6 +17,20 @@ const MIN_MEASURED: usize = 16;
 
 /// The colour of a thumbnail's pixel, times the area of the image.
 type Cell = [u64; 3];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Flip {
+    Horizontal,
+    Vertical,
+}
+
+/// Two classes whose signatures a flip turns into each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct MirroredClasses {
+    pub flip: Flip,
+    pub classes: [u32; 2],
+}
 
 /// A greyscale thumbnail, stretched to the full range of a byte, followed by the mean colours of the image's
 /// light parts and of its dark parts.

@@ -92,6 +92,7 @@ nav:
           - reference/tasks.md
       - Results:
           - reference/run-directory.md
+          - reference/warnings.md
           - reference/export-formats.md
           - reference/benchmarks.md
       - Operations:

@@ -55,7 +55,11 @@ impl CompareArgs {
         print(&compared(&runs)?)?;
         for run in &runs {
             for warning in warnings(run) {
-                eprintln!("warning: {}: {}", name(run), printable(&warning));
+                eprintln!(
+                    "warning: {}: {}",
+                    name(run),
+                    printable(&warning.to_string())
+                );
             }
         }
         let Some(output) = self.output else {

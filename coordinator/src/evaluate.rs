@@ -112,7 +112,7 @@ impl EvaluateArgs {
             };
         }
         (results.objective, results.names) = (weights.objective, samples.classes.clone());
-        results.data_warnings.extend(samples.warning.clone());
+        results.data_warnings.extend(samples.warnings.clone());
         // Refitted weights have seen the validation images, so the results from before the refit are shown.
         let kept = results.set(kind).filter(|_| results.is_refitted).cloned();
         let is_recorded = kept.is_some();
@@ -125,8 +125,8 @@ impl EvaluateArgs {
             replace(&mut results, set.clone());
         }
         // The text has these remarks among its own lines.
-        if let (Some(warning), true) = (&samples.warning, self.json) {
-            eprintln!("warning: {warning}");
+        for warning in samples.warnings.iter().filter(|_| self.json) {
+            eprintln!("{}", warning.line());
         }
         if is_recorded && self.json {
             eprintln!("refit: {REFITTED}");

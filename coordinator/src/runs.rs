@@ -6,6 +6,7 @@ use coordinator::app::exit::Failure;
 use coordinator::app::find::FindError;
 use coordinator::app::remote;
 use coordinator_config::{DEFAULT_RUNS, RunConfig};
+use coordinator_core::warning::{Warning, sort_by_effect};
 use input::text::printable;
 use jiff::Timestamp;
 use mirror::read::{self, Listed};
@@ -123,6 +124,7 @@ pub(super) fn figures<'a>(
 ) -> Vec<Figure> {
     let runs = Vec::from_iter(runs);
     let counts = Vec::from_iter(runs.iter().map(|run| warnings(run).len()));
+    let ensembles = Vec::from_iter(runs.iter().map(|run| run.ensemble_size()));
     let runs = Vec::from_iter(runs.into_iter().map(Assessment::read_figures));
     let objectives = Objective::ALL
         .into_iter()
@@ -165,6 +167,14 @@ pub(super) fn figures<'a>(
             });
         }
     }
+    if ensembles.iter().any(Option::is_some) {
+        let cell = |size: Option<usize>| match size {
+            Some(size) => format!("ensemble of {size}; figures are its winner's"),
+            None => "best weights".to_owned(),
+        };
+        let titles = ["PREDICTS WITH", "predicts with"].map(str::to_owned);
+        figures.push((titles, ensembles.into_iter().map(cell).collect()));
+    }
     if counts.iter().any(|count| *count > 0) {
         let titles = ["WARNINGS", "warnings"].map(str::to_owned);
         figures.push((titles, counts.iter().map(usize::to_string).collect()));
@@ -177,9 +187,11 @@ fn estimate(run: &Assessment, set: SetKind, metric: Metric) -> Option<Estimate> 
 }
 
 /// Returns the warnings that a run stored when it ended, or else those of its journal.
-pub(super) fn warnings(run: &StoredRun) -> Vec<String> {
+pub(super) fn warnings(run: &StoredRun) -> Vec<Warning> {
     let stored = run.warnings().unwrap_or_default();
-    stored.unwrap_or_else(|| run.record.warnings().into_values().collect())
+    let mut warnings = stored.unwrap_or_else(|| run.record.warnings().into_values().collect());
+    sort_by_effect(&mut warnings);
+    warnings
 }
 
 pub(super) fn state(state: &RunState) -> String {
@@ -226,6 +238,7 @@ fn object((path, run): &Found) -> Value {
         RunState::Failed(reason) => ("failed", Some(reason)),
     };
     let best = run.record.best();
+    let warnings = warnings(run);
     let mut object = json!({
         "run": path,
         "state": state,
@@ -234,7 +247,9 @@ fn object((path, run): &Found) -> Value {
         "best_epoch": run.record.best_epoch(),
         "validation_loss": best.map(|best| best.validation_loss),
         "began": run.record.began(),
-        "warnings": warnings(run),
+        "warnings": Vec::from_iter(warnings.iter().map(Warning::to_string)),
+        "warning_records": warnings,
+        "ensemble_size": run.ensemble_size(),
     });
     let results = Assessment::read_figures(run);
     object["task"] = json!(results.objective.name());

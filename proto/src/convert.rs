@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use protocol::signature::Signature;
+use protocol::warning::{Warning, WarningKind};
 use protocol::{
     Ablation, Activity, AspectRatios, Assignment, Backend, Checksum, Chunk, DataFile, Decoded,
     EarlierScore, EpochPlan, EpochReport, EpochResult, FailureKind, Finish, ImageSize, Link,
@@ -489,5 +490,29 @@ impl TryFrom<v1::EpochPlan> for EpochPlan {
             validation: plan.validation.into_iter().map(Into::into).collect(),
             granted: plan.granted,
         })
+    }
+}
+
+impl From<Warning> for v1::Warning {
+    fn from(warning: Warning) -> Self {
+        Self {
+            kind: warning.kind.to_string(),
+            cause: warning.cause,
+            count: warning.count.map(|count| count as u64),
+            total: warning.total.map(|total| total as u64),
+            remedy: warning.remedy,
+        }
+    }
+}
+
+impl From<v1::Warning> for Warning {
+    fn from(message: v1::Warning) -> Self {
+        Self {
+            kind: WarningKind::named(&message.kind),
+            cause: message.cause,
+            count: message.count.map(|count| count as usize),
+            total: message.total.map(|total| total as usize),
+            remedy: message.remedy,
+        }
     }
 }

@@ -15,6 +15,7 @@ from .models import export_model
 from .predictor import MultiLabelPrediction, Prediction, RegressionPrediction, UnreadableImage
 from .run import Run
 from .training import sweep, train
+from .warning_records import WarningRecord
 
 __version__ = _version.find()
 
@@ -32,6 +33,7 @@ __all__ = [
     "SettingsError",
     "StopTraining",
     "UnreadableImage",
+    "WarningRecord",
     "export_model",
     "sweep",
     "train",

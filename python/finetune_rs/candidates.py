@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from .warning_records import WarningRecord, parse
+
 
 @dataclass(frozen=True)
 class Candidate:
@@ -28,6 +30,8 @@ class Candidate:
     bytes: int | None = None
     error: str | None = None
     """Why it has failed, if it has."""
+    warning_records: tuple[WarningRecord, ...] = ()
+    """The reasons not to take its figures at face value."""
 
 
 def read(directory: Path, location: str) -> list[Candidate]:
@@ -58,4 +62,5 @@ def _result(result: dict[str, Any] | None) -> dict[str, Any]:
         **{key: result[key] for key in ("loss", "seconds", "bytes")},
         "metric": math.nan if result["metric"] is None else result["metric"],
         "interval": result["interval"] and tuple(result["interval"]),
+        "warning_records": tuple(map(parse, result.get("warnings", []))),
     }

@@ -3,13 +3,12 @@
 import json
 import math
 import sys
-import warnings
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from . import buckets
-from .errors import ResultWarning, StopTraining
+from . import buckets, warning_records
+from .errors import StopTraining
 from .process import Command
 from .programs import failure, flags
 
@@ -59,24 +58,7 @@ def follow(
         if (directory / "config.toml").is_file():
             print(f"To continue in Python, call Run({str(run)!r}).resume().", file=sys.stderr)
         raise
-    _warn_about_skipped_images(directory / "bad-files.jsonl")
-    for text in read_warnings(directory):
-        warnings.warn(text, ResultWarning, stacklevel=3)
-
-
-def read_warnings(directory: Path) -> list[str]:
-    file = directory / "warnings.json"
-    return list(json.loads(file.read_bytes())["warnings"]) if file.is_file() else []
-
-
-def _warn_about_skipped_images(file: Path) -> None:
-    if file.is_file() and (lines := file.read_bytes().splitlines()):
-        first = json.loads(lines[0])
-        warnings.warn(
-            f"the run skipped {len(lines)} of its images as missing or unreadable, such as {first['path']} "
-            f"({first['reason']}); {file} lists them",
-            stacklevel=4,
-        )
+    warning_records.issue(warning_records.read(directory), stacklevel=3)
 
 
 def _lines(directory: Path) -> list[bytes]:

@@ -12,9 +12,9 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, overload
 
-from . import buckets, candidates, forks, history, inputs, models, programs
+from . import buckets, candidates, forks, history, inputs, models, programs, warning_records
 from .candidates import Candidate
-from .errors import DataError, FinetuneError, ResultWarning
+from .errors import DataError, FinetuneError
 from .history import Callback, Metrics
 from .images import is_single, read
 from .keywords import EmbedOptions, EvaluateOptions, ExportOptions, PredictOptions, ResumeSettings
@@ -24,6 +24,7 @@ from .programs import StrPath, switches
 from .settings import merged, named_columns
 from .signatures import with_keywords
 from .tables import Usage
+from .warning_records import WarningRecord
 
 if TYPE_CHECKING:
     from numpy.typing import NDArray
@@ -79,7 +80,12 @@ class Run:
     @property
     def warnings(self) -> list[str]:
         """The reasons not to take the results at face value, as of the last time that the run ended."""
-        return history.read_warnings(self.path)
+        return [str(record) for record in self.warning_records]
+
+    @property
+    def warning_records(self) -> list[WarningRecord]:
+        """The same warnings with their kind, cause, count and remedy. Those of the largest likely effect are first."""
+        return warning_records.read(self.path)
 
     @property
     def classes(self) -> list[str]:
@@ -105,8 +111,7 @@ class Run:
         """Returns the metrics on the validation set or on `data`. `options` are those of `coordinator evaluate`."""
         given = self._with_files({"data": data, **options, "json": True})
         results = dict(json.loads("\n".join(_output(self._command("evaluate", given)))))
-        for text in results["warnings"]:
-            warnings.warn(text, ResultWarning, stacklevel=2)
+        warning_records.issue(map(warning_records.parse, results["warning_records"]), stacklevel=2)
         return results
 
     @with_keywords(ExportOptions)

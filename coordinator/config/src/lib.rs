@@ -37,6 +37,7 @@ use common::cache_dirs::{self, DEFAULT_CACHE, own_variable};
 use common::tls::TlsFiles;
 use coordinator_core::scaling::Exchange;
 use coordinator_core::shard::Grouping;
+use coordinator_core::warning::Warning;
 use dataset::manifest::{Layout, Source};
 pub use error::{BrokenRule, ConfigError};
 pub use given::{Given, value_text};
@@ -70,6 +71,8 @@ pub struct Loaded {
     pub config: RunConfig,
     /// One line for the user about each automatic choice.
     pub notes: Vec<String>,
+    /// What casts doubt on the results of a run with these settings.
+    pub warnings: Vec<Warning>,
     origins: Origins,
 }
 
@@ -91,9 +94,7 @@ impl RunConfig {
     pub fn load(sources: &Sources) -> Result<Loaded, ConfigError> {
         let (mut given, mut origins, mut notes) = sources::merge(sources)?;
         let gpus = workers::resolve_here(&mut given)?;
-        if sources.choice.is_none() {
-            notes.extend(model_file::warnings(&given));
-        }
+        let warning = model_file::warning(&given).filter(|_| sources.choice.is_none());
         model_file::resolve(&mut given, sources.file.as_deref())?;
         notes.extend(model_file::choose_precision(&mut given));
         if let Some(choice) = &sources.choice {
@@ -107,6 +108,7 @@ impl RunConfig {
             notes.push(note);
         }
         loaded.notes.splice(0..0, notes);
+        loaded.warnings.extend(warning);
         Ok(loaded)
     }
 
@@ -138,6 +140,7 @@ impl RunConfig {
         config.validate().map_err(explain)?;
         notes.extend(validate::ineffective(&config, &origins));
         Ok(Loaded {
+            warnings: Vec::new(),
             config,
             notes,
             origins,

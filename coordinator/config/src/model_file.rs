@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
+use coordinator_core::warning::{Warning, WarningKind};
 use input::text::printable;
 use models::Model;
 use models::graph::{FILE_NAME, METADATA_KEY};
@@ -57,14 +58,14 @@ pub(super) fn resolve(given: &mut Given, config: Option<&Path>) -> Result<(), Co
     Ok(())
 }
 
-/// Returns the warnings that the exporter has stored in the file that `--model` names.
-pub(super) fn warnings(given: &Given) -> Vec<String> {
-    let file = given.text("model").filter(|value| is_source(value));
-    let warnings = file.map(|file| weight_files::listed(file.as_ref(), "warnings"));
-    let lines = warnings.into_iter().flatten();
-    lines
-        .map(|warning| format!("warning: {}", printable(&warning)))
-        .collect()
+/// Returns what the exporter has warned of in the file that `--model` names.
+pub(super) fn warning(given: &Given) -> Option<Warning> {
+    let file = given.text("model").filter(|value| is_source(value))?;
+    let causes = weight_files::listed(file.as_ref(), "warnings");
+    let cause = printable(&causes.join("; "));
+    let remedy = "if that is not what you mean, change the model and export it again";
+    let warning = Warning::new(WarningKind::ExportedModel, cause, remedy);
+    (!causes.is_empty()).then(|| warning.with_count(causes.len()))
 }
 
 /// Makes `--precision auto` choose fp32 for a model that fails in mixed precision, and returns a note on that.
@@ -255,11 +256,11 @@ mod tests {
     }
 
     #[test]
-    fn the_warnings_of_the_exporter_become_printable_notes() {
+    fn the_warnings_of_the_exporter_become_a_printable_warning() {
         let entries = json!({"warnings": json!(["one", "two\nlines"]).to_string()});
         for settings in ["", "recipe = 'auto'"] {
-            let notes = load(json!({}), entries.clone(), settings).notes;
-            assert_eq!(notes[..2], ["warning: one", "warning: two\\nlines"]);
+            let warnings = load(json!({}), entries.clone(), settings).warnings;
+            assert_eq!(warnings[0].cause, "one; two\\nlines");
         }
     }
 }

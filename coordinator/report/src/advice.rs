@@ -38,7 +38,12 @@ impl Training {
             "try --class-weights balanced, so that the small classes count as much as the large ones"
         } else if is_weak || !is_perfect && self.squashing().is_some() {
             return self.improvement(true);
-        } else if is_leaking || !results.data_warnings.is_empty() {
+        } else if is_leaking
+            || results
+                .data_warnings
+                .iter()
+                .any(|warning| warning.kind.is_about_data() && !warning.is_minor())
+        {
             return format!("correct the data as the warnings say, or {NEW_IMAGES}");
         } else if sets().all(|set| set.evaluation.has_few_images()) {
             "hold out more images with --validation-fraction, or score all of them with --folds 5"
@@ -132,6 +137,8 @@ fn neglects_small_classes(set: &EvaluatedSet) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use coordinator_core::warning::{Warning, WarningKind};
+
     use super::*;
     use crate::assessment::SetKind;
     use crate::remarks::tests::assessed;
@@ -166,7 +173,7 @@ mod tests {
         let mut results = assessed(&[(SetKind::Validation, [(40, 50); 2])]);
         results
             .data_warnings
-            .push("1 image has a duplicate".to_owned());
+            .push(Warning::new(WarningKind::DuplicatesAcrossSets, "", ""));
         let advice =
             |resize, size| training(&format!("resize = '{resize}'"), size).next_step(&results);
         assert!(advice("squash", [176, 8]).starts_with("images of 22:1 were squashed"));

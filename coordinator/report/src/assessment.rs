@@ -5,6 +5,7 @@ use std::iter::zip;
 
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::{FinishedEpoch, StopReason, TestFigures};
+use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
 use rundir::{EarlierModel, MistakeImage, RunState, StoreError, StoredRun};
 use scoring::{Breakdown, Evaluation, Metric, Objective};
@@ -104,8 +105,10 @@ pub struct Assessment {
     pub examined: SetKind,
     /// The result of temperature scaling, if the run recorded one.
     pub calibration: Option<Calibration>,
-    /// What the run has found out about its data and its split.
-    pub data_warnings: Vec<String>,
+    /// The warnings that do not follow from the figures, such as those of the run's journal.
+    pub data_warnings: Vec<Warning>,
+    /// The size of the ensemble with which the run predicts, if the figures are only those of its first member.
+    pub ensemble_size: Option<usize>,
     pub leaks: Leaks,
     /// The score of the initial weights, if an earlier run trained them.
     pub earlier: Option<(SetKind, EarlierModel)>,
@@ -213,7 +216,7 @@ impl Assessment {
             return Ok(None);
         };
         let mut assessment = Self {
-            data_warnings: run.record.warnings().into_values().collect(),
+            ensemble_size: run.ensemble_size(),
             is_refitted: run.is_refitted(),
             training: Some(Training::read(run)),
             ..Self::new(
@@ -263,7 +266,22 @@ impl Assessment {
             .unwrap_or_default()
             .map(|score| (compared, score));
         assessment.names = split.classes;
+        let recorded = run.record.warnings().into_values();
+        assessment.data_warnings = recorded
+            .filter(|warning| !assessment.supersedes(warning))
+            .collect();
         Ok(Some(assessment))
+    }
+
+    /// Returns whether a resume has made a recorded `warning` obsolete, or the leaks say the same for each set.
+    fn supersedes(&self, warning: &Warning) -> bool {
+        match warning.kind {
+            WarningKind::TestMissed => self.set(SetKind::Test).is_some(),
+            WarningKind::EarlierModelNotScored => self.earlier.is_some(),
+            WarningKind::TrainedBefore => self.leaks.trained_before != [0, 0],
+            WarningKind::CopiesAcrossSets => self.leaks.duplicates != [0, 0],
+            _ => false,
+        }
     }
 
     pub fn set(&self, kind: SetKind) -> Option<&EvaluatedSet> {

@@ -1,5 +1,6 @@
 //! Compares a run's best weights with the model of the earlier run that trained its initial weights.
 
+use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
 use scoring::Metric;
 
@@ -39,15 +40,19 @@ impl Assessment {
     }
 
     /// Returns a warning if the run's model is worse than the one that it started from.
-    pub(crate) fn worse_than_earlier_model(&self) -> Option<String> {
+    pub(crate) fn worse_than_earlier_model(&self) -> Option<Warning> {
         let Comparison {
             values: [earlier, own],
             scope,
             ..
         } = self.comparison().filter(|both| both.is_worse)?;
         let title = Metric::headline(self.objective).title();
-        Some(format!(
-            "this model is worse than the earlier one that it started from: the {title} went from {earlier} to {own} on {scope}"
+        Some(Warning::new(
+            WarningKind::WorseThanEarlierModel,
+            format!(
+                "this model is worse than the earlier one that it started from: the {title} went from {earlier} to {own} on {scope}"
+            ),
+            "keep the earlier model",
         ))
     }
 
@@ -96,7 +101,7 @@ mod tests {
     #[test]
     fn only_a_worse_result_is_a_warning() {
         assert_eq!(
-            beside(&[0, 1], Some(0.68)).warnings()[0],
+            beside(&[0, 1], Some(0.68)).warnings()[0].cause,
             "this model is worse than the earlier one that it started from: the accuracy went from 68.00 % to \
              52.00 % on the same 50 validation images"
         );
@@ -115,7 +120,10 @@ mod tests {
     #[test]
     fn only_the_classes_of_both_models_count() {
         assert_eq!(beside(&[0], Some(0.68)).worse_than_earlier_model(), None);
-        let warning = beside(&[0], Some(0.92)).worse_than_earlier_model().unwrap();
+        let warning = beside(&[0], Some(0.92))
+            .worse_than_earlier_model()
+            .unwrap()
+            .cause;
         assert!(
             warning.contains("to 80.00 %") && warning.contains("1 of 2 classes"),
             "{warning}"

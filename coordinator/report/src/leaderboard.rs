@@ -1,6 +1,8 @@
 //! The leaderboard of a study, as plain text in rows. The console, the live page and the report all show it.
 
 use coordinator_core::study::Standing;
+use coordinator_core::warning::{Warning, sort_by_effect};
+use coordinator_core::words::few;
 use input::text::printable;
 use rundir::study::{CandidateRecord, CandidateResult, StudyRecord};
 use scoring::{Metric, Objective};
@@ -17,6 +19,8 @@ pub struct Leaderboard {
     /// One row for each configuration: those that have finished, the best first, and then the others.
     pub rows: Vec<Row>,
     pub notes: Vec<String>,
+    /// One sentence for each kind of warning that a finished candidate has, ordered by its likely effect.
+    pub warnings: Vec<String>,
 }
 
 /// Returns whether a column holds numbers.
@@ -74,10 +78,11 @@ impl Leaderboard {
             columns: columns.map(str::to_owned),
             rows: ranked.chain(others).collect(),
             notes: notes(study, objective, standings.len()),
+            warnings: warnings(study, &standings),
         }
     }
 
-    /// Formats the rows in aligned columns, followed by the notes.
+    /// Formats the rows in aligned columns, followed by the notes and the warnings.
     pub fn text(&self) -> String {
         let rows = Vec::from_iter([&self.columns].into_iter().chain(&self.rows));
         let mut lines = vec![String::new(); rows.len()];
@@ -93,7 +98,11 @@ impl Leaderboard {
                 };
             }
         }
-        let lines = lines.iter().chain(&self.notes).map(|line| line.trim_end());
+        let lines = lines
+            .iter()
+            .chain(&self.notes)
+            .chain(&self.warnings)
+            .map(|line| line.trim_end());
         Vec::from_iter(lines).join("\n")
     }
 }
@@ -163,6 +172,42 @@ fn state(study: &StudyRecord, first: usize, activity: impl Fn(usize) -> Option<S
     }
 }
 
+/// Words each kind of warning as the best candidate with that kind has it, and names the candidates that share the kind.
+fn warnings(study: &StudyRecord, standings: &[Standing]) -> Vec<String> {
+    let indices = standings
+        .iter()
+        .flat_map(|standing| standing.candidate..standing.candidate + study.folds);
+    let finished =
+        indices.filter_map(|index| Some((index + 1, study.candidates[index].figures()?)));
+    let finished = Vec::from_iter(finished);
+    let mut firsts: Vec<Warning> = Vec::new();
+    for warning in finished.iter().flat_map(|(_, figures)| &figures.warnings) {
+        if firsts.iter().all(|first| first.kind != warning.kind) {
+            firsts.push(warning.clone());
+        }
+    }
+    sort_by_effect(&mut firsts);
+    let sentence = |first: &Warning| {
+        let has = |warnings: &[Warning]| warnings.iter().any(|own| own.kind == first.kind);
+        let affected = finished
+            .iter()
+            .filter(|(_, figures)| has(&figures.warnings));
+        let numbers = Vec::from_iter(affected.map(|(number, _)| *number));
+        let is_shared = finished
+            .iter()
+            .all(|(_, figures)| figures.warnings.contains(first));
+        let subject = match numbers[..] {
+            [_, _, ..] if is_shared => "all candidates".to_owned(),
+            [] | [_] => format!("candidate {}", few(&numbers)),
+            [number, ref others @ ..] => {
+                format!("candidate {number}, and likewise {}", few(others))
+            }
+        };
+        printable(&format!("Warning for {subject}: {first}."))
+    };
+    firsts.iter().map(sentence).collect()
+}
+
 fn notes(study: &StudyRecord, objective: Objective, finished: usize) -> Vec<String> {
     let (title, mut notes) = (Metric::headline(objective).title(), Vec::new());
     let images = match study.folds {
@@ -185,4 +230,39 @@ fn notes(study: &StudyRecord, objective: Objective, finished: usize) -> Vec<Stri
         ));
     }
     notes
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinator_core::warning::WarningKind;
+    use rundir::study::Figures;
+
+    use super::*;
+
+    #[test]
+    fn each_kind_of_warning_is_shown_once_with_its_candidates() {
+        let leak = Warning::new(WarningKind::PatientsAcrossSets, "a leak", "group them");
+        let weak = |cause| Warning::new(WarningKind::NotAboveBaseline, cause, "check");
+        let finished = |(loss, warnings)| CandidateRecord {
+            result: Some(CandidateResult::Finished(Figures {
+                loss,
+                metric: 0.5,
+                interval: None,
+                seconds: 1.0,
+                bytes: 1,
+                warnings,
+            })),
+            ..CandidateRecord::new(String::new(), [].into())
+        };
+        let candidates = [
+            (0.9, vec![weak("worst"), leak.clone()]),
+            (0.1, vec![leak.clone()]),
+            (0.5, vec![leak, weak("bad")]),
+        ];
+        let study = StudyRecord::new(candidates.map(finished).into(), 1);
+        let text = Leaderboard::new(&study, Objective::default(), |_| None).text();
+        let expected = "\nWarning for all candidates: a leak; group them.\n\
+            Warning for candidate 3, and likewise 1: bad; check.";
+        assert!(text.ends_with(expected), "{text}");
+    }
 }

@@ -1,5 +1,6 @@
 //! Puts into words what qualifies an [`Assessment`]: its warnings, its other remarks, and the notes below its tables.
 
+use coordinator_core::warning::{Warning, WarningKind, sort_by_effect};
 use coordinator_core::words::{count, few};
 use scoring::{Doubt, FEW_PER_LABEL, Metric};
 
@@ -16,38 +17,55 @@ pub const NEXT_STEP: &str = "Next step";
 pub const REFITTED: &str = "the validation figures are those of the probe on the training images alone; the saved \
     weights, and any test figures, are those of its refit on the validation images too";
 
+fn ensemble(size: usize) -> String {
+    format!(
+        "these figures are those of the winner alone, in best.safetensors; predict, evaluate and the ONNX export use \
+         an ensemble of {size} models, which `coordinator evaluate RUN` measures"
+    )
+}
+
 impl Assessment {
     /// Returns the warnings, what else limits the model or its figures, and the next step.
     pub fn remarks(&self) -> Vec<Remark> {
         let others = [
+            self.ensemble_size.map(|size| ("Ensemble", ensemble(size))),
             self.earlier_model().map(|text| ("Earlier model", text)),
             self.is_refitted.then(|| ("Refit", REFITTED.to_owned())),
             self.unknown_images().map(|text| ("Unknown images", text)),
             (self.training.as_ref()).map(|training| (NEXT_STEP, training.next_step(self))),
         ];
-        let warnings = self.warnings().into_iter().map(|text| (WARNING, text));
+        let warnings = self.warnings().into_iter();
+        let warnings = warnings.map(|warning| (WARNING, warning.to_string()));
         warnings.chain(others.into_iter().flatten()).collect()
     }
 
-    /// Returns every reason not to take the figures at face value.
-    pub fn warnings(&self) -> Vec<String> {
+    /// Returns every reason not to take the figures at face value, ordered by its likely effect.
+    pub fn warnings(&self) -> Vec<Warning> {
         let mut warnings = self.data_warnings.clone();
         warnings.extend(self.worse_than_earlier_model());
-        let title = Metric::headline(self.objective).title();
         for set in &self.sets {
-            let reasons = self.optimism(set).join("; ");
-            let name = set.kind.name();
-            warnings.extend(
-                (!reasons.is_empty())
-                    .then(|| format!("the {name} {title} may look too good: {reasons}")),
-            );
-            warnings.extend(self.weakness(set).map(|doubt| self.describe(&doubt, set)));
+            warnings.extend(self.optimism(set));
+            warnings.extend(self.weakness(set).map(|doubt| self.warning(&doubt, set)));
         }
         for set in self.detailed_sets() {
             let doubts = set.evaluation.output_doubts();
-            warnings.extend(doubts.iter().map(|doubt| self.describe(doubt, set)));
+            warnings.extend(doubts.iter().map(|doubt| self.warning(doubt, set)));
         }
+        sort_by_effect(&mut warnings);
         warnings
+    }
+
+    fn warning(&self, doubt: &Doubt, set: &EvaluatedSet) -> Warning {
+        let (kind, remedy) = kind_and_remedy(doubt);
+        let count = match doubt {
+            Doubt::OutputsMissBaseline(outputs)
+            | Doubt::NeverPredicted(outputs)
+            | Doubt::FewPerLabel(outputs)
+            | Doubt::Absent(outputs)
+            | Doubt::WithoutNegatives(outputs) => outputs.len(),
+            _ => set.evaluation.samples as usize,
+        };
+        Warning::new(kind, self.describe(doubt, set), remedy).with_count(count)
     }
 
     /// Returns why `set` suggests that the model has learned nothing. A few validation images suggest nothing where
@@ -68,17 +86,32 @@ impl Assessment {
         }
     }
 
-    fn optimism(&self, set: &EvaluatedSet) -> Vec<String> {
+    /// Returns one warning with all reasons why the result of `set` may look too good.
+    fn optimism(&self, set: &EvaluatedSet) -> Option<Warning> {
+        let samples = set.evaluation.samples;
         let test = self.reference(set);
         let doubts = set.evaluation.optimism(test.map(|test| &test.evaluation));
-        let mut reasons = Vec::from_iter(doubts.iter().map(|doubt| self.describe(doubt, set)));
-        reasons.extend(match set.kind {
-            SetKind::Validation => self.leaks.describe(0, set.evaluation.samples),
-            SetKind::Test => self.leaks.describe(1, set.evaluation.samples),
-            SetKind::CrossValidated => self.leaks.describe_across_folds(set.evaluation.samples),
+        let leaks = match set.kind {
+            SetKind::Validation => self.leaks.describe(0, samples),
+            SetKind::Test => self.leaks.describe(1, samples),
+            SetKind::CrossValidated => self.leaks.describe_across_folds(samples),
             SetKind::Other => Vec::new(),
-        });
-        reasons
+        };
+        let (kind, remedy) = match leaks.is_empty() {
+            true => kind_and_remedy(doubts.first()?),
+            false => (
+                WarningKind::LeakedImages,
+                "hold out images that are new to the model",
+            ),
+        };
+        let reasons = doubts.iter().map(|doubt| self.describe(doubt, set));
+        let cause = format!(
+            "the {} {} may look too good: {}",
+            set.kind.name(),
+            Metric::headline(self.objective).title(),
+            Vec::from_iter(reasons.chain(leaks)).join("; ")
+        );
+        Some(Warning::new(kind, cause, remedy).with_count(samples as usize))
     }
 
     fn describe(&self, doubt: &Doubt, set: &EvaluatedSet) -> String {
@@ -211,6 +244,27 @@ impl Assessment {
     }
 }
 
+fn kind_and_remedy(doubt: &Doubt) -> (WarningKind, &'static str) {
+    use WarningKind::{NotAboveBaseline, OptimisticResult, UnlearnedOutputs, UnreliableOutputs};
+    match doubt {
+        Doubt::BetterThanTest { .. } => (OptimisticResult, "rely on the worse figure"),
+        Doubt::MajorityDoesAsWell => (OptimisticResult, "judge by the balanced accuracy"),
+        Doubt::FewImages { .. } => (OptimisticResult, "evaluate on more images"),
+        Doubt::NotAboveChance { .. } | Doubt::MissesBaseline | Doubt::NearBaseline => (
+            NotAboveBaseline,
+            "check the labels, and that the images show what decides them",
+        ),
+        Doubt::OutputsMissBaseline(_) | Doubt::NeverPredicted(_) => (
+            UnlearnedOutputs,
+            "add training images of these, and check their labels",
+        ),
+        Doubt::FewPerLabel(_) | Doubt::Absent(_) | Doubt::WithoutNegatives(_) => (
+            UnreliableOutputs,
+            "evaluate on more images with and without these",
+        ),
+    }
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use scoring::Confusion;
@@ -240,6 +294,34 @@ pub(crate) mod tests {
         }
     }
 
+    fn texts(assessment: &Assessment) -> Vec<String> {
+        Vec::from_iter(
+            assessment
+                .warnings()
+                .into_iter()
+                .map(|warning| warning.cause),
+        )
+    }
+
+    #[test]
+    fn a_leak_comes_first_and_a_few_skipped_files_last() {
+        let mut assessment = assessed(&[(SetKind::Validation, [(5, 5), (4, 5)])]);
+        assessment.data_warnings = vec![
+            Warning::new(WarningKind::SkippedFiles, "", "").with_share(1, 500),
+            Warning::new(WarningKind::PatientsAcrossSets, "", ""),
+        ];
+        let kinds = assessment
+            .warnings()
+            .into_iter()
+            .map(|warning| warning.kind);
+        let expected = [
+            WarningKind::PatientsAcrossSets,
+            WarningKind::OptimisticResult,
+            WarningKind::SkippedFiles,
+        ];
+        assert_eq!(Vec::from_iter(kinds), expected);
+    }
+
     #[test]
     fn each_reason_is_named() {
         let warnings = |validation, test: Option<_>, duplicates| {
@@ -248,7 +330,7 @@ pub(crate) mod tests {
                 test.into_iter().chain([(SetKind::Validation, validation)]),
             ));
             assessment.leaks.duplicates = duplicates;
-            assessment.warnings().join("\n")
+            texts(&assessment).join("\n")
         };
         let good = [(45, 50); 2];
         #[rustfmt::skip]
@@ -276,10 +358,10 @@ pub(crate) mod tests {
                 (SetKind::Validation, validation),
             ]);
             assessment.examined = SetKind::CrossValidated;
-            assessment.warnings()
+            texts(&assessment)
         };
         assert_eq!(warnings([(2, 2), (1, 2)]), [""; 0]);
-        let [gap, chance] = &warnings([(25, 50); 2])[..] else {
+        let [chance, gap] = &warnings([(25, 50); 2])[..] else {
             panic!("two warnings")
         };
         assert!(gap.contains(

@@ -161,7 +161,7 @@ fn heading(entry: &JournalEntry) -> (Tone, &'static str) {
         JournalEntry::Recovered { .. } => (Tone::Good, "Recovered"),
         JournalEntry::ModelSelected { .. } => (Tone::Good, "Model selected"),
         JournalEntry::TrialSample { .. } => (Tone::Neutral, "Sample for trials"),
-        JournalEntry::Warning { .. } => (Tone::Bad, "Warning"),
+        JournalEntry::Warning(_) => (Tone::Bad, "Warning"),
         JournalEntry::Trial(_) => (Tone::Neutral, "Trial"),
         JournalEntry::RecipeChosen { .. } => (Tone::Good, "Recipe chosen"),
         JournalEntry::Study { .. } => (Tone::Neutral, "Study"),
@@ -239,9 +239,8 @@ fn details(entry: &JournalEntry, metric: Metric) -> String {
             text,
         } => format!("{number} {state}: {text}"),
         JournalEntry::Left { who } => format!("{who}, after draining"),
-        JournalEntry::Stalled { line, .. } | JournalEntry::Warning { text: line, .. } => {
-            line.clone()
-        }
+        JournalEntry::Stalled { line, .. } => line.clone(),
+        JournalEntry::Warning(warning) => warning.to_string(),
         JournalEntry::Quarantined {
             host,
             losses,

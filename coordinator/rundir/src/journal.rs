@@ -7,6 +7,7 @@ use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use coordinator_core::warning::{Warning, one_per_kind};
 use serde::de::IgnoredAny;
 
 use super::{StoreError, json_lines, read_if_there};
@@ -43,6 +44,19 @@ impl Journal {
 
     pub fn append(&mut self, entry: JournalEntry) -> Result<(), StoreError> {
         self.append_all(&[JournalLine::now(entry)])
+    }
+
+    /// Appends those of the `warnings` that the journal does not have yet.
+    pub fn add_warnings(
+        &mut self,
+        warnings: impl IntoIterator<Item = Warning>,
+    ) -> Result<(), StoreError> {
+        let known = self.lines()?;
+        let entries = one_per_kind(warnings)
+            .into_iter()
+            .map(JournalEntry::Warning);
+        let new = entries.filter(|entry| known.iter().all(|line| line.entry != *entry));
+        self.append_all(&Vec::from_iter(new.map(JournalLine::now)))
     }
 
     /// Appends `lines` with a single sync. On error, the journal is unchanged.

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use coordinator_core::event::{ListedFile, StopReason, TestFigures};
+use coordinator_core::warning::{Warning, WarningKind};
 use data_encoding::BASE64;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -36,7 +37,29 @@ pub enum RunState {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Warnings {
     pub epoch: u32,
-    pub warnings: Vec<String>,
+    /// The text of each warning.
+    warnings: Vec<String>,
+    /// The same warnings with their parts. Earlier versions stored none.
+    #[serde(default)]
+    warning_records: Vec<Warning>,
+}
+
+impl Warnings {
+    pub fn new(epoch: u32, warnings: Vec<Warning>) -> Self {
+        Self {
+            epoch,
+            warnings: warnings.iter().map(Warning::to_string).collect(),
+            warning_records: warnings,
+        }
+    }
+
+    fn into_records(self) -> Vec<Warning> {
+        let of_text = |text| Warning::new(WarningKind::Other, text, "");
+        match self.warning_records.is_empty() {
+            true => self.warnings.into_iter().map(of_text).collect(),
+            false => self.warning_records,
+        }
+    }
 }
 
 /// The contents of [`EARLIER_MODEL`]: the score of the initial weights on the test set, or on the validation set if
@@ -118,10 +141,15 @@ impl StoredRun {
     }
 
     /// Returns the warnings that the run stored when it ended, unless it has had other best weights since.
-    pub fn warnings(&self) -> Result<Option<Vec<String>>, StoreError> {
+    pub fn warnings(&self) -> Result<Option<Vec<Warning>>, StoreError> {
         let stored: Option<Warnings> = self.parsed(WARNINGS)?;
         let current = stored.filter(|stored| Some(stored.epoch) == self.record.best_epoch());
-        Ok(current.map(|stored| stored.warnings))
+        Ok(current.map(Warnings::into_records))
+    }
+
+    /// Returns the number of models in the ensemble with which the run predicts, if it has one.
+    pub fn ensemble_size(&self) -> Option<usize> {
+        weight_files::ensemble::size(&self.path.join(crate::ENSEMBLE))
     }
 
     /// Returns the typical width and height of the images before resizing, if the run has measured them.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use coordinator_core::study::{Score, Standing, rank};
+use coordinator_core::warning::Warning;
 use serde::{Deserialize, Serialize};
 
 use crate::record::number_or_null;
@@ -42,6 +43,9 @@ pub struct CandidateRecord {
     /// The indices of the local workers on which it last started.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub local_workers: Vec<u32>,
+    /// The warnings about its settings that do not hold for all candidates. Its journal starts with them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
     pub result: Option<CandidateResult>,
 }
 
@@ -53,7 +57,7 @@ pub enum CandidateResult {
 }
 
 /// The validation results and the costs of a finished candidate. The first three are those of a [`Score`].
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Figures {
     pub loss: f64,
     #[serde(deserialize_with = "number_or_null")]
@@ -62,6 +66,9 @@ pub struct Figures {
     pub seconds: f64,
     /// The size of the candidate's `best.safetensors`, in bytes.
     pub bytes: u64,
+    /// All warnings about these results.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
 }
 
 impl CandidateRecord {
@@ -70,12 +77,13 @@ impl CandidateRecord {
             name,
             settings,
             local_workers: Vec::new(),
+            warnings: Vec::new(),
             result: None,
         }
     }
 
-    pub fn figures(&self) -> Option<Figures> {
-        match self.result {
+    pub fn figures(&self) -> Option<&Figures> {
+        match &self.result {
             Some(CandidateResult::Finished(figures)) => Some(figures),
             _ => None,
         }
@@ -166,7 +174,7 @@ impl StudyRecord {
     }
 
     fn scores(&self) -> Vec<Option<Score>> {
-        let score = |Figures {
+        let score = |&Figures {
                          loss,
                          metric,
                          interval,

@@ -55,6 +55,7 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
         request.config.run_dir = WorkingCopy::new(&RunConfig::cache_dir(), url).directory();
     }
     let mut notes = std::mem::take(&mut request.notes);
+    notes.extend(request.warnings.iter().map(|warning| warning.line()));
     notes.append(&mut request.changes);
     if let Some(run) = &resumed {
         let epochs = count(run.record.epochs.len(), "epoch");

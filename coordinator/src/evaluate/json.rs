@@ -46,7 +46,9 @@ pub(super) fn of(
     set: &EvaluatedSet,
     unreadable: &[String],
 ) -> serde_json::Result<String> {
-    let (evaluation, warnings) = (&set.evaluation, results.warnings());
+    let evaluation = &set.evaluation;
+    let records = results.warnings();
+    let warnings = Vec::from_iter(records.iter().map(ToString::to_string));
     let recorded = |kind| Some(&results.set(kind).filter(|_| kind != set.kind)?.evaluation);
     let metrics = |kind| recorded(kind).map(|evaluation| &evaluation.metrics);
     let common = json!({
@@ -58,6 +60,7 @@ pub(super) fn of(
         "cross_validated_metrics": metrics(SetKind::CrossValidated),
         "warning": (!warnings.is_empty()).then(|| warnings.join("; ")),
         "warnings": warnings,
+        "warning_records": records,
         "unreadable": unreadable,
     });
     let confusion = evaluation.confusion.as_ref();

@@ -9,6 +9,7 @@ use coordinator::app::find::FindError;
 use coordinator::app::remote::mount_data;
 use coordinator_config::{RunConfig, resolve_path};
 use coordinator_core::split::Set;
+use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::{count, few};
 use dataset::image_file::ImageFile;
 use dataset::manifest::{CATEGORIES, Layout, Manifest, ManifestError, Part, Source, is_list};
@@ -85,8 +86,8 @@ pub(crate) struct Samples {
     /// A description of the images, such as `8 test images of DIR`.
     pub(crate) title: String,
     pub(crate) notes: Vec<String>,
-    /// Why the figures on these images are too good, if they are.
-    pub(crate) warning: Option<String>,
+    /// What casts doubt on the figures of these images.
+    pub(crate) warnings: Vec<Warning>,
     /// Whether these images are exactly the run's validation set.
     pub(crate) is_validation_set: bool,
 }
@@ -144,7 +145,19 @@ impl Samples {
         }
         let title = printable(&format!("{} of {folder}", kinds(&manifest)));
         // The run has already printed the notes about its own data.
+        let mut warnings = data.map_or(Vec::new(), |_| manifest.warnings.clone());
+        // The other kinds are about what a run would learn from the data.
+        warnings.retain(|warning| {
+            matches!(
+                warning.kind,
+                WarningKind::UnlistedFiles
+                    | WarningKind::UnlabelledRows
+                    | WarningKind::MasksAsImages
+                    | WarningKind::Targets
+            )
+        });
         let mut notes = data.map_or(Vec::new(), |_| std::mem::take(&mut manifest.notes));
+        notes.retain(|note| warnings.iter().all(|warning| warning.to_string() != *note));
         let left_out = all - manifest.files.len();
         if chosen.is_none() && left_out > 0 {
             let left_out = count(left_out, "training image");
@@ -154,7 +167,7 @@ impl Samples {
         }
         let objective = own.layout.objective();
         let has_copies = copies > 0 && chosen.is_some_and(|chosen| chosen != SplitChoice::Train);
-        let warning = has_copies.then(|| trained_warning(copies, manifest.files.len()));
+        warnings.extend(has_copies.then(|| trained_warning(copies, manifest.files.len())));
         let is_validation_set = other.is_none()
             && manifest.files.len() == split.validation.len()
             && manifest
@@ -165,7 +178,7 @@ impl Samples {
             classes: split.classes,
             title,
             notes,
-            warning,
+            warnings,
             is_validation_set,
             ..Self::default()
         };
@@ -202,10 +215,16 @@ impl Samples {
     }
 }
 
-fn trained_warning(copies: usize, images: usize) -> String {
-    format!(
-        "the run trained on {copies} of these {images} images, so the metrics are too good; without --part they are left out"
+fn trained_warning(copies: usize, images: usize) -> Warning {
+    let cause = format!(
+        "the run trained on {copies} of these {images} images, so the metrics are too good"
+    );
+    Warning::new(
+        WarningKind::LeakedImages,
+        cause,
+        "without --part they are left out",
     )
+    .with_share(copies, images)
 }
 
 /// Reads data other than the run's own. The run's `layout` applies where it fits, and detection otherwise. A list's

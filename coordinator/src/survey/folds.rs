@@ -12,6 +12,7 @@ use coordinator::app::{lineage, weight_check};
 use coordinator_config::{RunConfig, TrainArgs};
 use coordinator_core::event::SplitNote;
 use coordinator_core::split::{Groups, Pair, Set};
+use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::{count, few};
 use dataset::manifest::{DataFile, Manifest, Part};
 use input::text::printable;
@@ -114,10 +115,12 @@ fn leave_out_trained(config: &RunConfig, manifest: &Manifest, found: &mut Findin
     let probably = if is_certain { "" } else { " probably" };
     let has_trained = |image: &usize| trained.contains(&found.groups[*image]);
     if found.lines.iter().all(has_trained) {
-        return vec![format!(
-            "warning: an earlier run{probably} trained the weights on all of these images or their groups, so the \
-             {metric} is too {biased}; add images, or leave out --pretrained"
-        )];
+        let cause = format!(
+            "an earlier run{probably} trained the weights on all of these images or their groups, so the {metric} is \
+             too {biased}"
+        );
+        let remedy = "add images, or leave out --pretrained";
+        return vec![Warning::new(WarningKind::TrainedBefore, cause, remedy).line()];
     }
     let mut left_out = 0;
     for (image, recognized) in found.lines.iter().zip(&mut found.recognized) {
@@ -134,11 +137,9 @@ fn leave_out_trained(config: &RunConfig, manifest: &Manifest, found: &mut Findin
     }
     let is_present = |class| manifest.classes.contains(class);
     if lineage.untraced_classes.iter().any(is_present) {
-        notes.push(
-            "warning: an earlier run may have trained the weights on these images, which --pretrained can only rule \
-             out if it names that run's directory"
-                .to_owned(),
-        );
+        let cause = "an earlier run may have trained the weights on these images";
+        let remedy = "--pretrained can only rule that out if it names that run's directory";
+        notes.push(Warning::new(WarningKind::TrainedBefore, cause, remedy).line());
     }
     notes
 }
@@ -207,10 +208,9 @@ fn summary(scores: &[Score], classes: &[String], folds: usize) -> Vec<String> {
     let unscored = totals.filter_map(|(class, (_, total))| (*total == 0).then_some(class));
     let unscored = Vec::from_iter(unscored);
     if !unscored.is_empty() {
-        lines.push(format!(
-            "warning: the accuracy leaves out {}: a class needs two groups or distinct images",
-            few(&unscored)
-        ));
+        let cause = format!("the accuracy leaves out {}", few(&unscored));
+        let remedy = "a class needs two groups or distinct images";
+        lines.push(Warning::new(WarningKind::UnvalidatedClasses, cause, remedy).line());
     }
     lines
 }

@@ -97,12 +97,7 @@ pub(super) fn summary(
     };
     lines.extend(results.notes(&set));
     results.sets.push(set);
-    lines.extend(
-        results
-            .warnings()
-            .iter()
-            .map(|text| format!("warning: {text}")),
-    );
+    lines.extend(results.warnings().iter().map(|warning| warning.line()));
     for mistake in all.mistakes.iter().take(LISTED.1) {
         let path = &manifest.files[mistake.sample as usize].path;
         let what = wrong(mistake, names, Image::default()).describe(objective);

@@ -6,6 +6,3 @@ pub mod content;
 pub mod file_name;
 pub mod format;
 pub mod text;
-
-/// The start of a note about a data set's targets that bears on a run's results, which the run therefore stores.
-pub const TARGET_WARNING: &str = "check the targets: ";

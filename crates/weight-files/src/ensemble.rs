@@ -2,10 +2,11 @@
 //! 0 on. Its outputs are the weighted sum of the members' outputs, and the first member's metadata says what they mean.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use safetensors::{Dtype, SafeTensors};
 
-use crate::{lay_out_safetensors, metadata_in};
+use crate::{lay_out_safetensors, metadata, metadata_in};
 
 /// The entry of the metadata that lists the weight of each member.
 const KEY: &str = "ensemble";
@@ -30,6 +31,12 @@ pub fn pack(members: &[Member<'_>], mut metadata: BTreeMap<String, String>) -> V
         file[range].copy_from_slice(member.file);
     }
     file
+}
+
+/// Returns the number of members of the ensemble at `path`, for which it reads only the header.
+pub fn size(path: &Path) -> Option<usize> {
+    let weights: Vec<f64> = serde_json::from_str(&metadata(path, KEY)?).ok()?;
+    Some(weights.len())
 }
 
 /// Returns the members of an ensemble's `file`. The weights of a single model are the only member of their own.

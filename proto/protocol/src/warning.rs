@@ -11,6 +11,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
+use serde::de::value::{Error, StrDeserializer};
 use serde::{Deserialize, Serialize};
 
 /// A warning is minor if it affects less than this share of its images.
@@ -27,13 +28,13 @@ pub enum WarningKind {
     PatientsAcrossSets,
     GroupsAcrossSets,
     UnusedGroups,
+    LeakedImages,
     TrainedBefore,
     CopiesAcrossSets,
     DuplicatesAcrossSets,
 
     // The model does not see what the files hold.
     SkippedFiles,
-    MissingFiles,
     UnlistedFiles,
     MixedDepths,
     OutsideRange,
@@ -74,6 +75,23 @@ pub enum WarningKind {
     /// A kind that this version does not know, or a warning that an earlier version stored as text alone.
     #[serde(other)]
     Other,
+}
+
+impl WarningKind {
+    pub fn named(name: &str) -> Self {
+        Self::deserialize(StrDeserializer::<Error>::new(name)).unwrap_or(Self::Other)
+    }
+
+    /// Whether the remedy is to correct the data, or the way in which it is read or split.
+    pub fn is_about_data(self) -> bool {
+        self < Self::RandomWeights || matches!(self, Self::UnvalidatedClasses | Self::SimilarImages)
+    }
+}
+
+impl Display for WarningKind {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

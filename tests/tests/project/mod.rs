@@ -5,3 +5,4 @@ mod docs;
 mod format_version_1;
 mod quick_start;
 mod released;
+mod warnings;

@@ -4,3 +4,4 @@ mod cache;
 mod predict;
 mod predict_tasks;
 mod summary;
+mod warnings;

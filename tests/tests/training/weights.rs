@@ -32,7 +32,7 @@ fn they_come_by_themselves_and_their_absence_stands_beside_the_result() {
     let random = Run::start(&arguments).finish();
     for line in [
         "; `coordinator fetch weights` downloads pretrained ones",
-        "  began with       random weights",
+        "  warning          the run began with random weights",
     ] {
         assert_eq!(random.output.matches(line).count(), 1, "{}", random.output);
     }

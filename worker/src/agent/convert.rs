@@ -8,6 +8,7 @@ use clap::ValueEnum;
 use proto::v1::coordinator_message::Message as Down;
 use proto::v1::worker_message::Message as Up;
 use proto::{MAX_WARNING, MAX_WARNINGS, v1};
+use protocol::warning::{Warning, one_per_kind};
 use protocol::{FailureKind, Precision, Report};
 use settings::layout::Layout;
 use settings::preprocessing::Preprocessing;
@@ -136,7 +137,8 @@ pub(super) fn scanned(scanned: Scanned, warnings: &[String]) -> Vec<Up> {
         retained: scanned.retained.retained.map(Into::into),
         best_epoch: scanned.retained.best,
         cache: scanned.cache,
-        warnings: brief([warnings, &scanned.warnings, &manifest.notes].concat()),
+        warnings: brief([warnings, &scanned.warnings, &manifest.remarks()].concat()),
+        data_warnings: data_warnings([&scanned.data_warnings[..], &manifest.warnings].concat()),
     });
     parts.into_iter().map(Up::Scanned).collect()
 }
@@ -155,12 +157,18 @@ pub(super) fn report(mut report: Report) -> Vec<Up> {
 }
 
 /// Truncates the warnings to the number and length that the coordinator accepts.
-fn brief(mut warnings: Vec<String>) -> Vec<String> {
-    warnings.truncate(MAX_WARNINGS);
-    for warning in &mut warnings {
-        warning.truncate(warning.floor_char_boundary(MAX_WARNING));
-    }
-    warnings
+fn brief(lines: Vec<String>) -> Vec<String> {
+    let lines = lines.iter().take(MAX_WARNINGS);
+    lines.map(|line| shortened(line)).collect()
+}
+
+fn data_warnings(warnings: Vec<Warning>) -> Vec<v1::Warning> {
+    let warnings = one_per_kind(warnings).into_iter().take(MAX_WARNINGS);
+    Vec::from_iter(warnings.map(|warning| warning.map_text(shortened).into()))
+}
+
+fn shortened(text: &str) -> String {
+    text[..text.floor_char_boundary(MAX_WARNING)].to_owned()
 }
 
 /// Builds a heartbeat from the training thread's current activity.

@@ -64,13 +64,8 @@ impl<'a> Context<'a> {
             processors: processors::of_this_process(),
             locality: locality::of_this_process(&self.setup.address),
             cache: self.setup.cache.id,
-            warnings: [
-                self.data.cache_warning(self.settings.transform),
-                self.data.reading_warning(self.setup),
-            ]
-            .into_iter()
-            .flatten()
-            .collect(),
+            warnings: Vec::from_iter(self.data.cache_warning(self.settings.transform)),
+            data_warnings: Vec::from_iter(self.data.reading_warning(self.setup)),
             retained,
         }));
     }

@@ -7,6 +7,7 @@ use dataset::manifest::Source;
 use models::bands::{Bands, IntensityRange};
 use protocol::EpochPlan;
 use protocol::groups::{Groups, Pair};
+use protocol::warning::{Warning, WarningKind};
 use raster::survey::{self, Summary};
 use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
@@ -86,7 +87,7 @@ impl Data {
 
     /// Returns a warning if some files need `--bands` or `--intensity-range`, which the coordinator has left open
     /// because it has not seen them.
-    pub(super) fn reading_warning(&self, setup: &Setup) -> Option<String> {
+    pub(super) fn reading_warning(&self, setup: &Setup) -> Option<Warning> {
         const SAMPLED: usize = 4;
         let (preprocessing, files) = (
             &setup.settings.transform.preprocessing,
@@ -120,7 +121,11 @@ impl Data {
         .ok()?;
         let (bands, range) = (choice.bands, choice.intensity_range);
         (bands != Bands::Rgb || range.is_fixed()).then(|| {
-            format!("these files are not photographs, and the coordinator has not read them; start it with --bands {bands} --intensity-range={range}")
+            Warning::new(
+                WarningKind::UnexaminedFiles,
+                "these files are not photographs, and the coordinator has not read them",
+                format!("start it with --bands {bands} --intensity-range={range}"),
+            )
         })
     }
 

@@ -106,8 +106,10 @@ pub struct Scanned {
     pub locality: Locality,
     /// The id of the worker's image cache.
     pub cache: u64,
-    /// Warnings about the image cache, and about how the files are read.
+    /// Warnings about the image cache.
     pub warnings: Vec<String>,
+    /// Warnings about how the files are read.
+    pub data_warnings: Vec<protocol::warning::Warning>,
     /// The state that a reconnecting worker still holds.
     pub retained: RetainedState,
 }

@@ -6,6 +6,7 @@ mod member;
 mod reason;
 mod run_error;
 mod split_note;
+mod warnings;
 
 use std::time::Duration;
 
@@ -181,8 +182,10 @@ pub struct Scan {
     pub cache: u64,
     /// The state that a rejoining worker still holds in memory.
     pub state: RetainedState,
-    /// Warnings about the worker's host, as text for the user.
+    /// Remarks on the worker's host and on how it read the data set, as text for the user.
     pub warnings: Vec<String>,
+    /// What casts doubt on results from the data set.
+    pub data_warnings: Vec<protocol::warning::Warning>,
 }
 
 /// The heartbeat that a worker sends every second, however busy its training thread is.

@@ -4,13 +4,12 @@ use std::fmt::{self, Display, Formatter};
 
 use protocol::DataFile;
 use protocol::groups::Groups;
+use protocol::warning::{Warning, WarningKind};
 
 use crate::split::MAX_SEARCHED;
 use crate::words::{count, few};
 
 const SEVERAL_LABELS: &str = "; if an image can have several labels, give --task multi-label";
-const REDIVIDED: &str = "split: there are too few new images, so those that the earlier run held out are split \
-    again; a test result is slightly optimistic if that run validated on them";
 
 /// What decides which set an image is in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,25 +79,40 @@ pub enum SplitNote {
 }
 
 impl SplitNote {
-    /// Returns the machine-readable category of a note that bears on the run's results.
-    pub fn warning_kind(&self) -> Option<&'static str> {
+    /// Returns the warning of a note that bears on the run's results.
+    pub fn warning(&self) -> Option<Warning> {
         Some(match self {
             Self::Together { .. }
             | Self::NotSearched { .. }
             | Self::Inherited { .. }
-            | Self::FineTunedBefore { .. } => {
-                return None;
+            | Self::FineTunedBefore { .. } => return None,
+            Self::Chained { images } => chained(*images),
+            Self::ConflictingLabels {
+                images,
+                example,
+                suggests_multi_label,
+            } => conflicting_labels(*images, example, *suggests_multi_label),
+            Self::Unvalidated { classes } => unvalidated(classes),
+            Self::Undecodable { classes } => undecodable(classes),
+            Self::GroupsCross(crossing) => {
+                crossing.warning(WarningKind::GroupsAcrossSets, "the same group as")
             }
-            // The run directory has the checksums from which the results count these images in each set.
-            Self::TrainedBefore { .. } => return None,
-            Self::Chained { .. } => "similar_images",
-            Self::ConflictingLabels { .. } => "conflicting_labels",
-            Self::Unvalidated { .. } => "unvalidated_classes",
-            Self::Undecodable { .. } => "undecodable_classes",
-            Self::GroupsCross(_) => "groups_across_sets",
-            Self::DuplicatesCross(_) => "duplicates_across_sets",
-            Self::HeldOutRedivided => "held_out_split_again",
-            Self::SearchOnFineTuned { .. } => "search_on_trained_images",
+            Self::DuplicatesCross(crossing) => crossing.warning(
+                WarningKind::DuplicatesAcrossSets,
+                "nearly the same content as",
+            ),
+            Self::HeldOutRedivided => Warning::new(
+                WarningKind::HeldOutSplitAgain,
+                "there are too few new images, so those that the earlier run held out are split again; a test \
+                 result is slightly optimistic if that run validated on them",
+                "add new images for a fair test",
+            ),
+            Self::TrainedBefore {
+                images,
+                example,
+                origin,
+            } => trained_before(*images, example, *origin),
+            Self::SearchOnFineTuned { unseen } => search_on_fine_tuned(*unseen),
         })
     }
 
@@ -139,76 +153,75 @@ impl Display for SplitNote {
                     _ => "; `coordinator check --images` finds them",
                 })
             }
-            Self::Chained { images } => write!(
-                f,
-                "warning: {images} images look so alike that they would form too large a group, so the split \
-                 treats them as distinct; if they show the same objects, name those with --group-column or \
-                 --group-pattern"
-            ),
-            Self::ConflictingLabels {
-                images,
-                example: [one, other],
-                suggests_multi_label,
-            } => write!(
-                f,
-                "warning: {} of identical images with different labels, such as {one} and {other}; \
-                 `coordinator check --images` lists them{}",
-                count(*images, "pair"),
-                if *suggests_multi_label {
-                    SEVERAL_LABELS
-                } else {
-                    ""
-                }
-            ),
-            Self::Unvalidated { classes } => write!(
-                f,
-                "warning: no validation images for {}: too few groups or distinct images to hold one out; add \
-                 images of other groups",
-                few(classes)
-            ),
-            Self::Undecodable { classes } => write!(
-                f,
-                "warning: no training image of {} can be decoded, so the model does not learn to predict {}; \
-                 replace the files in bad-files.jsonl",
-                few(classes),
-                if classes.len() == 1 { "it" } else { "them" },
-            ),
-            Self::GroupsCross(crossing) => crossing.describe(f, "the same group as"),
-            Self::DuplicatesCross(crossing) => crossing.describe(f, "nearly the same content as"),
             Self::Inherited { kept, new } => write!(
                 f,
                 "split: keeps {} in the sets of the earlier run, and splits {}",
                 count(*kept, "image"),
                 count(*new, "new image")
             ),
-            Self::HeldOutRedivided => f.write_str(REDIVIDED),
-            Self::TrainedBefore {
-                images,
-                example,
-                origin,
-            } => describe_trained(f, *images, example, *origin),
             Self::FineTunedBefore { images } => describe_fine_tuned(f, *images),
-            Self::SearchOnFineTuned { unseen } => describe_search(f, *unseen),
+            _ => (self.warning()).map_or(Ok(()), |warning| f.write_str(&warning.line())),
         }
     }
 }
 
-fn describe_trained(
-    f: &mut Formatter<'_>,
-    images: usize,
-    example: &str,
-    origin: SplitOrigin,
-) -> fmt::Result {
-    write!(
-        f,
-        "warning: the initial weights were already trained on {} to validate or test on, such as {example}: \
-         {}, and the results may look too good",
+fn chained(images: usize) -> Warning {
+    let cause = format!(
+        "{images} images look so alike that they would form too large a group, so the split treats them as distinct"
+    );
+    let remedy = "if they show the same objects, name those with --group-column or --group-pattern";
+    Warning::new(WarningKind::SimilarImages, cause, remedy).with_count(images)
+}
+
+fn conflicting_labels(
+    pairs: usize,
+    [one, other]: &[String; 2],
+    may_be_multi_label: bool,
+) -> Warning {
+    let cause = format!(
+        "{} of identical images with different labels, such as {one} and {other}",
+        count(pairs, "pair")
+    );
+    let hint = if may_be_multi_label {
+        SEVERAL_LABELS
+    } else {
+        ""
+    };
+    let remedy = format!("`coordinator check --images` lists them{hint}");
+    Warning::new(WarningKind::ConflictingLabels, cause, remedy).with_count(pairs)
+}
+
+fn unvalidated(classes: &[String]) -> Warning {
+    let cause = format!(
+        "no validation images for {}: too few groups or distinct images to hold one out",
+        few(classes)
+    );
+    let remedy = "add images of other groups";
+    Warning::new(WarningKind::UnvalidatedClasses, cause, remedy).with_count(classes.len())
+}
+
+fn undecodable(classes: &[String]) -> Warning {
+    let cause = format!(
+        "no training image of {} can be decoded, so the model does not learn to predict {}",
+        few(classes),
+        if classes.len() == 1 { "it" } else { "them" },
+    );
+    let remedy = "replace the files in bad-files.jsonl";
+    Warning::new(WarningKind::UndecodableClasses, cause, remedy).with_count(classes.len())
+}
+
+fn trained_before(images: usize, example: &str, origin: SplitOrigin) -> Warning {
+    let reason = match origin {
+        SplitOrigin::Data => "the data defines this split",
+        _ => "there are too few other images",
+    };
+    let cause = format!(
+        "the initial weights were already trained on {} to validate or test on, such as {example}: {reason}, and the \
+         results may look too good",
         count(images, "image"),
-        match origin {
-            SplitOrigin::Data => "the data defines this split",
-            _ => "there are too few other images",
-        }
-    )
+    );
+    let remedy = "hold out new images, or leave out --pretrained";
+    Warning::new(WarningKind::TrainedBefore, cause, remedy).with_count(images)
 }
 
 fn describe_fine_tuned(f: &mut Formatter<'_>, images: usize) -> fmt::Result {
@@ -220,13 +233,14 @@ fn describe_fine_tuned(f: &mut Formatter<'_>, images: usize) -> fmt::Result {
     )
 }
 
-fn describe_search(f: &mut Formatter<'_>, unseen: usize) -> fmt::Result {
-    write!(
-        f,
-        "warning: the trials have only {} on which no earlier run fine-tuned the backbone, so they are scored on \
-         its training images too, and may choose badly; add images, or choose another --recipe",
+fn search_on_fine_tuned(unseen: usize) -> Warning {
+    let cause = format!(
+        "the trials have only {} on which no earlier run fine-tuned the backbone, so they are scored on its training \
+         images too, and may choose badly",
         count(unseen, "image")
-    )
+    );
+    let remedy = "add images, or choose another --recipe";
+    Warning::new(WarningKind::SearchOnTrainedImages, cause, remedy).with_count(unseen)
 }
 
 fn describe_together(
@@ -249,7 +263,7 @@ fn describe_together(
 }
 
 impl Crossing {
-    fn describe(&self, f: &mut Formatter<'_>, relation: &str) -> fmt::Result {
+    fn warning(&self, kind: WarningKind, relation: &str) -> Warning {
         let Self {
             images,
             held_out,
@@ -262,18 +276,24 @@ impl Crossing {
             all if all == *images => "test",
             _ => "validation and test",
         };
-        let cause = match origin {
-            SplitOrigin::Stratified => "no split could keep them together",
-            SplitOrigin::Random => "--split random ignores groups",
-            SplitOrigin::Data => "the data defines this split",
-            SplitOrigin::Stored => "a resumed run keeps its split",
+        let (reason, remedy) = match origin {
+            SplitOrigin::Stratified => (
+                "no split could keep them together",
+                "add images of other groups",
+            ),
+            SplitOrigin::Random => ("--split random ignores groups", "use --split stratified"),
+            SplitOrigin::Data => (
+                "the data defines this split",
+                "move related images into one set",
+            ),
+            SplitOrigin::Stored => ("a resumed run keeps its split", "start a new run"),
         };
-        write!(
-            f,
-            "warning: {} to validate or test on {} {relation} a training image, such as {held_out} \
-             ({trained}): {cause}, and the {sets} results may look too good",
+        let cause = format!(
+            "{} to validate or test on {} {relation} a training image, such as {held_out} ({trained}): {reason}, and \
+             the {sets} results may look too good",
             count(*images, "image"),
             if *images == 1 { "has" } else { "have" },
-        )
+        );
+        Warning::new(kind, cause, remedy).with_count(*images)
     }
 }

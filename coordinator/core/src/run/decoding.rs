@@ -273,6 +273,7 @@ impl Run {
                 Err(error) => return self.fail(RunError::Data(error)),
             }
         }
+        self.notify_all(self.dataset.skipped_warning());
         if self.spec.scope == Scope::Split {
             return self.end_with_choice();
         }

@@ -115,6 +115,8 @@ impl Run {
             let host = host.clone();
             self.notify(Fact::Warned { host, warning });
         }
+        let data_warnings = std::mem::take(&mut scan.data_warnings);
+        self.notify_all(data_warnings.into_iter().map(Fact::Warning));
         if let Some(member) = self.members.get_mut(worker) {
             let state = scan.state;
             // A retained state comes from the previous coordinator, which may not have recorded it.

@@ -52,6 +52,9 @@ impl Run {
     pub(super) fn report_decoded(&mut self) {
         let facts: [Option<Fact>; 2] = [self.dataset.new_bad_files(), self.dataset.new_files()];
         self.notify_all(facts.into_iter().flatten());
+        if self.streams() {
+            self.notify_all(self.dataset.skipped_warning());
+        }
     }
 
     /// Reports duplicates between the sets, and classes whose images are all corrupt, once the first epoch of a run

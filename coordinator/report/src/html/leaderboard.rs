@@ -18,5 +18,11 @@ pub(super) fn section(report: &Report) -> Option<Section> {
         .into_iter()
         .map(|row| row.into_iter().enumerate().map(cell).collect());
     body.table("Candidates", &board.columns, rows, false);
+    for warning in &board.warnings {
+        body.add(
+            "<p class=\"bad\">{}</p>\n",
+            &[&Html::with_commands(warning)],
+        );
+    }
     Some(Section::new("candidates", "Candidates", body))
 }

@@ -8,7 +8,7 @@ use coordinator_core::event::{
     is_retryable,
 };
 use coordinator_core::search::TrialResult;
-use coordinator_core::words::few;
+use coordinator_core::warning::Warning;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::clock::rfc3339;
@@ -99,11 +99,8 @@ pub enum JournalEntry {
         train: Vec<u32>,
         validation: Vec<u32>,
     },
-    /// Something about the data or its split bears on the run's results.
-    Warning {
-        kind: String,
-        text: String,
-    },
+    /// Something casts doubt on the run's results.
+    Warning(#[serde(with = "super::warning")] Warning),
     Trial(TrialRecord),
     RecipeChosen(DecisionRecord),
     /// A coordinator has started or resumed a study.
@@ -255,7 +252,7 @@ impl JournalEntry {
         })
     }
 
-    /// Converts a fact about a recovery, the split, an automatic choice or rebalancing to a journal event.
+    /// Converts a fact about a recovery, an automatic choice, rebalancing or a warning to a journal event.
     fn of_decision(fact: &Fact) -> Option<Self> {
         Some(match fact {
             Fact::Recovered {
@@ -288,26 +285,6 @@ impl JournalEntry {
                 train: sample.train.clone(),
                 validation: sample.validation.clone(),
             },
-            Fact::SplitNote(note) => {
-                let text = note.to_string();
-                // The console's line starts with its topic.
-                let text = text.split_once(": ").map_or(&*text, |(_, text)| text);
-                Self::Warning {
-                    kind: note.warning_kind()?.to_owned(),
-                    text: text.to_owned(),
-                }
-            }
-            Fact::Warned { warning, .. } => Self::Warning {
-                kind: "targets".to_owned(),
-                text: warning.strip_prefix(input::TARGET_WARNING)?.to_owned(),
-            },
-            Fact::NothingToTrainOn(classes) => Self::Warning {
-                kind: "untrained_classes".to_owned(),
-                text: format!(
-                    "--split random left no training images for {}",
-                    few(classes)
-                ),
-            },
             Fact::Timed {
                 one_worker_images_per_second,
                 verdict,
@@ -327,7 +304,7 @@ impl JournalEntry {
                 seconds_per_sample: change.seconds_per_sample.clone(),
                 gain: change.gain,
             },
-            _ => return None,
+            _ => Self::Warning(fact.warning()?),
         })
     }
 

@@ -6,6 +6,7 @@ mod evaluation;
 mod event;
 mod scores;
 mod trial;
+mod warning;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use coordinator_core::event::{FinishedEpoch, StopReason};
 use coordinator_core::run::Former;
 use coordinator_core::search::{Decision, SearchState};
 use coordinator_core::split::Split;
+use coordinator_core::warning::{Warning, WarningKind};
 pub(crate) use evaluation::StoredEvaluation;
 pub(crate) use event::number_or_null;
 pub use event::{CandidateScore, JournalEntry, JournalLine};
@@ -193,9 +195,9 @@ impl RunRecord {
     }
 
     /// Returns the latest warning of each kind by its kind. A resumed run may repeat a warning.
-    pub fn warnings(&self) -> BTreeMap<String, String> {
+    pub fn warnings(&self) -> BTreeMap<WarningKind, Warning> {
         let warnings = self.entries().filter_map(|entry| match entry {
-            JournalEntry::Warning { kind, text } => Some((kind.clone(), text.clone())),
+            JournalEntry::Warning(warning) => Some((warning.kind, warning.clone())),
             _ => None,
         });
         warnings.collect()

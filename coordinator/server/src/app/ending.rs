@@ -3,19 +3,22 @@
 use std::path::Path;
 use std::time::Duration;
 
+use coordinator_config::RunConfig;
 use coordinator_core::event::{Outcome, RunError, StopReason, is_retryable};
 use input::text::printable;
 use mirror::{Ending, MirrorError, Session};
+use report::assessment::Assessment;
 use report::facts::Report;
-use rundir::{REPORT, Savepoint, StoredRun};
+use rundir::{CONFIG, MODEL_CARD, REPORT, RunStore, Savepoint, StoredRun};
 use tokio::time::timeout;
 
 use crate::app::assemble::Running;
 use crate::app::exit::{Failure, exit_status};
 use crate::app::exit_code::ExitCode;
 use crate::app::services::GRACE;
+use crate::app::spec;
 use crate::launcher::LauncherEvent;
-use crate::observe::Observers;
+use crate::observe::{Course, Observers};
 use crate::runtime::Inputs;
 
 /// The time to wait for the exit status of a lost worker's process.
@@ -145,6 +148,28 @@ pub(super) fn write_report(run_dir: &Path) -> anyhow::Result<()> {
     let report = Report::of(stored)?.located_at(bucket::cache::origin(run_dir));
     let text = report::html::render(&report);
     Ok(rundir::write_file(run_dir, REPORT, text.as_bytes())?)
+}
+
+/// Writes the model card and the report of a run that has ended again, because its ensemble has changed.
+pub fn update_documents(store: &RunStore) -> anyhow::Result<()> {
+    let run = StoredRun::read(store.root())?;
+    let config = RunConfig::of_file(store.root().join(CONFIG))?.config;
+    if let (Some(results), Some(split), Some(best_epoch)) = (
+        Assessment::read(&run)?,
+        run.split()?,
+        run.record.best_epoch(),
+    ) {
+        let course = Course {
+            images: split.train.len(),
+            epochs: run.record.epochs.len(),
+            best_epoch,
+        };
+        store.write(
+            MODEL_CARD,
+            spec::about(&config).card(&results, course).as_bytes(),
+        )?;
+    }
+    write_report(store.root())
 }
 
 fn files(folder: &Path) -> Vec<String> {

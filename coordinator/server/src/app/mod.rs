@@ -7,7 +7,7 @@ mod build;
 mod changed_data;
 mod chosen;
 mod continuation;
-mod ending;
+pub mod ending;
 pub mod exit;
 pub mod exit_code;
 pub mod exporter;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use coordinator_config::{Given, Preset, RunConfig, Setting, Sources, TrainArgs};
 use coordinator_core::event::{Position, StopReason};
 use coordinator_core::run::Scope;
+use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::{Run, RunSpec};
 use dataset::manifest::exists;
 use rundir::record::{JournalEntry, RunRecord};
@@ -37,6 +38,8 @@ pub struct Request {
     /// Whether `--listen` was given on the command line.
     pub(super) listen_asked: bool,
     pub notes: Vec<String>,
+    /// What casts doubt on the results before any worker has started. [`open`] journals it.
+    pub warnings: Vec<Warning>,
     /// Messages about the settings that a resume changes. They are printed only after the run has been
     /// reopened.
     pub changes: Vec<String>,
@@ -178,8 +181,13 @@ impl Request {
             }
             failure
         })?;
-        request.notes.extend(edited.map(|edited| {
-            format!("warning: {edited}, and the run continues with it; if that was not meant, restore it")
+        request.warnings.extend(edited.map(|edited| {
+            let cause = format!("{edited}, and the run continues with it");
+            Warning::new(
+                WarningKind::EditedSettings,
+                cause,
+                "if that was not meant, restore it",
+            )
         }));
         Ok(request)
     }
@@ -228,6 +236,7 @@ impl Request {
             settings: loaded.listed(),
             config: loaded.config,
             notes: loaded.notes,
+            warnings: loaded.warnings,
             resume,
             listen_asked,
             changes,
@@ -312,7 +321,7 @@ pub(super) fn open(request: &mut Request) -> Result<OpenedRun, Failure> {
     let Some(from) = &request.resume else {
         return create(request);
     };
-    let opened = resume(&request.config, from, request.run_spec())?;
+    let opened = resume(&request.config, from, request.run_spec(), &request.warnings)?;
     let has_checkpoint = opened
         .history
         .as_ref()
@@ -391,7 +400,8 @@ fn create(request: &mut Request) -> Result<OpenedRun, Failure> {
     }
     let store = RunStore::create(&config.run_dir)?;
     let run_id = format!("{:016x}", getrandom::u64().map_err(Failure::internal)?);
-    let journal = begin(&store, config, run_id.clone())?;
+    let mut journal = begin(&store, config, run_id.clone())?;
+    journal.add_warnings(request.warnings.clone())?;
     let lineage = lineage::of(config);
     if lineage != Lineage::default() {
         store.write_lineage(&lineage)?;
@@ -435,6 +445,7 @@ pub(super) fn resume(
     config: &RunConfig,
     from: &Resume,
     mut run_spec: RunSpec,
+    warnings: &[Warning],
 ) -> Result<OpenedRun, Failure> {
     let mut store = RunStore::open(&config.run_dir)?;
     let stored = StoredRun::read(store.root())?;
@@ -476,6 +487,7 @@ pub(super) fn resume(
     // A run without progress has nothing to lose, and a failure frees its directory instead.
     let savepoint = record.has_progress().then(|| Savepoint::take(store.root()));
     let savepoint = savepoint.transpose()?;
+    journal.add_warnings(warnings.to_vec())?;
     journal.append(JournalEntry::Resumed {
         position,
         changed: from.changed.clone(),

@@ -131,6 +131,10 @@ async fn perform(
         .notes
         .iter()
         .for_each(|note| progress.say_once(note.clone()));
+    request
+        .warnings
+        .iter()
+        .for_each(|warning| progress.warn(warning));
     // Reserve before creating the run directory, so that a run that cannot start leaves none behind.
     let reserved = Reserved::take(request, &mut |line| progress.say(line)).await?;
     if let Some(program) = &reserved.worker_program {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use coordinator_config::{self as config, AutoWeights, DataSource, RunConfig, Selection};
+use coordinator_config::{self as config, DataSource, RunConfig, Selection};
 use coordinator_core::RunSpec;
 use coordinator_core::budget::Budget;
 use coordinator_core::early_stopping::Rule;
@@ -62,11 +62,6 @@ pub fn about(config: &RunConfig) -> About {
         },
         is_demo: config.data == DataSource::Demo,
         pretrained: pretrained.filter(|_| !is_untrained).map(weights),
-        weights_advice: match config.auto_weights {
-            AutoWeights::Lacking => Some(format!("`{}`", config::fetch_command(model))),
-            _ => is_untrained
-                .then(|| "if they are pretrained, export with pretrained=True".to_owned()),
-        },
         preprocessing: config.preprocessing,
         settings: settings
             .map(|(key, value)| (key.to_owned(), config::value_text(value)))

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use coordinator_config::TrainArgs;
 use coordinator_config::{AutoWeights, LogFormat, RunConfig, Selection, fetch_command};
+use coordinator_core::warning::{Warning, WarningKind};
 use models::Model;
 use rundir::Checkpoints;
 
@@ -50,7 +51,22 @@ pub(super) fn prepare(
             }
         }
     }
+    request.warnings.extend(random_weights(&request.config));
     Ok(weight_check::look(&request.config, None)?.head)
+}
+
+/// Returns a warning if the run starts from random weights although the user has not asked for that.
+fn random_weights(config: &RunConfig) -> Option<Warning> {
+    let pretrained = config.pretrained.as_deref();
+    let remedy = if config.auto_weights == AutoWeights::Lacking {
+        format!("`{}` downloads them", fetch_command(config.training.model))
+    } else if pretrained.is_some_and(weight_files::is_untrained) {
+        "if they are pretrained, export with pretrained=True".to_owned()
+    } else {
+        return None;
+    };
+    let cause = "the run began with random weights, and pretrained ones are usually better";
+    Some(Warning::new(WarningKind::RandomWeights, cause, remedy))
 }
 
 /// Downloads the default weights again if a run that has moved to this machine names them. It needs them only if it

@@ -1,7 +1,7 @@
-//! Messages for the user about facts that the journal does not record, such as warnings and the size of the data set.
+//! Messages for the user about the facts of a run, such as warnings and the size of the data set.
 
 use coordinator_core::Fact;
-use coordinator_core::event::{Backend, Obstacle, Precision, TestFigures, Untrained, WaitReason};
+use coordinator_core::event::{Backend, Obstacle, Precision, TestFigures, WaitReason};
 use coordinator_core::run::AllLimits;
 use coordinator_core::split::Split;
 use coordinator_core::study::BATCH_PER_GPU;
@@ -14,11 +14,11 @@ use super::console::{Progress, headline};
 use super::skipped;
 use super::view::RunView;
 
-const NOT_COMPARED: &str = "warning: the earlier model could not be scored, and the worker's log says why; \
-    `coordinator evaluate` scores it on other data";
-
 /// Prints the messages about `fact`, which `view` has already applied.
 pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
+    if let Some(warning) = fact.warning() {
+        return console.warn(&warning);
+    }
     match fact {
         Fact::Joined {
             members, expected, ..
@@ -48,10 +48,6 @@ pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
             count(*images, "image")
         )),
         Fact::Tested(figures) => console.say(&tested(view.objective, figures)),
-        Fact::Compared(None) => console.say(NOT_COMPARED),
-        Fact::TestMissed => {
-            console.say("warning: the run ends without an evaluation of its test images")
-        }
         Fact::SplitReady { classes, split, .. } => {
             console.say_once(data(view.objective, classes.len(), split))
         }
@@ -74,7 +70,6 @@ pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
             }
         }
         Fact::StepsSkipped { epoch, steps } => console.say(&steps_skipped(*epoch, *steps as usize)),
-        Fact::Warning(warning) => console.say_once(printable(&warning.line())),
         Fact::Warned { host, warning } => console.say_once(format!("on {host}: {warning}")),
         Fact::TooManyThreads {
             host,
@@ -83,18 +78,7 @@ pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
             processors,
         } => console.say_once(too_many_threads(host, *workers, *threads, *processors)),
         Fact::SlowTransport { hosts, obstacle } => console.say_once(slow_transport(hosts, *obstacle)),
-        Fact::NothingToTrainOn(classes) => console.say_once(printable(&nothing_to_train_on(classes))),
         Fact::SplitNote(note) => console.say_once(printable(&note.to_string())),
-        Fact::Repeated {
-            images,
-            trained,
-            other,
-        } => console.say_once(printable(&format!(
-            "{} to validate or test on are among the training images, such as {other} ({trained}): \
-             the {} counts them as new",
-            count(*images, "image"),
-            Metric::headline(view.objective).title()
-        ))),
         _ => {}
     }
 }
@@ -217,18 +201,6 @@ fn limits(all: &AllLimits) -> String {
     let limits = all.iter();
     let limits = limits.map(|(work, limit)| format!("{work} {} s", limit.as_secs()));
     limits.collect::<Vec<_>>().join(", ")
-}
-
-fn nothing_to_train_on(classes: &[Untrained]) -> String {
-    let number = match classes.len() {
-        1 => "1 class".to_owned(),
-        more => format!("{more} classes"),
-    };
-    format!(
-        "warning: --split random left no training images for {number}: {}; --split stratified keeps at \
-         least one per class",
-        few(classes)
-    )
 }
 
 #[cfg(test)]

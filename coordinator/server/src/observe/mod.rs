@@ -33,7 +33,7 @@ use coordinator_core::{Fact, WorkerId};
 use input::text::printable;
 pub use lr_finder::LrFinder;
 use mirror::{Ending, MirrorError, Session, Watch};
-pub use model_card::About;
+pub use model_card::{About, Course};
 pub use results::{Prediction, Predictions};
 use rundir::record::{JournalEntry, JournalLine, RunRecord};
 use rundir::tensorboard::{Entry, Settings};
@@ -192,12 +192,17 @@ impl Observers {
         board.map_or_else(Vec::new, |board| board.apply(fact, &self.view))
     }
 
+    /// Returns whether `entry` only repeats a warning of the journal, as each worker and each resume does.
+    pub fn is_repeated(&self, entry: &JournalEntry) -> bool {
+        matches!(entry, JournalEntry::Warning(warning) if self.view.has_warning(warning))
+    }
+
     pub fn happened(&mut self, line: JournalLine) {
         self.changed = true;
         self.metrics.happened(&line.entry);
         self.progress.happened(&line.entry);
-        if let JournalEntry::Warning { kind, text } = &line.entry {
-            self.view.warned(kind, text);
+        if let JournalEntry::Warning(warning) = &line.entry {
+            self.view.warned(warning.clone());
         }
         // Only the newest events stay in memory, as a run may last months. The run directory has all of them.
         let events = &mut self.view.record.events;

@@ -34,20 +34,17 @@ pub struct About {
     pub is_demo: bool,
     /// The file name of the pretrained weights, or `None` if the model was randomly initialised.
     pub pretrained: Option<String>,
-    /// How to get pretrained weights, if their absence caused a random initialisation.
-    pub weights_advice: Option<String>,
-
     pub preprocessing: Preprocessing,
     pub settings: Vec<(String, String)>,
 }
 
 /// The extent of a run's training.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Course {
+pub struct Course {
     /// The number of training images.
-    pub(super) images: usize,
-    pub(super) epochs: usize,
-    pub(super) best_epoch: u32,
+    pub images: usize,
+    pub epochs: usize,
+    pub best_epoch: u32,
 }
 
 impl About {
@@ -63,7 +60,7 @@ impl About {
         hub::config(self, &view.data.classes, outputs)
     }
 
-    pub(super) fn card(&self, results: &Assessment, course: Course) -> String {
+    pub fn card(&self, results: &Assessment, course: Course) -> String {
         let text = [
             self.front_matter(results),
             self.summary(results, course),

@@ -111,10 +111,7 @@ impl Observers {
         );
         Some(Job::Description(Box::new(move |run_dir| {
             let results = stored_results(run_dir).unwrap_or(seen);
-            let warnings = serde_json::json!(Warnings {
-                epoch,
-                warnings: results.warnings()
-            });
+            let warnings = serde_json::json!(Warnings::new(epoch, results.warnings()));
             let card = about.card(
                 &results,
                 Course {
@@ -181,7 +178,6 @@ impl Observers {
             speed_up: SpeedUp::of(&record.epochs),
             program: program(),
             demo: self.setup.card.is_demo,
-            weights_advice: self.setup.card.weights_advice.clone(),
             unused_gpus: self.setup.unused_gpus.clone(),
             run_dir: match self.is_uploaded {
                 true => bucket::cache::origin(&self.setup.run_dir),

@@ -42,7 +42,7 @@ pub fn leaderboard(board: &Leaderboard, shown: Option<usize>) -> Value {
         "columns": board.columns,
         "numeric": Vec::from_iter((0..board.columns.len()).map(is_numeric)),
         "rows": board.rows,
-        "notes": board.notes.join(" "),
+        "notes": ([&board.notes[..], &board.warnings].concat().join(" ")),
         "shown": shown.map(|index| index + 1),
     })
 }

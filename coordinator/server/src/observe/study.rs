@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use coordinator_core::Fact;
 use coordinator_core::event::Position;
+use coordinator_core::warning::{Warning, WarningKind};
 use input::text::printable;
 use mirror::Watch;
 use prometheus::Registry;
@@ -40,7 +41,7 @@ impl CandidateView {
 
 /// Returns what the console of a study should say about a fact of one of its candidates, if anything.
 pub(super) fn incident_of(fact: &Fact) -> Option<JournalEntry> {
-    use JournalEntry::{Lost, Quarantined, Recovered, Stalled, StatesDiffer, Warning};
+    use JournalEntry::{Lost, Quarantined, Recovered, Stalled, StatesDiffer};
     let text = match fact {
         Fact::Refused { member, reason } => format!("refused {member}: {reason}"),
         Fact::LaunchFailed { local_rank, error } => format!("local worker {local_rank} {error}"),
@@ -58,8 +59,11 @@ pub(super) fn incident_of(fact: &Fact) -> Option<JournalEntry> {
             return JournalEntry::of(fact).filter(is_incident);
         }
     };
-    let kind = "worker".to_owned();
-    Some(Warning { kind, text })
+    Some(JournalEntry::Warning(Warning::new(
+        WarningKind::Other,
+        text,
+        "",
+    )))
 }
 
 pub struct StudyObservers {

@@ -8,6 +8,7 @@ use coordinator_core::event::{
     MemberInfo, Position, Precision, Ranked, StepReport, TestFigures, WaitReason,
 };
 use coordinator_core::schedule::GroupLrs;
+use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::{Fact, WorkerId};
 use report::assessment::Assessment;
 use rundir::record::RunRecord;
@@ -26,7 +27,7 @@ pub(crate) struct RunView {
     /// The validation results of the epochs that were the best, to which a run may roll back.
     breakdowns: BTreeMap<u32, Breakdown>,
     /// The journal's warnings by their kind. `record` keeps only the newest events.
-    warnings: BTreeMap<String, String>,
+    warnings: BTreeMap<WarningKind, Warning>,
     /// The results of the best weights, without the remarks that need the run directory.
     pub(super) results: Option<Assessment>,
     pub(super) epochs: u32,
@@ -224,8 +225,12 @@ impl RunView {
         self.assess();
     }
 
-    pub(super) fn warned(&mut self, kind: &str, text: &str) {
-        self.warnings.insert(kind.to_owned(), text.to_owned());
+    pub(super) fn has_warning(&self, warning: &Warning) -> bool {
+        self.warnings.get(&warning.kind) == Some(warning)
+    }
+
+    pub(super) fn warned(&mut self, warning: Warning) {
+        self.warnings.insert(warning.kind, warning);
         self.assess();
     }
 

@@ -120,6 +120,11 @@ fn scanned(m: &v1::Scanned, objective: Objective) -> Result<(), Status> {
     for warning in &m.warnings {
         count("Scanned.warnings", warning.len(), MAX_WARNING)?;
     }
+    count("Scanned.data_warnings", m.data_warnings.len(), MAX_WARNINGS)?;
+    for warning in &m.data_warnings {
+        count("Warning.cause", warning.cause.len(), MAX_WARNING)?;
+        count("Warning.remedy", warning.remedy.len(), MAX_WARNING)?;
+    }
     texts("Scanned.classes", &m.classes)?;
     let classes = m.classes.len() as u32;
     let mut outputs = m.files.iter().flat_map(|file| &file.target_outputs);

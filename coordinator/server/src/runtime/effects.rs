@@ -69,7 +69,9 @@ impl Effects {
         if let Some(job) = Job::of(&fact) {
             self.record(job);
         }
-        if let Some(entry) = JournalEntry::of(&fact) {
+        if let Some(entry) = JournalEntry::of(&fact)
+            && !self.observers.is_repeated(&entry)
+        {
             self.happened(entry);
         }
         let entries = self.observers.apply(&fact);

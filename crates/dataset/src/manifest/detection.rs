@@ -1,6 +1,7 @@
 //! Recognises the annotations of an object detection data set, whose folders are usually not classes.
 
 use input::text::printable;
+use protocol::warning::{Warning, WarningKind};
 
 use super::tree::Tree;
 use super::walk::SkippedFiles;
@@ -10,16 +11,18 @@ use crate::extension::extension;
 const START: usize = 16 << 10;
 
 /// Returns a note if one of the files that were `skipped` holds boxes or outlines.
-pub(super) fn note(tree: &Tree, skipped: &SkippedFiles) -> Option<String> {
+pub(super) fn note(tree: &Tree, skipped: &SkippedFiles) -> Option<Warning> {
     skipped.samples.iter().find_map(|file| {
         let start = tree.file(file).start(START).ok()?;
         let format = format(&extension(file), &String::from_utf8_lossy(&start))?;
-        Some(printable(&format!(
+        let cause = format!(
             "this looks like a data set for object detection, with {format} annotations such as {}; they are \
-             not read, and an image's class is its folder: if the folders are not the classes, crop the objects \
-             into class folders, or list one label per image in a FILE.csv",
+             not read, and an image's class is its folder",
             file.display()
-        )))
+        );
+        let remedy = "if the folders are not the classes, crop the objects into class folders, or list one label per \
+            image in a FILE.csv";
+        Some(Warning::new(WarningKind::SuspectLayout, cause, remedy).map_text(printable))
     })
 }
 

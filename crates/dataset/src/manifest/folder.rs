@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
 use input::text::printable;
+use protocol::warning::{Warning, WarningKind};
 use unicode_normalization::UnicodeNormalization;
 
 use super::error::{ManifestError, Result, few};
@@ -38,20 +39,17 @@ pub(super) fn read(
                         found: names.len(),
                     });
                 }
-                alike(&names).into_iter().for_each(|line| found.note(line));
+                found.warn(alike(&names));
                 let shared = folders_in_common(&classes);
                 divided = place.part == Part::Any && are_parts(&shared);
                 if !divided && !trusted {
                     let levels = check_levels(&place.folder, &classes, &shared)?;
                     // A group pattern says what the subfolders are.
                     let is_open = source.layout.group_pattern.is_none();
-                    if is_open && let Some(line) = levels {
-                        found.note(line);
-                    }
+                    found.warn(levels.filter(|_| is_open));
                     check_names(&place.folder, &names, &mut found)?;
                     let nested = nested(&classes).filter(|_| is_open && shared.len() < 2);
-                    let note = suspects::repeated_classes(&classes, &tree.exclusion).or(nested);
-                    note.into_iter().for_each(|line| found.note(line));
+                    found.warn(suspects::repeated_classes(&classes, &tree.exclusion).or(nested));
                 }
                 trained = Some(place.folder.clone());
             }
@@ -85,7 +83,7 @@ pub(super) fn read(
         true => "class folders",
         false => "class folders, already split",
     };
-    let mut notes = found.lines();
+    let mut notes = found.notes(files.len());
     notes.extend(detection::note(tree, &found));
     let classes = labels.into_values();
     Ok(Manifest::new(layout, places, classes, files, notes))
@@ -185,7 +183,7 @@ fn agree(trained: &Path, names: &[String], folder: &Path, classes: &[Class]) -> 
             differences.push(format!("only `{}` has {}", place.display(), few(&only)));
         }
     }
-    differences.extend(alike);
+    differences.extend(alike.map(|warning| printable(&warning.cause)));
     Err(ManifestError::ClassesDiffer {
         trained: trained.to_owned(),
         other: folder.to_owned(),
@@ -195,7 +193,7 @@ fn agree(trained: &Path, names: &[String], folder: &Path, classes: &[Class]) -> 
 
 /// Returns a note about class names that differ only in case, final punctuation or Unicode normalisation:
 /// macOS writes é as two code points, other systems as one.
-pub(super) fn alike<'a>(classes: &'a [String]) -> Option<String> {
+pub(super) fn alike<'a>(classes: &'a [String]) -> Option<Warning> {
     let mut read = HashMap::new();
     let pair = |class: &'a String| {
         let is_visible = |character: &char| {
@@ -208,10 +206,12 @@ pub(super) fn alike<'a>(classes: &'a [String]) -> Option<String> {
     };
     let pairs: Vec<String> = classes.iter().filter_map(pair).collect();
     (!pairs.is_empty()).then(|| {
-        let pairs = printable(&few(&pairs));
-        format!(
-            "classes whose names differ only in case, Unicode form or final punctuation: {pairs}"
-        )
+        let cause = format!(
+            "classes whose names differ only in case, Unicode form or final punctuation: {}",
+            few(&pairs)
+        );
+        let remedy = "if they are one class, give them one name";
+        Warning::new(WarningKind::SuspectLabels, cause, remedy).with_count(2 * pairs.len())
     })
 }
 
@@ -249,7 +249,11 @@ fn is_part(name: &str, holders: &[String]) -> bool {
 
 /// Returns a note if the class folders share the same subfolders, which may be the real classes, or sessions,
 /// persons or scenes within a class. It is an error if one of the class folders is named like a split.
-fn check_levels(root: &Path, classes: &[Class], shared: &BTreeSet<&str>) -> Result<Option<String>> {
+fn check_levels(
+    root: &Path,
+    classes: &[Class],
+    shared: &BTreeSet<&str>,
+) -> Result<Option<Warning>> {
     let holds = |(_, images): &&Class| {
         let mut folders = images.iter().filter_map(|(path, _)| folder_of(path));
         folders.any(|folder| shared.contains(folder))
@@ -271,7 +275,14 @@ fn check_levels(root: &Path, classes: &[Class], shared: &BTreeSet<&str>) -> Resu
         return Err(error);
     }
     let others = shared.iter().filter(|name| !is_for_masks(name));
-    Ok((others.count() > 1).then(|| error.to_string()))
+    Ok((others.count() > 1).then(|| same_folders(&error)))
+}
+
+/// Words the `error` about shared subfolders as a warning. Its first sentence is the cause.
+fn same_folders(error: &ManifestError) -> Warning {
+    let text = error.to_string();
+    let (cause, remedy) = text.split_once(". ").unwrap_or((&text, ""));
+    Warning::new(WarningKind::SuspectLayout, cause, remedy)
 }
 
 /// Refuses folders that are the parts of a data set, such as `train_images` and `test1`, or `images` and `masks`.
@@ -287,17 +298,19 @@ fn check_names(root: &Path, names: &[String], found: &mut SkippedFiles) -> Resul
         return Err(ManifestError::NotClasses { folder, folders });
     }
     if are_storage(names) {
-        found.note(format!(
-            "the classes are the folders {}, whose names do not look like classes; if a list has the labels, \
-             name it with --data",
+        let cause = format!(
+            "the classes are the folders {}, whose names do not look like classes",
             few(names)
-        ));
+        );
+        let remedy = "if a list has the labels, name it with --data";
+        let warning = Warning::new(WarningKind::SuspectLayout, cause, remedy);
+        found.warn(Some(warning.with_count(names.len())));
     }
     Ok(())
 }
 
 /// Returns a note if the classes look like categories, because many images lie in several folders below them.
-fn nested(classes: &[Class]) -> Option<String> {
+fn nested(classes: &[Class]) -> Option<Warning> {
     let (mut leaves, mut deep, mut all, mut example) = (0, 0, 0, None);
     for (class, images) in classes {
         let folders = images.iter().map(|(path, _)| folder_and_name(path).0);
@@ -310,11 +323,13 @@ fn nested(classes: &[Class]) -> Option<String> {
         }
     }
     let example = example.filter(|_| 4 * deep > all)?;
-    Some(format!(
-        "the {} classes hold their images in {leaves} folders, such as {example}: if those are the classes, give \
-         --classes-from leaf-folders; if they are patients or scenes, --group-pattern '(.*)/' keeps each in one set",
+    let cause = format!(
+        "the {} classes hold their images in {leaves} folders, such as {example}",
         classes.len()
-    ))
+    );
+    let remedy = "if those are the classes, give --classes-from leaf-folders; if they are patients or scenes, \
+        --group-pattern '(.*)/' keeps each in one set";
+    Some(Warning::new(WarningKind::SuspectLayout, cause, remedy).with_share(deep, all))
 }
 
 #[cfg(test)]

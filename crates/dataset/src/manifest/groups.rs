@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::error::Error;
 
-use input::text::{excerpt, printable};
+use input::text::excerpt;
+use protocol::warning::{Warning, WarningKind};
 use rayon::prelude::*;
 use regex_automata::meta::Regex;
 
@@ -42,10 +43,14 @@ pub(super) fn by_pattern(manifest: &mut Manifest, pattern: &str, purpose: Purpos
         if count == files.len() && purpose == Purpose::Training {
             return Err(refused(format!("matches no image: the first is `{first}`")));
         }
-        manifest.notes.push(printable(&format!(
+        let cause = format!(
             "--group-pattern does not match {}, such as {first}; each is a group of its own",
             counted(&count, "image")
-        )));
+        );
+        let remedy = "if they belong to groups, extend the pattern";
+        let warning = Warning::new(WarningKind::UnusedGroups, cause, remedy);
+        let warning = warning.with_share(count, files.len());
+        manifest.add_notes([warning]);
     }
     manifest.reading.groups_from = Some(format!("the pattern {pattern}"));
     Ok(())

@@ -72,7 +72,7 @@ pub(super) fn read(tree: &Tree, source: &Source, purpose: Purpose) -> Result<Man
             None => found.skip_image(path),
         }
     }
-    let mut notes = found.lines();
+    let mut notes = found.notes(files.len());
     notes.extend(alike(&classes));
     notes.extend(detection::note(tree, &found));
     Ok(Manifest::new("leaf folders", places, classes, files, notes))

@@ -20,6 +20,7 @@ mod leaves;
 mod list;
 mod loose;
 mod names;
+mod notes;
 mod open;
 mod outputs;
 mod reading;
@@ -40,12 +41,14 @@ use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use self::notes::{Note, Notes};
 pub use error::ManifestError;
 use error::Result;
 pub use form::exists;
 use input::text::quoted;
 use input::{class_name, file_name};
 pub use list::is_list;
+use protocol::warning::Warning;
 pub use protocol::{DataFile, Part};
 pub use reading::{ListReading, Reading};
 use request::{Request, Rules};
@@ -310,6 +313,8 @@ pub struct Manifest {
     pub files: Vec<DataFile>,
     /// Notes for the user about skipped files and suspicious layouts, one line for each kind.
     pub notes: Vec<String>,
+    /// The notes that cast doubt on the results.
+    pub warnings: Vec<Warning>,
     pub reading: Reading,
 }
 
@@ -345,16 +350,38 @@ impl Manifest {
         places: Vec<(String, PathBuf)>,
         classes: Vec<String>,
         files: Vec<DataFile>,
-        notes: Vec<String>,
+        notes: Notes,
     ) -> Self {
-        Self {
+        let mut manifest = Self {
             places,
             archived: Archived::default(),
             classes,
             files: sorted(files),
-            notes,
+            notes: Vec::new(),
+            warnings: Vec::new(),
             reading: Reading::of_tables(layout, Vec::new()),
+        };
+        manifest.add_notes(notes);
+        manifest
+    }
+
+    fn add_notes(&mut self, notes: impl IntoIterator<Item: Into<Note>>) {
+        for note in notes {
+            match note.into() {
+                Note::Remark(text) => self.notes.push(text),
+                Note::Warning(warning) => {
+                    self.notes.push(warning.to_string());
+                    self.warnings.push(warning);
+                }
+            }
         }
+    }
+
+    /// Returns the notes that are not warnings.
+    pub fn remarks(&self) -> Vec<String> {
+        let warnings = Vec::from_iter(self.warnings.iter().map(Warning::to_string));
+        let remarks = self.notes.iter().filter(|note| !warnings.contains(note));
+        remarks.cloned().collect()
     }
 
     /// Lists the images at any depth below `root/101_ObjectCategories/<class>`, or below `root/<class>` if
@@ -397,7 +424,7 @@ impl Manifest {
             }
         }
         let layout = "list of the coordinator";
-        let mut manifest = Self::new(layout, Vec::new(), classes, Vec::new(), Vec::new());
+        let mut manifest = Self::new(layout, Vec::new(), classes, Vec::new(), Notes::default());
         // The files keep the coordinator's order.
         manifest.files = files;
         let root = root(&manifest.fingerprint());

@@ -121,7 +121,7 @@ fn unlisted(tree: &mut Tree, request: &Request) -> Result<Manifest> {
                  or named one at a time",
                 skipped.kinds()
             )),
-            Ok(_) => detection::note(tree, &skipped),
+            Ok(_) => detection::note(tree, &skipped).map(|warning| warning.to_string()),
             Err(_) => None,
         })
     })
@@ -165,7 +165,7 @@ fn of_folders(tree: &Tree, request: &Request, inner: &Source) -> Result<Manifest
     };
     if let Ok(manifest) = &mut by_folders {
         let masks = suspects::masks(manifest, &tree.exclusion);
-        manifest.notes.extend(masks);
+        manifest.add_notes(masks);
     }
     if trusted || by_leaves {
         selection::refuse_columns(request, "--classes-from reads the folders")?;

@@ -14,7 +14,7 @@ pub(super) fn apply(
 ) -> Result<()> {
     let layout = &request.source.layout;
     let missing = suspects::missing_values(&manifest.classes, request.objective(), exclusion);
-    manifest.notes.extend(missing);
+    manifest.add_notes(missing);
     if layout.task.is_none() && request.purpose == Purpose::Training {
         manifest.notes.extend(suspects::measurements(manifest));
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use input::text::{excerpt, printable};
 use protocol::Objective;
+use protocol::warning::{Warning, WarningKind};
 
 use super::error::{counted, few};
 use super::exclusion::Exclusion;
@@ -19,19 +20,21 @@ pub(super) fn missing_values(
     classes: &[String],
     objective: Objective,
     exclusion: &Exclusion,
-) -> Option<String> {
+) -> Option<Warning> {
     // -1 and 1 are the usual labels of a binary problem.
     let is_binary = |class: &str| classes.len() == 2 && class.starts_with("-1");
     let marks = (classes.iter()).filter(|class| means_no_label(class) && !is_binary(class));
     let marks: Vec<String> = marks.cloned().collect();
     let globs: Vec<String> = marks.iter().map(|mark| escaped(mark)).collect();
     (!marks.is_empty()).then(|| {
-        printable(&format!(
-            "{} whose names usually mean that an image has no label: {}; {} leaves them out",
+        let cause = format!(
+            "{} whose names usually mean that an image has no label: {}",
             objective.output_nouns()[1],
             few(&marks),
-            exclusion.flag_with(&excerpt(&globs.join(",")))
-        ))
+        );
+        let flag = exclusion.flag_with(&excerpt(&globs.join(",")));
+        let remedy = format!("{flag} leaves them out");
+        Warning::new(WarningKind::SuspectLabels, cause, remedy).with_count(marks.len())
     })
 }
 
@@ -112,7 +115,7 @@ pub(super) fn folders_without_images(
 }
 
 /// Returns a note about a class whose subfolders are named like other classes, as in `augmented/cat`.
-pub(super) fn repeated_classes(classes: &[Class], exclusion: &Exclusion) -> Option<String> {
+pub(super) fn repeated_classes(classes: &[Class], exclusion: &Exclusion) -> Option<Warning> {
     let names: HashSet<&str> = classes.iter().map(|(name, _)| name.as_str()).collect();
     let (class, _) = classes.iter().find(|(class, images)| {
         let folders = images.iter().map(|(path, _)| {
@@ -125,14 +128,14 @@ pub(super) fn repeated_classes(classes: &[Class], exclusion: &Exclusion) -> Opti
             && folders.is_some_and(|folders| folders.len() >= 2)
             && !occurs_in_another_class(class, classes)
     })?;
-    Some(printable(&format!(
-        "the subfolders of the class `{class}` are named like other classes; if they hold copies, {} leaves them out",
-        exclusion.flag_with(&escaped(class))
-    )))
+    let cause = format!("the subfolders of the class `{class}` are named like other classes");
+    let flag = exclusion.flag_with(&escaped(class));
+    let remedy = format!("if they hold copies, {flag} leaves them out");
+    Some(Warning::new(WarningKind::SuspectLayout, cause, remedy).with_count(1))
 }
 
 /// Returns a note about files that look like the segmentation masks of other images.
-pub(super) fn masks(manifest: &Manifest, exclusion: &Exclusion) -> Option<String> {
+pub(super) fn masks(manifest: &Manifest, exclusion: &Exclusion) -> Option<Warning> {
     let files = &manifest.files;
     let mut found = named_masks(files);
     if found.is_empty() {
@@ -141,12 +144,15 @@ pub(super) fn masks(manifest: &Manifest, exclusion: &Exclusion) -> Option<String
     let (_, first) = found.first()?;
     let globs: BTreeSet<&str> = found.iter().map(|(glob, _)| glob.as_str()).collect();
     let globs: Vec<&str> = globs.into_iter().take(5).collect();
-    Some(printable(&format!(
-        "the classes include {} of other images, such as {}; if they are masks, {} leaves them out",
+    let cause = format!(
+        "the classes include {} of other images, such as {}",
         counted(&found.len(), "possible mask"),
         excerpt(first),
-        exclusion.flag_with(&globs.join(","))
-    )))
+    );
+    let flag = exclusion.flag_with(&globs.join(","));
+    let remedy = format!("if they are masks, {flag} leaves them out");
+    let warning = Warning::new(WarningKind::MasksAsImages, cause, remedy);
+    Some(warning.with_share(found.len(), files.len()))
 }
 
 /// Returns the files whose name or folder says that they are masks, and that another image is named like. Each

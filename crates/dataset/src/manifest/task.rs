@@ -7,11 +7,11 @@ use protocol::Objective;
 
 use super::error::Result;
 use super::exclusion::Exclusion;
+use super::notes::Notes;
 use super::table::rows::Row;
 use super::table::{Labels, LineError, Table, columns, headings, target_columns};
 use super::{Manifest, Request, Rules, list, shards, targets};
 
-type Notes = Vec<String>;
 /// The names of the classes, labels or targets, in the order of the model's outputs.
 type Outputs = Result<Vec<String>>;
 
@@ -71,7 +71,7 @@ const LABELS: Task = Task {
     usual_column: |_| None,
     asked_columns: target_columns::asked_labels,
     detect_columns: target_columns::detect_labels,
-    clean_list: |_, _| Ok(Vec::new()),
+    clean_list: |_, _| Ok(Notes::default()),
     list_outputs: list::targets,
     clean_shards: |_, _, _| (),
     shard_outputs: shards::targets,

@@ -5,8 +5,11 @@ use std::path::{Path, PathBuf};
 
 use input::file_name::to_path;
 use input::text::printable;
+use protocol::warning::{Warning, WarningKind};
 
+use super::error::counted;
 use super::error::{Result, failed};
+use super::notes::{Note, Notes};
 use super::tree::{Kind, Tree};
 use crate::extension::{extension, is_image, is_photograph, take_companions};
 use crate::storage::{self, Identity};
@@ -52,6 +55,13 @@ pub(super) fn is_system_folder(folder: &str) -> bool {
     SYSTEM_FOLDERS.contains(&folder)
 }
 
+/// The extensions of common image formats that are not read.
+#[rustfmt::skip]
+const UNREAD_IMAGES: [&str; 22] = [
+    "heic", "heif", "avif", "jxl", "jp2", "j2k", "tga", "exr", "cr2", "cr3", "nef", "arw", "dng", "czi", "nd2", "lif",
+    "svs", "ndpi", "nii", "nrrd", "mha", "fits",
+];
+
 /// The files and folders that a directory walk skipped, and notes about them.
 #[derive(Debug, Default)]
 pub struct SkippedFiles {
@@ -64,7 +74,7 @@ pub struct SkippedFiles {
     companions: usize,
     /// The images that lie outside any class or split folder.
     beside: Vec<String>,
-    notes: Vec<String>,
+    notes: Notes,
 }
 
 impl SkippedFiles {
@@ -167,28 +177,58 @@ impl SkippedFiles {
         self.notes.push(printable(&line));
     }
 
-    /// Returns one note for each kind of skipped entry.
-    pub fn lines(&self) -> Vec<String> {
-        let mut lines = self.notes.clone();
+    pub(super) fn warn(&mut self, warning: Option<Warning>) {
+        self.notes.extend(warning);
+    }
+
+    /// Returns one note for each kind of skipped entry. Skipped images are a warning unless they are few beside the
+    /// `listed` ones.
+    pub(super) fn notes(&self, listed: usize) -> Notes {
+        let unlisted = |count: usize, cause: String, remedy: &str| {
+            let warning = Warning::new(WarningKind::UnlistedFiles, cause, remedy);
+            match warning.with_share(count, count + listed) {
+                warning if warning.is_minor() => Note::from(warning.to_string()),
+                warning => Note::from(warning),
+            }
+        };
+        let mut notes = self.notes.clone();
         if !self.folders.is_empty() {
             let folders: Vec<&str> = self.folders.iter().map(String::as_str).collect();
-            lines.push(format!("skipped system folders: {}", folders.join(", ")));
+            notes.push(format!("skipped system folders: {}", folders.join(", ")));
         }
         if let [first, ..] = &self.beside[..] {
-            lines.push(format!(
+            let cause = format!(
                 "skipped {} outside the class or split folders, such as {}",
-                super::error::counted(&self.beside.len(), "image"),
+                counted(&self.beside.len(), "image"),
                 printable(first)
-            ));
+            );
+            let remedy = "to use such images, move them into a class folder";
+            notes.push(unlisted(self.beside.len(), cause, remedy));
         }
         if self.companions > 0 {
-            lines.push(format!("skipped {} in DICOM or .npy format beside other images; to use them, leave the others out with --exclude", super::error::counted(&self.companions, "file")));
+            let cause = format!(
+                "skipped {} in DICOM or .npy format beside other images",
+                counted(&self.companions, "file")
+            );
+            let remedy = "to use them, leave the others out with --exclude";
+            notes.push(unlisted(self.companions, cause, remedy));
         }
         if !self.files.is_empty() {
-            let kinds = self.kinds();
-            lines.push(format!("skipped files without an image extension: {kinds}"));
+            let cause = format!("skipped files without an image extension: {}", self.kinds());
+            let unread = UNREAD_IMAGES
+                .iter()
+                .filter_map(|kind| self.files.get(*kind));
+            notes.push(match unread.sum() {
+                0 => Note::from(cause),
+                count => unlisted(count, cause, "convert the images among them to PNG or TIFF"),
+            });
         }
-        lines
+        notes
+    }
+
+    /// Returns the text of each note, for a command that trains nothing.
+    pub fn lines(&self) -> Vec<String> {
+        self.notes(0).into_iter().map(Note::into_text).collect()
     }
 
     /// Summarises the non-image files by extension, such as `2 .txt, 1 .heic`.

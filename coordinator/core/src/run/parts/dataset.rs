@@ -275,6 +275,11 @@ impl Dataset {
         (!files.is_empty()).then_some(Fact::BadFiles(files))
     }
 
+    /// Reports all files that have been skipped so far.
+    pub(crate) fn skipped_warning(&self) -> Option<Fact> {
+        super::skipped::warning(&self.listing()).map(Fact::Warning)
+    }
+
     fn bad_file(&self, sample: u32) -> BadFile {
         let (path, error) = (self.path_of(sample), self.bad[&sample].clone());
         BadFile { path, error }

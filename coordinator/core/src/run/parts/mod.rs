@@ -11,6 +11,7 @@ mod members;
 mod progress;
 mod related;
 mod sets;
+mod skipped;
 mod test_set;
 mod uploads;
 

@@ -88,7 +88,7 @@ pub(super) fn open(
     if open::ended(&StoredRun::read(directory)?.record, config, &saved).is_some() {
         return Ok(None);
     }
-    open::resume(config, &Resume::new(config, saved), run_spec).map(Some)
+    open::resume(config, &Resume::new(config, saved), run_spec, &[]).map(Some)
 }
 
 fn create(
@@ -104,11 +104,12 @@ fn create(
         let _ = std::fs::remove_dir_all(directory);
     }
     let mut store = RunStore::create(directory)?;
-    open::begin(&store, config, plan.run_id(index))?;
+    let job = StoredRun::read(source)?;
+    let mut journal = open::begin(&store, config, plan.run_id(index))?;
+    let shared = job.record.warnings().into_values();
+    journal.add_warnings(shared.chain(study.candidates[index].warnings.clone()))?;
     store.copy_data(source)?;
-    let split = StoredRun::read(source)?
-        .split()?
-        .ok_or_else(|| StoreError::not_a_run(source))?;
+    let split = job.split()?.ok_or_else(|| StoreError::not_a_run(source))?;
     store.write_split(&study.split_of(index, split))?;
     if inherits {
         store.copy_results(source)?;
@@ -140,6 +141,7 @@ pub(super) fn result(directory: &Path) -> Result<CandidateResult, Failure> {
         interval: headline.and_then(|(_, estimate)| estimate.interval),
         seconds: run.record.taken().as_secs_f64(),
         bytes: weights.map_or(0, |file| file.len()),
+        warnings: run.warnings()?.unwrap_or_default(),
     }))
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use rundir::record::JournalEntry;
 use rundir::study::StudyRecord;
-use rundir::{BEST_WEIGHTS, CONFIG, Journal, METRICS, RunStore};
+use rundir::{BEST_WEIGHTS, CONFIG, Journal, METRICS, RunStore, StoredRun};
 use tokio::sync::mpsc;
 use tokio::task::block_in_place;
 
@@ -159,6 +159,8 @@ impl Keeper {
         // A run writes its plots and its model card last.
         self.shown = None;
         self.show(winner).await?;
+        let warnings = StoredRun::read(&source)?.record.warnings();
+        self.journal.add_warnings(warnings.into_values())?;
         Ok(block_in_place(|| self.store.copy_checkpoint(&source))?)
     }
 }

@@ -2,6 +2,7 @@
 
 use coordinator_config::{Point, RunConfig, Sources, Sweep, TrainArgs};
 use coordinator_core::study::BATCH_PER_GPU;
+use coordinator_core::warning::Warning;
 use rundir::StoreError;
 use rundir::space::{Footprint, free_at};
 use rundir::study::{CandidateRecord, StudyRecord};
@@ -43,9 +44,13 @@ pub(in crate::app) fn plan(
             "" => request.config.model_name(),
             name => name,
         };
-        let candidate = CandidateRecord::new(name.to_owned(), request.config.candidate_settings());
+        let candidate = CandidateRecord {
+            warnings: request.warnings.clone(),
+            ..CandidateRecord::new(name.to_owned(), request.config.candidate_settings())
+        };
         candidates.extend(vec![candidate; sweep.folds]);
     }
+    let shared = separate_shared_warnings(&mut candidates, progress);
 
     let mut first = requests.remove(0);
     let smallest_batch = requests.iter().map(|request| request.config.global_batch);
@@ -56,6 +61,7 @@ pub(in crate::app) fn plan(
     first
         .notes
         .retain(|note| requests.iter().all(|other| other.notes.contains(note)));
+    first.warnings = shared;
     first.ensemble = arguments.ensemble;
     first.study = Some(StudyRecord {
         ensemble: arguments.ensemble,
@@ -64,6 +70,31 @@ pub(in crate::app) fn plan(
         ..StudyRecord::new(candidates, group)
     });
     Ok(first)
+}
+
+/// Removes the warnings that all `candidates` have, and returns them. Prints the others with the name of their candidate.
+fn separate_shared_warnings(
+    candidates: &mut [CandidateRecord],
+    progress: &mut Progress,
+) -> Vec<Warning> {
+    let mut shared = candidates[0].warnings.clone();
+    shared.retain(|warning| {
+        candidates
+            .iter()
+            .all(|other| other.warnings.contains(warning))
+    });
+    for candidate in candidates {
+        candidate
+            .warnings
+            .retain(|warning| !shared.contains(warning));
+        for warning in &candidate.warnings {
+            progress.warn(&Warning {
+                cause: format!("with {}: {}", candidate.name, warning.cause),
+                ..warning.clone()
+            });
+        }
+    }
+    shared
 }
 
 /// Returns a function that names `point` in a failure.

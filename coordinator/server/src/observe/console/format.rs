@@ -55,7 +55,6 @@ pub struct Summary {
     /// The coordinator's executable, as the user typed it (`argv[0]`).
     pub program: String,
     pub demo: bool,
-    pub weights_advice: Option<String>,
     /// A note on the visible GPUs that have no worker.
     pub unused_gpus: Option<String>,
     pub run_dir: PathBuf,
@@ -267,10 +266,6 @@ pub(super) fn decision(objective: Objective, decision: &Decision) -> String {
 pub(super) fn summary(summary: &Summary) -> String {
     let mut text = format!("\n{}\n", stopped(summary));
     let mut lines = results(summary);
-    if let Some(advice) = &summary.weights_advice {
-        let random = format!("random weights: pretrained ones are usually better ({advice})");
-        lines.push(("began with".to_owned(), random));
-    }
     lines.push(("time".to_owned(), duration(summary.seconds)));
     let steps = summary.steps.map(|steps| steps.to_string());
     lines.extend(steps.map(|steps| ("training steps".to_owned(), steps)));

@@ -16,9 +16,11 @@ use std::time::{Duration, Instant};
 
 use common::logging::Stderr;
 use coordinator_core::event::FinishedEpoch;
+use coordinator_core::warning::Warning;
 use format::Activity;
 pub use format::{Summary, headline, seconds_left};
 use indicatif::{MultiProgress, ProgressDrawTarget};
+use input::text::printable;
 use scoring::Objective;
 use screen::{Line, Lines, Out, Screen};
 use tracing_subscriber::fmt::MakeWriter;
@@ -133,6 +135,11 @@ impl Progress {
             self.say(&line);
             self.said_once.insert(line);
         }
+    }
+
+    /// Prints a warning about the results, unless it was printed before. The caller must journal it.
+    pub fn warn(&mut self, warning: &Warning) {
+        self.say_once(printable(&warning.line()));
     }
 
     /// Shows in the progress line what the run is waiting for. Without a terminal it does nothing, because

@@ -169,7 +169,6 @@ fn ended() -> Summary {
         speed_up: None,
         program: "target/release/coordinator".to_owned(),
         demo: true,
-        weights_advice: None,
         unused_gpus: None,
         run_dir: "runs/one".into(),
         files: vec!["best.safetensors".to_owned()],
@@ -212,9 +211,6 @@ fn the_summary_says_why_how_good_and_where() {
     says(&end, line);
     end.unused_gpus = Some("6 of 8 visible GPUs".to_owned());
     says(&end, "\n  unused           6 of 8 visible GPUs\n  results");
-    end.weights_advice = Some("`coordinator fetch weights`".to_owned());
-    says(&end, "\n  began with       random weights: ");
-    says(&end, "(`coordinator fetch weights`)\n");
     end.reason = StopReason::MaxEpochs;
     says(&end, "coordinator --resume runs/one --epochs 16\n");
     end.diverged = true;

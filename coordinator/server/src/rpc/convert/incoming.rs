@@ -61,6 +61,7 @@ fn scan(m: v1::Scanned) -> Scan {
             best: m.best_epoch,
         },
         warnings: m.warnings,
+        data_warnings: m.data_warnings.into_iter().map(Into::into).collect(),
     }
 }
 

@@ -13,6 +13,7 @@ use crate::archive::parquet::Parquet;
 use crate::extension::extension;
 use crate::image_file::{ImageFile, ReadError};
 use crate::manifest::error::{ManifestError, Result, failed, flawed, in_archive};
+use crate::manifest::notes::Notes;
 use crate::manifest::table::columns::{self, Columns};
 use crate::manifest::table::rows::{self, Format, Row};
 use crate::manifest::table::{Labels, Table, folders, json, labels, parquet, text};
@@ -27,7 +28,7 @@ pub(super) struct List {
     pub(super) rows: Vec<Row>,
     pub(super) columns: Columns,
     pub(super) reading: ListReading,
-    pub(super) notes: Vec<String>,
+    pub(super) notes: Notes,
     /// Whether it has the columns that `predict --output` writes.
     pub(super) is_predicted: bool,
 }

@@ -16,6 +16,7 @@ pub(super) use file::images_in;
 use input::file_name::{to_path, to_text};
 use input::text::{excerpt, printable};
 use locate::{Finder, Role};
+use protocol::warning::{Warning, WarningKind};
 
 use super::error::{ManifestError, Result, counted, flawed};
 use super::exclusion::Exclusion;
@@ -27,6 +28,7 @@ use super::tree::Tree;
 use super::{ListReading, Manifest, Part, Purpose, Reading, Request, targets};
 use crate::archive::parquet::Parquet;
 use crate::extension::{LISTS, extension};
+use crate::manifest::notes::Notes;
 use crate::storage;
 
 /// Whether `data` is a table that names its images. A parquet file is one unless it holds the images itself.
@@ -64,7 +66,7 @@ struct Lists {
     folder: PathBuf,
     /// Each list, with the split of its rows that name none.
     lists: Vec<(Part, List)>,
-    notes: Vec<String>,
+    notes: Notes,
 }
 
 /// The rows of several lists.
@@ -73,7 +75,7 @@ struct Merged {
     places: Vec<(String, PathBuf)>,
     rows: Vec<Row>,
     readings: Vec<ListReading>,
-    notes: Vec<String>,
+    notes: Notes,
 }
 
 /// Builds the manifest from the lists that `--data` and `--validation` name.
@@ -84,7 +86,7 @@ pub(super) fn read(tree: &Tree, request: &Request) -> Result<Manifest> {
         Ok(Lists {
             folder: list.root.clone(),
             lists: vec![(Part::Any, list)],
-            notes: Vec::new(),
+            notes: Notes::default(),
         })
     };
     let source = request.source;
@@ -101,11 +103,11 @@ pub(super) fn read(tree: &Tree, request: &Request) -> Result<Manifest> {
         list.columns.split.is_none() && folders::parts(&list.rows).is_some()
     };
     if request.purpose == Purpose::Training && data.lists.iter().any(is_divided) {
-        data.notes.push(
-            "the files of the list lie in folders such as train and test, but that split is not used: name the \
-             folder of the list with --data, or add a column named split"
-                .to_owned(),
-        );
+        data.notes.push(Warning::new(
+            WarningKind::SuspectLayout,
+            "the files of the list lie in folders such as train and test, but that split is not used",
+            "name the folder of the list with --data, or add a column named split",
+        ));
     }
     manifest(tree, request, data, validation)
 }
@@ -150,8 +152,6 @@ fn manifest(
     let classes =
         (request.task().list_outputs)(&file, &mut rows, request, &tree.exclusion, &mut notes)?;
     let files = rows.into_iter().map(to_file(&classes)).collect();
-    let mut seen = HashSet::new();
-    notes.retain(|note| seen.insert(note.clone()));
     let mut manifest = Manifest::new("list", places, classes, files, notes);
     manifest.reading = Reading::of_tables("list", merged.readings);
     Ok(manifest)
@@ -163,7 +163,7 @@ pub(super) fn targets(
     rows: &mut Vec<Row>,
     request: &Request,
     exclusion: &Exclusion,
-    notes: &mut Vec<String>,
+    notes: &mut Notes,
 ) -> Result<Vec<String>> {
     notes.extend(missing_files(rows, Purpose::Evaluation).unwrap_or_default());
     // A spreadsheet's row `Total` names no image, but would distort the standardization.
@@ -174,13 +174,12 @@ pub(super) fn targets(
 }
 
 /// Removes the rows without a class and those that repeat another. Returns the notes about them.
-pub(super) fn clean_classes(
-    rows: &mut Vec<Row>,
-    request: &Request,
-) -> Result<Vec<String>, LineError> {
-    let mut notes = Vec::from_iter(labels::leave_out_unlabelled(rows, request.is_verbatim()));
+pub(super) fn clean_classes(rows: &mut Vec<Row>, request: &Request) -> Result<Notes, LineError> {
+    let unlabelled = labels::leave_out_unlabelled(rows, request.is_verbatim());
+    let had_gaps = unlabelled.is_some();
+    let mut notes = Notes::default();
+    notes.extend(unlabelled);
     if !request.as_before() {
-        let had_gaps = !notes.is_empty();
         notes.extend(labels::merge_numbers(rows, had_gaps, request.is_verbatim()));
     }
     notes.extend(leave_out_repeated(rows)?);
@@ -197,7 +196,7 @@ pub(super) fn classes(
     rows: &mut Vec<Row>,
     request: &Request,
     _: &Exclusion,
-    notes: &mut Vec<String>,
+    notes: &mut Notes,
 ) -> Result<Vec<String>> {
     let labels: BTreeSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
     if labels.len() < request.purpose.classes() {
@@ -250,9 +249,9 @@ impl Merged {
             }
             rows.append(&mut list.rows);
             // The lists of a data set that is already split need no advice on a split column.
-            let advice = list.notes.iter_mut().filter(|_| own != Part::Any);
+            let advice = list.notes.remarks_mut().filter(|_| own != Part::Any);
             advice.for_each(columns::drop_split_hint);
-            notes.append(&mut list.notes);
+            notes.extend(list.notes);
             let cleaned = (request.task().clean_list)(rows, request);
             notes.extend(cleaned.map_err(|flaw| flawed(&list.file, flaw))?);
             self.places.push((place, list.root));

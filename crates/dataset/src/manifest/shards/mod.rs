@@ -20,6 +20,7 @@ use super::{
 };
 use crate::archive::{ArchiveError, Listing};
 use crate::image_file::{Archive, Extent};
+use crate::manifest::notes::Notes;
 use crate::storage::canonicalize;
 
 /// The indexed shards of `--data` or of `--validation`.
@@ -71,7 +72,7 @@ pub(super) struct Found {
     /// The numbers of the classes that the metadata names.
     numbers: HashMap<String, i64>,
     readings: Vec<ListReading>,
-    notes: Vec<String>,
+    notes: Notes,
 }
 
 struct Sample {
@@ -145,7 +146,6 @@ pub(super) fn read(
         tables::add(&mut found, request, path, other.used("validation/", parts))?;
     }
     let classes = (request.task().shard_outputs)(&mut found, request, exclusion)?;
-    found.notes.dedup();
     let mut samples = samples(&mut found, &classes);
     sort(&source.data, &mut samples, by_row)?;
     let split = |sample: Sample| (sample.file, Some(sample.extent));
@@ -160,14 +160,17 @@ pub(super) fn read(
     } else {
         "WebDataset shards"
     };
-    Ok(Manifest {
+    let mut manifest = Manifest {
         places,
         archived: Archived { archives, extents },
         classes,
         files,
-        notes: found.notes,
+        notes: Vec::new(),
+        warnings: Vec::new(),
         reading: Reading::of_tables(layout, found.readings),
-    })
+    };
+    manifest.add_notes(found.notes);
+    Ok(manifest)
 }
 
 /// Leaves out the rows of which nothing is known, and returns the names of the labels or targets of the others.

@@ -9,6 +9,7 @@ use settings::layout::Layout;
 use super::{Found, Used, refused};
 use crate::extension::is_image;
 use crate::manifest::error::{Result, flawed};
+use crate::manifest::notes::Notes;
 use crate::manifest::table::columns::{Columns, drop_split_hint, part};
 use crate::manifest::table::rows::{self, Row};
 use crate::manifest::table::{Labels, Table, folders, labels};
@@ -35,12 +36,11 @@ pub(super) fn add(
     let mut columns = Columns::of(&table, images, &layout, request);
     let is_alone = used.len() == 1 && request.reads_containers_alike();
     let is_divided = used.iter().any(|shard| shard.part != Part::Any);
-    for mut note in columns.notes(&table, &layout, request) {
-        if is_divided {
-            drop_split_hint(&mut note);
-        }
-        found.notes.push(note);
+    let mut notes = columns.notes(&table, &layout, request);
+    if is_divided {
+        notes.remarks_mut().for_each(drop_split_hint);
     }
+    found.notes.extend(notes);
     let named = used.iter().zip(&counts);
     let named = named.flat_map(|(shard, count)| std::iter::repeat_n(shard.part, *count));
     found.notes.extend(check_split(&table, &mut columns, named));
@@ -77,12 +77,7 @@ pub(super) fn add(
 }
 
 /// Returns the settings that apply to the table.
-fn layout(
-    request: &Request,
-    table: &Table,
-    is_validation: bool,
-    notes: &mut Vec<String>,
-) -> Layout {
+fn layout(request: &Request, table: &Table, is_validation: bool, notes: &mut Notes) -> Layout {
     let mut layout = match request.reads_containers_alike() {
         true => request.source.layout.clone(),
         false => Layout::default(),

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use input::text::{excerpt, printable};
+use protocol::warning::{Warning, WarningKind};
 use settings::layout::{ClassesFrom, Layout};
 
 use super::headings::{IDS, LABELS, OTHER_LABELS, PATHS, names_labels};
@@ -13,6 +14,7 @@ use super::{Labels, Table, having, target_columns};
 use crate::extension::is_image;
 use crate::manifest::error::counted;
 use crate::manifest::names::{is_for_masks, plain, stem, words};
+use crate::manifest::notes::Notes;
 use crate::manifest::{ListReading, Part, Request};
 
 const SPLIT_HINT: &str = "; a column named split, with train, val and test, would define the split";
@@ -31,7 +33,7 @@ pub(crate) struct Columns {
     pub(crate) group: Option<usize>,
     pub(crate) presence: Option<Presence>,
     /// A warning about an ignored column that may deny labels.
-    doubt: Option<String>,
+    doubt: Option<Warning>,
     /// Whether cells are taken as they are written, as older versions did.
     pub(super) is_verbatim: bool,
     /// The other non-empty columns, which are ignored.
@@ -242,8 +244,9 @@ impl Columns {
     }
 
     /// Returns notes about ignored columns, and about a label column that may hold something else.
-    pub(crate) fn notes(&self, table: &Table, layout: &Layout, request: &Request) -> Vec<String> {
-        let mut notes = Vec::from_iter(self.presence.map(|presence| presence.note(table)));
+    pub(crate) fn notes(&self, table: &Table, layout: &Layout, request: &Request) -> Notes {
+        let mut notes = Notes::default();
+        notes.extend(self.presence.map(|presence| presence.note(table)));
         notes.extend(self.doubt.clone());
         if request.task().examines_all_columns
             && layout.label_column.is_none()
@@ -272,7 +275,7 @@ impl Columns {
             )));
         }
         if self.group.is_none() && layout.group_pattern.is_none() {
-            notes.extend(self.unused_groups(table).as_deref().map(printable));
+            notes.extend(self.unused_groups(table));
         }
         if let (Labels::Column(at), true) = (&self.labels, self.is_guessed)
             && (table.is_like_groups(*at)
@@ -281,16 +284,17 @@ impl Columns {
                     .is_some_and(|word| word == "id"))
         {
             let name = printable(&table.shown(*at));
-            notes.push(format!(
-                "the classes are the values of {name}, which look like ids, as the list has no other column; \
-                 add a column `label`, or confirm it with --label-column {name}"
+            notes.push(Warning::new(
+                WarningKind::SuspectLabels,
+                format!("the classes are the values of {name}, which look like ids, as the list has no other column"),
+                format!("add a column `label`, or confirm it with --label-column {name}"),
             ));
         }
         notes
     }
 
     /// Returns a warning about a column such as `patient_id`, whose images the split would separate.
-    fn unused_groups(&self, table: &Table) -> Option<String> {
+    fn unused_groups(&self, table: &Table) -> Option<Warning> {
         const EFFECT: &str =
             "keeps them in one set, so that validation does not look better than it is";
         let is_like_groups = |at: &usize| table.is_like_groups(*at);
@@ -298,17 +302,20 @@ impl Columns {
         let others = self.others.iter().copied();
         if let Some(at) = others.clone().filter(is_like_groups).find(repeats) {
             let name = table.shown(at);
-            return Some(format!(
-                "several images share a value of {name}: --group-column {name} {EFFECT}"
+            return Some(Warning::new(
+                WarningKind::UnusedGroups,
+                format!("several images share a value of {name}"),
+                format!("--group-column {name} {EFFECT}"),
             ));
         }
         // Ids that are unique may also be the names of the files.
         let mut columns = others.chain([self.path]).filter(is_like_groups);
         let (at, pair) = columns.find_map(|at| Some((at, differ_by_suffix(table.cells(at))?)))?;
         let (name, [one, other]) = (table.shown(at), pair.map(excerpt));
-        Some(format!(
-            "values of {name} differ only by a suffix, such as {one} and {other}: if the file names start with \
-             them, --group-pattern '^\\D*\\d+' {EFFECT}"
+        Some(Warning::new(
+            WarningKind::UnusedGroups,
+            format!("values of {name} differ only by a suffix, such as {one} and {other}"),
+            format!("if the file names start with them, --group-pattern '^\\D*\\d+' {EFFECT}"),
         ))
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use input::class_name::whole_number;
 use input::text::{excerpt, printable};
+use protocol::warning::{Warning, WarningKind};
 
 use super::columns::Columns;
 use super::numbers::number;
@@ -12,6 +13,7 @@ use super::{Labels, LineError};
 use crate::manifest::error::{counted, few};
 use crate::manifest::folder::alike;
 use crate::manifest::names::means_no_label;
+use crate::manifest::notes::Note;
 use crate::manifest::{ListReading, Purpose, trains};
 
 pub(crate) const ONE_LABEL: &str = "give --task multi-label, or keep one label per image";
@@ -33,7 +35,7 @@ pub(crate) fn single_labels(rows: &[Row]) -> Result<(), LineError> {
 
 /// Removes the rows with an empty label, or with one such as -1 that only validation and test rows have. Returns
 /// a note about them. Unless the labels `are_verbatim`, a training row's `-1` also covers `-1.0`.
-pub(crate) fn leave_out_unlabelled(rows: &mut Vec<Row>, are_verbatim: bool) -> Option<String> {
+pub(crate) fn leave_out_unlabelled(rows: &mut Vec<Row>, are_verbatim: bool) -> Option<Note> {
     let trained = rows.iter().filter(|row| trains(row.part));
     let mut trained: HashSet<&str> = trained.map(|row| row.label.as_str()).collect();
     if !are_verbatim && trained.contains("-1") {
@@ -48,11 +50,21 @@ pub(crate) fn leave_out_unlabelled(rows: &mut Vec<Row>, are_verbatim: bool) -> O
         label => format!("{}, which is labelled {label}", excerpt(&first.path)),
     };
     let before = rows.len();
+    let training_rows = |rows: &[Row]| rows.iter().filter(|row| trains(row.part)).count();
+    let training = training_rows(rows);
     rows.retain(|row| !missing.contains(&row.label));
     let skipped = counted(&(before - rows.len()), "row");
-    Some(printable(&format!(
+    let cause = printable(&format!(
         "skipped {skipped} without a label, such as {example}"
-    )))
+    ));
+    let remedy = "label them, or remove them from the list";
+    let warning = Warning::new(WarningKind::UnlabelledRows, cause, remedy)
+        .with_share(training - training_rows(rows), training.max(1));
+    // The test rows of a competition have no labels, and a few gaps are usual.
+    Some(match warning.is_minor() {
+        true => warning.cause.into(),
+        false => warning.into(),
+    })
 }
 
 /// Replaces a label such as `1.0` by `1`, because pandas writes it for a column of integers with gaps. That happens
@@ -152,19 +164,20 @@ pub(crate) fn are_ids(columns: &Columns, rows: &[Row]) -> bool {
 }
 
 /// Returns notes about classes that look alike, combine others, or have so few images that they may be ids.
-pub(crate) fn class_notes(names: &[String], rows: usize, purpose: Purpose) -> Vec<String> {
+pub(crate) fn class_notes(names: &[String], rows: usize, purpose: Purpose) -> Vec<Warning> {
     let (mut notes, classes) = (Vec::from_iter(alike(names)), names.len());
     notes.extend(combinations(names).map(|found| {
-        format!(
-            "labels that combine several classes: {found}; without --task multi-label, each combination is a class \
-             of its own"
+        Warning::new(
+            WarningKind::SuspectLabels,
+            format!("labels that combine several classes: {found}"),
+            "without --task multi-label, each combination is a class of its own",
         )
     }));
     if purpose == Purpose::Training && classes >= MANY && rows <= 3 * classes {
-        notes.push(format!(
-            "the list has {classes} classes for {rows} images: if its labels are ids or measurements, name \
-             another column with --label-column"
-        ));
+        let cause = format!("the list has {classes} classes for {rows} images");
+        let remedy =
+            "if its labels are ids or measurements, name another column with --label-column";
+        notes.push(Warning::new(WarningKind::SuspectLabels, cause, remedy).with_count(classes));
     }
     notes
 }

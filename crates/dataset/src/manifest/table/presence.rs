@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use input::text::printable;
+use protocol::warning::{Warning, WarningKind};
 use settings::layout::Layout;
 
 use super::marks::{Mark, Marks, Notation};
@@ -129,7 +130,7 @@ pub(super) fn detect(
     (path, labels): (usize, &Labels),
     others: &[usize],
     layout: &Layout,
-) -> (Option<Presence>, Option<String>) {
+) -> (Option<Presence>, Option<Warning>) {
     let (Labels::Delimited(label) | Labels::Column(label)) = *labels else {
         return (None, None);
     };
@@ -164,11 +165,13 @@ pub(super) fn detect(
             is_certain || is_named(table, at, &DOUBTFUL) || is_named(table, at, &LIKELY);
         if warning.is_none() && (is_per_label || is_suspect) {
             let name = table.shown(at);
-            warning = Some(printable(&format!(
-                "every row counts as positive, although the column {name} may deny the label of {}; if it does, \
-                 give --presence-column {name}",
+            let cause = format!(
+                "every row counts as positive, although the column {name} may deny the label of {}",
                 counted(&denials, "row")
-            )));
+            );
+            let remedy = format!("if it does, give --presence-column {name}");
+            warning =
+                Some(Warning::new(WarningKind::SuspectLabels, cause, remedy).with_count(denials));
         }
     }
     (None, warning)

@@ -1,8 +1,8 @@
 //! Finds numbers that lie so far from all others that they are probably mistyped, or codes for a missing value.
 
-use input::TARGET_WARNING;
-use input::text::{excerpt, printable};
+use input::text::excerpt;
 use protocol::Targets;
+use protocol::warning::{Warning, WarningKind};
 
 use crate::manifest::error::counted;
 
@@ -16,7 +16,7 @@ pub(super) fn note(
     names: &[String],
     rows: &[&Targets],
     place: impl Fn(usize) -> String,
-) -> Option<String> {
+) -> Option<Warning> {
     let mut found = Vec::new();
     for (name, output) in names.iter().zip(0..) {
         let values = rows.iter().map(|row| row.get(output));
@@ -37,13 +37,14 @@ pub(super) fn note(
         format!("`{name}` is {value} {place}, and otherwise {low} to {high}")
     }));
     (!found.is_empty()).then(|| {
-        printable(&format!(
-            "{TARGET_WARNING}{} may be mistyped or stand for a missing value, and can dominate the loss: {}{}; correct or clear \
-             such cells",
+        let cause = format!(
+            "{} may be mistyped or stand for a missing value, and can dominate the loss: {}{}",
             counted(&found.len(), "extreme number"),
             named.join("; "),
             if found.len() > NAMED { "; …" } else { "" }
-        ))
+        );
+        Warning::new(WarningKind::Targets, cause, "correct or clear such cells")
+            .with_count(found.len())
     })
 }
 

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use input::class_name;
 use input::text::{excerpt, printable};
+use protocol::warning::{Warning, WarningKind};
 use protocol::{Objective, Targets};
 
 use super::{delimited, extremes, folders};
@@ -12,6 +13,7 @@ use crate::manifest::error::counted;
 use crate::manifest::exclusion::Exclusion;
 use crate::manifest::folder::alike;
 use crate::manifest::groups::Numbers;
+use crate::manifest::notes::Notes;
 use crate::manifest::table::rows::{Origin, Row};
 use crate::manifest::table::sidecars::ABSENT;
 use crate::manifest::table::{LineError, labels};
@@ -24,7 +26,7 @@ pub(in crate::manifest) fn rows(
     request: &Request,
     exclusion: &Exclusion,
     place: fn(&Row) -> String,
-    notes: &mut Vec<String>,
+    notes: &mut Notes,
 ) -> Result<Vec<String>, LineError> {
     notes.extend(leave_out_unknown(rows, request.objective()));
     let is_multi_label = request.objective() == Objective::MultiLabel;
@@ -64,16 +66,23 @@ pub(in crate::manifest) fn rows(
     }
     notes.extend(merge_repeated(rows, &names)?);
     if is_multi_label {
-        notes.extend(alike(&names).map(|note| note.replacen("classes", "labels", 1)));
+        notes.extend(alike(&names).map(|warning| {
+            warning.map_text(|text| {
+                text.replacen("classes", "labels", 1)
+                    .replacen("one class", "one label", 1)
+            })
+        }));
         notes.extend(labels::combinations(&names).map(|found| {
-            format!("labels that seem to combine several: {found}; use one delimiter in the whole column")
+            let cause = format!("labels that seem to combine several: {found}");
+            Warning::new(
+                WarningKind::SuspectLabels,
+                cause,
+                "use one delimiter in the whole column",
+            )
         }));
     } else {
         let targets = Vec::from_iter(rows.iter().map(|row| &row.targets));
-        notes.splice(
-            0..0,
-            extremes::note(&names, &targets, |at| place(&rows[at])),
-        );
+        notes.extend(extremes::note(&names, &targets, |at| place(&rows[at])));
     }
     Ok(names)
 }

@@ -10,9 +10,9 @@ mod vectors;
 mod verbatim;
 
 use cells::Cells;
-use input::TARGET_WARNING;
-use input::text::{excerpt, printable};
+use input::text::excerpt;
 use protocol::Targets;
+use protocol::warning::{Warning, WarningKind};
 
 use super::error::{ManifestError, Result, few, flawed};
 use super::{Manifest, Purpose, Request, trains};
@@ -33,7 +33,8 @@ pub(super) fn finish_labels(manifest: &mut Manifest, request: &Request) -> Resul
     let mut notes = Vec::from_iter(cells::unknown_note(&labels, images, has_chosen));
     if request.purpose == Purpose::Training {
         notes.push(cells::counts_note(&manifest.classes, &labels));
-        notes.extend(check_labels(manifest).map_err(refused)?);
+        let warning = check_labels(manifest).map_err(refused)?;
+        manifest.add_notes(warning);
     }
     manifest.notes.splice(0..0, notes);
     strata::by_labels(&mut manifest.files, manifest.classes.len());
@@ -49,7 +50,7 @@ pub(super) fn finish_numbers(manifest: &mut Manifest, request: &Request) -> Resu
         let rows = Vec::from_iter(manifest.files.iter().map(|file| &file.targets));
         let place = |at: usize| format!("for {}", excerpt(&manifest.files[at].path));
         let note = extremes::note(&manifest.classes, &rows, place);
-        manifest.notes.extend(note);
+        manifest.add_notes(note);
     }
     check_size(manifest, request).map_err(refused)?;
     if request.purpose == Purpose::Training
@@ -110,18 +111,21 @@ fn constant_outputs(manifest: &Manifest) -> Vec<String> {
 }
 
 /// Refuses labels that are all constant. Returns a note if only some are.
-fn check_labels(manifest: &Manifest) -> Result<Option<String>, String> {
+fn check_labels(manifest: &Manifest) -> Result<Option<Warning>, String> {
     let constant = constant_outputs(manifest);
     let training = manifest.files.iter().filter(|file| trains(file.part));
     let mut values = training.flat_map(|file| file.targets.iter());
     if constant.is_empty() {
         Ok(None)
     } else if constant.len() < manifest.classes.len() {
-        Ok(Some(printable(&format!(
-            "{TARGET_WARNING}labels that lack positive or negative training images cannot be learned, and are \
-             predicted always or never: {}; if an empty cell means that a label is absent, give --empty-cells negative",
+        let cause = format!(
+            "labels that lack positive or negative training images cannot be learned, and are predicted always or \
+             never: {}",
             few(&constant)
-        ))))
+        );
+        let remedy = "if an empty cell means that a label is absent, give --empty-cells negative";
+        let warning = Warning::new(WarningKind::Targets, cause, remedy);
+        Ok(Some(warning.with_count(constant.len())))
     } else if values.all(|(_, value)| value.is_nan()) {
         Err(
             "no training image has a label: name the columns of the labels with --label-column"

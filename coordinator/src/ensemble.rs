@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use candidate::{Scored, Truth, validated_model};
+use coordinator::app::ending::update_documents;
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
 use coordinator::app::find::{self, Needs};
@@ -170,10 +171,11 @@ fn store(location: &Path, file: Option<Vec<u8>>) -> Result<(), Failure> {
         file.as_ref().map_or_else(
             || store.remove(ENSEMBLE),
             |file| store.write(ENSEMBLE, file),
-        )
+        )?;
+        update_documents(&store).map_err(Failure::internal)
     };
     let Some(url) = remote::url(location)? else {
-        return Ok(change(location)?);
+        return change(location);
     };
     let say = |line: &str| eprintln!("{}", printable(line));
     tokio::runtime::Runtime::new()

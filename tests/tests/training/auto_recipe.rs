@@ -8,8 +8,8 @@ use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::network::Network;
 use integration_tests::{
-    Ended, METRICS, Run, assert_contains, assert_succeeded, coordinator, demo_set, flag, kill,
-    printed, tasks, words, worker,
+    Ended, METRICS, Run, assert_contains, assert_lacks, assert_succeeded, coordinator, demo_set,
+    flag, kill, printed, tasks, words, worker,
 };
 use serde_json::Value;
 
@@ -409,7 +409,22 @@ fn an_ensemble_takes_a_regression_probe_as_it_was_validated() {
         "the ensemble is kept"
     );
 
+    let documents = || {
+        let mut runs = coordinator();
+        let [listed, _] = printed(runs.arg("runs").arg(ended.path().parent().unwrap()), 0);
+        [
+            ended.text("report.html"),
+            ended.text("model-card.md"),
+            listed,
+        ]
+    };
+    for document in documents() {
+        assert_contains(&document, &["ensemble of "]);
+    }
     ended.ask("ensemble", &["--size=1"], 0);
+    for document in documents() {
+        assert_lacks(&document, &["ensemble of "]);
+    }
     assert!((folder.evaluate(&ended.path(), &[]).0 / best - 1.0).abs() < 1e-3);
 }
 

@@ -264,16 +264,23 @@ fn dicom_files_train_with_a_warning_of_shared_patients_that_names_none() {
 }
 
 #[test]
-fn a_run_says_how_to_keep_the_bands_of_its_initial_weights() {
+fn a_run_keeps_the_bands_of_its_initial_weights_if_its_images_have_them() {
     let data = arrays();
     let first = Run::on_data(data.path(), &["--epochs=1", "--bands=4,3,2"]);
-    let second = Run::on_data(
-        data.path(),
-        &["--epochs=1", &flag("pretrained", first.path())],
-    );
+    let weights = flag("pretrained", first.path());
+    let second = Run::on_data(data.path(), &["--epochs=1", &weights]);
+    assert_contains(&second.text("config.toml"), &["bands = \"4,3,2\""]);
+
+    let fewer = tempfile::tempdir().unwrap();
+    let mut random = fastrand::Rng::with_seed(0);
+    for number in 0..12 {
+        let path = fewer.path().join(format!("{}/{number}.npy", number % 2));
+        write_array(&path, 2, |_| random.f32());
+    }
+    let third = Run::on_data(fewer.path(), &["--epochs=1", &weights]);
     assert_contains(
-        &second.output,
-        &["this one uses --bands all:5", "add --bands 4,3,2"],
+        &third.output,
+        &["this one uses --bands all:2", "add --bands 4,3,2"],
     );
 }
 

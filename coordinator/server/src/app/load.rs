@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use coordinator_config::{Given, Loaded, Preset, RunConfig, Sources};
+use raster::survey::Choice;
 
 use crate::app::exit::Failure;
 use crate::app::{find, lineage, measurements};
@@ -11,7 +12,11 @@ use crate::app::{find, lineage, measurements};
 pub(super) fn new(mut sources: Sources) -> Result<Loaded, Failure> {
     let asked = sources.merged()?;
     let draft = with_earlier_model(sources.clone(), &asked)?;
-    let Some(choice) = measurements::choose(&draft.config, &asked)? else {
+    let choice = match with_earlier_bands(&sources, &asked) {
+        Some(choice) => Some(choice),
+        None => measurements::choose(&draft.config, &asked)?,
+    };
+    let Some(choice) = choice else {
         return Ok(draft);
     };
     sources.flags.set("bands", &choice.bands.to_string());
@@ -20,10 +25,28 @@ pub(super) fn new(mut sources: Sources) -> Result<Loaded, Failure> {
         .set("intensity-range", &choice.intensity_range.to_string());
     let mut loaded = with_earlier_model(sources, &asked)?;
     loaded.notes.splice(0..0, choice.notes);
-    loaded
-        .notes
-        .extend(choice.warnings.iter().map(|warning| warning.line()));
+    loaded.warnings.extend(choice.warnings);
     Ok(loaded)
+}
+
+/// Chooses with the bands of the run that trained the initial weights. Returns `None` if the user has `asked` for other
+/// bands, or if the images do not have those.
+fn with_earlier_bands(sources: &Sources, asked: &Given) -> Option<Choice> {
+    let weights = earlier_weights(asked).filter(|_| !asked.has("bands"))?;
+    let mut sources = sources.clone();
+    sources
+        .flags
+        .set("bands", &weight_files::metadata(&weights, "bands")?);
+    let draft = with_earlier_model(sources, asked).ok()?;
+    measurements::choose(&draft.config, asked).ok()?
+}
+
+/// Returns the initial weights that the user has `asked` for, if an earlier run trained them.
+fn earlier_weights(asked: &Given) -> Option<PathBuf> {
+    let name = asked.text("pretrained");
+    let name = name.filter(|name| !["auto", "none"].contains(&name.as_str()))?;
+    let weights = find::initial_weights(name.as_ref()).ok();
+    weights.filter(|weights| lineage::is_of_a_run(weights))
 }
 
 /// Sets `flags` to the bands and the intensity range that a run has `chosen`, where the `asked` settings leave them open.
@@ -41,12 +64,7 @@ pub(super) fn keep_reading(flags: &mut Given, asked: &Given, chosen: &Given) {
 /// Loads the settings. If the initial weights are those of an earlier run, that run's model is the default.
 /// `asked` are the user's own settings.
 fn with_earlier_model(mut sources: Sources, asked: &Given) -> Result<Loaded, Failure> {
-    let name = asked.text("pretrained");
-    let name = name
-        .as_deref()
-        .filter(|name| !["auto", "none"].contains(name));
-    let weights = name.and_then(|name| find::initial_weights(name.as_ref()).ok());
-    let Some(weights) = weights.filter(|weights| lineage::is_of_a_run(weights)) else {
+    let Some(weights) = earlier_weights(asked) else {
         return load(&sources);
     };
     // `latest` may mean another run by the time the trials of `--recipe auto` have ended.
@@ -55,7 +73,10 @@ fn with_earlier_model(mut sources: Sources, asked: &Given) -> Result<Loaded, Fai
         sources.flags.set("model", &model);
     }
     let mut loaded = load(&sources)?;
-    if name.is_some_and(|name| weights != Path::new(name)) {
+    if asked
+        .text("pretrained")
+        .is_some_and(|name| weights != Path::new(&name))
+    {
         loaded.notes.push(format!("weights: {}", weights.display()));
     }
     loaded

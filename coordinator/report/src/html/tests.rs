@@ -4,6 +4,7 @@
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::schedule::GroupLrs;
+use coordinator_core::warning::{Warning, WarningKind};
 use rundir::record::{JournalEntry, JournalLine};
 use rundir::{MistakeImage, StoredRun};
 use scoring::{Confusion, Evaluated, Evaluation, Metric, Objective};
@@ -46,7 +47,7 @@ fn judged() -> Assessment {
     Assessment {
         names: vec![HOSTILE.to_owned(), "crab".to_owned()],
         sets: vec![set],
-        data_warnings: vec![HOSTILE.to_owned()],
+        data_warnings: vec![Warning::new(WarningKind::Other, HOSTILE.to_owned(), "")],
         calibration: Some(Calibration {
             lowest_loss: None,
             temperature: 1.4,
@@ -188,8 +189,8 @@ fn the_test_accuracy_leads_and_the_validation_accuracy_is_qualified() {
         "<dt>Validation accuracy</dt><dd>92.00 %",
         "baseline 92.00 %",
         "<dt>Validation balanced accuracy</dt><dd>50.00 %",
-        "19.0 points above the test accuracy",
         "no validation image is predicted as &lt;script&gt;",
+        "19.0 points above the test accuracy",
         "from the weights in resnet18.safetensors on",
     ] {
         rest = rest.split_once(said).unwrap_or_else(|| panic!("{said}")).1;

@@ -281,8 +281,8 @@ fn check_levels(
 /// Words the `error` about shared subfolders as a warning. Its first sentence is the cause.
 fn same_folders(error: &ManifestError) -> Warning {
     let text = error.to_string();
-    let (cause, remedy) = text.split_once(". ").unwrap_or((&text, ""));
-    Warning::new(WarningKind::SuspectLayout, cause, remedy)
+    let (cause, remedy) = text.split_once(". If ").unwrap_or((&text, ""));
+    Warning::new(WarningKind::SuspectLayout, cause, format!("if {remedy}"))
 }
 
 /// Refuses folders that are the parts of a data set, such as `train_images` and `test1`, or `images` and `masks`.
@@ -344,7 +344,8 @@ mod tests {
         assert!(warning(&["cat", "cat."]).is_some() && warning(&["cat", "ｃａｔ"]).is_some());
         let line = warning(&["Cat", "cafe\u{301}", "caf\u{e9}", "cat"]).unwrap();
         assert!(
-            line.ends_with(": `cafe\u{301}` and `caf\u{e9}`, `Cat` and `cat`"),
+            line.cause
+                .ends_with(": `cafe\u{301}` and `caf\u{e9}`, `Cat` and `cat`"),
             "{line}"
         );
     }

@@ -49,7 +49,9 @@ fn each_class_may_have_its_own_parts() {
     assert_eq!(described(&manifest), format!("{training} {validation}"));
     assert_eq!(
         manifest.notes,
-        ["skipped 1 image outside the class or split folders, such as a/3.jpg"]
+        [
+            "skipped 1 image outside the class or split folders, such as a/3.jpg; to use such images, move them into a class folder"
+        ]
     );
 }
 
@@ -69,7 +71,7 @@ fn folders_that_hold_the_same_classes_are_none() {
     for classes in [["cat", "dog"], ["car", "train"], ["2019", "2020"]] {
         let manifest = divided(&classes).manifest();
         assert_eq!(manifest.classes, classes);
-        assert!(manifest.notes[0].contains("the same folders: a, b."));
+        assert!(manifest.notes[0].contains("the same folders: a, b; if those are"));
     }
 }
 

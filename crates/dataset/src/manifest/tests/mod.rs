@@ -261,7 +261,7 @@ fn what_no_message_can_hold_is_refused_in_one_short_line() {
         ..DataFile::default()
     };
     let said = |classes: Vec<String>, files: Vec<DataFile>| {
-        let manifest = Manifest::new("list", Vec::new(), classes, files, Vec::new());
+        let manifest = Manifest::new("list", Vec::new(), classes, files, super::Notes::default());
         check(Path::new("list.csv"), &manifest).map_err(|error| error.to_string())
     };
     let names = |count: usize, length: usize| vec!["x".repeat(length); count];

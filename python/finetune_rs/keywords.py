@@ -66,6 +66,9 @@ class Settings(TypedDict, total=False):
     intensity_range: str | Sequence[float] | Literal["auto", "none", "per-image"] | None
     """Values that become black and white, for all bands or for each, such as -160:240 for a CT window. Command-line
     default: `auto`."""
+    declarations: str | float | Literal["auto", "ignore", "masks", "units", "window"] | None
+    """What is applied of that which files of measurements declare, before --intensity-range. Command-line default:
+    `auto`."""
     jpeg_draft: int | None
     """Decode a large JPEG at 1/2, 1/4 or 1/8 of its size, as long as both sides keep this many pixels, like Pillow's
     Image.draft. Command-line default: `0`."""

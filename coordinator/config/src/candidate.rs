@@ -32,6 +32,7 @@ impl RunConfig {
         // The candidates of an older version lack these settings, and read all files as photographs.
         flags.or("bands", "rgb");
         flags.or("intensity-range", "none");
+        flags.or("declarations", "ignore");
         if let Some(workers) = workers {
             flags.set("workers", &workers.to_string());
             flags.set("min-workers", &self.min_workers.min(workers).to_string());

@@ -70,6 +70,14 @@ pub(super) fn overrides(text: &str, settings: &toml::Table, run: &Path) -> toml:
             overrides.insert(key.to_owned(), value.into());
         }
     }
+    // A run that has chosen its bands has chosen this too, unless it is older.
+    let has_chosen = !is_newer
+        || ["resize", "bands"]
+            .iter()
+            .any(|key| settings.contains_key(*key));
+    if has_chosen && !settings.contains_key("declarations") {
+        overrides.insert("declarations".to_owned(), "ignore".into());
+    }
     // Older runs saved 60 as the default of both timeouts, a combination that validation rejects.
     let is_60 = |key| settings.get(key).and_then(toml::Value::as_integer) == Some(60);
     if is_60("collective-timeout") && is_60("stall-timeout") {

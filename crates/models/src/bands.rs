@@ -1,5 +1,5 @@
-//! The values of `--bands` and `--intensity-range`: which bands of a file a model gets, and which of their values are
-//! black and white.
+//! The values of `--bands`, `--declarations` and `--intensity-range`: which bands of a file a model gets, in which units,
+//! and which of their values are black and white.
 
 use std::fmt;
 use std::ops::Deref;
@@ -209,6 +209,64 @@ impl fmt::Display for IntensityRange {
             Self::None => f.write_str("none"),
             Self::PerImage => f.write_str("per-image"),
             Self::Fixed(windows) => windows.fmt(f),
+        }
+    }
+}
+
+/// What is applied of that which a file declares about its values. No-data values, and DICOM's rescaling and inversion,
+/// always are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Declarations {
+    /// A new run chooses by its training images. Until then, this reads files as [`Self::Ignore`] does.
+    Auto,
+    /// Nothing else, as in runs that are older than this setting.
+    Ignore,
+    /// Masks and the recorded shape.
+    Masks,
+    /// Those, and the scale and the offset of a TIFF.
+    Units,
+    /// Those, and DICOM values without units are scaled from their depth to this many bits.
+    Depth(u8),
+    /// Like [`Self::Units`], and DICOM values are scaled from their window, or else their depth, to the range 0 to 1.
+    Window,
+}
+
+impl Declarations {
+    pub fn has_masks(self) -> bool {
+        !matches!(self, Self::Auto | Self::Ignore)
+    }
+
+    pub fn has_units(self) -> bool {
+        self.has_masks() && self != Self::Masks
+    }
+}
+
+impl FromStr for Declarations {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let named = [
+            Self::Auto,
+            Self::Ignore,
+            Self::Masks,
+            Self::Units,
+            Self::Window,
+        ];
+        let mut all = named.into_iter().chain((1..=32).map(Self::Depth));
+        all.find(|value| value.to_string() == text)
+            .ok_or("must be auto, ignore, masks, units, window, or a depth such as 12-bit")
+    }
+}
+
+impl fmt::Display for Declarations {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Auto => f.write_str("auto"),
+            Self::Ignore => f.write_str("ignore"),
+            Self::Masks => f.write_str("masks"),
+            Self::Units => f.write_str("units"),
+            Self::Depth(bits) => write!(f, "{bits}-bit"),
+            Self::Window => f.write_str("window"),
         }
     }
 }

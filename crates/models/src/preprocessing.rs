@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use protocol::ImageSize;
 
 use crate::architecture::InputShape;
-use crate::bands::{Bands, IntensityRange};
+use crate::bands::{Bands, Declarations, IntensityRange};
 
 /// The mean of ImageNet's R, G and B channels on a scale of 0–1, as torchvision's models expect it:
 /// <https://docs.pytorch.org/vision/stable/models.html>.
@@ -67,6 +67,18 @@ pub struct Preprocessing {
         allow_hyphen_values = true
     )]
     pub intensity_range: IntensityRange,
+
+    /// What is applied of that which files of measurements declare, before --intensity-range
+    ///
+    /// `masks` applies masks and the recorded shape, and `units` also the scale and the offset of a TIFF. In addition,
+    /// a depth such as `12-bit` scales radiographs in DICOM files to that depth, and `window` scales each DICOM file from
+    /// its own window to 0:1. `auto` chooses the one under which the intensity range suits the training images
+    #[arg(
+        long,
+        value_name = "auto|ignore|masks|units|N-bit|window",
+        default_value = "auto"
+    )]
+    pub declarations: Declarations,
 
     /// Decode a large JPEG at 1/2, 1/4 or 1/8 of its size, as long as both sides keep this many pixels, like Pillow's
     /// Image.draft. It is faster, and changes the pixels slightly. 0 decodes at full size
@@ -205,6 +217,7 @@ impl Preprocessing {
         resize: Resize::Squash,
         bands: Bands::Rgb,
         intensity_range: IntensityRange::None,
+        declarations: Declarations::Ignore,
         exif_orientation: ExifOrientation::Ignore,
         transparency: Transparency::Ignore,
         bit_depth: BitDepth::Sixteen,
@@ -286,7 +299,12 @@ impl Preprocessing {
             .intensity_range
             .is_set()
             .then(|| ("intensity_range", self.intensity_range.to_string()));
-        let entries = settings.into_iter().chain(draft).chain(bands).chain(range);
+        let declarations = self
+            .declarations
+            .has_masks()
+            .then(|| ("declarations", self.declarations.to_string()));
+        let optional = [draft, bands, range, declarations].into_iter().flatten();
+        let entries = settings.into_iter().chain(optional);
         entries.map(|(key, value)| (key.to_owned(), value))
     }
 
@@ -305,6 +323,12 @@ impl Preprocessing {
                 "intensity_range",
                 IntensityRange::from_str,
                 absent.intensity_range,
+            )?,
+            declarations: parse(
+                &entry,
+                "declarations",
+                Declarations::from_str,
+                absent.declarations,
             )?,
             resize: parse(&entry, "resize", choice, absent.resize)?,
             exif_orientation: parse(&entry, "exif_orientation", choice, absent.exif_orientation)?,
@@ -359,6 +383,7 @@ mod tests {
             image_size: ImageSize::new(64, 768),
             bands: "4,3,2".parse().unwrap(),
             intensity_range: "-160:240".parse().unwrap(),
+            declarations: "12-bit".parse().unwrap(),
             resize: Resize::Crop,
             exif_orientation: ExifOrientation::Apply,
             transparency: Transparency::Black,

@@ -1,28 +1,28 @@
-//! Writes the bands of a file to standard output, for comparisons with other readers: a line with the bands, the
-//! height and the width, and then the values as little-endian float32.
-
-use std::error::Error;
-use std::io::Write;
-
-fn main() -> Result<(), Box<dyn Error>> {
-    let path = std::env::args_os().nth(1).ok_or("usage: dump FILE")?;
-    let raster = raster::read(&std::fs::read(path)?)
-        .map_err(|error| error.to_string())?
-        .ok_or("is a photograph")?;
-    let mut output = std::io::stdout().lock();
-    writeln!(
-        output,
-        "{} {} {}",
-        raster.bands.len(),
-        raster.height,
-        raster.width
-    )?;
-    output.write_all(&Vec::from_iter(
-        raster
-            .bands
-            .iter()
-            .flatten()
-            .flat_map(|value| value.to_le_bytes()),
-    ))?;
-    Ok(())
+fn main() {
+    let mut p = models::preprocessing::Preprocessing::TORCHVISION;
+    p.declarations = "units".parse().unwrap();
+    p.transparency = models::preprocessing::Transparency::Auto;
+    for path in std::env::args().skip(1) {
+        match raster::read(&std::fs::read(&path).unwrap(), &p) {
+            Ok(Some(r)) => {
+                println!(
+                    "{path}\tok\t{} {} {}\t{:?}",
+                    r.bands.len(),
+                    r.height,
+                    r.width,
+                    r.declared
+                );
+                std::fs::write(
+                    format!("{path}.raw"),
+                    r.bands
+                        .concat()
+                        .iter()
+                        .flat_map(|v| v.to_le_bytes())
+                        .collect::<Vec<_>>(),
+                )
+                .unwrap();
+            }
+            other => println!("{path}\tno\t{other:?}\t"),
+        }
+    }
 }

@@ -59,6 +59,10 @@ impl Scaling {
         scale: 1.0,
         offset: 0.0,
     };
+
+    pub fn apply(self, value: f32) -> f32 {
+        (f64::from(value) * self.scale + self.offset) as f32
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -70,6 +74,11 @@ pub struct Declared {
     pub band_names: Vec<String>,
     /// The scale and the offset of each band. There are no entries if the file declares none.
     pub scalings: Vec<Scaling>,
+    /// Whether the values have no units, and are relative to the highest that the significant bits hold, as in a
+    /// radiograph. `--declarations` can then scale them to another depth.
+    pub is_relative: bool,
+    /// The scaling that maps the window for display to the range 0 to 1.
+    pub window: Option<Scaling>,
 }
 
 impl Declared {

@@ -78,6 +78,16 @@ pub enum SampleType {
     Other,
 }
 
+impl SampleType {
+    pub(crate) fn of(stored: Stored) -> Self {
+        match (stored.number, stored.bits) {
+            (Number::Unsigned, 8) => Self::U8,
+            (Number::Unsigned, 16) => Self::U16,
+            _ => Self::Other,
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq)]
 pub struct Raster {
     pub height: u32,
@@ -129,6 +139,20 @@ impl Raster {
         value.abs() < LARGEST_MEASUREMENT
             && Some(value) != self.no_data
             && !USUAL_NO_DATA.contains(&value)
+    }
+
+    /// Sets the pixels that are `missing` to NaN in all bands but the transparency.
+    pub(crate) fn mark_missing(&mut self, missing: &[bool]) {
+        let bands = self.bands.iter_mut().enumerate();
+        for (_, band) in bands.filter(|(index, _)| Some(*index) != self.alpha) {
+            for (value, _) in band
+                .iter_mut()
+                .zip(missing)
+                .filter(|(_, is_missing)| **is_missing)
+            {
+                *value = f32::NAN;
+            }
+        }
     }
 
     /// Returns about `most` measurements of a band, which are spread over the image.

@@ -3,6 +3,7 @@
 use models::bands::{Bands, Window};
 use models::preprocessing::Preprocessing;
 
+use crate::extremes::{fill_values, sorted};
 use crate::image::{Error, Raster, SampleType};
 
 /// The share of a band's values at each end that an estimated window clips, as nnU-Net does for CT.
@@ -36,8 +37,7 @@ pub fn selected(bands: &Bands, found: usize, colours: usize) -> Result<Vec<usize
     }
 }
 
-/// Returns the window that holds all but the extremes of `values`. Its ends are rounded to a thousandth of its width,
-/// so that they are short to write.
+/// Returns the window that holds all but the extremes of `values`.
 pub fn robust_window(mut values: Vec<f32>) -> Window {
     values.sort_unstable_by(f32::total_cmp);
     let without = |clipped: usize| {
@@ -57,6 +57,11 @@ pub fn robust_window(mut values: Vec<f32>) -> Window {
             high: only + only.abs().max(1.0),
         };
     };
+    rounded_window(low, high)
+}
+
+/// Rounds the ends to a thousandth of the width, so that they are short to write.
+pub(crate) fn rounded_window(low: f32, high: f32) -> Window {
     let exponent = (f64::from(high) - f64::from(low)).log10().floor() as i32 - 3;
     let rounded = |end: f32| {
         let digits = (f64::from(end) / 10_f64.powi(exponent)).round() as i64;
@@ -68,6 +73,17 @@ pub fn robust_window(mut values: Vec<f32>) -> Window {
     }
 }
 
+/// Returns the values of a band from which the window of its image is estimated.
+fn own_values(raster: &Raster, band: usize, preprocessing: &Preprocessing) -> Vec<f32> {
+    let mut values = raster.sample(band, SAMPLE);
+    if preprocessing.declarations.has_masks() {
+        values = sorted(values);
+        let fills = fill_values(raster, band, &values);
+        values.retain(|value| !fills.contains(value));
+    }
+    values
+}
+
 /// Returns the layers of an image, each as interleaved bytes of three bands. Missing data is black.
 pub fn layers(raster: &Raster, preprocessing: &Preprocessing) -> Result<Vec<Vec<u8>>, Error> {
     let bands = selected(&preprocessing.bands, raster.bands.len(), raster.colours)?;
@@ -76,7 +92,7 @@ pub fn layers(raster: &Raster, preprocessing: &Preprocessing) -> Result<Vec<Vec<
         _ => robust_window(
             bands
                 .iter()
-                .flat_map(|band| raster.sample(*band, SAMPLE))
+                .flat_map(|band| own_values(raster, *band, preprocessing))
                 .collect(),
         ),
     });

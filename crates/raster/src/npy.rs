@@ -33,10 +33,10 @@ pub(crate) fn read(file: &[u8]) -> Result<Raster, Error> {
         height: height as u32,
         width: width as u32,
         bands: (0..bands).map(band).collect(),
+        // Booleans are 0 and 1, which are not black and white as bytes.
         sample_type: match &dtype[1..] {
-            "u1" => SampleType::U8,
-            "u2" => SampleType::U16,
-            _ => SampleType::Other,
+            "b1" => SampleType::Other,
+            _ => SampleType::of(stored(dtype)),
         },
         colours: if bands >= 3 { 3 } else { 1 },
         alpha: None,
@@ -82,6 +82,11 @@ fn lengths(header: &str) -> Option<Vec<usize>> {
         .collect()
 }
 
+/// Whether the first of three axes holds the bands, rather than the last.
+pub(crate) fn has_bands_first([first, second, third]: [usize; 3]) -> bool {
+    first != second && (first < third || second == third)
+}
+
 /// Returns the length and the stride of the rows, the columns and the bands.
 fn axes(lengths: &[usize], is_fortran: bool) -> Option<([usize; 3], [usize; 3])> {
     let lengths = match *lengths {
@@ -94,7 +99,7 @@ fn axes(lengths: &[usize], is_fortran: bool) -> Option<([usize; 3], [usize; 3])>
         true => [1, first, first.saturating_mul(second)],
         false => [second.saturating_mul(third), third, 1],
     };
-    let order = if first != second && (first < third || second == third && first != third) {
+    let order = if has_bands_first(lengths) {
         [1, 2, 0]
     } else {
         [0, 1, 2]

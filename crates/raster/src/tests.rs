@@ -1,17 +1,17 @@
 use std::io::Cursor;
 
 use models::bands::{Bands, IntensityRange};
-use models::preprocessing::Preprocessing;
+use models::preprocessing::{Preprocessing, Transparency};
 use tiff::encoder::{TiffEncoder, colortype};
 use tiff::tags::Tag;
 
 use crate::levels::{far_outside, layers};
 use crate::survey::{Choice, Request, Summary, choose};
-use crate::{Error, Raster, dicom, read};
+use crate::{Error, Raster, dicom};
 
 const SIDE: usize = 16;
 
-fn npy(dtype: &str, shape: &str, data: &[u8]) -> Vec<u8> {
+pub(crate) fn npy(dtype: &str, shape: &str, data: &[u8]) -> Vec<u8> {
     let header = format!("{{'descr': '{dtype}', 'fortran_order': False, 'shape': ({shape}), }}\n");
     [
         b"\x93NUMPY\x01\x00",
@@ -49,7 +49,7 @@ fn u16_pages(count: usize, low: f32, high: f32) -> Vec<u8> {
 }
 
 /// Returns a DICOM file in explicit little endian with a frame of 1 x 2 pixels. `more` adds or replaces attributes.
-fn dicom_with(more: &[([u16; 2], &str, &[u8])]) -> Vec<u8> {
+pub(crate) fn dicom_with(more: &[([u16; 2], &str, &[u8])]) -> Vec<u8> {
     let usual: [([u16; 2], &str, &[u8]); 8] = [
         ([2, 0x10], "UI", b"1.2.840.10008.1.2.1\0"),
         ([0x10, 0x20], "LO", b"DOE-1234"),
@@ -82,11 +82,36 @@ fn dicom_with(more: &[([u16; 2], &str, &[u8])]) -> Vec<u8> {
     file
 }
 
-fn raster(file: &[u8]) -> Raster {
+fn read(file: &[u8]) -> Result<Option<Raster>, Error> {
+    crate::read(file, &Preprocessing::TORCHVISION)
+}
+
+pub(crate) fn declared_as(declarations: &str) -> Preprocessing {
+    Preprocessing {
+        declarations: declarations.parse().unwrap(),
+        transparency: Transparency::Auto,
+        ..Preprocessing::TORCHVISION
+    }
+}
+
+/// Replaces NaN, which equals nothing.
+pub(crate) fn with_nan_as(mark: f32, mut bands: Vec<Vec<f32>>) -> Vec<Vec<f32>> {
+    let missing = bands.iter_mut().flatten().filter(|value| value.is_nan());
+    missing.for_each(|value| *value = mark);
+    bands
+}
+
+/// Returns uniform random numbers from 0 to 1.
+pub(crate) fn noise(seed: u32) -> impl Iterator<Item = f32> {
+    let mut random = fastrand::Rng::with_seed(seed.into());
+    std::iter::repeat_with(move || random.f32())
+}
+
+pub(crate) fn raster(file: &[u8]) -> Raster {
     read(file).unwrap().unwrap()
 }
 
-fn settings(bands: &str, range: &str) -> Preprocessing {
+pub(crate) fn settings(bands: &str, range: &str) -> Preprocessing {
     Preprocessing {
         bands: bands.parse().unwrap(),
         intensity_range: range.parse().unwrap(),
@@ -95,12 +120,9 @@ fn settings(bands: &str, range: &str) -> Preprocessing {
 }
 
 fn chosen(files: &[Vec<u8>], prefers_all_bands: bool) -> Result<Choice, String> {
-    let summaries = Vec::from_iter(
-        files
-            .iter()
-            .zip(1..)
-            .map(|(file, number)| Summary::of(format!("file{number}"), file).unwrap()),
-    );
+    let summaries = Vec::from_iter(files.iter().zip(1..).map(|(file, number)| {
+        Summary::of(format!("file{number}"), 0, file, &declared_as("auto")).unwrap()
+    }));
     let request = Request {
         preprocessing: &settings("auto", "auto"),
         prefers_all_bands,

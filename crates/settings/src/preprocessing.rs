@@ -20,7 +20,11 @@ mod tests {
         let read = crate::read(
             TORCHVISION
                 .iter()
-                .chain(&[("bands", "rgb"), ("intensity-range", "none")])
+                .chain(&[
+                    ("bands", "rgb"),
+                    ("intensity-range", "none"),
+                    ("declarations", "ignore"),
+                ])
                 .map(owned),
         );
         assert_eq!(read, Ok(Preprocessing::TORCHVISION));

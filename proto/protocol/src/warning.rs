@@ -36,8 +36,11 @@ pub enum WarningKind {
     // The model does not see what the files hold.
     SkippedFiles,
     UnlistedFiles,
+    SwappedAxes,
     MixedDepths,
+    UnappliedScales,
     OutsideRange,
+    FewLevels,
     NegativeValues,
     UnreadBands,
     UnreadPages,

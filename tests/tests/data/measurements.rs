@@ -303,3 +303,20 @@ fn images_that_differ_only_in_further_bands_are_no_duplicates() {
         &["identical images"],
     );
 }
+
+#[test]
+fn a_run_that_is_older_than_declarations_keeps_its_reading() {
+    let data = arrays();
+    let first = Run::on_data(data.path(), &["--epochs=1"]);
+    let (file, setting) = (
+        first.path().join("config.toml"),
+        "declarations = \"units\"\n",
+    );
+    let settings = first.text("config.toml");
+    assert_contains(&settings, &[setting]);
+    std::fs::write(file, settings.replace(setting, "")).unwrap();
+    let resumed = first
+        .resume(&["--epochs=2", "--declarations=auto"])
+        .finish();
+    assert_contains(&resumed.text("config.toml"), &["declarations = \"ignore\""]);
+}

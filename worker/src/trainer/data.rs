@@ -105,7 +105,12 @@ impl Data {
             (survey::may_hold_measurements(path)
                 && Summary::is_wanted(&file.start(survey::START).ok()?, preprocessing))
             .then_some(())?;
-            Summary::of(path.clone(), &file.read().ok()?)
+            Summary::of(
+                path.clone(),
+                files[sample].label,
+                &file.read().ok()?,
+                preprocessing,
+            )
         };
         let samples = (0..files.len()).step_by(files.len().div_ceil(SAMPLED).max(1));
         let request = survey::Request {
@@ -120,11 +125,12 @@ impl Data {
         )
         .ok()?;
         let (bands, range) = (choice.bands, choice.intensity_range);
+        let declarations = choice.declarations;
         (bands != Bands::Rgb || range.is_fixed()).then(|| {
             Warning::new(
                 WarningKind::UnexaminedFiles,
                 "these files are not photographs, and the coordinator has not read them",
-                format!("start it with --bands {bands} --intensity-range={range}"),
+                format!("start it with --bands {bands} --intensity-range={range} --declarations {declarations}"),
             )
         })
     }

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use coordinator_config::{Given, Loaded, Preset, RunConfig, Sources};
+use models::bands::Declarations;
 use raster::survey::Choice;
 
 use crate::app::exit::Failure;
@@ -17,12 +18,23 @@ pub(super) fn new(mut sources: Sources) -> Result<Loaded, Failure> {
         None => measurements::choose(&draft.config, &asked)?,
     };
     let Some(choice) = choice else {
-        return Ok(draft);
+        let preprocessing = &draft.config.preprocessing;
+        if preprocessing.declarations != Declarations::Auto || !preprocessing.reads_measurements() {
+            return Ok(draft);
+        }
+        // Without a look at the files, a given range is taken to be in their stored values.
+        sources
+            .flags
+            .set("declarations", &Declarations::Masks.to_string());
+        return with_earlier_model(sources, &asked);
     };
     sources.flags.set("bands", &choice.bands.to_string());
     sources
         .flags
         .set("intensity-range", &choice.intensity_range.to_string());
+    sources
+        .flags
+        .set("declarations", &choice.declarations.to_string());
     let mut loaded = with_earlier_model(sources, &asked)?;
     loaded.notes.splice(0..0, choice.notes);
     loaded.warnings.extend(choice.warnings);
@@ -49,10 +61,10 @@ fn earlier_weights(asked: &Given) -> Option<PathBuf> {
     weights.filter(|weights| lineage::is_of_a_run(weights))
 }
 
-/// Sets `flags` to the bands and the intensity range that a run has `chosen`, where the `asked` settings leave them open.
+/// Sets `flags` to the reading of files that a run has `chosen`, where the `asked` settings leave it open.
 /// The command that started a run then also continues it.
 pub(super) fn keep_reading(flags: &mut Given, asked: &Given, chosen: &Given) {
-    for key in ["bands", "intensity-range"] {
+    for key in ["bands", "intensity-range", "declarations"] {
         if let (Some(asked), Some(value)) = (asked.text(key), chosen.text(key))
             && (asked == "auto" || asked == "all" && value.starts_with("all:"))
         {

@@ -26,6 +26,8 @@ const SNIFFED: usize = 16;
 /// The most files that are read, and the bytes beyond which there are fewer, but at least [`SNIFFED`].
 const SAMPLED: usize = 256;
 const SAMPLED_BYTES: u64 = 256 << 20;
+/// The files that the sample should have of each class.
+const PER_CLASS: usize = 4;
 /// The most DICOM files on each side of the split whose patient is looked up, and the bytes that are read for that.
 const PATIENT_FILES: usize = 2000;
 const PATIENT_BYTES: usize = 32 << 10;
@@ -49,6 +51,7 @@ pub(super) fn choose(config: &RunConfig, asked: &Given) -> Result<Option<Choice>
         };
     };
     let path = |sample: &u32| &manifest.files[*sample as usize].path;
+    let class = |sample: &u32| manifest.files[*sample as usize].label;
     let candidates = Vec::from_iter(
         split
             .train
@@ -68,13 +71,14 @@ pub(super) fn choose(config: &RunConfig, asked: &Given) -> Result<Option<Choice>
         .map(|sample| manifest.files[*sample as usize].size)
         .sum();
     let affordable = (SAMPLED_BYTES * candidates.len() as u64 / bytes.max(1)) as usize;
-    let sampled = spread(&candidates, affordable.clamp(SNIFFED, SAMPLED));
+    let mut sampled = spread(&candidates, affordable.clamp(SNIFFED, SAMPLED));
+    sampled.extend(of_rare_classes(&candidates, &sampled, class));
     // Files are read side by side, but a decoded one can take a GiB, so only one is decoded at a time.
     let decoding = Mutex::new(());
     let summary = |sample: &u32| {
         let file = is_wanted(sample).then(|| manifest.read(*sample).ok())??;
         let _turn = decoding.lock();
-        Summary::of(path(sample).clone(), &file)
+        Summary::of(path(sample).clone(), class(sample), &file, preprocessing)
     };
     let summaries = Vec::from_iter(read_each(&sampled, summary).into_iter().flatten());
     let request = survey::Request {
@@ -113,6 +117,21 @@ fn spread(samples: &[u32], most: usize) -> Vec<u32> {
     (0..count)
         .map(|at| samples[at * samples.len() / count])
         .collect()
+}
+
+/// Returns further `candidates` of the classes of which `sampled` has few, so that their values count too. They are at
+/// most a quarter as many.
+fn of_rare_classes(candidates: &[u32], sampled: &[u32], class: impl Fn(&u32) -> u32) -> Vec<u32> {
+    let mut counts = BTreeMap::<u32, usize>::new();
+    let mut is_lacking = |sample: &&u32| {
+        let count = counts.entry(class(sample)).or_default();
+        *count += 1;
+        *count <= PER_CLASS
+    };
+    sampled.iter().for_each(|sample| _ = is_lacking(&sample));
+    let others = candidates.iter().filter(|sample| !sampled.contains(sample));
+    let further = Vec::from_iter(others.filter(is_lacking).copied());
+    spread(&further, sampled.len() / 4)
 }
 
 fn start(manifest: &Manifest, sample: u32, bytes: usize) -> Option<Vec<u8>> {

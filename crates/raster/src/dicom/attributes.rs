@@ -1,14 +1,10 @@
-//! Collects the attributes of a DICOM file from the tokens of dicom-rs, whose errors may quote values and so are not
-//! passed on.
+//! Collects the attributes of a DICOM file (PS3.5, chapter 7). No error quotes a value. The parser of dicom-rs is not
+//! used, because it fails on sequences of the VR `UN`.
 
 use std::collections::HashMap;
 use std::io::Read;
 
-use dicom_core::header::HasLength;
-use dicom_core::{Length, Tag, VR};
-use dicom_encoding::transfer_syntax::{Codec, Endianness, TransferSyntax};
-use dicom_parser::dataset::DataToken;
-use dicom_parser::dataset::read::{DataSetReader, DataSetReaderOptions, ValueReadStrategy};
+use dicom_core::Tag;
 use flate2::read::DeflateDecoder;
 
 use crate::image::{Error, MAX_VALUES};
@@ -16,11 +12,16 @@ use crate::image::{Error, MAX_VALUES};
 /// The bytes of the preamble and of `DICM`.
 const PREFIX: usize = 132;
 const TRANSFER_SYNTAX: Tag = Tag(0x0002, 0x0010);
+pub(super) const BITS_ALLOCATED: Tag = Tag(0x0028, 0x0100);
 const PIXEL_DATA: Tag = Tag(0x7FE0, 0x0010);
+const ITEM: Tag = Tag(0xFFFE, 0xE000);
+const ITEM_END: Tag = Tag(0xFFFE, 0xE00D);
+const SEQUENCE_END: Tag = Tag(0xFFFE, 0xE0DD);
 /// The group of the sequences in which an enhanced file has its rescaling.
 const FUNCTIONAL_GROUPS: u16 = 0x5200;
+/// Real files nest their sequences a few levels deep.
+const MAX_DEPTH: usize = 64;
 
-const IMPLICIT_VR: &str = "1.2.840.10008.1.2";
 const DEFLATED: &str = "1.2.840.10008.1.2.1.99";
 const BIG_ENDIAN: &str = "1.2.840.10008.1.2.2";
 
@@ -30,9 +31,72 @@ pub(super) enum PixelData {
     Encapsulated(Vec<u8>),
 }
 
+fn invalid() -> Error {
+    Error::corrupt("its DICOM attributes are truncated or invalid")
+}
+
+#[derive(Clone, Copy)]
+struct Encoding {
+    is_explicit: bool,
+    is_big_endian: bool,
+}
+
+struct Header {
+    tag: Tag,
+    representation: Option<[u8; 2]>,
+    /// A sequence or an item without a length ends with a delimiter.
+    length: Option<usize>,
+}
+
+impl Encoding {
+    const EXPLICIT: Self = Self {
+        is_explicit: true,
+        is_big_endian: false,
+    };
+
+    /// Returns the encoding of the data set that starts with `bytes`. Like pydicom, it trusts the first element more
+    /// than the transfer syntax. This also recognises the implicit VR within an element of the VR `UN`.
+    fn of(self, bytes: &[u8]) -> Self {
+        let has_letters = |letters: &[u8]| letters.iter().all(u8::is_ascii_uppercase);
+        Self {
+            is_explicit: self.is_explicit && bytes.get(4..6).is_some_and(has_letters),
+            ..self
+        }
+    }
+
+    fn number(self, bytes: &mut &[u8], width: usize) -> Result<u32, Error> {
+        let digits = bytes.split_off(..width).ok_or_else(invalid)?.iter();
+        let append = |word: u32, byte: &u8| word << 8 | u32::from(*byte);
+        Ok(match self.is_big_endian {
+            true => digits.fold(0, append),
+            false => digits.rev().fold(0, append),
+        })
+    }
+
+    fn header(self, bytes: &mut &[u8]) -> Result<Header, Error> {
+        let tag = Tag(self.number(bytes, 2)? as u16, self.number(bytes, 2)? as u16);
+        let representation = bytes.first_chunk().copied();
+        let representation = representation.filter(|_| self.is_explicit && tag.0 != ITEM.0);
+        let (skipped, width) = match &representation {
+            None => (0, 4),
+            Some([b'O', _] | [b'S', b'Q' | b'V'] | [b'U', b'C' | b'N' | b'R' | b'T' | b'V']) => {
+                (4, 4)
+            }
+            Some(_) => (2, 2),
+        };
+        bytes.split_off(..skipped).ok_or_else(invalid)?;
+        let length = self.number(bytes, width)?;
+        Ok(Header {
+            tag,
+            representation,
+            length: (length != u32::MAX).then_some(length as usize),
+        })
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Attributes {
-    /// The stored bytes of each attribute. Those of a sequence are empty.
+    /// The stored bytes of each attribute. Those of a sequence mean nothing.
     values: HashMap<Tag, Vec<u8>>,
     pub(super) transfer_syntax: String,
     pub(super) pixel_data: Option<PixelData>,
@@ -42,9 +106,10 @@ impl Attributes {
     /// Reads the attributes up to the pixel data, or up to the tag `last`.
     pub(super) fn read(file: &[u8], last: Option<Tag>) -> Result<Self, Error> {
         let (mut attributes, mut rest) = (Self::default(), file.get(PREFIX..).unwrap_or_default());
-        // The meta information is group 2, in explicit little endian whatever follows.
-        while let [2, 0, low, high, ..] = *rest {
-            attributes.collect(&mut rest, Tag(2, u16::from_le_bytes([low, high])))?;
+        // The meta information is group 2, in little endian whatever follows.
+        let encoding = Encoding::EXPLICIT.of(rest);
+        while let [2, 0, ..] = *rest {
+            attributes.element(&mut rest, encoding, &[])?;
         }
         attributes.transfer_syntax = attributes.text(TRANSFER_SYNTAX).unwrap_or_default();
         let mut inflated = Vec::new();
@@ -55,84 +120,91 @@ impl Attributes {
                 .read_to_end(&mut inflated);
             rest = &inflated;
         }
-        attributes.collect(&mut rest, last.unwrap_or(PIXEL_DATA))?;
+        let encoding = Encoding {
+            is_big_endian: attributes.is_big_endian(),
+            ..Encoding::EXPLICIT.of(rest)
+        };
+        while !rest.is_empty() {
+            let tag = attributes.element(&mut rest, encoding, &[])?;
+            if tag >= last.unwrap_or(PIXEL_DATA) && tag.0 != ITEM.0 {
+                break;
+            }
+        }
         Ok(attributes)
     }
 
-    /// Reads from `bytes` until the attribute `last`, or a later one, is complete.
-    fn collect(&mut self, bytes: &mut &[u8], last: Tag) -> Result<(), Error> {
-        let order = if self.is_big_endian() {
-            Endianness::Big
-        } else {
-            Endianness::Little
+    /// Reads one element within the sequences `outer`, and returns its tag.
+    fn element(
+        &mut self,
+        bytes: &mut &[u8],
+        encoding: Encoding,
+        outer: &[Tag],
+    ) -> Result<Tag, Error> {
+        let header = encoding.header(bytes)?;
+        let tag = header.tag;
+        let inner = Encoding {
+            is_big_endian: encoding.is_big_endian && header.representation != Some(*b"UN"),
+            ..encoding
         };
-        let syntax: TransferSyntax = TransferSyntax::new(
-            "",
-            "",
-            order,
-            self.transfer_syntax != IMPLICIT_VR,
-            Codec::None,
-        );
-        let (available, options) = (
-            bytes.len(),
-            DataSetReaderOptions::default().value_read(ValueReadStrategy::Raw),
-        );
-        let invalid = |_| Error::corrupt("its DICOM attributes are truncated or invalid");
-        let fits = |length: Length| {
-            length
-                .get()
-                .is_none_or(|length| length as usize <= available)
-                .then_some(())
-                .ok_or_else(Error::truncated)
-        };
-        let (mut header, mut sequences, mut fragments) =
-            ((Tag(0, 0), VR::UN), Vec::new(), Vec::new());
-        for token in DataSetReader::new_with_ts_options(bytes, &syntax, options).map_err(invalid)? {
-            match token.map_err(invalid)? {
-                DataToken::ElementHeader(element) => {
-                    fits(element.length())?;
-                    header = (element.tag, element.vr);
-                }
-                DataToken::ItemStart { len } => fits(len)?,
-                DataToken::SequenceStart { tag, .. } => {
-                    if sequences.is_empty() {
-                        self.values.insert(tag, Vec::new());
-                    }
-                    sequences.push(tag);
-                }
-                DataToken::PixelSequenceStart => sequences.push(PIXEL_DATA),
-                DataToken::ItemValue(fragment) if sequences == [PIXEL_DATA] => {
-                    fragments.extend(fragment)
-                }
-                DataToken::SequenceEnd if sequences == [PIXEL_DATA] => {
+        let is_functional = outer.first().unwrap_or(&tag).0 == FUNCTIONAL_GROUPS;
+        let value = header
+            .length
+            .map(|length| bytes.split_off(..length).ok_or_else(Error::truncated));
+        let value = value.transpose()?;
+        match value {
+            None if tag == PIXEL_DATA => {
+                let fragments = fragments(bytes, encoding)?;
+                if outer.is_empty() {
                     self.pixel_data = Some(PixelData::Encapsulated(fragments));
-                    break;
                 }
-                DataToken::SequenceEnd => drop(sequences.pop()),
-                DataToken::PrimitiveValue(value)
-                    if sequences
-                        .first()
-                        .is_none_or(|outer| outer.group() == FUNCTIONAL_GROUPS) =>
-                {
-                    self.insert(header, value.to_bytes().into_owned());
-                    if sequences.is_empty() && header.0 >= last {
-                        break;
-                    }
+            }
+            None => self.items(bytes, inner, &[outer, &[tag]].concat())?,
+            Some(value) if tag == PIXEL_DATA && outer.is_empty() => {
+                self.set_pixels(value, header.representation);
+                return Ok(tag);
+            }
+            Some(mut value) if is_functional && starts_with_item(value, inner) => {
+                self.items(&mut value, inner, &[outer, &[tag]].concat())?;
+            }
+            Some(_) => {}
+        }
+        if outer.is_empty() || is_functional && value.is_some() {
+            let value = value.unwrap_or_default();
+            self.values.entry(tag).or_insert_with(|| value.to_vec());
+        }
+        Ok(tag)
+    }
+
+    /// Reads the items of a sequence, up to its delimiter or the end of `bytes`.
+    fn items(&mut self, bytes: &mut &[u8], encoding: Encoding, outer: &[Tag]) -> Result<(), Error> {
+        while !bytes.is_empty() {
+            let header = encoding.header(bytes)?;
+            match (header.tag, header.length) {
+                (SEQUENCE_END, _) => break,
+                _ if outer.len() > MAX_DEPTH => return Err(invalid()),
+                (ITEM, Some(length)) => {
+                    let mut item = bytes.split_off(..length).ok_or_else(Error::truncated)?;
+                    self.item(&mut item, encoding, outer)?;
                 }
-                _ => {}
+                (ITEM, None) => self.item(bytes, encoding, outer)?,
+                (ITEM_END, _) => {}
+                _ => return Err(invalid()),
             }
         }
         Ok(())
     }
 
-    fn insert(&mut self, (tag, representation): (Tag, VR), mut bytes: Vec<u8>) {
-        if tag != PIXEL_DATA {
-            self.values.entry(tag).or_insert(bytes);
-            return;
-        }
+    fn item(&mut self, bytes: &mut &[u8], encoding: Encoding, outer: &[Tag]) -> Result<(), Error> {
+        let encoding = encoding.of(bytes);
+        while !bytes.is_empty() && self.element(bytes, encoding, outer)? != ITEM_END {}
+        Ok(())
+    }
+
+    fn set_pixels(&mut self, value: &[u8], representation: Option<[u8; 2]>) {
+        let mut bytes = value.to_vec();
         // Big endian swaps the bytes of each word, even if the word holds two samples of 8 bits.
-        let has_byte_samples = self.short(Tag(0x0028, 0x0100)) == Some(8);
-        if self.is_big_endian() && representation == VR::OW && has_byte_samples {
+        let has_byte_samples = self.short(BITS_ALLOCATED) == Some(8);
+        if self.is_big_endian() && representation == Some(*b"OW") && has_byte_samples {
             bytes
                 .as_chunks_mut::<2>()
                 .0
@@ -170,5 +242,25 @@ impl Attributes {
         } else {
             u16::from_le_bytes(bytes)
         })
+    }
+}
+
+fn starts_with_item(mut value: &[u8], encoding: Encoding) -> bool {
+    let header = encoding.header(&mut value);
+    header.is_ok_and(|header| header.tag == ITEM)
+}
+
+/// Joins the items of encapsulated pixel data, apart from the first, which is a table of offsets.
+fn fragments(bytes: &mut &[u8], encoding: Encoding) -> Result<Vec<u8>, Error> {
+    let mut items = Vec::new();
+    loop {
+        let header = encoding.header(bytes)?;
+        match (header.tag, header.length) {
+            (SEQUENCE_END, _) => return Ok(items.get(1..).unwrap_or_default().concat()),
+            (ITEM, Some(length)) => {
+                items.push(bytes.split_off(..length).ok_or_else(Error::truncated)?);
+            }
+            _ => return Err(invalid()),
+        }
     }
 }

@@ -1,9 +1,11 @@
 //! Decodes the pixel data of a DICOM frame to one word per sample, with the samples of each pixel side by side.
 
 use hayro_jpeg2000::{DecodeSettings, DecoderContext};
-use jpeg_decoder::{CodingProcess, ColorTransform};
+use jpeg_decoder::ColorTransform;
 
-use crate::image::{Error, SampleType};
+use super::jpeg::Markers;
+use super::lossless;
+use crate::image::Error;
 
 /// The start of the UIDs of the transfer syntaxes.
 const SYNTAX: &str = "1.2.840.10008.1.2.";
@@ -22,14 +24,6 @@ fn mismatch() -> Error {
 }
 
 impl Frame {
-    pub(super) fn sample_type(&self) -> SampleType {
-        match self.bits_allocated {
-            8 => SampleType::U8,
-            16 => SampleType::U16,
-            _ => SampleType::Other,
-        }
-    }
-
     fn values(&self) -> usize {
         self.shape.iter().product()
     }
@@ -141,32 +135,33 @@ impl Frame {
     }
 
     fn jpeg(&self, bytes: &[u8]) -> Result<(Vec<u32>, bool), Error> {
+        let markers = Markers::of(bytes);
+        if markers.is_lossless {
+            let words = lossless::decode(bytes, self.shape).ok_or_else(|| {
+                Error::corrupt(
+                    "its lossless JPEG is truncated, damaged or unlike its DICOM attributes",
+                )
+            })?;
+            return Ok((words, markers.names_rgb));
+        }
         let mut decoder = jpeg_decoder::Decoder::new(bytes);
         decoder.read_info().map_err(Error::corrupt)?;
-        let info = decoder
+        decoder
             .info()
             .filter(|info| [info.height, info.width].map(usize::from) == self.shape[..2])
             .ok_or_else(mismatch)?;
-        let is_converted =
-            info.coding_process != CodingProcess::Lossless && self.photometric.starts_with("YBR");
         if self.shape[2] == 3 {
-            decoder.set_color_transform(if is_converted {
-                ColorTransform::YCbCr
-            } else {
-                ColorTransform::RGB
-            });
+            // Files disagree with their streams, and then the stream is right.
+            let is_ycbcr = markers.is_ycbcr();
+            decoder.set_color_transform(
+                match is_ycbcr.unwrap_or(self.photometric.starts_with("YBR")) {
+                    true => ColorTransform::YCbCr,
+                    false => ColorTransform::RGB,
+                },
+            );
         }
         let decoded = decoder.decode().map_err(Error::corrupt)?;
-        let words = match decoded.len() == self.values() {
-            true => decoded.into_iter().map(u32::from).collect(),
-            false => decoded
-                .as_chunks()
-                .0
-                .iter()
-                .map(|word| u16::from_ne_bytes(*word).into())
-                .collect(),
-        };
-        Ok((words, is_converted))
+        Ok((decoded.into_iter().map(u32::from).collect(), true))
     }
 
     fn jpeg_ls(&self, bytes: &[u8]) -> Result<Vec<u32>, Error> {

@@ -5,13 +5,19 @@
 
 mod attributes;
 mod codecs;
+mod grey;
+mod jpeg;
+mod lossless;
+#[cfg(test)]
+mod tests;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use attributes::{Attributes, PixelData};
+use attributes::{Attributes, BITS_ALLOCATED, PixelData};
 use codecs::Frame;
 use dicom_core::Tag;
 
+use crate::declared::{Declared, Number, Stored};
 use crate::image::{Error, Raster, SampleType, checked_size};
 
 const PATIENT_ID: Tag = Tag(0x0010, 0x0020);
@@ -21,19 +27,13 @@ const PLANAR_CONFIGURATION: Tag = Tag(0x0028, 0x0006);
 const NUMBER_OF_FRAMES: Tag = Tag(0x0028, 0x0008);
 const ROWS: Tag = Tag(0x0028, 0x0010);
 const COLUMNS: Tag = Tag(0x0028, 0x0011);
-const BITS_ALLOCATED: Tag = Tag(0x0028, 0x0100);
 const BITS_STORED: Tag = Tag(0x0028, 0x0101);
 const PIXEL_REPRESENTATION: Tag = Tag(0x0028, 0x0103);
-const PIXEL_PADDING_VALUE: Tag = Tag(0x0028, 0x0120);
-const RESCALE_INTERCEPT: Tag = Tag(0x0028, 0x1052);
-const RESCALE_SLOPE: Tag = Tag(0x0028, 0x1053);
 const MODALITY_LUT_SEQUENCE: Tag = Tag(0x0028, 0x3000);
 
 /// Returns a hash of the patient's ID, if the `start` of a file has one.
 pub fn patient(start: &[u8]) -> Option<u64> {
-    let attributes = std::panic::catch_unwind(|| Attributes::read(start, Some(PATIENT_ID)))
-        .ok()?
-        .ok()?;
+    let attributes = Attributes::read(start, Some(PATIENT_ID)).ok()?;
     let mut hasher = DefaultHasher::new();
     attributes
         .text(PATIENT_ID)
@@ -46,7 +46,8 @@ fn unsupported(what: impl std::fmt::Display) -> Error {
     Error::Unsupported(format!("a DICOM file {what}"))
 }
 
-pub(crate) fn read(file: &[u8]) -> Result<Raster, Error> {
+/// With `masks`, the whole range of padding values is missing data.
+pub(crate) fn read(file: &[u8], masks: bool) -> Result<Raster, Error> {
     let attributes = Attributes::read(file, None)?;
     let Some(data) = &attributes.pixel_data else {
         return Err(match attributes.short(ROWS) {
@@ -74,22 +75,14 @@ pub(crate) fn read(file: &[u8]) -> Result<Raster, Error> {
         PixelData::Encapsulated(bytes) => frame.decompress(bytes, &attributes.transfer_syntax)?,
     };
     match frame.photometric.as_str() {
-        "MONOCHROME1" | "MONOCHROME2" => Ok(grey(&attributes, &frame, &words)),
+        "MONOCHROME1" | "MONOCHROME2" => Ok(grey::read(&attributes, &frame, &words, masks)),
         "YBR_FULL" if !is_rgb && frame.bits_allocated == 8 => {
             let rgb = Vec::from_iter(words.as_chunks().0.iter().flat_map(ycbcr_to_rgb));
-            Ok(Raster::interleaved(
-                frame.shape,
-                SampleType::U8,
-                &rgb,
-                f32::from,
-            ))
+            Ok(colours(&attributes, &frame, &rgb, f32::from))
         }
-        other if other == "RGB" || is_rgb => Ok(Raster::interleaved(
-            frame.shape,
-            frame.sample_type(),
-            &words,
-            |word| word as f32,
-        )),
+        other if other == "RGB" || is_rgb => {
+            Ok(colours(&attributes, &frame, &words, |word| word as f32))
+        }
         other => Err(unsupported(format!(
             "in the colour space {other} with this encoding, which is not read: convert it to PNG"
         ))),
@@ -130,39 +123,33 @@ fn frame(attributes: &Attributes) -> Result<Frame, Error> {
     })
 }
 
-fn grey(attributes: &Attributes, frame: &Frame, words: &[u32]) -> Raster {
-    let stored_bits = attributes
-        .short(BITS_STORED)
-        .map_or(frame.bits_allocated, u32::from);
-    let unused_bits = u32::BITS - stored_bits.clamp(1, frame.bits_allocated);
-    let is_signed = attributes.short(PIXEL_REPRESENTATION) == Some(1);
-    let inversion = if frame.photometric == "MONOCHROME1" {
-        u32::MAX
-    } else {
-        0
-    };
-    let slope = attributes.decimal(RESCALE_SLOPE).unwrap_or(1.0);
-    let intercept = attributes.decimal(RESCALE_INTERCEPT).unwrap_or(0.0);
-    let value = |word: u32| {
-        // The unused bits may hold an overlay.
-        let word = (word ^ inversion) << unused_bits;
-        let stored = match is_signed {
-            true => f64::from(word.cast_signed() >> unused_bits),
-            false => f64::from(word >> unused_bits),
-        };
-        (stored * slope + intercept) as f32
-    };
-    let is_plain = !is_signed && (slope, intercept) == (1.0, 0.0);
-    let sample_type = if is_plain {
-        frame.sample_type()
-    } else {
-        SampleType::Other
-    };
+fn stored(attributes: &Attributes, frame: &Frame) -> Stored {
+    let bits = frame.bits_allocated as u16;
+    let is_signed = attributes.short(PIXEL_REPRESENTATION) == Some(1) && frame.shape[2] == 1;
+    Stored {
+        number: if is_signed {
+            Number::Signed
+        } else {
+            Number::Unsigned
+        },
+        bits: bits as u8,
+        significant_bits: attributes.short(BITS_STORED).unwrap_or(bits).clamp(1, bits) as u8,
+    }
+}
+
+fn colours<T: Copy>(
+    attributes: &Attributes,
+    frame: &Frame,
+    values: &[T],
+    to_float: fn(T) -> f32,
+) -> Raster {
+    let stored = stored(attributes, frame);
     Raster {
-        no_data: attributes
-            .short(PIXEL_PADDING_VALUE)
-            .map(|padding| value(padding.into())),
-        ..Raster::interleaved(frame.shape, sample_type, words, value)
+        declared: Declared {
+            is_relative: true,
+            ..Declared::of(stored)
+        },
+        ..Raster::interleaved(frame.shape, SampleType::of(stored), values, to_float)
     }
 }
 

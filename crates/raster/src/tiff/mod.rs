@@ -1,31 +1,43 @@
 //! Reads the bands of a TIFF or GeoTIFF: the samples of each pixel, and then those of further pages of the same size.
 
+mod bands;
+mod lzw;
+mod metadata;
 mod patch;
 mod photometric;
+mod samples;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use std::io::Cursor;
 
+pub(crate) use bands::read;
+use metadata::Metadata;
 use models::ImageSize;
-use patch::set_tag;
-use photometric::BLACK_IS_ZERO;
 pub use photometric::Photometric;
+pub use samples::Samples;
 use tiff::TiffError;
-use tiff::decoder::{Decoder, DecodingResult, Limits};
+use tiff::decoder::{Decoder, Limits};
 use tiff::tags::Tag;
 
-use crate::declared::Declared;
-use crate::image::{Error, MAX_VALUES, Raster, SampleType, checked_size};
+use crate::declared::{Declared, Number, Stored};
+use crate::image::Error;
 
 /// The bits of `NewSubfileType` that mark an overview and a mask.
 const AUXILIARY_PAGE: u32 = 0b101;
+/// Its value for the mask of the full-size image.
+const MASK_PAGE: u32 = 0b100;
 /// The `ExtraSamples` value of a sample that is not alpha.
 const UNSPECIFIED: u16 = 0;
-/// The `SampleFormat` value of unsigned integers.
-const UNSIGNED: u16 = 1;
+/// The `SampleFormat` values of signed integers and of floating-point numbers.
+const SIGNED: u16 = 2;
+const FLOAT: u16 = 3;
 /// The `PlanarConfiguration` value of bands that follow each other.
 const PLANAR: u16 = 2;
 /// The most pages that are looked at.
 const MAX_PAGES: usize = 4096;
+/// The decoder's memory limit, which holds the largest photograph with four 32-bit channels.
+const MAX_MEMORY: usize = 3 << 30;
 
 type Tiff<'a> = Decoder<Cursor<&'a [u8]>>;
 
@@ -49,8 +61,11 @@ pub struct Contents {
     size: (u32, u32),
     photometric: Photometric,
     bits: u16,
-    is_unsigned: bool,
+    stored: Stored,
     alpha: Option<usize>,
+    /// The index of the page that masks missing data.
+    mask: Option<usize>,
+    metadata: Metadata,
     /// The pages of another size or depth than the first, apart from those that are marked as overviews or masks.
     pub other_pages: usize,
 }
@@ -77,13 +92,20 @@ impl Contents {
         let alpha = declared
             .map(|at| samples.saturating_sub(extras.len()) + at)
             .or(implied);
+        let number = match formats.first() {
+            Some(&SIGNED) => Number::Signed,
+            Some(&FLOAT) => Number::Float,
+            _ => Number::Unsigned,
+        };
         let mut contents = Self {
             pages: vec![(0, samples)],
             size,
             photometric,
             bits,
-            is_unsigned: formats.iter().all(|format| *format == UNSIGNED),
+            stored: Stored::new(number, bits as u8),
             alpha,
+            mask: None,
+            metadata: Metadata::of(&mut tiff),
             other_pages: 0,
         };
         for index in 1..MAX_PAGES {
@@ -93,6 +115,9 @@ impl Contents {
             tiff.next_image()?;
             let kind: u32 = tiff.find_tag_unsigned(Tag::NewSubfileType)?.unwrap_or(0);
             match describe_page(&mut tiff)? {
+                (own_size, 1 | 8, 1) if kind == MASK_PAGE && own_size == size => {
+                    contents.mask.get_or_insert(index);
+                }
                 _ if kind & AUXILIARY_PAGE != 0 => {}
                 (own_size, own_bits, samples) if (own_size, own_bits) == (size, bits) => {
                     contents.pages.push((index, samples))
@@ -130,7 +155,19 @@ impl Contents {
     }
 
     pub(crate) fn has_unsigned_bytes(&self) -> bool {
-        self.bits == 8 && self.is_unsigned
+        self.stored == Stored::new(Number::Unsigned, 8)
+    }
+
+    pub fn declared(&self) -> Declared {
+        self.metadata.declared(self.stored, self.bands())
+    }
+
+    /// Returns the height, the width and the bands of an array that tifffile has written with a page for each row. It does
+    /// so if the bands come last, unless there are 1, 3 or 4.
+    pub fn shape_of_rows(&self) -> Option<[usize; 3]> {
+        let shape = self.metadata.shape_with_bands_last()?;
+        let page = [self.size.1 as usize, self.size.0 as usize];
+        (shape[1..] == page && self.bands() == self.pages()).then_some(shape)
     }
 
     /// ImageJ saves the lookup table of a stack as a palette, and an inverting one as `WhiteIsZero`. Neither changes what
@@ -148,7 +185,7 @@ impl Contents {
 
 fn open(file: &[u8]) -> Result<Tiff<'_>, Error> {
     let mut limits = Limits::default();
-    limits.decoding_buffer_size = size_of::<f64>() * MAX_VALUES as usize;
+    limits.decoding_buffer_size = MAX_MEMORY;
     limits.intermediate_buffer_size = limits.decoding_buffer_size;
     Ok(Decoder::new(Cursor::new(file))?.with_limits(limits))
 }
@@ -164,132 +201,4 @@ fn describe_page(tiff: &mut Tiff<'_>) -> Result<((u32, u32), u16, usize), Error>
         bits.first().copied().unwrap_or(1),
         samples.into(),
     ))
-}
-
-pub(crate) fn read(file: &[u8]) -> Result<Option<Raster>, Error> {
-    let contents = Contents::of(file)?;
-    if !contents.holds_measurements() {
-        return Ok(None);
-    }
-    if !matches!(contents.bits, 8 | 16 | 32 | 64) {
-        return Err(Error::corrupt(format!(
-            "a TIFF with {} bits per sample; save it with 16 or 32",
-            contents.bits
-        )));
-    }
-    let (width, height) = contents.size;
-    checked_size(
-        [height as usize, width as usize, contents.bands()],
-        file.len(),
-    )?;
-    let (mut tiff, mut file) = (open(file)?, std::borrow::Cow::Borrowed(file));
-    let no_data = tiff
-        .get_tag_ascii_string(Tag::GdalNodata)
-        .ok()
-        .and_then(|text| text.trim().parse().ok());
-    if let Some(images) = imagej_images(&mut tiff).filter(|images| *images > contents.pages.len()) {
-        return Err(Error::Unsupported(format!(
-            "an ImageJ stack of {images} images without a page for each: save it in parts"
-        )));
-    }
-    for (page, samples) in &contents.pages {
-        tiff.seek_to_image(*page)?;
-        if is_sparse(&mut tiff) {
-            return Err(Error::Unsupported(
-                "a sparse TIFF, which is not read: copy it with `gdal_translate`".to_owned(),
-            ));
-        }
-
-        // The decoder returns all samples as they are stored only if they are grey levels.
-        if *samples > 3
-            || matches!(
-                contents.photometric,
-                Photometric::WhiteIsZero | Photometric::Palette
-            )
-        {
-            set_tag(
-                &mut tiff,
-                file.to_mut(),
-                Tag::PhotometricInterpretation,
-                BLACK_IS_ZERO,
-            )?;
-        }
-        // It fails on the padding below the last tiles of further planes, unless that counts as rows of the image.
-        if *samples > 1
-            && tiff.find_tag_unsigned(Tag::PlanarConfiguration)? == Some(PLANAR)
-            && let Some(rows) = tiff
-                .find_tag_unsigned(Tag::TileLength)?
-                .and_then(|tile| height.checked_next_multiple_of(tile))
-        {
-            checked_size([rows as usize, width as usize, *samples], file.len())?;
-            set_tag(&mut tiff, file.to_mut(), Tag::ImageLength, rows)?;
-        }
-    }
-    let mut tiff = open(&file)?;
-    let mut raster = Raster {
-        height,
-        width,
-        bands: Vec::new(),
-        sample_type: SampleType::Other,
-        colours: contents.colours(),
-        alpha: contents.alpha,
-        no_data,
-        declared: Declared::default(),
-    };
-    for (page, samples) in contents.pages {
-        tiff.seek_to_image(page)?;
-        add_page(&mut tiff, samples, &mut raster)?;
-    }
-    Ok(Some(raster))
-}
-
-/// Whether the current page omits strips or tiles, as with GDAL's `SPARSE_OK`.
-fn is_sparse(tiff: &mut Tiff<'_>) -> bool {
-    [Tag::StripOffsets, Tag::TileOffsets]
-        .into_iter()
-        .any(|tag| {
-            tiff.get_tag_u64_vec(tag)
-                .is_ok_and(|offsets| offsets.contains(&0))
-        })
-}
-
-/// Returns the number of images that ImageJ's description of a file states.
-fn imagej_images(tiff: &mut Tiff<'_>) -> Option<usize> {
-    let description = tiff.get_tag_ascii_string(Tag::ImageDescription).ok()?;
-    let mut lines = description.strip_prefix("ImageJ=")?.lines();
-    lines.find_map(|line| line.strip_prefix("images=")?.parse().ok())
-}
-
-fn add_page(tiff: &mut Tiff<'_>, samples: usize, raster: &mut Raster) -> Result<(), Error> {
-    let mut decoded = DecodingResult::U8(Vec::new());
-    let is_planar = tiff.read_image_to_buffer(&mut decoded)?.planes > 1;
-    fn floats<T>(values: Vec<T>, to_float: impl Fn(T) -> f32) -> Vec<f32> {
-        values.into_iter().map(to_float).collect()
-    }
-    let values;
-    (raster.sample_type, values) = match decoded {
-        DecodingResult::U8(values) => (SampleType::U8, floats(values, f32::from)),
-        DecodingResult::U16(values) => (SampleType::U16, floats(values, f32::from)),
-        DecodingResult::U32(values) => (SampleType::Other, floats(values, |value| value as f32)),
-        DecodingResult::U64(values) => (SampleType::Other, floats(values, |value| value as f32)),
-        DecodingResult::I8(values) => (SampleType::Other, floats(values, f32::from)),
-        DecodingResult::I16(values) => (SampleType::Other, floats(values, f32::from)),
-        DecodingResult::I32(values) => (SampleType::Other, floats(values, |value| value as f32)),
-        DecodingResult::I64(values) => (SampleType::Other, floats(values, |value| value as f32)),
-        DecodingResult::F16(values) => (SampleType::Other, floats(values, f32::from)),
-        DecodingResult::F32(values) => (SampleType::Other, values),
-        DecodingResult::F64(values) => (SampleType::Other, floats(values, |value| value as f32)),
-    };
-    let pixels = raster.width as usize * raster.height as usize;
-    let stored = raster.width as usize * tiff.dimensions()?.1 as usize;
-    if values.len() != stored * samples || stored < pixels {
-        return Err(Error::corrupt("a TIFF whose samples do not match its tags"));
-    }
-    raster
-        .bands
-        .extend((0..samples).map(|band| match is_planar {
-            true => values[band * stored..][..pixels].to_vec(),
-            false => values[band..].iter().step_by(samples).copied().collect(),
-        }));
-    Ok(())
 }

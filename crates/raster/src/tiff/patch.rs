@@ -1,59 +1,51 @@
-//! Changes a tag in a copy of a file, to make the `tiff` crate return samples that it would omit or convert.
+//! Changes tags in a copy of a file, to make the `tiff` crate return samples that it would omit, convert or misread.
 
-use std::io::Cursor;
-
-use tiff::decoder::Decoder;
 use tiff::tags::{ByteOrder, Tag};
 
+use super::Tiff;
 use crate::image::Error;
 
-/// The field type of a 32-bit value. Others are taken for 16 bits.
-const LONG: u16 = 4;
+/// The field type of 32-bit values.
+const LONG: usize = 4;
 
-/// Sets a tag of the decoder's current page, in a copy of its `file`.
+/// Replaces the values of a tag of the decoder's current page, in a copy of its `file`. Values that do not fit into the
+/// entry are appended (TIFF 6.0, section 2).
 pub(super) fn set_tag(
-    decoder: &mut Decoder<Cursor<&[u8]>>,
-    file: &mut [u8],
+    tiff: &mut Tiff<'_>,
+    file: &mut Vec<u8>,
     tag: Tag,
-    value: u32,
+    values: &[u32],
 ) -> Result<(), Error> {
-    let lacking = || Error::corrupt(format!("it has no {tag:?} tag"));
-    let (place, field_type) = place_of_value(decoder, file, tag).ok_or_else(lacking)?;
-    let width = if field_type == LONG { 4 } else { 2 };
-    let bytes = file.get_mut(place..place + width).ok_or_else(lacking)?;
-    bytes.copy_from_slice(&value.to_le_bytes()[..width]);
-    if decoder.byte_order() == ByteOrder::BigEndian {
-        bytes.reverse();
-    }
-    Ok(())
-}
-
-/// Returns the file offset and the field type of a tag's value in the current IFD (TIFF 6.0, section 2). BigTIFF has
-/// wider fields.
-fn place_of_value(
-    decoder: &mut Decoder<Cursor<&[u8]>>,
-    file: &[u8],
-    tag: Tag,
-) -> Option<(usize, u16)> {
-    let order = decoder.byte_order();
-    let short = |at: usize| {
-        let bytes = file.get(at..)?.first_chunk()?;
-        Some(match order {
-            ByteOrder::LittleEndian => u16::from_le_bytes(*bytes),
-            ByteOrder::BigEndian => u16::from_be_bytes(*bytes),
-        })
-    };
-    let (count, entry, value) = match short(2)? {
-        43 => (8, 20, 12),
-        _ => (2, 12, 8),
-    };
-    let directory = usize::try_from(decoder.ifd_pointer()?.0).ok()?;
-    let first = directory.checked_add(count)?;
-    // An IFD has at most 65,535 entries.
-    for at in (0..usize::from(u16::MAX)).map(|number| first + number * entry) {
-        if short(at)? == tag.to_u16() {
-            return Some((at + value, short(at + 2)?));
+    let order = tiff.byte_order();
+    let encoded = |value: usize, width: usize| {
+        let mut bytes = (value as u64).to_le_bytes()[..width].to_vec();
+        if order == ByteOrder::BigEndian {
+            bytes.reverse();
         }
+        bytes
+    };
+    // BigTIFF has wider fields.
+    let (count_width, width) = match file.get(2..4) == Some(&encoded(43, 2)) {
+        true => (8, 8),
+        false => (2, 4),
+    };
+    let lacking = || Error::corrupt(format!("it has no {tag:?} tag"));
+    let first = tiff.ifd_pointer().ok_or_else(lacking)?.0 as usize + count_width;
+    let (name, entry_width) = (encoded(tag.to_u16().into(), 2), 4 + 2 * width);
+    let index = file
+        .get(first..)
+        .unwrap_or_default()
+        .chunks_exact(entry_width)
+        .position(|entry| entry.starts_with(&name))
+        .ok_or_else(lacking)?;
+    let mut value = Vec::from_iter(values.iter().flat_map(|value| encoded(*value as usize, 4)));
+    if value.len() > width {
+        let place = encoded(file.len(), width);
+        file.append(&mut value);
+        value = place;
     }
-    None
+    value.resize(width, 0);
+    let entry = [name, encoded(LONG, 2), encoded(values.len(), width), value].concat();
+    file[first + index * entry_width..][..entry_width].copy_from_slice(&entry);
+    Ok(())
 }

@@ -1,16 +1,4 @@
-//! The photometric interpretation of a TIFF. The `tiff` crate does not return palette indices, and inverts
-//! some `WhiteIsZero` images, so the tag is patched to `BlackIsZero` to get the raw samples.
-
-use std::borrow::Cow;
-use std::io::Cursor;
-
-use tiff::decoder::Decoder;
-use tiff::tags::Tag;
-
-use super::patch::set_tag;
-use crate::image::Error;
-
-pub(super) const BLACK_IS_ZERO: u32 = 1;
+//! The photometric interpretation of a TIFF.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Photometric {
@@ -59,24 +47,5 @@ impl Photometric {
             Self::Cmyk => 4,
             Self::Other => usize::MAX,
         }
-    }
-
-    /// Returns the file, patched if necessary so that the `tiff` crate returns its samples as stored.
-    pub fn as_samples<'a>(
-        self,
-        decoder: &mut Decoder<Cursor<&[u8]>>,
-        file: &'a [u8],
-    ) -> Result<Cow<'a, [u8]>, Error> {
-        if !matches!(self, Self::WhiteIsZero | Self::Palette) {
-            return Ok(file.into());
-        }
-        let mut file = file.to_vec();
-        set_tag(
-            decoder,
-            &mut file,
-            Tag::PhotometricInterpretation,
-            BLACK_IS_ZERO,
-        )?;
-        Ok(file.into())
     }
 }

@@ -142,14 +142,18 @@ fn original(
     let is_tiff = bytes.starts_with(b"II*\0") || bytes.starts_with(b"MM\0*");
     let is_photograph =
         is_tiff || raster::Format::of(bytes).is_none_or(raster::Format::holds_photographs);
-    if is_photograph && !preprocessing.reads_measurements() {
+    let has_rows_as_pages = || {
+        preprocessing.declarations.has_masks()
+            && raster::tiff::Contents::of(bytes).is_ok_and(|tiff| tiff.shape_of_rows().is_some())
+    };
+    if is_photograph && !preprocessing.reads_measurements() && !has_rows_as_pages() {
         let image = photograph(bytes, preprocessing)?;
         return Ok((
             vec![image],
             warns.then(|| measurements::unread_bands(bytes)).flatten(),
         ));
     }
-    let raster = match raster::read(bytes)? {
+    let raster = match raster::read(bytes, &preprocessing)? {
         Some(raster) => raster,
         None if preprocessing.intensity_range.is_fixed()
             && measurements::has_deep_samples(bytes) =>

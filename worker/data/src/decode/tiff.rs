@@ -5,18 +5,15 @@ use std::io::Cursor;
 
 use image::metadata::Orientation;
 use models::preprocessing::{BitDepth, Preprocessing, Transparency};
-use raster::tiff::Photometric;
+use raster::tiff::{Photometric, Samples};
 use tiff::TiffError;
-use tiff::decoder::{Decoder, DecodingResult, Limits};
+use tiff::decoder::{Decoder, DecodingResult};
 use tiff::tags::Tag;
 
 use super::alpha::composite;
 use super::colour::{cmyk_to_rgb, unmultiplied, ycbcr_to_rgb};
 use super::depth::{self, Shifts};
-use super::{DecodeError, Image, MAX_PIXELS, check_size, orientation};
-
-/// The decoder's memory limit: the size of the largest image with four 32-bit channels.
-const MAX_MEMORY: usize = 16 * MAX_PIXELS as usize;
+use super::{DecodeError, Image, check_size, orientation};
 
 /// The `FillOrder` value for least significant bit first, which fax machines write.
 const LOWEST_BIT_FIRST: u16 = 2;
@@ -46,7 +43,7 @@ struct Layout {
 /// The arrangement of the samples that the decoder returned.
 #[derive(Clone, Copy)]
 struct Strides {
-    /// The number of samples per pixel. The decoder may omit extra samples that are not colours.
+    /// The number of samples per pixel.
     samples: usize,
     pixel: usize,
     sample: usize,
@@ -61,31 +58,18 @@ impl Strides {
 }
 
 pub(super) fn decode(bytes: &[u8], preprocessing: Preprocessing) -> Result<Image, DecodeError> {
-    let mut decoder = open(bytes)?;
+    let mut decoder = Decoder::new(Cursor::new(bytes))?;
     let (width, height) = decoder.dimensions()?;
     check_size(width as usize, height as usize)?;
     let turned = decoder.find_tag_unsigned(Tag::Orientation);
     let layout = Layout::read(&mut decoder)?;
-    let bytes = layout.photometric.as_samples(&mut decoder, bytes)?;
-    let mut decoder = open(&bytes)?;
-    let mut samples = DecodingResult::U8(Vec::new());
-    let stored = decoder.read_image_to_buffer(&mut samples)?;
-    if samples.as_buffer(0).as_bytes().len() < stored.complete_len {
-        return Err(TiffError::LimitsExceeded.into());
-    }
-    let levels = levels(&layout, samples, stored.planes, preprocessing.bit_depth)?;
-    let rgb = layout.to_rgb(&levels, stored.planes, preprocessing.transparency)?;
+    let Samples { values, planes } = Samples::of_first_page(bytes)?;
+    let levels = levels(&layout, values, planes, preprocessing.bit_depth)?;
+    let rgb = layout.to_rgb(&levels, planes, preprocessing.transparency)?;
     // The orientation tag is part of the TIFF format, and Pillow always applies it.
     let turned = turned.ok().flatten().and_then(Orientation::from_exif);
     let turned = turned.unwrap_or(Orientation::NoTransforms);
     Ok(orientation::turn(Image { rgb, width, height }, turned))
-}
-
-fn open(bytes: &[u8]) -> Result<Decoder<Cursor<&[u8]>>, DecodeError> {
-    let mut limits = Limits::default();
-    limits.decoding_buffer_size = MAX_MEMORY;
-    limits.intermediate_buffer_size = MAX_MEMORY;
-    Ok(Decoder::new(Cursor::new(bytes))?.with_limits(limits))
 }
 
 impl From<TiffError> for DecodeError {

@@ -1,14 +1,26 @@
-//! Chooses `--bands` and `--intensity-range` from a sample of a data set's files.
+//! Chooses `--bands`, `--intensity-range` and `--declarations` from a sample of a data set's files.
 //!
 //! The reading of photographs is kept wherever it shows an image well, so that their pixels do not depend on a sample.
 
-use models::ImageSize;
-use models::bands::{Bands, IntensityRange, MAX_BANDS, PerBand, Window};
-use models::preprocessing::Preprocessing;
-use protocol::warning::{Warning, WarningKind};
+mod doubts;
+mod range;
+#[cfg(test)]
+mod tests;
+mod values;
 
+use models::ImageSize;
+use models::bands::{Bands, Declarations, IntensityRange, MAX_BANDS, PerBand, Window};
+use models::preprocessing::Preprocessing;
+use protocol::warning::Warning;
+
+use self::doubts::{
+    constant_band, negative_values, outside_range, swapped_axes, unread_bands, unread_pages,
+};
+use self::range::Estimate;
+use self::values::{Pool, Values};
+use crate::declared::Declared;
+use crate::extremes::Band;
 use crate::image::{Format, SampleType};
-use crate::levels::{robust_window, selected};
 use crate::tiff::Contents;
 
 /// The number of values that a summary keeps of each band.
@@ -33,17 +45,20 @@ pub fn may_hold_measurements(path: &str) -> bool {
 #[derive(Debug)]
 pub struct Summary {
     path: String,
+    /// The class, or the stratum of similar targets.
+    class: u32,
     format: Format,
+    declared: Declared,
     size: ImageSize,
-    /// Some measurements of each band, or none if the tags say enough.
-    bands: Vec<Vec<f32>>,
+    /// The bands, which have no values if the tags say enough.
+    bands: Vec<Band>,
     colours: usize,
     sample_type: SampleType,
     /// The band that the file declares as transparency, and whether it looks like that: mostly opaque or clear.
     alpha: Option<(usize, bool)>,
     /// The highest value that is no marker of missing data for the reading of photographs.
     highest: f32,
-    /// Whether that value is the one that the file declares as missing data.
+    /// Whether the reading of photographs would scale by missing data: by that value, or by what a mask covers.
     is_highest_missing: bool,
     /// Whether the file can be read as a photograph at all.
     is_photograph: bool,
@@ -64,6 +79,7 @@ pub struct Request<'a> {
 pub struct Choice {
     pub bands: Bands,
     pub intensity_range: IntensityRange,
+    pub declarations: Declarations,
     /// One line for the user about each thing that was chosen.
     pub notes: Vec<String>,
     /// What the model is going to miss of the files. The counts are those of the sample.
@@ -84,20 +100,42 @@ impl Summary {
     }
 
     /// Returns `None` for a file that cannot be read.
-    pub fn of(path: String, file: &[u8]) -> Option<Self> {
+    pub fn of(
+        path: String,
+        class: u32,
+        file: &[u8],
+        preprocessing: &Preprocessing,
+    ) -> Option<Self> {
         let format = Format::of(file)?;
         let contents = (format == Format::Tiff)
             .then(|| Contents::of(file).ok())
             .flatten();
+        // The values are scaled later, when the readings are compared.
+        let declarations = match preprocessing.declarations {
+            Declarations::Ignore => Declarations::Ignore,
+            _ => Declarations::Masks,
+        };
+        let has_rows_as_pages = declarations.has_masks()
+            && contents
+                .as_ref()
+                .and_then(Contents::shape_of_rows)
+                .is_some();
         if let Some(contents) = &contents
             && (!contents.holds_measurements()
-                || contents.has_unsigned_bytes() && !contents.has_alpha())
+                || contents.has_unsigned_bytes()
+                    && !contents.has_alpha()
+                    && !has_rows_as_pages
+                    && contents.declared().scalings.is_empty())
         {
-            return Some(Self::of_tags(path, contents));
+            return Some(Self::of_tags(path, class, contents));
         }
-        let raster = crate::read(file).ok()??;
+        let reading = Preprocessing {
+            declarations,
+            ..*preprocessing
+        };
+        let raster = crate::read(file, &reading).ok()??;
         let bands = Vec::from_iter(
-            (0..raster.bands.len()).map(|band| raster.sample(band, VALUES_PER_BAND)),
+            (0..raster.bands.len()).map(|band| Band::of(&raster, band, VALUES_PER_BAND)),
         );
         let is_mask = |band: usize| {
             let extreme = raster.bands[band]
@@ -109,8 +147,12 @@ impl Summary {
         let highest = colours
             .filter(|value| *value <= u32::MAX as f32)
             .fold(0.0, f32::max);
+        let is_masked = raster.sample_type == SampleType::U16
+            && raster.alpha.is_none()
+            && raster.bands[0].iter().any(|value| value.is_nan());
         Some(Self {
             path,
+            class,
             format,
             size: ImageSize::new(raster.height, raster.width),
             bands,
@@ -118,24 +160,28 @@ impl Summary {
             sample_type: raster.sample_type,
             alpha: raster.alpha.map(|band| (band, is_mask(band))),
             highest,
-            is_highest_missing: highest > 0.0 && raster.no_data == Some(highest),
+            is_highest_missing: is_masked || highest > 0.0 && raster.no_data == Some(highest),
             is_photograph: format.holds_photographs()
+                && !has_rows_as_pages
                 && (raster.sample_type != SampleType::Other || raster.bands.len() == 1),
             other_pages: contents.map_or(0, |contents| contents.other_pages),
+            declared: raster.declared,
         })
     }
 
     /// Summarises a TIFF file that needs no range, without decoding it. A picture without measurements is read as RGB.
-    fn of_tags(path: String, contents: &Contents) -> Self {
+    fn of_tags(path: String, class: u32, contents: &Contents) -> Self {
         let (bands, colours, unread_pages) = match contents.holds_measurements() {
             true => (contents.bands(), contents.colours(), 0),
             false => (3, 3, contents.pages() - 1),
         };
         Self {
             path,
+            class,
             format: Format::Tiff,
+            declared: Declared::default(),
             size: contents.size(),
-            bands: vec![Vec::new(); bands],
+            bands: vec![Band::default(); bands],
             colours,
             sample_type: SampleType::U8,
             alpha: None,
@@ -160,6 +206,11 @@ impl Summary {
 
     pub fn is_dicom(&self) -> bool {
         self.format == Format::Dicom
+    }
+
+    /// Whether the file declares a scale or an offset that its decoder does not apply.
+    fn has_scalings(&self) -> bool {
+        !self.is_dicom() && !self.declared.scalings.is_empty()
     }
 
     fn mask(&self) -> Option<usize> {
@@ -204,95 +255,84 @@ pub fn choose(files: &[Summary], sampled: usize, request: Request<'_>) -> Result
         asked => asked,
     };
     warnings.extend(unread_pages(files, sampled));
-    let values = pooled(files, &bands)?;
-    let is_wide = |file: &Summary| file.sample_type != SampleType::U8;
-    let mut intensity_range = request.preprocessing.intensity_range;
-    if intensity_range == IntensityRange::Auto {
-        let flat = values
-            .iter()
-            .position(|values| values.iter().all(|value| *value == values[0]));
-        let windows = Vec::from_iter(values.into_iter().map(robust_window));
-
-        let is_misread = bands.count().is_some()
-            || are_most(&|file| !file.is_photograph)
-            || !request.has_bit_depth && is_misread(files, &windows);
-        intensity_range = match PerBand::new(&windows).filter(|_| is_misread && are_most(&is_wide))
-        {
-            Some(windows) => IntensityRange::Fixed(windows),
-            None => IntensityRange::None,
-        };
-        match intensity_range.is_fixed() {
-            true => notes.push(range_note(&intensity_range, files)),
-            false => warnings.extend(negative_values(files, sampled)),
-        }
-        warnings.extend(
-            flat.filter(|_| intensity_range.is_fixed())
-                .map(constant_band),
-        );
-    }
-    // Without a range, such files are scaled by themselves in any case. This way, the weights say so.
-    if intensity_range == IntensityRange::None
-        && are_most(&|file| is_wide(file) && (bands.count().is_some() || !file.is_photograph))
-    {
-        intensity_range = IntensityRange::PerImage;
-    }
-    warnings.extend(outside_range(&intensity_range, &bands, files, sampled));
-    Ok(Choice {
+    warnings.extend(swapped_axes(files, sampled));
+    let mut choice = Choice {
         bands,
-        intensity_range,
+        intensity_range: request.preprocessing.intensity_range,
+        declarations: request.preprocessing.declarations,
         notes,
         warnings,
-    })
+    };
+    choose_scale(&mut choice, files, sampled, request)?;
+    Ok(choice)
 }
 
-/// Returns the measurements of all files for each window. Grey and coloured files together have one window.
-fn pooled(files: &[Summary], bands: &Bands) -> Result<Vec<Vec<f32>>, String> {
-    let has_grey = files.iter().any(|file| file.colours == 1);
-    let windows = bands.count().unwrap_or(if has_grey { 1 } else { 3 });
-    let mut values = vec![Vec::new(); windows];
-    for file in files {
-        let selection = selected(bands, file.bands.len(), file.colours)
-            .map_err(|error| format!("{} {error}", file.path))?;
-        for (index, band) in selection.into_iter().enumerate() {
-            values[index % windows].extend(&file.bands[band]);
-        }
-    }
-    Ok(values)
-}
-
-/// Returns a warning if a fixed range leaves next to nothing of some of the `sampled` files.
-fn outside_range(
-    range: &IntensityRange,
-    bands: &Bands,
+/// Replaces the intensity range and the declarations of `choice` if they are open.
+fn choose_scale(
+    choice: &mut Choice,
     files: &[Summary],
     sampled: usize,
-) -> Option<Warning> {
-    let window = range.window(0)?;
-    let is_outside = |file: &&Summary| {
-        let first =
-            selected(bands, file.bands.len(), file.colours).map_or(0, |selection| selection[0]);
-        let values = &file.bands[first];
-        !values.is_empty()
-            && !values
-                .iter()
-                .any(|value| (window.low..=window.high).contains(value))
+    request: Request<'_>,
+) -> Result<(), String> {
+    let are_most = |has: &dyn Fn(&Summary) -> bool| {
+        2 * files.iter().filter(|file| has(file)).count() > sampled
     };
-    let are_wide = files.iter().any(|file| file.sample_type != SampleType::U8);
-    let has_bytes =
-        sampled > files.len() + 1 || files.iter().any(|file| file.sample_type == SampleType::U8);
-    let remedy = "if the files have different units, pass --intensity-range per-image";
-    if are_wide && has_bytes {
-        let cause = "some files have 8 bits or cannot be read, and others have more";
-        return Some(Warning::new(WarningKind::MixedDepths, cause, remedy));
+    let (asked, pool) = (choice.intensity_range, Pool::of(files, &choice.bands)?);
+    let values = match (choice.declarations, asked) {
+        (Declarations::Auto, IntensityRange::None) => pool.read(Declarations::Masks),
+        (Declarations::Auto, IntensityRange::PerImage) => pool.read(Declarations::Units),
+        (Declarations::Auto, _) => pool.best(&asked),
+        (declarations, _) => pool.read(declarations),
+    };
+    let is_scaled = |file: &Summary| values.changes(file);
+    let is_wide = |file: &Summary| file.sample_type != SampleType::U8 || is_scaled(file);
+    let are_bands = choice.bands.count().is_some();
+    if asked == IntensityRange::Auto {
+        let needs_range = are_bands
+            || are_most(&|file| !file.is_photograph)
+            || !request.has_bit_depth
+                && (are_most(&is_scaled) || is_misread(files, &values.estimates, &pool.fills));
+        let has_depths = files
+            .iter()
+            .any(|file| file.declared.is_relative && is_scaled(file));
+        let windows = Vec::from_iter(values.estimates.iter().map(|estimate| estimate.window));
+        choice.intensity_range = PerBand::new(&windows)
+            .filter(|_| needs_range && (are_most(&is_wide) || has_depths))
+            .map_or(IntensityRange::None, IntensityRange::Fixed);
+        if choice.intensity_range.is_fixed() {
+            choice.notes.push(range_note(
+                &choice.intensity_range,
+                files,
+                &values,
+                &pool.fills,
+            ));
+            choice.warnings.extend(values.constant().map(constant_band));
+        } else {
+            choice.warnings.extend(negative_values(files, sampled));
+        }
     }
-    let outside = Vec::from_iter(files.iter().filter(is_outside));
-    let path = &outside.first()?.path;
-    let warning = Warning::new(
-        WarningKind::OutsideRange,
-        format!("{path} lies wholly outside the intensity range {window}"),
-        format!("check that range, or {remedy}"),
-    );
-    Some(warning.with_share(outside.len(), sampled))
+    // Without a range, such files are scaled by themselves in any case. This way, the weights say so.
+    if choice.intensity_range == IntensityRange::None
+        && are_most(&|file| is_wide(file) && (are_bands || !file.is_photograph))
+    {
+        choice.intensity_range = IntensityRange::PerImage;
+    }
+    let range = &choice.intensity_range;
+    let values = match choice.declarations == Declarations::Auto && !range.is_set() {
+        true => pool.read(Declarations::Masks),
+        false => values,
+    };
+    // The reading of photographs has no use for the setting.
+    if are_bands || range.is_set() || are_most(&|file| !file.is_photograph) {
+        choice.declarations = values.declarations;
+    }
+    choice.notes.extend(values.note());
+    choice.warnings.extend(values.unapplied_scalings());
+    let few_levels = || values.few_levels(range).filter(|_| range.is_fixed());
+    choice
+        .warnings
+        .extend(outside_range(range, &values, files, sampled).or_else(few_levels));
+    Ok(())
 }
 
 /// Returns the setting for all bands but the `mask`.
@@ -327,8 +367,10 @@ fn all_bands(
             .map(|band| band as u16 + 1),
     );
     let Some(numbers) = PerBand::new(&numbers) else {
+        let hint = swapped_axes(files, files.len()).map(|warning| format!(". However, {warning}"));
+        let hint = hint.unwrap_or_default();
         return Err(format!(
-            "{path} has {count} bands, and a model takes up to {MAX_BANDS}; select some with --bands"
+            "{path} has {count} bands, and a model takes up to {MAX_BANDS}; select some with --bands{hint}"
         ));
     };
     notes.push(match mask {
@@ -360,52 +402,10 @@ fn transparency_note(file: &Summary) -> Option<String> {
     ))
 }
 
-/// Returns a warning if the reading of photographs leaves out bands.
-fn unread_bands(files: &[Summary], sampled: usize) -> Option<Warning> {
-    let has_unread =
-        |file: &&Summary| file.bands.len() > file.colours + usize::from(file.alpha.is_some());
-    let affected = Vec::from_iter(files.iter().filter(has_unread));
-    let file = affected.first()?;
-    let read = match file.colours {
-        1 => "first is",
-        _ => "first three are",
-    };
-    let cause = format!(
-        "{} has {} bands or pages, of which only the {read} read",
-        file.path,
-        file.bands.len()
-    );
-    let warning = Warning::new(
-        WarningKind::UnreadBands,
-        cause,
-        "--bands all takes them all",
-    );
-    Some(warning.with_share(affected.len(), sampled))
-}
-
-fn unread_pages(files: &[Summary], sampled: usize) -> Option<Warning> {
-    let affected = Vec::from_iter(files.iter().filter(|file| file.other_pages > 0));
-    let cause = format!(
-        "{} has further pages that --bands cannot select, because of their size, depth or colour space",
-        affected.first()?.path
-    );
-    let remedy = "if they matter, save them with the size and the depth of the first";
-    let warning = Warning::new(WarningKind::UnreadPages, cause, remedy);
-    Some(warning.with_share(affected.len(), sampled))
-}
-
-fn constant_band(index: usize) -> Warning {
-    let cause = format!(
-        "the model's band {} has no two different measurements in float32",
-        index + 1
-    );
-    let remedy = "leave it out with --bands, or subtract a large offset from the files";
-    Warning::new(WarningKind::ConstantBand, cause, remedy).with_count(1)
-}
-
 /// Whether the reading of photographs would lose the negative values of `files`, leave them few levels, or scale
 /// measurements differently from file to file.
-fn is_misread(files: &[Summary], windows: &[Window]) -> bool {
+fn is_misread(files: &[Summary], estimates: &[Estimate], fills: &[f32]) -> bool {
+    let windows: Vec<Window> = estimates.iter().map(|estimate| estimate.usual).collect();
     let low = windows
         .iter()
         .map(|window| window.low)
@@ -416,31 +416,28 @@ fn is_misread(files: &[Summary], windows: &[Window]) -> bool {
         .fold(f32::NEG_INFINITY, f32::max)
         - low;
     let white = files.iter().map(Summary::white).fold(0.0, f32::max);
+    let has_outliers =
+        estimates.iter().any(Estimate::is_widened) || fills.iter().any(|fill| *fill > low);
     let is_scaled_apart = |file: &Summary| {
-        file.is_highest_missing || file.sample_type == SampleType::Other && file.white() != white
+        file.is_highest_missing
+            || (has_outliers || file.sample_type == SampleType::Other) && file.white() != white
     };
     low < -NEGATIVE * span || span < NARROW * white || files.iter().any(is_scaled_apart)
 }
 
-fn range_note(range: &IntensityRange, files: &[Summary]) -> String {
-    format!(
-        "intensity range: {range}, estimated from {} training images (--intensity-range sets another)",
-        files.len()
-    )
-}
-
-/// Returns a warning if files that are read as photographs have many negative values.
-fn negative_values(files: &[Summary], sampled: usize) -> Option<Warning> {
-    let is_negative = |file: &&Summary| {
-        file.bands[0].iter().filter(|value| **value < 0.0).count() > file.bands[0].len() / 4
-    };
-    let photographs = files.iter().filter(|file| file.is_photograph);
-    let affected = Vec::from_iter(photographs.filter(is_negative));
-    let path = &affected.first()?.path;
-    let warning = Warning::new(
-        WarningKind::NegativeValues,
-        format!("{path} has negative values, which become black"),
-        "--intensity-range keeps them",
-    );
-    Some(warning.with_share(affected.len(), sampled))
+fn range_note(
+    range: &IntensityRange,
+    files: &[Summary],
+    values: &Values<'_>,
+    fills: &[f32],
+) -> String {
+    let mut basis = format!("{} training images", files.len());
+    if !fills.is_empty() {
+        let fills = Vec::from_iter(fills.iter().map(f32::to_string));
+        basis += &format!(" without the fill value {}", fills.join(" or "));
+    }
+    if values.estimates.iter().any(Estimate::is_widened) {
+        basis += ", and widened to keep rare values";
+    }
+    format!("intensity range: {range}, estimated from {basis} (--intensity-range sets another)")
 }

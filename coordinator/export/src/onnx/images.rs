@@ -24,7 +24,7 @@ pub(super) fn input(graph: &mut Graph, preprocessing: &Preprocessing) {
     ) {
         (true, _) => (
             element::FLOAT,
-            "images of one size: their `bands`, or else their grey levels or colours, in the units of the files and with NaN for missing data",
+            "images of one size: their `bands`, or else their grey levels or colours, in the units of `intensity_range`, after any scale that the file declares, and with NaN for missing data",
         ),
         (false, Some(_)) => (
             element::UINT8,

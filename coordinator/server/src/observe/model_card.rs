@@ -186,7 +186,7 @@ impl About {
         let python =
             Self::ONNX_EXAMPLE.replace(Wording::of(Objective::default()).onnx_calls[0], call);
         let (usage, [mean, std]) = (
-            if preprocessing.reads_measurements() {
+            if preprocessing.reads_measurements() || preprocessing.declarations.has_masks() {
                 MEASUREMENTS
             } else {
                 USAGE

@@ -16,6 +16,14 @@ class Case:
     pretrained: bool = True
     # The released binaries start the run and are interrupted; the binaries under test resume it.
     resumed: bool = False
+    # The released binaries complete the run; the binaries under test predict with it and export it.
+    stored: bool = False
+    # `photos`, or an extension of `measurements.FORMATS`.
+    data: str = "photos"
+
+    @property
+    def is_sweep(self) -> bool:
+        return "--vary" in self.flags
 
     @property
     def lr_finder(self) -> bool:
@@ -36,6 +44,10 @@ SHORT = "--epochs=2 --limit-per-class=5 --global-batch=8"
 FEW = "--limit-per-class=6"
 # Each class has a validation image. Otherwise the seed chooses the classes that do, whereas the release took the first.
 TWO_STEPS = "--epochs=1 --limit-per-class=3 --validation-fraction=0.34 --global-batch=4"
+# These candidates differ enough for an ensemble to beat the winner.
+SWEEP = "--vary=seed=1,2,3,4 --ensemble=3 --lr=3e-3 --batch-norm=per-rank --global-batch=6 --validation-fraction=0.5"
+# The estimate of a range may improve, so a new run gets one. A stored run must keep its own.
+GIVEN_RANGE = "--bands=all --intensity-range=1000:2400"
 
 CASES = [
     *(
@@ -59,4 +71,11 @@ CASES = [
     Case("lr-finder", "--lr-finder --global-batch=4"),
     # The default recipe, with enough epochs that the interrupt arrives before the end.
     Case("resume", "--epochs=12 --global-batch=16", resumed=True),
+    Case("stored", SHORT, stored=True),
+    Case("sweep", f"{SWEEP} --epochs=2"),
+    Case("sweep-resume", f"{SWEEP} --epochs=8", resumed=True),
+    Case("sweep-stored", f"{SWEEP} --epochs=2", stored=True),
+    Case("bands", f"{SHORT} {GIVEN_RANGE}", workers=2, data="npy"),
+    Case("bands-resume", "--bands=all --epochs=12 --global-batch=16", resumed=True, data="tif"),
+    Case("bands-stored", f"{SHORT} --bands=4,2,1,5", stored=True, data="tif"),
 ]

@@ -1,5 +1,5 @@
 """`make compat`: trains with a baseline revision and with the current binaries on this machine, and compares
-the final checkpoint, best.safetensors, the exported ONNX files and the losses byte for byte.
+the final checkpoint, best.safetensors, the exported ONNX files, the losses and the predictions byte for byte.
 """
 
 import json
@@ -13,6 +13,7 @@ from pathlib import Path
 
 import digests
 import in_bucket
+import measurements
 from cases import CANDIDATES, CASES, Case
 from digests import Digests
 from tools import ROOT, Failed, run, say, stop_once, until
@@ -30,6 +31,7 @@ COMMON = (
 PRETRAINING = ("--data=demo", "--model=tiny", "--limit-per-class=16", "--epochs=3", "--precision=fp32")
 ONE_STEP = ("--data=demo", "--pretrained=none", "--limit-per-class=2", "--epochs=1", "--precision=fp32")
 EXPORTS = {"model.onnx": (), "model-raw.onnx": ("--raw",), "model-half.onnx": ("--half",)}
+PREDICT = ("--device=cpu", "--workers=1")
 INTERRUPTED = 130
 
 
@@ -68,8 +70,9 @@ def cache_key(released: Path) -> str:
     """Identifies what the cached results depend on besides a case: binaries, processor and shared settings."""
     binaries = [digests.of_file(released / name) for name in ("coordinator", "worker")]
     features = [line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith(("flags", "Feat"))]
-    settings = (CLASSES, IMAGES_PER_CLASS, COMMON, PRETRAINING, ONE_STEP, EXPORTS, digests.EPOCH_METRICS)
-    return digests.sha256(repr((binaries, platform.machine(), features[:1], settings)).encode())[:12]
+    settings = (CLASSES, IMAGES_PER_CLASS, COMMON, PRETRAINING, ONE_STEP, EXPORTS, PREDICT, digests.EPOCH_METRICS)
+    generator = digests.of_file(Path(measurements.__file__))
+    return digests.sha256(repr((binaries, platform.machine(), features[:1], settings, generator)).encode())[:12]
 
 
 def cleared(directory: Path) -> Path:
@@ -85,7 +88,7 @@ class Comparison:
     def __init__(self, released: Path, state: Path) -> None:
         self.released, self.runs = released, state / "runs"
         self.cache = state / "cache" / cache_key(released)
-        self.images, self.weights = self.cache / "images", self.cache / "pretrained.safetensors"
+        self.weights = self.cache / "pretrained.safetensors"
         if not self.weights.exists():
             self.prepare_inputs()
 
@@ -96,10 +99,12 @@ class Comparison:
             pretraining.ends()
         for name in CLASSES:
             # With the pretrained classes' own names, only the newer programs would keep their rows of the head.
-            folder = self.images / f"new-{name}"
+            folder = self.cache / "photos" / f"new-{name}"
             folder.mkdir(parents=True)
             for image in sorted(directory.parent.glob(f"data/demo/*/{name}/*"))[-IMAGES_PER_CLASS:]:
                 shutil.copy(image, folder)
+        for extension in measurements.FORMATS:
+            measurements.write(self.cache / extension, extension, [f"new-{name}" for name in CLASSES], IMAGES_PER_CLASS)
         (directory / "best.safetensors").rename(self.weights)
         shutil.rmtree(directory.parent)
 
@@ -129,7 +134,7 @@ class Comparison:
 
     def flags(self, case: Case, directory: Path) -> list[str]:
         return [
-            *COMMON, f"--data={self.images}", f"--pretrained={self.pretrained(case, directory)}",
+            *COMMON, f"--data={self.cache / case.data}", f"--pretrained={self.pretrained(case, directory)}",
             f"--model={case.model}", f"--workers={case.workers}", f"--precision={case.precision}",
             f"--no-tensorboard={str(not case.lr_finder).lower()}", *case.flags.split(),
         ]
@@ -137,36 +142,53 @@ class Comparison:
     def cached(self, case: Case, suffix: str) -> Path:
         return self.cache / f"{case.name}-{digests.sha256(repr(case).encode())[:8]}{suffix}"
 
-    def interrupted_run(self, case: Case) -> Path:
-        """Returns a run of the released binaries that was interrupted after its first epoch."""
-        cached = self.cached(case, "-interrupted")
+    def start(self, programs: Path, case: Case, directory: Path) -> Run:
+        flags = self.flags(case, cleared(directory))
+        return Run(programs, directory, *flags, command="sweep" if case.is_sweep else "")
+
+    def released_run(self, case: Case) -> Path:
+        """Returns a run of the released binaries. For a case that resumes it, it was interrupted after its first epoch,
+        or that of a sweep's second candidate."""
+        cached = self.cached(case, "-released")
         if not cached.exists():
-            directory = cleared(self.runs / "interrupted" / case.name)
-            with Run(self.released, directory, *self.flags(case, directory)) as started:
-                until(
-                    f"the first epoch in {directory}", 300,
-                    lambda: (directory / "epochs/001.json").exists() or started.process.poll() is not None, pause=0.005,
-                )
-                started.process.send_signal(signal.SIGINT)
-                started.ends(INTERRUPTED)
+            directory = self.runs / "released" / case.name
+            with self.start(self.released, case, directory) as started:
+                if case.resumed:
+                    epoch = directory / ("candidates/2" if case.is_sweep else "") / "epochs/001.json"
+                    until(str(epoch), 300, lambda: epoch.exists() or started.process.poll() is not None, pause=0.005)
+                    started.process.send_signal(signal.SIGINT)
+                started.ends(INTERRUPTED if case.resumed else 0)
             directory.rename(cached)
         return cached
 
-    def train(self, programs: Path, case: Case, directory: Path) -> Digests:
-        flags = self.flags(case, cleared(directory))
+    def complete(self, programs: Path, case: Case, directory: Path) -> None:
+        """Leaves the finished run of a case in `directory`."""
+        if case.resumed or case.stored:
+            shutil.copytree(self.released_run(case), cleared(directory))
         if case.resumed:
-            shutil.copytree(self.interrupted_run(case), directory)
-            flags = [f"--data={self.images}", f"--pretrained={self.weights}"]
-        with Run(programs, directory, *flags, resume=case.resumed) as training:
-            training.ends()
+            paths = [f"--data={self.cache / case.data}", f"--pretrained={self.weights}"]
+            with Run(programs, directory, *paths, resume=True) as training:
+                training.ends()
+        elif not case.stored:
+            with self.start(programs, case, directory) as training:
+                training.ends()
+
+    def train(self, programs: Path, case: Case, directory: Path) -> Digests:
+        self.complete(programs, case, directory)
         found = {"metrics.jsonl": digests.of_metrics(directory)}
         if case.lr_finder:
             return {**found, "losses": digests.of_step_losses(directory)}
         found["checkpoint"] = digests.of_final_checkpoint(directory)
         found["best.safetensors"] = digests.of_safetensors(directory / "best.safetensors")
+        if case.is_sweep:
+            found |= digests.of_ensemble(directory / "ensemble.safetensors")
         for name, options in EXPORTS.items():
             run(programs / "coordinator", "export", directory, *options, "--output", directory / name)
             found[name] = digests.of_onnx(directory / name)
+        if case.stored or case.resumed:
+            table = directory / "predicted.csv"
+            run(programs / "coordinator", "predict", directory, self.cache / case.data, *PREDICT, "--output", table)
+            found[table.name] = digests.of_table(table)
         return found
 
     def reference(self, case: Case) -> Digests:

@@ -1,5 +1,6 @@
 """Checksums of what a run wrote, and how two sets of them differ."""
 
+import csv
 import hashlib
 import json
 import re
@@ -16,6 +17,7 @@ Digests = dict[str, dict[str, str]]
 ONNX_GRAPH, ONNX_METADATA = 7, 14
 ONNX_NODES_AND_WEIGHTS = (1, 5)
 EPOCH_METRICS = ("train_loss", "validation_loss", "validation_accuracy", "learning_rates")
+ADDITIONS = ("metadata ", "column ")
 # A TensorBoard scalar: the tag, then the protobuf key of `simple_value` and a float32.
 STEP_LOSS = re.compile(rb"step/train_loss\x15(.{4})", re.DOTALL)
 
@@ -56,19 +58,35 @@ def of_onnx(path: Path) -> dict[str, str]:
     return parts
 
 
+def contents(file: memoryview) -> tuple[dict[str, str], dict[str, memoryview]]:
+    """Returns the checksums of a safetensors file's metadata, and the bytes of its tensors."""
+    start = 8 + int.from_bytes(file[:8], "little")
+    header = json.loads(bytes(file[8:start]))
+    metadata = {f"metadata {key}": sha256(value.encode()) for key, value in header.pop("__metadata__", {}).items()}
+    return metadata, {name: file[start:][slice(*entry["data_offsets"])] for name, entry in header.items()}
+
+
+def of_tensors(file: memoryview) -> dict[str, str]:
+    metadata, tensors = contents(file)
+    # Timing decides whether the final checkpoint is labelled as the end of the last epoch or as the start of the next
+    # one. The optimizer's step counts and the losses are compared instead of its counters.
+    return metadata | {name: sha256(bytes(len(data)) if name == "counters" else data) for name, data in tensors.items()}
+
+
 def of_safetensors(path: Path) -> dict[str, str]:
-    data = bytearray(path.read_bytes())
-    start = 8 + int.from_bytes(data[:8], "little")
-    header = json.loads(data[8:start])
-    parts = {f"metadata {key}": sha256(value.encode()) for key, value in header.pop("__metadata__", {}).items()}
-    for name, entry in header.items():
-        begin, end = (start + offset for offset in entry["data_offsets"])
-        if name == "counters":
-            # Timing decides whether the final checkpoint is labelled as the end of the last epoch or as the start
-            # of the next one. The optimizer's step counts and the losses are compared instead.
-            data[begin:end] = bytes(end - begin)
-        parts[name] = sha256(memoryview(data)[begin:end])
-    return parts
+    return of_tensors(memoryview(path.read_bytes()))
+
+
+def of_ensemble(path: Path) -> Digests:
+    """Each tensor of an ensemble is the weight file of a member, with metadata of its own."""
+    metadata, members = contents(memoryview(path.read_bytes()))
+    return {path.name: metadata} | {f"member {name}": of_tensors(file) for name, file in members.items()}
+
+
+def of_table(path: Path) -> dict[str, str]:
+    with path.open(newline="") as file:
+        columns = zip(*csv.reader(file), strict=True)
+        return {f"column {name}": sha256(repr(cells).encode()) for name, *cells in columns}
 
 
 def of_final_checkpoint(run: Path) -> dict[str, str]:
@@ -94,11 +112,11 @@ def of_step_losses(run: Path) -> dict[str, str]:
 
 
 def differences(old: Digests, new: Digests) -> list[str]:
-    """Names each artifact that differs, with the first part that does. New entries of metadata are no difference."""
+    """Names each artifact that differs, with the first part that does. New metadata and columns are no difference."""
     found = []
     for artifact in {**old, **new}:
         before, after = old.get(artifact, {}), new.get(artifact, {})
-        compared = [*before, *(part for part in after if part not in before and not part.startswith("metadata "))]
+        compared = [*before, *(part for part in after if part not in before and not part.startswith(ADDITIONS))]
         if parts := [part for part in compared if before.get(part) != after.get(part)]:
             more = f" and {len(parts) - 1} more" if len(parts) > 1 else ""
             found.append(f"{artifact} ({parts[0]}{more})")

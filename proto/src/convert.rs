@@ -296,7 +296,7 @@ macro_rules! same_values {
 
 same_values! {
     Part { Train, Validation, Test } else Any as Unspecified
-    FailureKind { Data, Weights, Environment, OutOfMemory, Device, Collective } else Internal as Internal
+    FailureKind { Data, Weights, Environment, OutOfMemory, Device, Collective, NcclTimeout } else Internal as Internal
 }
 
 impl From<v1::Phase> for Activity {

@@ -61,6 +61,12 @@ fn main() {
             tracing::error!(%error, "cannot restart the worker for the next candidate");
             Ending::Crashed
         }
+        Ok(Ended::WithoutP2p) => {
+            let started = started.with_variable(proto::P2P_DISABLE_VARIABLE, "1");
+            let error = started.restart();
+            tracing::error!(%error, "cannot restart the worker; start it with NCCL_P2P_DISABLE=1");
+            Ending::Crashed
+        }
         Ok(Ended::ByCoordinator) => Ending::RunEnded,
         Ok(Ended::AskedToEnd) => Ending::Left,
         Err(error) => {

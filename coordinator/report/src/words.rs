@@ -4,7 +4,7 @@
 use std::fmt;
 use std::path::Path;
 
-use coordinator_core::event::{FinishedEpoch, Position, StopReason};
+use coordinator_core::event::{FinishedEpoch, P2pCause, Position, StopReason};
 use coordinator_core::search::{Decision, TrialKind, TrialResult};
 use coordinator_core::words::{count, few};
 use input::text::quoted;
@@ -173,6 +173,7 @@ fn heading(entry: &JournalEntry) -> (Tone, &'static str) {
         JournalEntry::Left { .. } => (Tone::Neutral, "Left"),
         JournalEntry::Stalled { .. } => (Tone::Bad, "Stalled"),
         JournalEntry::Quarantined { .. } => (Tone::Bad, "Quarantined"),
+        JournalEntry::WithoutP2p { .. } => (Tone::Bad, "Peer-to-peer disabled"),
         JournalEntry::StatesDiffer { .. } => (Tone::Bad, "States differ"),
         JournalEntry::Checkpoint { .. } => (Tone::Neutral, "Checkpoint"),
         JournalEntry::CorruptCheckpoint { .. } => (Tone::Bad, "Corrupt checkpoint"),
@@ -246,6 +247,7 @@ fn details(entry: &JournalEntry, metric: Metric) -> String {
             losses,
             seconds,
         } => quarantined(host, *losses, *seconds),
+        JournalEntry::WithoutP2p { hosts, cause } => without_p2p(hosts, cause),
         JournalEntry::StatesDiffer {
             position,
             who,
@@ -259,6 +261,18 @@ fn details(entry: &JournalEntry, metric: Metric) -> String {
         JournalEntry::CorruptCheckpoint { reason } => reason.clone(),
         JournalEntry::Ended { reason, .. } => stopped(reason).to_owned(),
     }
+}
+
+fn without_p2p(hosts: &[String], cause: &str) -> String {
+    let cause = match cause == P2pCause::Hang.label() {
+        true => "the GPUs hung before their first step, as they can with PCIe ACS or an IOMMU",
+        false => "some workers already do without it",
+    };
+    format!(
+        "on {}, {cause}; the workers restart with NCCL_P2P_DISABLE=1, which may slow the all-reduce down; set it \
+         yourself to skip this restart",
+        few(hosts)
+    )
 }
 
 fn study(candidates: usize, workers: usize) -> String {

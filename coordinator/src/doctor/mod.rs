@@ -113,7 +113,7 @@ fn check_gpus(
     let name = format!("all-reduce, {}", count(working.len(), "GPU"));
     let plain = Setup::gpus(&working);
     let eager = trainer.train(&plain);
-    let first = Check::agrees(&name, &eager, on_cpu, "the CPU's", ROUNDING);
+    let first = Check::agrees(&name, &eager, on_cpu, "the CPU's", ROUNDING).suspecting_p2p();
     let goes_on = first.has_passed() && all_replay;
     report.add([first])?;
     let (Ok(eager), true) = (&eager, goes_on) else {

@@ -9,6 +9,9 @@ pub(super) const ROUNDING: f64 = 1e-3;
 /// The same for mixed precision. It allows for the first steps, which the loss scaling of fp16 skips.
 pub(super) const MIXED_PRECISION: f64 = 0.1;
 
+/// The setting with which NCCL copies through shared memory, instead of from GPU to GPU.
+const P2P_DISABLED: &str = "NCCL_P2P_DISABLE=1";
+
 /// What a run that has finished leaves behind.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Trained {
@@ -31,6 +34,9 @@ pub(super) fn undisturbed<'a>(
         } => Err(format!("{who} was lost {when}: {cause}")),
         JournalEntry::Stalled { line, .. } => Err(line.clone()),
         JournalEntry::StatesDiffer { .. } => Err("the workers' weights differ".to_owned()),
+        JournalEntry::WithoutP2p { .. } => Err(format!(
+            "the GPUs hang unless {P2P_DISABLED} is set; set it for the workers"
+        )),
         JournalEntry::Recovered { broken, .. } => Err(format!("the process group broke: {broken}")),
         _ => Ok(()),
     })
@@ -154,6 +160,16 @@ impl Check {
         Self { result, ..self }
     }
 
+    /// Adds the usual remedy to a failed all-reduce between GPUs, unless its cause names that already.
+    pub(super) fn suspecting_p2p(self) -> Self {
+        match &self.result {
+            Err(cause) if !cause.contains(P2P_DISABLED) => {
+                self.advising(&format!("try {P2P_DISABLED}"))
+            }
+            _ => self,
+        }
+    }
+
     pub(super) fn has_passed(&self) -> bool {
         self.result.is_ok()
     }
@@ -233,6 +249,10 @@ mod tests {
             (
                 r#"{"event": "lost", "who": "rank 1", "when": "at the end", "cause": "it died"}"#,
                 "rank 1 was lost at the end: it died",
+            ),
+            (
+                r#"{"event": "without_p2p", "hosts": ["a"], "cause": "hang"}"#,
+                "the GPUs hang unless NCCL_P2P_DISABLE=1 is set; set it for the workers",
             ),
             (
                 r#"{"event": "stalled", "line": "rank 1 hangs"}"#,

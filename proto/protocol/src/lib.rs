@@ -45,6 +45,10 @@ pub fn steps_of_head(steps: usize, batch: usize) -> usize {
 /// that rests on fewer would be arbitrary, so all images count then.
 pub const MIN_UNSEEN_IMAGES: usize = 10;
 
+/// The factor by which the first step of a group of GPUs may exceed the collective timeout and the stall timeout. cuDNN
+/// benchmarks its algorithms for each new shape, and a newcomer has seen none.
+pub const FIRST_GPU_STEP_FACTOR: u32 = 10;
+
 /// A position in training: an epoch and the number of its completed steps. Positions are ordered
 /// chronologically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]

@@ -103,6 +103,8 @@ pub enum FailureKind {
     Device,
     /// A collective failed, usually because a peer died.
     Collective,
+    /// NCCL's set-up or a collective timed out. The worker recovers as from [`Self::Collective`].
+    NcclTimeout,
     Internal,
 }
 

@@ -63,6 +63,7 @@ Status c10d_group_new_nccl(
     int64_t connect_ms, int64_t timeout_ms, ShimGroup** out);
 Status c10d_group_all_reduce_sum(ShimGroup* group, at::Tensor* tensor);
 Status c10d_group_broadcast(ShimGroup* group, at::Tensor** tensors, size_t count, int32_t root);
+Status c10d_group_set_timeout(ShimGroup* group, int64_t timeout_ms);
 Status c10d_group_check(ShimGroup* group);
 Status c10d_group_abort(ShimGroup* group);
 void c10d_group_free(ShimGroup* group);

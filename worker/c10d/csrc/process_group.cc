@@ -206,6 +206,10 @@ Status c10d_group_broadcast(ShimGroup* group, at::Tensor** tensors, size_t count
   });
 }
 
+Status c10d_group_set_timeout(ShimGroup* group, int64_t timeout_ms) {
+  return shim::guarded_by(group->aborted, [&] { group->backend->setTimeout(milliseconds(timeout_ms)); });
+}
+
 Status c10d_group_check(ShimGroup* group) {
   return shim::guarded_by(group->aborted, [&] {
     TORCH_CHECK(!*group->aborted, "the process group was aborted");

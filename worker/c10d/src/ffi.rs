@@ -85,6 +85,7 @@ unsafe extern "C" {
         count: usize,
         root: i32,
     ) -> Status;
+    pub(crate) fn c10d_group_set_timeout(group: *mut ShimGroup, timeout_ms: i64) -> Status;
     pub(crate) fn c10d_group_check(group: *mut ShimGroup) -> Status;
     pub(crate) fn c10d_group_abort(group: *mut ShimGroup) -> Status;
     pub(crate) fn c10d_group_free(group: *mut ShimGroup);

@@ -33,6 +33,14 @@ impl StartupState {
         }
     }
 
+    /// Sets an environment variable for the [restarted](Self::restart) program.
+    #[must_use]
+    pub fn with_variable(mut self, name: &str, value: &str) -> Self {
+        // Of two entries with one name, the later one counts.
+        self.environment.push((name.into(), value.into()));
+        self
+    }
+
     /// Re-executes the program in the same process, with its original arguments and environment, and closes
     /// every descriptor opened since the start. This is the only way to reinitialise libtorch and CUDA.
     /// Returns only on failure.

@@ -192,6 +192,16 @@ impl ProcessGroup {
             .map_err(|error| self.cause(error))
     }
 
+    /// Sets the timeout of the collectives that start from now on. No other thread may be starting one.
+    ///
+    /// # Errors
+    /// [`Error::Failed`] if the backend refuses it.
+    pub fn set_timeout(&self, timeout: Duration) -> Result<(), Error> {
+        // SAFETY: the handle is alive for the call.
+        unsafe { ffi::c10d_group_set_timeout(self.as_ptr(), millis(timeout)) }
+            .context("setting the timeout")
+    }
+
     /// Checks, without communicating, whether the group has failed. NCCL runs
     /// asynchronously: after a synchronisation with the device, this reports whether
     /// the collectives before it succeeded.

@@ -68,6 +68,9 @@ pub enum TrainError {
     /// A collective or the session failed, usually because a peer died. The worker can recover.
     #[error("{0}")]
     Collective(String),
+    /// NCCL's set-up or a collective timed out. The worker can recover.
+    #[error("{0}")]
+    NcclTimeout(String),
     /// Any other error.
     #[error("{0}")]
     Internal(String),

@@ -172,15 +172,16 @@ impl<S: State> Control<S> {
         }
     }
 
-    /// Handles the result of the last task. [`TrainError::Collective`] ends only the process group; any other
-    /// error ends the thread.
+    /// Handles the result of the last task. [`TrainError::Collective`] and [`TrainError::NcclTimeout`] end
+    /// only the process group; any other error ends the thread.
     pub fn done(&mut self, result: Result<Done<S>, TrainError>) {
         let done = match result {
             Ok(done) => done,
             Err(TrainError::Collective(message)) => {
-                self.leave();
-                let kind = FailureKind::Collective;
-                return self.report(Report::Failed { kind, message });
+                return self.leave_broken(FailureKind::Collective, message);
+            }
+            Err(TrainError::NcclTimeout(message)) => {
+                return self.leave_broken(FailureKind::NcclTimeout, message);
             }
             Err(error) => return self.end(Err(error)),
         };
@@ -324,6 +325,11 @@ impl<S: State> Control<S> {
         self.doing = Activity::Idle;
         self.queue.clear();
         self.queue.push_back(Task::Leave);
+    }
+
+    fn leave_broken(&mut self, kind: FailureKind, message: String) {
+        self.leave();
+        self.report(Report::Failed { kind, message });
     }
 
     fn report(&mut self, report: Report) {

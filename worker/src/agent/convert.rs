@@ -99,6 +99,7 @@ pub(super) fn failure(error: &TrainError) -> Report {
         TrainError::OutOfMemory(_) => FailureKind::OutOfMemory,
         TrainError::Device(_) => FailureKind::Device,
         TrainError::Collective(_) => FailureKind::Collective,
+        TrainError::NcclTimeout(_) => FailureKind::NcclTimeout,
         TrainError::Internal(_) => FailureKind::Internal,
     };
     let message = error.to_string();

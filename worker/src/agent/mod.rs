@@ -52,6 +52,8 @@ pub enum Ended {
     /// The worker's candidate has failed, and may have left the device in a bad state. The study goes on, so the
     /// process starts anew.
     CandidateFailed,
+    /// NCCL must do without peer-to-peer transfers. It reads that setting only once, so the process starts anew.
+    WithoutP2p,
 }
 
 /// Joins the run at `cli.coordinator` and trains until it ends, surviving temporary outages of the

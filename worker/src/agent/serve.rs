@@ -96,6 +96,7 @@ impl Trainer {
             drained_by: None,
             refused: None,
             run_failed: false,
+            without_p2p: false,
         };
         conversation.run(session.inbound, asked_to_end).await
     }
@@ -123,6 +124,8 @@ struct Conversation<'a> {
     refused: Option<String>,
     /// Whether the coordinator has said that the run has failed.
     run_failed: bool,
+    /// Whether the coordinator has asked for a restart without peer-to-peer transfers.
+    without_p2p: bool,
 }
 
 impl Conversation<'_> {
@@ -196,6 +199,7 @@ impl Conversation<'_> {
         tracing::info!("the coordinator ended the session: {reason}");
         self.refused = shutdown.refused.then(|| reason.clone());
         self.run_failed = shutdown.failed;
+        self.without_p2p = shutdown.without_p2p;
         Some(reason)
     }
 
@@ -288,6 +292,7 @@ impl Conversation<'_> {
     fn orderly_end(&self) -> Ended {
         match self.drained_by {
             Some(_) => Ended::AskedToEnd,
+            None if self.without_p2p => Ended::WithoutP2p,
             None => Ended::ByCoordinator,
         }
     }

@@ -38,6 +38,8 @@ impl<'a> Context<'a> {
         activity: &'a ActivityTracker,
     ) -> Result<Self, TrainError> {
         let mut compute = device::choose(setup.settings.device)?;
+        // An earlier training thread of this process may have left its memory reserved.
+        compute.empty_cache()?;
         let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         compute.prefer_fused_kernels(&setup.settings, &cpuinfo);
         Ok(Self {

@@ -60,6 +60,14 @@ impl Compute {
             tch::Cuda::cudnn_set_benchmark(pays);
         }
     }
+
+    /// Returns the memory of dropped tensors to the GPU. Until then, it does not count as free, and NCCL cannot use it.
+    pub(super) fn empty_cache(&self) -> Result<(), TrainError> {
+        match self.gpu() {
+            Some(_) => c10d::cuda::empty_cache().map_err(super::failure::device),
+            None => Ok(()),
+        }
+    }
 }
 
 /// Selects the requested device. `auto` is the first visible GPU, or the CPU if there is none.

@@ -76,7 +76,8 @@ fn panicked(payload: &(dyn Any + Send)) -> TrainError {
     internal(message.split("\\n").next().unwrap_or(message))
 }
 
-/// Returns [`TrainError::OutOfMemory`] if `error` says so, and an error of the kind `otherwise` if not.
+/// Returns [`TrainError::OutOfMemory`] or [`TrainError::NcclTimeout`] if `error` says so, and an error of the kind
+/// `otherwise` if not.
 fn classify(error: impl Display, otherwise: fn(String) -> TrainError) -> TrainError {
     let text = first_line(error);
     let out_of_memory = [
@@ -84,9 +85,17 @@ fn classify(error: impl Display, otherwise: fn(String) -> TrainError) -> TrainEr
         "not enough memory",
         "can't allocate memory",
     ];
-    match out_of_memory.iter().any(|words| text.contains(words)) {
-        true => TrainError::OutOfMemory(text),
-        false => otherwise(text),
+    let timeouts = [
+        "an NCCL collective timed out",
+        "timed out while waiting for NCCL to set up",
+    ];
+    let says = |phrases: &[&str]| phrases.iter().any(|words| text.contains(words));
+    if says(&out_of_memory) {
+        TrainError::OutOfMemory(text)
+    } else if says(&timeouts) {
+        TrainError::NcclTimeout(text)
+    } else {
+        otherwise(text)
     }
 }
 

@@ -71,5 +71,9 @@ pub(super) fn broadcast(
         // No rank computes now, or the first would leave less memory for the others.
         micro_batches.limit_to_free_memory(settings, frozen, assignment.precision, sharing);
     }
-    Ok(RankHandle::new(context, assignment, group))
+    let mut rank = RankHandle::new(context, assignment, group);
+    if context.compute.gpu().is_some() {
+        rank.begin_first_step(settings.collective_timeout)?;
+    }
+    Ok(rank)
 }

@@ -36,6 +36,8 @@ pub(super) struct RankHandle {
     reduction: Option<Reduction>,
     compression: GradientCompression,
     activity: ActivityTracker,
+    /// The collective timeout to restore, while the first step has a longer one.
+    usual_timeout: Option<Duration>,
 }
 
 /// Forms the process group of a generation, or returns `None` if the world size is 1. The collective timeout
@@ -99,6 +101,26 @@ impl RankHandle {
             reduction: None,
             compression: context.settings.training.gradient_compression,
             activity: activity.clone(),
+            usual_timeout: None,
+        }
+    }
+
+    /// Extends the `usual` collective timeout until [`Self::end_first_step`]. A newcomer uploads its images and lets
+    /// cuDNN benchmark its algorithms, while the others already wait in an all-reduce.
+    pub(super) fn begin_first_step(&mut self, usual: Duration) -> Result<(), TrainError> {
+        self.usual_timeout = Some(usual);
+        self.set_timeout(usual * protocol::FIRST_GPU_STEP_FACTOR)
+    }
+
+    pub(super) fn end_first_step(&mut self) -> Result<(), TrainError> {
+        let usual = self.usual_timeout.take();
+        usual.map_or(Ok(()), |usual| self.set_timeout(usual))
+    }
+
+    fn set_timeout(&self, timeout: Duration) -> Result<(), TrainError> {
+        match &self.group {
+            Some(group) => group.set_timeout(timeout).map_err(collective),
+            None => Ok(()),
         }
     }
 

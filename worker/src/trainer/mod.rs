@@ -172,11 +172,12 @@ impl Worker<'_> {
         );
         let again = copies.then(|| task.clone());
         match (self.attempt(task), again) {
-            (Err(TrainError::OutOfMemory(error)), again) if self.free_memory(&error) => match again
-            {
-                Some(task) => self.attempt(task),
-                None => Err(TrainError::Collective(error)),
-            },
+            (Err(TrainError::OutOfMemory(error)), again) if self.free_memory(&error)? => {
+                match again {
+                    Some(task) => self.attempt(task),
+                    None => Err(TrainError::Collective(error)),
+                }
+            }
             (done, _) => done,
         }
     }
@@ -201,17 +202,17 @@ impl Worker<'_> {
 
     /// Drops the feature cache on the GPU, or else the CUDA graph. Returns whether there was anything to
     /// drop.
-    fn free_memory(&mut self, error: &str) -> bool {
+    fn free_memory(&mut self, error: &str) -> Result<bool, TrainError> {
         if self.feature_cache.holds_gpu_memory() {
             self.feature_cache.close();
             tracing::warn!(%error, "out of memory: the feature cache is disabled from now on");
-            return true;
-        }
-        let recorded = self.stepper.graph.give_up();
-        if recorded {
+        } else if self.stepper.graph.give_up() {
             tracing::warn!(%error, "out of memory: CUDA graphs are disabled from now on");
+        } else {
+            return Ok(false);
         }
-        recorded
+        self.context.compute.empty_cache()?;
+        Ok(true)
     }
 
     fn perform(&mut self, task: Task) -> Result<Done<Replica>, TrainError> {
@@ -239,6 +240,7 @@ impl Worker<'_> {
             }
             Task::Rendezvous(assignment) => {
                 form::enter(context, &assignment);
+                context.compute.empty_cache()?;
                 self.group = group::rendezvous(context, &assignment, self.warm_up.step)?;
             }
             Task::Create { pretrained } => {
@@ -297,6 +299,7 @@ impl Worker<'_> {
         let precision = state(&mut self.control)?.precision();
         let trial = Trial::new(&self.context, self.inbox, precision, &plan.setup)?;
         let score = no_grad(|| trial.probe(rank(&mut self.rank)?, plan))?;
+        rank(&mut self.rank)?.end_first_step()?;
         Ok(score.map_or(Done::Plain, Done::TrialEnded))
     }
 
@@ -333,7 +336,9 @@ impl Worker<'_> {
             replica: state(&mut self.control)?,
             cache: &mut self.feature_cache,
         };
-        step.run(&mut self.stepper).map(Done::Stepped)
+        let results = step.run(&mut self.stepper)?;
+        rank(&mut self.rank)?.end_first_step()?;
+        Ok(Done::Stepped(results))
     }
 
     fn validate(

@@ -63,16 +63,16 @@ pub(super) fn time(
     context.compute.use_threads(threads);
     match timed {
         Ok(()) => {}
-        Err(cancelled @ TrainError::Collective(_)) => return Err(cancelled),
+        Err(cancelled @ (TrainError::Collective(_) | TrainError::NcclTimeout(_))) => {
+            return Err(cancelled);
+        }
         Err(reason) => {
             check_gpu(context.compute.gpu())?;
             tracing::warn!(%reason, "cannot time a training step");
         }
     }
     // The image cache and the feature cache go by the GPU's free memory.
-    if context.compute.gpu().is_some() {
-        c10d::cuda::empty_cache().map_err(device)?;
-    }
+    context.compute.empty_cache()?;
     Ok(timing)
 }
 

@@ -16,7 +16,7 @@ use super::replica::Replica;
 use super::setup::Settings;
 use crate::model::{Network, Statistics, no_grad};
 
-/// The batch size of the warm-up. The one-time costs do not depend on it.
+/// The batch size of the warm-up. Only cuDNN's benchmarking depends on it, for which a group's first step gets more time.
 const SAMPLES: i64 = 1;
 
 /// The results of the warm-up: a model and an estimate of the step time.

@@ -63,6 +63,25 @@ pub enum Obstacle {
     HiddenPeers,
 }
 
+/// The reason why a machine gives up NCCL's peer-to-peer transfers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum P2pCause {
+    /// A process group hung before its first step.
+    Hang,
+    /// Some of the machine's workers already do without them.
+    Disagreement,
+}
+
+impl P2pCause {
+    /// Returns the name of this cause in the journal.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Hang => "hang",
+            Self::Disagreement => "disagreement",
+        }
+    }
+}
+
 /// The record of a finished epoch, as stored in the run directory.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct FinishedEpoch {
@@ -172,6 +191,13 @@ pub enum Fact {
         /// The host names of the ranks on the affected machines.
         hosts: Vec<String>,
         obstacle: Obstacle,
+    },
+    /// The workers of these hosts restart with `NCCL_P2P_DISABLE=1`.
+    WithoutP2p {
+        hosts: Vec<String>,
+        /// Whether the launcher's workers are among them.
+        is_local: bool,
+        cause: P2pCause,
     },
     /// A worker was refused admission, or was expelled after joining.
     Refused {

@@ -11,7 +11,9 @@ mod warnings;
 use std::time::Duration;
 
 pub use difference::Difference;
-pub use fact::{BadFile, Fact, FinishedEpoch, ListedFile, Obstacle, Ranked, Span, TestFigures};
+pub use fact::{
+    BadFile, Fact, FinishedEpoch, ListedFile, Obstacle, P2pCause, Ranked, Span, TestFigures,
+};
 pub use member::{
     LaunchError, Location, Loss, LossCause, MemberInfo, OutageCause, ProcessStatus, StallReport,
     WaitingRanks,
@@ -26,7 +28,7 @@ pub use reason::{
     DataError, DataFolder, EnvironmentError, RefusalReason, ShutdownReason, StopReason, Untrained,
     WaitReason,
 };
-pub use run_error::{Outcome, RunError, is_retryable};
+pub use run_error::{Outcome, P2pUse, RunError, is_retryable};
 pub use split_note::{Crossing, SplitNote, SplitOrigin};
 
 /// The id of a worker's session, unique within a run and assigned when the worker registers.

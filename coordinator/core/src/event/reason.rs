@@ -217,6 +217,9 @@ pub enum ShutdownReason {
     Ended(StopReason),
     #[error(transparent)]
     Failed(RunError),
+    /// The worker restarts, and joins again.
+    #[error("restart with NCCL_P2P_DISABLE=1")]
+    WithoutP2p,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

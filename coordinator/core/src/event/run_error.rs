@@ -51,9 +51,14 @@ pub enum RunError {
     },
     /// Several process groups in a row broke, although their members are alive.
     #[error(
-        "{groups} process groups in a row broke before they completed a step; last failure: {last}"
+        "{groups} process groups in a row broke before they completed a step; last failure: {last}{}",
+        .p2p.advice()
     )]
-    GroupsFailing { groups: u32, last: Box<Loss> },
+    GroupsFailing {
+        groups: u32,
+        last: Box<Loss>,
+        p2p: P2pUse,
+    },
     /// The best weights did not arrive within the grace period of an interrupt.
     #[error(
         "the best weights (epoch {epoch}) did not arrive within --grace {} s; continue with \
@@ -91,6 +96,30 @@ pub enum RunError {
         expected: u64,
         ledger: Vec<Span>,
     },
+}
+
+/// The part that NCCL's peer-to-peer transfers have played in a process group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum P2pUse {
+    /// The group does not use them, or they have worked.
+    Irrelevant,
+    /// They have not carried a step yet.
+    Untried,
+    GivenUp,
+}
+
+impl P2pUse {
+    fn advice(self) -> &'static str {
+        match self {
+            Self::Irrelevant => "",
+            Self::Untried => {
+                "; if the GPUs of a machine cannot reach each other, set NCCL_P2P_DISABLE=1 for its workers"
+            }
+            Self::GivenUp => {
+                "; NCCL_P2P_DISABLE=1 did not help, so set NCCL_DEBUG=INFO for the workers and read their logs"
+            }
+        }
+    }
 }
 
 fn last_failure(last: Option<&Loss>) -> String {

@@ -43,6 +43,10 @@ impl Run {
                 self.evict(worker, reported(message));
             }
             FailureKind::Collective => self.on_broken_group(worker, reported(message)),
+            FailureKind::NcclTimeout => {
+                self.peer_to_peer.hung();
+                self.on_broken_group(worker, reported(message));
+            }
             // A worker with an internal error is replaced, like a worker that died.
             FailureKind::Internal if self.initialized => self.evict(worker, reported(message)),
             FailureKind::Internal => self.fail(RunError::WorkerDefect { member, message }),
@@ -74,6 +78,7 @@ impl Run {
         if assigned {
             self.begin_outage(OutageCause::WorkerDied);
             self.failures.reset_group_failures();
+            self.peer_to_peer.lost_rank();
         }
         let location = self.location(worker);
         let Some(member) = self.members.remove(worker) else {
@@ -202,7 +207,8 @@ impl Run {
         };
         if let Some(groups) = self.failures.break_group(loss.clone()) {
             let last = Box::new(loss);
-            return self.fail(RunError::GroupsFailing { groups, last });
+            let p2p = self.peer_to_peer.usage();
+            return self.fail(RunError::GroupsFailing { groups, last, p2p });
         }
         self.begin_outage(OutageCause::GroupBroke);
         if let Some(outage) = &mut self.outage {
@@ -216,6 +222,7 @@ impl Run {
             return;
         };
         member.draining = true;
+        member.restarts = false;
         // A client that claims a local rank of the previous coordinator, and leaves before it has reported
         // its data, must not block that local rank.
         if !(member.from_before && member.stage == Stage::Joined) {
@@ -230,10 +237,22 @@ impl Run {
         }
         let free = |member: &Member| member.draining && !member.is_assigned();
         for worker in Vec::from_iter(self.members.filter(free)) {
-            if !self.is_needed(worker) {
+            if self.is_needed(worker) {
+                continue;
+            }
+            if self.restarts(worker) {
+                self.await_restart(worker);
+                self.dismiss(worker, ShutdownReason::WithoutP2p, false);
+                self.drop_member(worker, LossCause::DrainRequested, Successor::None);
+            } else {
                 self.release(worker, LossCause::DrainRequested);
             }
         }
+    }
+
+    fn restarts(&self, worker: WorkerId) -> bool {
+        let member = self.members.get(worker);
+        member.is_some_and(|member| member.restarts)
     }
 
     /// Returns whether `worker` holds a state that would be lost with it, and if so requests its upload.
@@ -252,7 +271,8 @@ impl Run {
         let has = |other: &Member| {
             !other.draining && (other.is_assigned() || retained(other) >= Some(mine))
         };
-        let spared = self.is_durable(mine) || self.members.find(has).is_some();
+        let is_created_again = mine == Position::start_of(1) && self.restarts(worker);
+        let spared = is_created_again || self.is_durable(mine) || self.members.find(has).is_some();
         if spared || self.best_is_missing() {
             return false;
         }

@@ -41,6 +41,7 @@ impl Run {
             }
             return self.refuse(info, reason);
         }
+        self.peer_to_peer.joined(&member);
         self.members.insert(worker, member);
         if let (Phase::Assembling(assembling), None, None) = (&mut self.phase, local_rank, former) {
             assembling.absent = assembling.absent.saturating_sub(1);

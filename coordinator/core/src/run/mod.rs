@@ -28,6 +28,7 @@ mod finish;
 mod launch;
 mod membership;
 mod parts;
+mod peer_to_peer;
 mod phase;
 mod regroup;
 mod rendezvous;
@@ -51,7 +52,7 @@ pub use durability::MAX_UNSAVED_EPOCHS;
 pub use parts::{AllLimits, Files, Limits, Sets, SplitPaths, Work};
 use parts::{
     BestWeights, Checkpoints, Dataset, Failures, History, Hosts, Ledger, LocalWorkers, Members,
-    Outage,
+    Outage, PeerToPeer,
 };
 use phase::{Pause, Phase};
 pub use resume::{Former, Resumed, early_stopping_after};
@@ -94,6 +95,7 @@ pub struct Run {
     hosts: Hosts,
     /// The obstacles between GPUs that the run has warned of.
     obstacles: BTreeSet<Obstacle>,
+    peer_to_peer: PeerToPeer,
     limits: Limits,
     balance: Balance,
     timer: Timer,
@@ -108,6 +110,8 @@ pub struct Run {
     initialized: bool,
     /// Whether any worker has completed a step, which shows that a later failure is specific to one worker.
     stepped: bool,
+    /// Whether the current generation has completed a step or a trial.
+    generation_stepped: bool,
     /// Whether this run resumes the training of a previous coordinator.
     resumed: bool,
     /// The time at which the coordinator last continued after being suspended.
@@ -139,6 +143,7 @@ impl Run {
             failures: Failures::default(),
             hosts: Hosts::new(spec.quarantine),
             obstacles: BTreeSet::new(),
+            peer_to_peer: PeerToPeer::default(),
             limits: Limits::new(spec.stall_timeout, spec.grace),
             balance: Balance::new(spec.balance),
             timer: Timer::new(None, String::new()),
@@ -147,6 +152,7 @@ impl Run {
             pause: None,
             initialized: false,
             stepped: false,
+            generation_stepped: false,
             resumed: false,
             awoke: None,
             before: Duration::ZERO,
@@ -320,6 +326,14 @@ impl Run {
     /// Returns the number of members, and the number of them that have a rank in the current generation.
     pub fn census(&self) -> (usize, usize) {
         (self.members.len(), self.members.world_size())
+    }
+
+    /// Records a completed step or trial, which shows that the workers and their connections work.
+    fn mark_stepped(&mut self) {
+        self.stepped = true;
+        self.generation_stepped = true;
+        self.failures.reset_group_failures();
+        self.peer_to_peer.stepped();
     }
 
     fn send(&mut self, worker: WorkerId, command: Command) {

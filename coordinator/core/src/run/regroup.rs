@@ -105,7 +105,8 @@ impl Run {
         }
         let ready = self.next_ranks();
         let since = self.now.saturating_sub(assembling.since);
-        let waited = since >= self.spec.rejoin_timeout && !self.awoke_lately();
+        let restarting = self.peer_to_peer.restarting(self.now);
+        let waited = since >= self.spec.rejoin_timeout && !self.awoke_lately() && restarting == 0;
         // Do not wait indefinitely for an external client that never reports its data.
         let patience = self.spec.stall_timeout;
         let behind = |member: &&Member| {
@@ -113,7 +114,8 @@ impl Run {
             let new = self.now.saturating_sub(member.joined) < patience;
             member.stage < Stage::Ready && (reports || new)
         };
-        let coming = self.vacant_local_ranks() + self.members.values().filter(behind).count();
+        let starting = self.vacant_local_ranks() + restarting;
+        let coming = starting + self.members.values().filter(behind).count();
         let missing = assembling.absent + coming;
         let enough = ready.len() >= self.spec.min_workers;
         let complete = missing == 0 || waited || ready.len() == self.spec.max_workers;
@@ -190,6 +192,9 @@ impl Run {
     fn form_from_the_best_state(&mut self, ready: &[WorkerId]) {
         if let Some(reason) = self.history.end().filter(|_| !self.best_is_missing()) {
             return self.become_finishing(reason);
+        }
+        if self.restart_without_p2p(ready) {
+            return;
         }
         let retained = self.furthest_retained(ready);
         let newest = self.checkpoints.newest.max(Some(self.furthest_position()));

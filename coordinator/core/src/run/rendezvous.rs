@@ -35,6 +35,9 @@ impl Run {
         }
         // This precedes the rendezvous, because an obstacle can make it fail.
         self.report_obstacles();
+        self.generation_stepped = false;
+        let ranks = self.members.assigned().map(|(id, member, _)| (id, member));
+        self.peer_to_peer.begin(ranks);
         let source = order.iter().position(|id| Some(*id) == start.source);
         let forming = Forming {
             origin: start.origin,

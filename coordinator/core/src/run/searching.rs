@@ -88,9 +88,7 @@ impl Run {
             && self.members.lowest_rank() == Some(worker)
             && let Some(trial) = running.take()
         {
-            // A finished trial shows that the workers can compute, as a training step does.
-            self.stepped = true;
-            self.failures.reset_group_failures();
+            self.mark_stepped();
             let local_rank = self.members.local_rank(worker);
             self.local_workers.reset_restarts(local_rank);
             self.record_trial(TrialResult { trial, score });

@@ -123,7 +123,10 @@ impl Run {
     /// behind.
     fn find_straggler(&mut self) {
         let statuses = self.statuses();
-        let moves = |status: &RankStatus| !self.is_late(status.activity, status.since);
+        let patience = self.first_step_limit().unwrap_or_default();
+        let moves = |status: &RankStatus| {
+            self.now < status.since + patience || !self.is_late(status.activity, status.since)
+        };
         if statuses.iter().any(moves) {
             return;
         }
@@ -135,8 +138,21 @@ impl Run {
             return self.evict_by(report);
         }
         let worker = straggler.member.worker;
+        let all_wait = report.waiting.is_some() && report.activity != Activity::DataWait;
         self.notify(Fact::Stalled(report.clone()));
         self.on_broken_group(worker, LossCause::Stalled(Box::new(report)));
+        // Not even NCCL's watchdog has freed these ranks, so they may be evicted before they leave the group.
+        if all_wait && self.goes_on() {
+            self.peer_to_peer.hung();
+            self.blame_peer_to_peer();
+        }
+    }
+
+    /// Returns the longer timeout of a group of GPUs that has formed, but has not completed a step yet.
+    fn first_step_limit(&self) -> Option<Now> {
+        let is_first = !self.generation_stepped && !matches!(self.phase, Phase::Forming(_));
+        let applies = is_first && self.all_scans(|scan| scan.on_gpu);
+        applies.then(|| self.limits.of_first_gpu_step())
     }
 
     /// Returns the status of each rank that could be blocking the others. This excludes ranks that only wait

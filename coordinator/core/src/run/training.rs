@@ -184,7 +184,6 @@ impl Run {
         }
         let steps = f64::from(report.completed - assignment.completed);
         assignment.completed = report.completed;
-        self.stepped = true;
         let (rank, finite) = (assignment.rank, report.loss_sum.is_finite());
         // The steps of a linear probe only compute a loss, and say nothing about the time of a training step.
         if !(self.spec.schedule.probes_first && report.epoch == 1) {
@@ -192,7 +191,7 @@ impl Run {
             self.balance
                 .observe(rank, report.samples, report.busy_seconds());
         }
-        self.failures.reset_group_failures();
+        self.mark_stepped();
         self.local_workers.reset_restarts(local_rank);
         self.notify(Fact::Step { rank, report });
         if !finite {

@@ -142,6 +142,11 @@ pub enum JournalEntry {
         losses: u32,
         seconds: u64,
     },
+    /// The workers of these hosts restart with `NCCL_P2P_DISABLE=1`. The `cause` is `hang` or `disagreement`.
+    WithoutP2p {
+        hosts: Vec<String>,
+        cause: String,
+    },
     StatesDiffer {
         #[serde(flatten, with = "PositionFields")]
         position: Position,
@@ -218,6 +223,10 @@ impl JournalEntry {
             },
             Fact::Left { member } => Self::Left {
                 who: member.to_string(),
+            },
+            Fact::WithoutP2p { hosts, cause, .. } => Self::WithoutP2p {
+                hosts: hosts.clone(),
+                cause: cause.label().to_owned(),
             },
             Fact::HostQuarantined {
                 host,
@@ -379,7 +388,7 @@ fn failure_label(kind: FailureKind) -> &'static str {
         FailureKind::Weights => "weights",
         FailureKind::Environment | FailureKind::OutOfMemory => "environment",
         FailureKind::Device => "device",
-        FailureKind::Collective => "collective",
+        FailureKind::Collective | FailureKind::NcclTimeout => "collective",
         FailureKind::Internal => "internal",
     }
 }

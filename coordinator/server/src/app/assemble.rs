@@ -2,6 +2,7 @@
 //! a candidate of a study.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use common::trace::Spans;
 use coordinator_config::{RunConfig, layer_lr};
@@ -53,7 +54,13 @@ pub(super) fn assemble(
 ) -> Result<(Running, RunService, watch::Receiver<Arc<Status>>), Failure> {
     let (mailbox, inbox) = channels::mailbox();
     let service = RunService::new(mailbox, wiring.wire, wiring.dataset, &config.run_dir);
-    let launch = |spec| Launcher::with_children(spec, job.children.clone());
+    let launch = |mut spec: LaunchSpec| {
+        if job.p2p_hangs.load(Ordering::Relaxed) {
+            let variable = (proto::P2P_DISABLE_VARIABLE.into(), "1".into());
+            spec.environment.push(variable);
+        }
+        Launcher::with_children(spec, job.children.clone())
+    };
     let (launcher, processes) = wiring.launch.map(launch).unzip();
 
     let setup = setup(config, &opened, wiring.about, wiring.unused_gpus)?;
@@ -71,6 +78,7 @@ pub(super) fn assemble(
     let (recorder, recorded) =
         Recorder::start(opened.store, opened.journal, footprint).map_err(Failure::internal)?;
     let mut effects = Effects::new(launcher, recorder, observers);
+    effects.p2p_hangs = Arc::clone(&job.p2p_hangs);
     for corrupt in opened.history.iter().flat_map(|history| &history.corrupt) {
         effects.corrupt_checkpoint(corrupt);
     }

@@ -1,6 +1,8 @@
 //! What all stages and candidates of a job share, and the signals that stop it. The first signal stops training at the
 //! next step boundary, and a later SIGINT or SIGTERM exits immediately.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use common::signals::StopRequests;
@@ -20,6 +22,8 @@ pub(super) struct Job {
     pub(super) upload_timeout: Duration,
     /// The worker processes on this machine.
     pub(super) children: Children,
+    /// Whether a run has found that peer-to-peer transfers hang on this machine. Later runs then start without them.
+    pub(super) p2p_hangs: Arc<AtomicBool>,
     is_interrupted: watch::Sender<bool>,
 }
 
@@ -35,6 +39,7 @@ impl Job {
             uploads,
             upload_timeout,
             children: Children::default(),
+            p2p_hangs: Arc::default(),
             is_interrupted: watch::Sender::new(false),
         };
         let signals = StopRequests::watch().map_err(Failure::internal)?;

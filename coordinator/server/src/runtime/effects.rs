@@ -3,6 +3,8 @@
 //! an event. This module makes no decisions about the run.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use coordinator_core::event::{Event, Outcome, StopReason};
 use coordinator_core::{Command, Fact, WorkerId};
@@ -23,6 +25,8 @@ pub struct Effects {
     /// exits.
     pub(super) closed: Option<RunStore>,
     pub(super) observers: Observers,
+    /// Set once the GPUs of this machine have had to give up peer-to-peer transfers.
+    pub p2p_hangs: Arc<AtomicBool>,
     /// The corrupt checkpoint messages already reported, so that each is reported only once.
     corrupt: BTreeSet<String>,
     /// Events for the core that result from failed actions.
@@ -37,6 +41,7 @@ impl Effects {
             recorder: Some(recorder),
             closed: None,
             observers,
+            p2p_hangs: Arc::default(),
             corrupt: BTreeSet::new(),
             events: VecDeque::new(),
         }
@@ -66,6 +71,9 @@ impl Effects {
     }
 
     pub(super) fn publish(&mut self, fact: Fact) {
+        if let Fact::WithoutP2p { is_local: true, .. } = fact {
+            self.p2p_hangs.store(true, Ordering::Relaxed);
+        }
         if let Some(job) = Job::of(&fact) {
             self.record(job);
         }

@@ -133,6 +133,11 @@ impl Limits {
         least.max(self.by_measure(work))
     }
 
+    /// Returns the timeout for the first step of a group of GPUs, in which cuDNN benchmarks its algorithms.
+    pub(crate) fn of_first_gpu_step(&self) -> Now {
+        self.stall_timeout * protocol::FIRST_GPU_STEP_FACTOR
+    }
+
     pub fn all(&self) -> AllLimits {
         Work::ALL.map(|work| (work, self.of(work)))
     }

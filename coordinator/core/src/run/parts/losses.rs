@@ -35,6 +35,10 @@ impl Failures {
         (self.groups > MAX_GROUP_FAILURES).then_some(self.groups)
     }
 
+    pub(crate) fn broken_groups(&self) -> u32 {
+        self.groups
+    }
+
     /// Resets the count of process group failures, after a completed step or the loss of a member that may
     /// have caused them.
     pub(crate) fn reset_group_failures(&mut self) {

@@ -43,6 +43,8 @@ pub(crate) struct Member {
     /// The time at which the member's pending upload was requested.
     pub(crate) uploading: Option<Now>,
     pub(crate) draining: bool,
+    /// Whether the member drains in order to restart without peer-to-peer transfers.
+    pub(crate) restarts: bool,
     /// The start time of the member's current activity, and its latest heartbeat.
     pub(crate) heartbeat: Option<(Now, Heartbeat)>,
     /// The member's rank in the current generation, until it has left that generation.

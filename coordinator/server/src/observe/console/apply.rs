@@ -32,6 +32,7 @@ impl Progress {
             | JournalEntry::Left { .. }
             | JournalEntry::Stalled { .. }
             | JournalEntry::Quarantined { .. }
+            | JournalEntry::WithoutP2p { .. }
             | JournalEntry::StatesDiffer { .. }
             | JournalEntry::Timed { .. }
             | JournalEntry::Rebalanced { .. }

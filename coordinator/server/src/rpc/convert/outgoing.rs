@@ -178,6 +178,7 @@ pub fn message(
         Command::Shutdown { reason, abort } => Down::Shutdown(v1::Shutdown {
             reason: reason.to_string(),
             abort,
+            without_p2p: matches!(reason, ShutdownReason::WithoutP2p),
             refused: matches!(reason, ShutdownReason::Refused(_)),
             failed: matches!(reason, ShutdownReason::Failed(_))
                 || abort && matches!(reason, ShutdownReason::Ended(_)),

@@ -52,7 +52,7 @@ pub(super) async fn build(
         progress.say_once(services::waiting_line(config, &access, address));
     }
 
-    let (registry, metrics) = services::metrics(config)?;
+    let (registry, metrics) = services::metrics(config, job)?;
     let mut about = about(config, local_url(access.scheme(), address));
     if let Some(study) = &request.study {
         metrics.show_candidates(study, |_| None);

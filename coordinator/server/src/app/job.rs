@@ -1,8 +1,8 @@
 //! What all stages and candidates of a job share, and the signals that stop it. The first signal stops training at the
 //! next step boundary, and a later SIGINT or SIGTERM exits immediately.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use common::signals::StopRequests;
@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
+use crate::observe::metrics::Metrics;
 
 #[derive(Debug, Clone)]
 pub(super) struct Job {
@@ -22,6 +23,8 @@ pub(super) struct Job {
     pub(super) upload_timeout: Duration,
     /// The worker processes on this machine.
     pub(super) children: Children,
+    /// The metrics of the first stage, whose counters the later ones continue.
+    pub(super) metrics: Arc<OnceLock<Metrics>>,
     /// Whether a run has found that peer-to-peer transfers hang on this machine. Later runs then start without them.
     pub(super) p2p_hangs: Arc<AtomicBool>,
     is_interrupted: watch::Sender<bool>,
@@ -39,6 +42,7 @@ impl Job {
             uploads,
             upload_timeout,
             children: Children::default(),
+            metrics: Arc::default(),
             p2p_hangs: Arc::default(),
             is_interrupted: watch::Sender::new(false),
         };

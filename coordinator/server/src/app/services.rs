@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use crate::admin::AdminServer;
 use crate::app::exit::Failure;
+use crate::app::job::Job;
 use crate::app::open::{OpenedRun, Request};
 use crate::net::bind;
 use crate::net::url::local_url;
@@ -169,11 +170,16 @@ async fn rebind(
     Ok(bind::bind(request.config.listen, "--listen").await?)
 }
 
-pub(super) fn metrics(config: &RunConfig) -> Result<(Registry, Metrics), Failure> {
+pub(super) fn metrics(config: &RunConfig, job: &Job) -> Result<(Registry, Metrics), Failure> {
     let registry = Registry::new();
     let registered = Process::new().and_then(|process| registry.register(Box::new(process)));
-    let metrics = registered.and_then(|()| Metrics::new(&registry, config));
-    Ok((registry, metrics.map_err(Failure::internal)?))
+    let metrics = registered.and_then(|()| match job.metrics.get() {
+        Some(first) => first.of_next_stage(&registry, config),
+        None => Metrics::new(&registry, config),
+    });
+    let metrics = metrics.map_err(Failure::internal)?;
+    job.metrics.get_or_init(|| metrics.clone());
+    Ok((registry, metrics))
 }
 
 /// Binds the Unix socket for local workers. With `--no-spawn` the socket is optional, so a file system that

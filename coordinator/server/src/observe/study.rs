@@ -41,7 +41,7 @@ impl CandidateView {
 
 /// Returns what the console of a study should say about a fact of one of its candidates, if anything.
 pub(super) fn incident_of(fact: &Fact) -> Option<JournalEntry> {
-    use JournalEntry::{Lost, Quarantined, Recovered, Stalled, StatesDiffer};
+    use JournalEntry::{Lost, Quarantined, Recovered, Stalled, StatesDiffer, WithoutP2p};
     let text = match fact {
         Fact::Refused { member, reason } => format!("refused {member}: {reason}"),
         Fact::LaunchFailed { local_rank, error } => format!("local worker {local_rank} {error}"),
@@ -54,6 +54,7 @@ pub(super) fn incident_of(fact: &Fact) -> Option<JournalEntry> {
                         | Recovered { .. }
                         | Stalled { .. }
                         | StatesDiffer { .. }
+                        | WithoutP2p { .. }
                 )
             };
             return JournalEntry::of(fact).filter(is_incident);
@@ -123,7 +124,6 @@ impl StudyObservers {
     }
 
     pub fn incident(&mut self, candidate: usize, entry: &JournalEntry) {
-        self.metrics.happened(entry);
         let event = words::event(entry, self.objective);
         self.progress
             .say(&printable(&format!("candidate {}: {event}", candidate + 1)));
@@ -156,6 +156,10 @@ impl StudyObservers {
 
         let metrics = &self.metrics;
         metrics.show_candidates(study, |index| statuses.get(&index).map(|status| &**status));
+        if !matches!(self.idle.state, RunState::Finished | RunState::Failed) {
+            let states = Vec::from_iter(statuses.values().map(|status| status.state));
+            metrics.show_study_state(&states);
+        }
         metrics.set_workers(WorkerState::Joined, workers);
         let absent = if statuses.is_empty() {
             0
@@ -195,8 +199,11 @@ impl StudyObservers {
         self.progress.say(&format!("\n{}\n", board.text()));
     }
 
-    /// Shows that the study has ended without a winner.
-    pub fn ended(&mut self, study: &StudyRecord, state: RunState) {
+    /// Shows that the study has ended without a winner. `reason` is its label among the stop reasons, if it has one.
+    pub fn ended(&mut self, study: &StudyRecord, state: RunState, reason: Option<&str>) {
+        if let Some(reason) = reason {
+            self.metrics.set_stop_reason(reason);
+        }
         (self.idle.state, self.idle.waiting_for) = (state, None);
         self.metrics.set_run_state(state);
         self.tick(study, &BTreeMap::new(), 0);

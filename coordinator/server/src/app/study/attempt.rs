@@ -207,6 +207,7 @@ impl Attempt {
             .transpose()?;
         let (planned, registry) = (&plan.candidates[self.index], Registry::new());
         let wire = MessageContext::new(config, opened.run_id.clone(), opened.known_files());
+        let metrics = self.shared.metrics.of_candidate(&registry, config);
         let wiring = Wiring {
             wire: wire
                 .in_region(planned.region.clone())
@@ -217,7 +218,7 @@ impl Attempt {
                 .and_then(|(socket, _)| self.launch_spec(config, socket)),
             interrupts,
             about: about(config, String::new()),
-            metrics: Metrics::new(&registry, config).map_err(Failure::internal)?,
+            metrics: metrics.map_err(Failure::internal)?,
             progress,
             uploads: mirror.map(Session::watch),
             unused_gpus: None,

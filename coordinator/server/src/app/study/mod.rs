@@ -45,7 +45,7 @@ use crate::app::services::{self, Server, Services};
 use crate::launcher;
 use crate::net::url::local_url;
 use crate::observe::console::Progress;
-use crate::observe::metrics::RunState;
+use crate::observe::metrics::{RunState, WORKER_LOST};
 use crate::observe::study::StudyObservers;
 use crate::rpc::dataset::Dataset;
 use crate::rpc::lobby::Lobby;
@@ -131,7 +131,7 @@ async fn start(
     if config.no_spawn {
         progress.say_once(services::waiting_line(config, &access, address));
     }
-    let (registry, metrics) = services::metrics(config)?;
+    let (registry, metrics) = services::metrics(config, job)?;
     let ((lobby, desk), (socket, unix)) = (Lobby::new(), services::worker_socket(config)?.unzip());
     let incoming = access.accept(Some(listener), unix, config.grace);
     let server = Server::start(
@@ -255,6 +255,16 @@ fn winner(conductor: &Conductor, end: StudyEnd) -> Result<Option<usize>, Failure
     }
 }
 
+/// Returns the label in `finetune_stop_reason_info` of a study that was interrupted, or has this `failure`.
+fn stop_reason(failure: Option<&Failure>) -> Option<&'static str> {
+    match failure.map(|failure| failure.code) {
+        None => Some(StopReason::Interrupted.label()),
+        Some(ExitCode::NonFiniteLoss) => Some(StopReason::NonFiniteLoss.label()),
+        Some(ExitCode::WorkerLost) => Some(WORKER_LOST),
+        Some(_) => None,
+    }
+}
+
 impl Started {
     /// Makes the run directory and the `request` those of the `winner`.
     async fn publish(
@@ -370,6 +380,7 @@ impl Started {
         observers.ended(
             record,
             failure.map_or(RunState::Finished, |_| RunState::Failed),
+            stop_reason(failure),
         );
         observers.print_leaderboard(record);
         if let (Some(leader), Ok(())) = (record.leader(), &stored) {

@@ -163,7 +163,6 @@ impl Metrics {
         for rank in ranks..before {
             let rank = rank.to_string();
             // Removal fails only if the series does not exist.
-            let _ = series.step_duration_seconds.remove_label_values(&[&rank]);
             for gauge in [
                 &series.batch_share_ratio,
                 &series.micro_batch_samples,
@@ -172,6 +171,11 @@ impl Metrics {
             ] {
                 let _ = gauge.remove_label_values(&[&rank]);
             }
+            // Another candidate may have this rank.
+            if self.is_candidate {
+                continue;
+            }
+            let _ = series.step_duration_seconds.remove_label_values(&[&rank]);
             for phase in phases {
                 let labels = [rank.as_str(), phase];
                 let _ = series.phase_duration_seconds.remove_label_values(&labels);

@@ -97,7 +97,7 @@ pub const STOP_LABELS: [&str; 6] = [
     WORKER_LOST,
 ];
 
-const WORKER_LOST: &str = "worker_lost";
+pub const WORKER_LOST: &str = "worker_lost";
 
 /// Returns the entry of [`STOP_LABELS`] for an outcome, or `None` for an error other than the loss of
 /// workers.

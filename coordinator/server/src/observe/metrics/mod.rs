@@ -15,7 +15,7 @@ use std::time::UNIX_EPOCH;
 use coordinator_config::RunConfig;
 use coordinator_core::event::OutageCause;
 use labels::code_label;
-pub use labels::{Method, RunState, STOP_LABELS, WorkerState, stop_label};
+pub use labels::{Method, RunState, STOP_LABELS, WORKER_LOST, WorkerState, stop_label};
 pub use process::Process;
 use prometheus::{CounterVec, GaugeVec, HistogramVec, Registry};
 pub use study::StudyCollector;
@@ -35,6 +35,8 @@ pub struct Metrics {
     series: Arc<Series>,
     /// The number of ranks that currently have series.
     ranks: Arc<AtomicUsize>,
+    /// Whether other runs add to the same counters and histograms at the same time.
+    is_candidate: bool,
 }
 
 /// Returns the value of the `run` label, which is the name of the run directory.
@@ -57,12 +59,45 @@ fn observe(histogram: &HistogramVec, labels: &[&str], value: f64) {
 
 impl Metrics {
     pub fn new(registry: &Registry, config: &RunConfig) -> Result<Self, prometheus::Error> {
+        let series = Series::register(registry, None)?;
+        Ok(Self::of(series, config, false))
+    }
+
+    /// Returns the metrics of a later stage of the job. It has its own gauges, and continues the counters and
+    /// histograms.
+    pub fn of_next_stage(
+        &self,
+        registry: &Registry,
+        config: &RunConfig,
+    ) -> Result<Self, prometheus::Error> {
+        let series = Series::register(registry, Some(&self.series))?;
+        let metrics = Self::of(series, config, false);
+        if self.series.steps_total.with_label_values::<&str>(&[]).get() > 0.0 {
+            // A NaN beside counted steps raises `FinetuneLossNotFinite`. The series exists, so this cannot fail.
+            let _ = metrics.series.loss.remove_label_values(&[TRAIN]);
+        }
+        Ok(metrics)
+    }
+
+    /// Returns the metrics of a candidate of this job. It has its own gauges, and adds to the job's counters and
+    /// histograms.
+    pub fn of_candidate(
+        &self,
+        registry: &Registry,
+        config: &RunConfig,
+    ) -> Result<Self, prometheus::Error> {
+        let series = Series::register(registry, Some(&self.series))?;
+        Ok(Self::of(series, config, true))
+    }
+
+    fn of(series: Series, config: &RunConfig, is_candidate: bool) -> Self {
         let metrics = Self {
-            series: Arc::new(Series::register(registry)?),
+            series: Arc::new(series),
             ranks: Arc::default(),
+            is_candidate,
         };
         metrics.initialise(config);
-        Ok(metrics)
+        metrics
     }
 
     /// Creates the labelled series with their initial values. A value that is not yet known is NaN.

@@ -71,8 +71,9 @@ macro_rules! table {
         pub(super) struct Series { $(pub(super) $name: $kind,)+ }
 
         impl Series {
-            pub(super) fn register(registry: &Registry) -> prometheus::Result<Self> {
-                Ok(Self { $($name: register(registry, &$name, $kind::new)?,)+ })
+            /// Registers new gauges, and the counters and histograms of `shared` if it is given.
+            pub(super) fn register(registry: &Registry, shared: Option<&Self>) -> prometheus::Result<Self> {
+                Ok(Self { $($name: register(registry, &$name, $kind::new, shared.map(|all| &all.$name))?,)+ })
             }
         }
     };
@@ -83,8 +84,12 @@ fn register<B: MetricVecBuilder + 'static, O: for<'a> From<&'a MetricSpec>>(
     registry: &Registry,
     spec: &MetricSpec,
     new: fn(O, &[&str]) -> prometheus::Result<MetricVec<B>>,
+    shared: Option<&MetricVec<B>>,
 ) -> prometheus::Result<MetricVec<B>> {
-    let metric = new(spec.into(), spec.labels)?;
+    let metric = match shared {
+        Some(shared) if spec.kind != Kind::Gauge => shared.clone(),
+        _ => new(spec.into(), spec.labels)?,
+    };
     if spec.labels.is_empty() {
         metric.with_label_values::<&str>(&[]);
     }
@@ -155,7 +160,8 @@ table! {
         "Unix time of the last step that all ranks completed. 0 before the first step.";
     loss: Gauge ["split"]
         "Mean loss: over the current epoch so far for `train`, and of the last completed epoch for \
-         `validation`. NaN until the first value is known.";
+         `validation`. NaN until the first value is known. In and after a study, `train` is absent while it is not \
+         finite.";
     accuracy_ratio: Gauge ["split"]
         "Top-1 validation accuracy of the last completed epoch, from 0 to 1. NaN before the first validation.";
     top_five_accuracy_ratio: Gauge ["split"]

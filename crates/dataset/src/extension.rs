@@ -16,9 +16,30 @@ pub(crate) fn is_photograph(path: &str) -> bool {
     has_extension(path, PHOTOGRAPHS)
 }
 
+/// Whether a name without an image extension is one that scanners and archives give to DICOM files: `x.IMA`, a UID, or
+/// a numbered name without an extension. The index of a medium, `DICOMDIR`, is none.
+pub(crate) fn may_be_dicom(path: &str) -> bool {
+    let name = path.rsplit_once('/').map_or(path, |(_, name)| name);
+    match name.rsplit_once('.') {
+        None => name.contains(|character: char| character.is_ascii_digit()),
+        Some((_, end)) => {
+            end.eq_ignore_ascii_case("ima") || end.starts_with(|first: char| first.is_ascii_digit())
+        }
+    }
+}
+
+/// Whether a file that a walk has listed is an image. Those that may be DICOM files are listed only if they are.
+pub(crate) fn is_listed_image(path: &str) -> bool {
+    is_image(path) || may_be_dicom(path)
+}
+
 /// Removes and returns the DICOM files and arrays among `files`, if they accompany [`PHOTOGRAPHS`]. A few previews
 /// or a logo among many of them do not count as such.
-pub(crate) fn take_companions<T>(files: &mut Vec<T>, path: impl Fn(&T) -> &str) -> Vec<T> {
+pub(crate) fn take_companions<T>(
+    files: &mut Vec<T>,
+    path: impl Fn(&T) -> &str,
+    is_image: fn(&str) -> bool,
+) -> Vec<T> {
     const MAX_PER_PHOTOGRAPH: usize = 10;
     let count =
         |is_wanted: fn(&str) -> bool| files.iter().filter(|file| is_wanted(path(file))).count();

@@ -44,6 +44,28 @@ pub fn is_npy(start: &[u8]) -> bool {
     start.starts_with(b"\x93NUMPY")
 }
 
+/// Whether a file starts as a PNG, JPEG, PPM or WebP image with colours. For other formats, this is not known.
+pub fn has_colours(start: &[u8]) -> bool {
+    match start {
+        // The colour type follows the size and the depth in the first chunk.
+        [0x89, b'P', b'N', b'G', ..] => start.get(25).is_some_and(|kind| kind & 2 != 0),
+        [0xFF, 0xD8, segments @ ..] => jpeg_components(segments) != Some(1),
+        [b'P', b'3' | b'6', ..] | [b'R', b'I', b'F', b'F', ..] => true,
+        _ => false,
+    }
+}
+
+/// Returns the number of components in the frame header among a JPEG file's `segments`.
+fn jpeg_components(mut segments: &[u8]) -> Option<u8> {
+    while let [0xFF, marker, high, low, content @ ..] = segments {
+        if matches!(marker, 0xC0..=0xC3) {
+            return content.get(5).copied();
+        }
+        segments = segments.get(2 + usize::from(u16::from_be_bytes([*high, *low]))..)?;
+    }
+    None
+}
+
 fn is_image(start: &[u8]) -> bool {
     match start {
         _ if is_dicom(start) || is_npy(start) => true,

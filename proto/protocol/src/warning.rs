@@ -42,6 +42,7 @@ pub enum WarningKind {
     OutsideRange,
     FewLevels,
     NegativeValues,
+    ChannelFiles,
     UnreadBands,
     UnreadPages,
     ConstantBand,

@@ -148,7 +148,11 @@ pub(crate) struct Listing {
 
 impl Listing {
     pub(crate) fn new(archive: Archive, mut entries: Vec<Entry>) -> Self {
-        let companions = crate::extension::take_companions(&mut entries, |entry| &entry.name);
+        let companions = crate::extension::take_companions(
+            &mut entries,
+            |entry| &entry.name,
+            crate::extension::is_image,
+        );
         Self {
             archive,
             entries,

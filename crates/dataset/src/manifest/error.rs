@@ -122,6 +122,16 @@ pub enum ManifestError {
     ListOfOtherFormat { file: PathBuf, first: PathBuf },
 
     #[error(
+        "`{}` names images that have one file for each channel ({}), such as `{}`: {}",
+        .file.display(), printable(&few(.channels)), printable(&excerpt(.first)), super::channels::STACK_THEM
+    )]
+    ListOfChannels {
+        file: PathBuf,
+        channels: Vec<String>,
+        first: String,
+    },
+
+    #[error(
         "{} holds several lists of images: {lists}; name one, as in --data {}, and another with --validation",
         named(.folder), named(.first)
     )]

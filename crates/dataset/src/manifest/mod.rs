@@ -9,7 +9,10 @@
 //! and `validation`, wherever they are. A zip or tar file of class folders gives the same manifest as the
 //! directory that unpacking it would create.
 
+mod arrays;
+mod channels;
 mod detection;
+mod dicom;
 mod error;
 mod exclusion;
 mod folder;
@@ -61,7 +64,7 @@ pub use unlabelled::{is_collection, list_images};
 pub use walk::SkippedFiles;
 
 use crate::archive::Format;
-use crate::extension::{is_image, is_photograph};
+use crate::extension::{is_image, is_photograph, may_be_dicom};
 use crate::image_file::{Archive, Extent, ImageFile, ReadError};
 use crate::storage;
 
@@ -264,7 +267,7 @@ impl Source {
         let has_others = std::cell::Cell::new(false);
         let counts = |name: &str| {
             let is_jpeg = input::format::has_extension(name, &["jpg", "jpeg", "jfif"]);
-            has_others.set(has_others.get() || is_image(name) && !is_jpeg);
+            has_others.set(has_others.get() || is_image(name) && !is_jpeg || may_be_dicom(name));
             is_image(name)
         };
         open::count(&self.data, ENOUGH, &counts) > 0 && !has_others.get()

@@ -15,8 +15,8 @@ use super::table::{parquet, sidecars};
 use super::tree::Tree;
 use super::walk::SkippedFiles;
 use super::{
-    Archived, MAX_FILES, Manifest, Request, Source, detection, folder, leaves, list, loose,
-    selection, suspects, unpacked, walk,
+    Archived, MAX_FILES, Manifest, Request, Rules, Source, arrays, channels, detection, folder,
+    leaves, list, loose, selection, suspects, unpacked, walk,
 };
 use crate::archive::convert::Conversion;
 use crate::archive::parquet::Parquet;
@@ -41,13 +41,14 @@ pub(super) fn read(request: &Request) -> Result<Manifest> {
     let source = request.source;
     let mut tree = Tree::without(Exclusion::of(source)?);
     tree.shows_outputs = request.accepts_namesakes();
+    tree.goes_by_extension = request.rules >= Rules::ByExtension;
     let mut manifest = if list::is_list(&source.data) {
         for file in [&source.data].into_iter().chain(&source.validation) {
             mount_holder(&mut tree, file, names(request))?;
         }
         list::read(&tree, request)
     } else {
-        unlisted(&mut tree, request)
+        unlisted(&mut tree, request).map_err(|error| arrays::explain(error, &tree, &source.data))
     }
     .map_err(|error| tree.exclusion.explain(error).with(tree.note.clone()))?;
     manifest.notes.extend(tree.note.clone());
@@ -64,6 +65,7 @@ pub(super) fn read(request: &Request) -> Result<Manifest> {
         let extents = (0..manifest.files.len() as u32).map(extent).collect();
         manifest.archived = Archived { archives, extents };
     }
+    manifest.add_notes(channels::warning(&manifest, &tree));
     (request.task().finish)(&mut manifest, request)?;
     Ok(manifest)
 }

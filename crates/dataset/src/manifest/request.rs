@@ -20,7 +20,9 @@ pub(super) struct Request<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rules {
     Current,
-    /// A URL or a path of another machine means any file that ends like it, and this program's output is data.
+    /// A DICOM file is found only by its extension.
+    ByExtension,
+    /// In addition, a URL or a path of another machine means any file that ends like it, and this program's output is data.
     Namesakes,
     /// In addition, a class is named as its cell is written, such as `1.0`, and a tick is a name. Neither a presence
     /// column nor numbered columns of names are detected.
@@ -33,7 +35,8 @@ pub(super) enum Rules {
 }
 
 impl Rules {
-    pub(super) const OLDER: [Self; 4] = [
+    pub(super) const OLDER: [Self; 5] = [
+        Self::ByExtension,
         Self::Namesakes,
         Self::Verbatim,
         Self::ByContainer,

@@ -14,6 +14,7 @@ use super::table::numbers::number;
 use super::tree::Tree;
 use super::walk::{Class, SkippedFiles, is_system_folder};
 use super::{DataFile, Manifest};
+use crate::extension::is_image;
 
 /// Returns a note about classes such as `NA` or `unlabeled`.
 pub(super) fn missing_values(
@@ -206,7 +207,8 @@ fn twins(files: &[DataFile]) -> Vec<(String, &str)> {
     let mut found = Vec::new();
     for pair in files.windows(2) {
         let (one, other) = (pair[0].path.as_str(), pair[1].path.as_str());
-        if stem(one) == stem(other) {
+        // The UIDs of a DICOM series differ only after their last dot.
+        if stem(one) == stem(other) && is_image(one) && is_image(other) {
             // Masks are stored without loss, and usually as PNG.
             let likeness = |path: &&str| {
                 let extension = path[stem(path).len()..].to_lowercase();

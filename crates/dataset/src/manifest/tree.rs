@@ -39,6 +39,8 @@ pub(super) struct Tree {
     pub(super) note: Option<String>,
     /// Whether this program's own output is visible, as it was in older versions.
     pub(super) shows_outputs: bool,
+    /// Whether only files with an image extension are images, as in older versions.
+    pub(super) goes_by_extension: bool,
     outputs: Outputs,
 }
 

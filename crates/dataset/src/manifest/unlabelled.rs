@@ -4,6 +4,7 @@ use std::path::Path;
 
 use input::file_name::{to_path, to_text};
 
+use super::dicom::DicomFinder;
 use super::error::{Result, in_archive};
 use super::exclusion::Exclusion;
 use super::form::{self, Form};
@@ -58,12 +59,20 @@ fn images_of(source: &Source, notes: &mut Vec<String>) -> Result<Vec<ImageFile>>
     let mut images = Vec::new();
     let mut add = |file: &Path, mut listing: Listing, below: &Path| {
         leave_out_outputs(file, &mut listing, below);
+        let mut dicom = DicomFinder::default();
         for Entry { name, size, extent } in listing.entries {
             let path = file.join(to_path(&name));
             let is_skipped = name.split('/').any(is_system_folder) || tree.exclusion.matches(&name);
-            if is_image(&name) && !is_skipped && path.starts_with(below) {
-                let path = to_text(path.as_os_str());
-                images.push(listing.archive.file(path, extent, size));
+            let image = || {
+                listing
+                    .archive
+                    .file(to_text(path.as_os_str()), extent, size)
+            };
+            if !is_skipped
+                && path.starts_with(below)
+                && (is_image(&name) || dicom.accepts(&name, image))
+            {
+                images.push(image());
             }
         }
     };

@@ -7,11 +7,12 @@ use input::file_name::to_path;
 use input::text::printable;
 use protocol::warning::{Warning, WarningKind};
 
+use super::dicom::DicomFinder;
 use super::error::counted;
 use super::error::{Result, failed};
 use super::notes::{Note, Notes};
 use super::tree::{Kind, Tree};
-use crate::extension::{extension, is_image, is_photograph, take_companions};
+use crate::extension::{extension, is_image, is_listed_image, is_photograph, take_companions};
 use crate::storage::{self, Identity};
 
 /// A class name, with the path and size of each of its images.
@@ -95,7 +96,7 @@ impl SkippedFiles {
             .parent()
             .and_then(|parent| tree.identity(parent).ok()?);
         self.collect(tree, folder, "", parent.as_slice(), is_wanted, &mut images)?;
-        self.companions += take_companions(&mut images, |(path, _)| path).len();
+        self.companions += take_companions(&mut images, |(path, _)| path, is_listed_image).len();
         images.sort_unstable();
         Ok(images)
     }
@@ -118,6 +119,7 @@ impl SkippedFiles {
             return Ok(());
         }
         let above = [above, here.as_slice()].concat();
+        let mut dicom = DicomFinder::default();
         for (name, kind) in tree.entries(folder)? {
             let path = format!("{prefix}{name}");
             match kind {
@@ -127,6 +129,7 @@ impl SkippedFiles {
                     self.collect(tree, &below, &format!("{path}/"), &above, is_wanted, images)?;
                 }
                 Kind::File(size) if is_wanted(&name) => images.push((path, size)),
+                Kind::File(size) if dicom.finds(tree, folder, &name) => images.push((path, size)),
                 Kind::File(_) => self.skip_file(folder, &name),
                 Kind::Other => {}
             }

@@ -67,6 +67,14 @@ impl List {
             let file = file.to_owned();
             return Err(ManifestError::ListOfOtherFormat { file, first });
         }
+        let channels = |list: &Self| finder.channels(&list.root, &list.rows[0].path);
+        if let Some((channels, first)) = first.as_ref().and_then(channels) {
+            return Err(ManifestError::ListOfChannels {
+                file: file.to_owned(),
+                channels,
+                first: first.to_owned(),
+            });
+        }
         let named = |list: Self| {
             (
                 urls::location(&list.root, &list.rows[0].path),

@@ -6,7 +6,9 @@ use std::path::Path;
 use input::file_name::to_path;
 use unicode_normalization::UnicodeNormalization;
 
-use crate::extension::{LISTS, extension, is_image, take_companions};
+use crate::extension::{LISTS, extension, is_image, is_listed_image, take_companions};
+use crate::manifest::channels;
+use crate::manifest::dicom::DicomFinder;
 use crate::manifest::names::{folder_and_name, stem};
 use crate::manifest::tree::{Kind, Tree};
 use crate::manifest::walk::is_system_folder;
@@ -38,12 +40,15 @@ impl Index {
             {
                 continue;
             }
+            let mut dicom = DicomFinder::default();
             for (name, kind) in tree.all_entries(&folder).unwrap_or_default() {
                 let path = format!("{prefix}{name}");
                 entries += 1;
                 match kind {
                     Kind::Folder if !is_system_folder(&name) => prefixes.push_back(path + "/"),
-                    Kind::File(size) if size > 0 && is_image(&name) => {
+                    Kind::File(size)
+                        if size > 0 && (is_image(&name) || dicom.finds(tree, &folder, &name)) =>
+                    {
                         let key = key(&path, usize::MAX);
                         images.push(Indexed { key, path, size });
                     }
@@ -54,7 +59,7 @@ impl Index {
                 }
             }
         }
-        for image in take_companions(&mut images, |image: &Indexed| &image.path) {
+        for image in take_companions(&mut images, |image: &Indexed| &image.path, is_listed_image) {
             others.insert(stem(folder_and_name(&image.path).1).to_owned(), image.path);
         }
         images.sort_unstable_by(|one, other| (&one.key, &one.path).cmp(&(&other.key, &other.path)));
@@ -67,6 +72,21 @@ impl Index {
         self.others
             .get(name)
             .or_else(|| self.others.get(stem(name)))
+    }
+
+    /// Returns the channels, if the image that `path` names has one file for each, and the first of those files.
+    pub(super) fn channels(&self, path: &str) -> Option<(Vec<String>, &str)> {
+        let name = folder_and_name(path).1;
+        let id = if is_image(name) { stem(name) } else { name };
+        let is_part = |file: &&str| {
+            let (folder, name) = folder_and_name(file);
+            let rest = name.strip_prefix(id);
+            rest.is_some_and(|rest| rest.starts_with(channels::SEPARATORS))
+                || folder_and_name(folder).1 == id
+        };
+        let paths = self.images.iter().map(|image| image.path.as_str());
+        let parts = Vec::from_iter(paths.filter(is_part));
+        Some((channels::of_one_image(&parts)?, parts.first()?))
     }
 
     /// Counts the images whose paths start with `prefix`.

@@ -155,6 +155,12 @@ impl<'a> Finder<'a> {
         Some(root.join(to_path(index.other_format(path)?)))
     }
 
+    /// Like [`Index::channels`], after a search below `root`.
+    pub(super) fn channels(&self, root: &Path, path: &str) -> Option<(Vec<String>, &str)> {
+        let (_, index) = self.indices.get(root)?;
+        index.channels(path)
+    }
+
     /// Looks for the missing files at any depth below `root`.
     fn search(
         &mut self,

@@ -10,6 +10,8 @@ use crate::levels::{robust_window, rounded_window};
 
 /// An extreme stands out if it lies beyond the window by this share of its width.
 const STANDS_OUT: f32 = 0.25;
+/// Speckle reaches further than that, so an object that the classes do not confirm must lie a whole width beyond.
+const FAR_OUT: f32 = 1.0;
 /// A statistic of the files tells their classes apart if these explain this share of its variance.
 const TELLING: f64 = 0.25;
 /// Extremes matter if they tell the classes apart at least this well, relative to the bulk of the values.
@@ -137,11 +139,14 @@ fn reach(observed: &[&Observed], window: Window, end: usize) -> f32 {
     let is_background = 2 * noisy > observed.len() && by_bulk < TELLING;
     let reach_of = |ends: fn(&Band) -> [f32; 2], is_signal: bool| {
         let by_extremes = explained(observed, |band| (beyond(ends(band)) / width).ln_1p());
+        let least = match by_extremes >= TELLING.max(RIVALS_BULK * by_bulk) {
+            true => STANDS_OUT,
+            false => is_signal.then_some(FAR_OUT)?,
+        };
         let distances = observed.iter().map(|own| beyond(ends(&own.band)));
-        let distances = sorted(distances.filter(|distance| *distance > STANDS_OUT * width));
+        let distances = sorted(distances.filter(|distance| *distance > least * width));
         // The extreme of a single file is an accident.
-        let matters = is_signal || by_extremes >= TELLING.max(RIVALS_BULK * by_bulk);
-        let (_, recurring) = distances.split_last().filter(|_| matters)?;
+        let (_, recurring) = distances.split_last()?;
         quantile(recurring, KEPT)
     };
     reach_of(|band| band.objects, is_background)

@@ -144,6 +144,13 @@ fn hot_pixels_do_not_widen_the_range() {
 }
 
 #[test]
+fn speckle_does_not_widen_the_range() {
+    let speckle = |n| noise(n).map(|value| -(1.0 - value).ln()).take(SIDE * SIDE);
+    let rows = |n| with_spot(speckle(n).collect(), 2, 6.0);
+    assert!(window(&survey("auto", |n| array(rows(n)))).high < 6.0);
+}
+
+#[test]
 fn undeclared_fill_is_left_out_and_named() {
     for (fill, rows) in [
         (-999.0, 8),

@@ -15,11 +15,12 @@ from support import TINY
 import finetune_rs as ft
 
 # A few steps at this rate leave the probabilities far from 0 and 1, where they would hide differences.
-BRIEF = TINY | {"lr": 1e-6, "limit_per_class": 4, "batch_size": 4, "model": "resnet18"}
+BRIEF = TINY | {"lr": 1e-6, "limit_per_class": 4, "batch_size": 4, "model": "resnet18", "image_size": 40}
 
 
 def scene(number: int) -> np.ndarray:
-    rows, columns = np.mgrid[:24, :24]
+    """It has the size of the input, because ONNX Runtime resizes to slightly other pixels."""
+    rows, columns = np.mgrid[:40, :40]
     return 0.5 + 0.5 * np.sin(number + rows / 3 + columns / (2 + number % 4))
 
 
@@ -67,7 +68,8 @@ def test_the_model_card_loads_what_predict_does(write: Callable[[Path, int], Non
         write(folder / str(number), number)
     with ft.train("data", **BRIEF) as run:
         card: dict[str, Any] = {}
-        exec(re.findall(r"```python\n(import re.*?)```", (run.path / "model-card.md").read_text(), re.DOTALL)[0], card)
+        code = re.findall(r"```python\n(import re.*?)```", (run.path / "model-card.md").read_text(), re.DOTALL)[0]
+        exec(code, card)  # noqa: S102
         session = onnxruntime.InferenceSession(run.export("model.onnx"))
         metadata = session.get_modelmeta().custom_metadata_map
         assert metadata["declarations"] == declarations

@@ -52,7 +52,7 @@ pub use selection::Selection;
 use settings::training::{BatchNorm, GradientCompression};
 use sources::Origins;
 pub use sources::{OTHER_VARIABLES, Sources};
-pub use sweep::{Point, Sweep, Varied};
+pub use sweep::{Point, Sweep, Varied, divide_settings};
 pub use train_args::{MAX_ENSEMBLE, SweepArgs, TrainArgs};
 pub use values::{
     Balance, DataParallel, DataSource, Device, Effort, LogFormat, LrInterval, LrSchedule, OrNone,

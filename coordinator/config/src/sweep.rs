@@ -4,7 +4,8 @@ use std::str::FromStr;
 
 use super::on_resume::{decides_split, is_of_candidate};
 use super::sources::key_of;
-use super::{ConfigError, Given, Sources};
+use super::validate::why_idle;
+use super::{ConfigError, Given, RunConfig, Sources};
 
 /// The most candidates of a sweep, counting each fold. Each keeps its checkpoints.
 const MAX_CANDIDATES: usize = 256;
@@ -81,6 +82,24 @@ impl Sweep {
         self.grid(&sources.with_all_workers()?, &fixed)
     }
 
+    pub fn varies(&self, key: &str) -> bool {
+        self.varied.iter().any(|varied| varied.key == key)
+    }
+
+    /// Refuses a setting with several values that has no effect on any of `configs`, which are those of the points.
+    pub fn check_effects(&self, configs: &[&RunConfig]) -> Result<(), ConfigError> {
+        for Varied { name, key, .. } in self.varied.iter().filter(|varied| varied.values.len() > 1)
+        {
+            let reasons = configs.iter().map(|config| why_idle(config, key));
+            if let Some([reason, ..]) = reasons.collect::<Option<Vec<_>>>().as_deref() {
+                return Err(ConfigError::Source(format!(
+                    "--vary {name} would train identical models, because it has no effect {reason}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     fn grid(&self, flags: &Given, fixed: &Given) -> Result<Vec<Point>, ConfigError> {
         self.check(fixed).map_err(ConfigError::Source)?;
         let mut points = vec![Point {
@@ -132,6 +151,17 @@ impl Sweep {
     }
 }
 
+/// Divides `settings` into those of a candidate, and those of the job.
+pub fn divide_settings(settings: &Given) -> (Given, Given) {
+    let part = |is_own| {
+        let texts = settings.texts();
+        texts
+            .filter(|(key, _)| is_of_candidate(key) == is_own)
+            .collect()
+    };
+    (part(true), part(false))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -166,6 +196,64 @@ mod tests {
         );
         let last = ["layer-lr", "freeze", "epochs"].map(|key| grid[3].flags.text(key).unwrap());
         assert_eq!(last, ["1e-3", "stem,layer1", "2"]);
+    }
+
+    #[test]
+    fn a_setting_that_has_no_effect_on_any_candidate_is_refused() {
+        let check = |varied: &str, fixed: &str| {
+            let varied = Vec::from_iter(varied.split(' '));
+            let load = |Point { flags, .. }| {
+                let sources = Sources {
+                    flags,
+                    ..Sources::default()
+                };
+                RunConfig::load(&sources).unwrap().config
+            };
+            let grid = points(&varied, 1, &format!("data = 'demo'\n{fixed}")).unwrap();
+            let configs = Vec::from_iter(grid.into_iter().map(load));
+            let varied = Vec::from_iter(varied.iter().map(|text| text.parse().unwrap()));
+            let checked = Sweep { varied, folds: 1 }.check_effects(&Vec::from_iter(&configs));
+            checked.map_err(|error| error.to_string())
+        };
+        let probe = "head = 'probe'\nepochs = 1";
+        for (varied, fixed, cause) in [
+            ("hflip=0,0.5", "", "without --augment flip or"),
+            (
+                "lr=1e-4,1e-3 momentum=0.8,0.9",
+                "",
+                "without --optimizer sgd",
+            ),
+            (
+                "crop-scale=0.5,0.8",
+                "augment = 'flip'",
+                "without --augment standard",
+            ),
+            ("augment=none,flip", "hflip = 0", "without --hflip"),
+            (
+                "filter-bias-and-norm=true,false",
+                "",
+                "without --weight-decay",
+            ),
+            (
+                "freeze-batch-norm=true,false",
+                "freeze = 'none'",
+                "without --freeze",
+            ),
+            ("lr=1e-4,1e-3", probe, "on a linear probe"),
+            ("hflip=0,0.5 augment=flip", probe, "on a linear probe"),
+        ] {
+            let refusal = check(varied, fixed).unwrap_err();
+            assert!(refusal.contains(cause), "{refusal}");
+        }
+        for (varied, fixed) in [
+            ("hflip=0,0.5", "augment = 'flip'"),
+            ("hflip=0.2,0.5 augment=none,flip", ""),
+            ("augment=none,standard", "hflip = 0"),
+            ("hflip=0 seed=1,2", ""),
+            ("class-weights=none,balanced", probe),
+        ] {
+            assert_eq!(check(varied, fixed), Ok(()), "{varied}");
+        }
     }
 
     #[test]

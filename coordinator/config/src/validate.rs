@@ -4,6 +4,7 @@
 use coordinator_core::shard::Grouping;
 use dataset::manifest::is_list;
 use models::bands::IntensityRange;
+use settings::augment::Augment;
 use settings::layout::Objective;
 use settings::training::{BatchNorm, ClassWeights, Head, Optimizer};
 
@@ -252,6 +253,63 @@ const NEEDS: [(&str, (&str, &[&str])); 13] = [
     ("max-restarts", ("no-spawn", &["false"])),
     ("quarantine", ("no-spawn", &["true"])),
 ];
+
+/// The settings that only steps of the optimizer read, apart from those in [`NEEDS`].
+const OF_STEPS: [&str; 24] = [
+    "layer-lr",
+    "layer-decay",
+    "lr-schedule",
+    "lr-interval",
+    "warmup-epochs",
+    "patience",
+    "min-delta",
+    "early-stopping-start",
+    "augment",
+    "random-erasing",
+    "mixup",
+    "cutmix",
+    "optimizer",
+    "weight-decay",
+    "filter-bias-and-norm",
+    "nesterov",
+    "clip-grad-norm",
+    "label-smoothing",
+    "freeze",
+    "freeze-batch-norm",
+    "unfreeze-epoch",
+    "ema",
+    "batch-norm",
+    "gradient-compression",
+];
+
+/// Returns why the setting `key` cannot affect the results of `config`, worded to follow "has no effect".
+pub(super) fn why_idle(config: &RunConfig, key: &str) -> Option<String> {
+    let training = &config.training;
+    let is = |key, value: &str| config.saved.is(key, value);
+    let need = NEEDS.iter().find(|(setting, _)| *setting == key);
+    let needs_steps =
+        OF_STEPS.contains(&key) || need.is_some_and(|(_, (other, _))| OF_STEPS.contains(other));
+    if needs_steps && training.head == Head::Probe && config.epochs == 1 {
+        return Some("on a linear probe; add --recipe finetune".to_owned());
+    }
+    if let Some((_, (other, needed))) = need {
+        let is_met = needed.iter().any(|value| is(other, value));
+        return (!is_met).then(|| format!("without --{other} {}", needed.join(" or ")));
+    }
+    let never_flips = training.hflip == 0.0 && training.vflip == 0.0;
+    let reason = match key {
+        "augment" if never_flips && training.augment <= Augment::Flip => {
+            "without --hflip or --vflip"
+        }
+        "filter-bias-and-norm" if training.weight_decay == 0.0 => "without --weight-decay",
+        "batch-norm" | "freeze-batch-norm" if !training.model.has_batch_norm() => {
+            "on a model without BatchNorm"
+        }
+        "freeze-batch-norm" if training.freeze.is_empty() => "without --freeze",
+        _ => return None,
+    };
+    Some(reason.to_owned())
+}
 
 /// Returns a note for each setting that was set but has no effect. A value from a file is exempt if the
 /// setting it depends on is set too, because the saved file of an earlier run contains every setting.

@@ -15,6 +15,9 @@ use crate::{RunStore, STUDY, Split, StoreError, parse_if_there};
 pub struct StudyRecord {
     /// The values of `--vary`. There are none for `--recipe auto`.
     pub varied: Vec<String>,
+    /// The settings that the user has given to all candidates of a sweep, keyed by flag name. Further ones get them too.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fixed: BTreeMap<String, String>,
     /// The number of consecutive candidates that cross-validate one configuration, or 1 without cross-validation.
     pub folds: usize,
     /// The fold of each training and validation image, in the order of their paths. Empty until they are drawn.
@@ -99,6 +102,7 @@ impl StudyRecord {
     pub fn new(candidates: Vec<CandidateRecord>, workers_per_candidate: usize) -> Self {
         Self {
             varied: Vec::new(),
+            fixed: BTreeMap::new(),
             folds: 1,
             image_folds: Vec::new(),
             workers_per_candidate,

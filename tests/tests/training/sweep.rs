@@ -12,7 +12,7 @@ use integration_tests::{
 };
 use serde_json::Value;
 
-use crate::training::backbones::EXACT;
+use crate::training::backbones::{EXACT, link_demo_set, write_weights};
 
 /// Three candidates, of which the second wins, because the others hardly learn.
 const THREE: &str = "--workers=2 --vary=lr=1e-7,1e-3,1e-8 --epochs=3 --test-fraction=0.2 --batch-norm=per-rank --image-size=33";
@@ -250,6 +250,56 @@ fn each_image_validates_exactly_one_fold() {
 }
 
 #[test]
+fn further_values_train_only_their_candidates_and_give_the_result_of_the_whole_sweep() {
+    let flags = "--workers=1 --epochs=2 --test-fraction=0.2 --weight-decay=1e-4";
+    let whole = start(&format!("{flags} --vary=lr=1e-7,1e-8,1e-3")).finish();
+    let first = start(&format!("{flags} --vary=lr=1e-7,1e-8")).finish();
+    let journal = || read(first.path().join("candidates/1/events.jsonl"));
+    let trained = journal();
+    let widen = |flags: &str, code| {
+        let mut command = coordinator();
+        command
+            .args(["sweep", "--metrics-listen=127.0.0.1:0"])
+            .arg(flag("resume", first.path()));
+        printed(command.args(words(flags)), code).concat()
+    };
+    assert_contains(
+        &widen("--vary=lr=1e-7,1e-3", 2),
+        &["the candidate lr=1e-8", "repeat"],
+    );
+    assert_contains(&widen("--vary=lr=1e-7,1e-8 --folds=2", 2), &["no --folds"]);
+    let said = widen("--vary=lr=1e-3,1e-7,1e-8", 0);
+    assert_contains(&said, &["from 2 to 3 candidates"]);
+    assert_eq!(journal(), trained);
+    assert_eq!(first.json("study.json")["winner"], 3);
+    assert_eq!(first.candidate_losses(), whole.candidate_losses());
+    assert_eq!(first.json("test.json"), whole.json("test.json"));
+
+    widen("--vary=lr=1e-3,1e-7,1e-8,1e-9", 0);
+    assert_eq!(first.json("test.json"), whole.json("test.json"));
+    widen("--epochs=3", 0);
+    let refusal = widen("--vary=lr=1e-3,1e-7,1e-8,1e-9,1e-2", 2);
+    assert_contains(&refusal, &["winner was resumed", "epochs"]);
+}
+
+#[test]
+fn random_weights_are_not_ranked_against_pretrained_ones() {
+    let folder = tempfile::tempdir().unwrap();
+    write_weights(folder.path(), "resnet18");
+    link_demo_set(folder.path());
+    let mut flags = arguments(
+        "--vary=model=resnet18,resnet34 --pretrained=auto --no-spawn --listen=127.0.0.1:0",
+    );
+    flags.retain(|flag| !flag.starts_with("--model"));
+    let refused = Run::start_in(&folder, &flags).wait();
+    assert_contains(
+        &refused.output,
+        &["model=resnet34 has no pretrained weights"],
+    );
+    assert!(!refused.path().join("study.json").exists());
+}
+
+#[test]
 fn a_misspelt_or_oversized_sweep_is_refused_before_anything_is_written() {
     let folder = tempfile::tempdir().unwrap();
     let run_dir = flag("run-dir", folder.path().join("run"));
@@ -258,6 +308,7 @@ fn a_misspelt_or_oversized_sweep_is_refused_before_anything_is_written() {
         ("--vary=weight-decai=0,1", "did you mean `weight-decay`?"),
         ("--vary=optimizer=adam,adamx", "with optimizer=adamx"),
         ("--vary=lr=1e-3,0.001", "the same configuration"),
+        ("--vary=hflip=0,0.5", "no effect without --augment"),
         ("--vary=image-size=32,64", "also sets it"),
         (&format!("--vary=seed={seeds}"), "300 candidates"),
         ("--vary=seed=1,2 --lr-finder", "lr-finder"),

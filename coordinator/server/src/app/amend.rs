@@ -5,27 +5,27 @@ use rundir::study::StudyRecord;
 
 use crate::app::exit::Failure;
 
-/// Refuses a `sweep` that is not the one in the run to resume. One without `--vary` and `--folds` fits any.
-pub(super) fn check_same_sweep(sweep: &Sweep, stored: Option<&StudyRecord>) -> Result<(), Failure> {
+/// Returns whether `sweep` has other values of `--vary` than the one in the run to resume. One without `--vary` and
+/// `--folds` fits any.
+pub(super) fn has_other_values(
+    sweep: &Sweep,
+    stored: Option<&StudyRecord>,
+) -> Result<bool, Failure> {
     let Some(stored) = stored.filter(|stored| stored.is_sweep()) else {
         return Err(Failure::usage(
             "the run to resume is not a sweep; name another --run-dir".to_owned(),
         ));
     };
-    if sweep.is_empty() || (&sweep.arguments(), sweep.folds) == (&stored.varied, stored.folds) {
-        return Ok(());
+    if !sweep.is_empty() && sweep.folds != stored.folds {
+        let folds = match stored.folds {
+            1 => "no --folds".to_owned(),
+            folds => format!("--folds {folds}"),
+        };
+        return Err(Failure::usage(format!(
+            "the sweep to resume has {folds}, and that cannot change; repeat that, or start a new sweep"
+        )));
     }
-    let mut flags = Vec::from_iter(
-        stored
-            .varied
-            .iter()
-            .map(|varied| format!("--vary '{varied}'")),
-    );
-    flags.extend((stored.folds > 1).then(|| format!("--folds {}", stored.folds)));
-    Err(Failure::usage(format!(
-        "the sweep to resume has {}, and that cannot change; leave these flags out, or start a new sweep",
-        flags.join(" ")
-    )))
+    Ok(!sweep.is_empty() && sweep.arguments() != stored.varied)
 }
 
 /// Gives every candidate of an undecided `study` the settings that the flags or the environment of a resume have
@@ -57,6 +57,9 @@ pub(super) fn apply(
     // Repeating an unchanged `auto` must not override the values that the recipe chose for each candidate.
     let is_meant = |key: &str, value: &str| value != "auto" || now.has_changed(key, saved);
     values.retain(|(key, value)| is_amendable(key) && !is_varied(key) && is_meant(key, value));
+    if study.is_sweep() {
+        study.fixed.extend(values.iter().cloned());
+    }
     for candidate in &mut study.candidates {
         let unsuited = |error| Failure::usage(format!("candidate {}: {error}", candidate.name));
         let mut settings = candidate.settings.clone();

@@ -28,3 +28,4 @@ pub mod spec;
 mod study;
 pub mod weight_check;
 mod weights;
+mod widen;

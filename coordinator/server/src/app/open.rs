@@ -13,15 +13,15 @@ use dataset::manifest::exists;
 use rundir::record::{JournalEntry, RunRecord};
 use rundir::study::StudyRecord;
 use rundir::{
-    CONFIG, Journal, Lineage, RunHistory, RunState, RunStore, Savepoint, StoreError, StoredRun,
-    claim, exports,
+    CONFIG, EARLIER_MODEL, Journal, Lineage, RunHistory, RunState, RunStore, Savepoint, StoreError,
+    StoredRun, TEST, claim, exports,
 };
 
 use crate::app::continuation::{Continuation, exports_note};
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
 use crate::app::find::{self, Needs};
-use crate::app::{amend, changed_data, fallback, lineage, load, model_source, remote, spec};
+use crate::app::{amend, changed_data, fallback, lineage, load, model_source, remote, spec, widen};
 use crate::launcher::worker_program;
 use crate::rpc::convert::CacheRegion;
 
@@ -59,12 +59,18 @@ pub struct Resume {
     /// One line for each changed setting that affects the results.
     changed: Vec<String>,
     saved: RunConfig,
+    /// Whether the run is a sweep that gets further candidates, and so continues even if it has ended.
+    pub(super) widens: bool,
 }
 
 impl Resume {
     pub(super) fn new(now: &RunConfig, saved: RunConfig) -> Self {
         let changed = now.changed(&saved);
-        Self { changed, saved }
+        Self {
+            changed,
+            saved,
+            widens: false,
+        }
     }
 }
 
@@ -110,7 +116,7 @@ impl Request {
             rundir::verify(directory)?;
             fallback::migrate(directory)?;
         }
-        let study = resume
+        let mut study = resume
             .as_deref()
             .map(StudyRecord::read)
             .transpose()?
@@ -119,11 +125,15 @@ impl Request {
             cli.config.clone().filter(|_| resume.is_none()),
             settings.clone(),
         );
+        let mut widens = false;
         match (&cli.sweep, &resume) {
             // The other points are loaded once there is a console.
             (Some(sweep), None) => settings = sweep.points(asked)?.swap_remove(0).flags,
-            (Some(sweep), Some(_)) => amend::check_same_sweep(sweep, study.as_ref())?,
+            (Some(sweep), Some(_)) => widens = amend::has_other_values(sweep, study.as_ref())?,
             (None, _) => {}
+        }
+        if let Some((study, directory)) = study.as_mut().zip(resume.as_ref()).filter(|_| widens) {
+            widen::reopen(study, directory)?;
         }
         let asked = Sources::of_process(None, settings.clone());
         if study.as_ref().is_some_and(|study| study.winner.is_none()) {
@@ -136,9 +146,10 @@ impl Request {
         if cli.ensemble.is_some() {
             check_ensemble(&request.config, cli.sweep.is_some() || study.is_some())?;
         }
-        if let Some(resume) = &request.resume {
+        if let Some(resume) = &mut request.resume {
             let config = &request.config;
-            if if_exists {
+            resume.widens = widens;
+            if if_exists && !widens {
                 let store = RunStore::open(&config.run_dir)?;
                 let run = StoredRun::read(store.root())?;
                 if let Some(line) = ended(&run.record, config, &resume.saved) {
@@ -225,7 +236,14 @@ impl Request {
                 let changed = now.changed(&saved);
                 changes = Continuation { now, saved: &saved }.notes(&changed);
                 changes.extend(exports_note(&exports::list(&now.run_dir)));
-                (loaded, Some(Resume { changed, saved }))
+                (
+                    loaded,
+                    Some(Resume {
+                        changed,
+                        saved,
+                        widens: false,
+                    }),
+                )
             }
         };
         if let Some(source) = loaded.config.source() {
@@ -450,7 +468,9 @@ pub(super) fn resume(
     let mut store = RunStore::open(&config.run_dir)?;
     let stored = StoredRun::read(store.root())?;
     let record = &stored.record;
-    refuse_ended(record, config, &from.saved)?;
+    if !from.widens {
+        refuse_ended(record, config, &from.saved)?;
+    }
     // Opening the journal removes a partial last line left by a crash.
     let mut journal = Journal::open(store.root())?;
     exports::set_aside_if_stale(store.root())?;
@@ -493,6 +513,11 @@ pub(super) fn resume(
         changed: from.changed.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
     })?;
+    if from.widens {
+        // Another candidate may win.
+        store.remove(TEST)?;
+        store.remove(EARLIER_MODEL)?;
+    }
     if !from.changed.is_empty() {
         let mut carried = config.carried_over(&from.saved);
         carried.run_dir.clone_from(&config.run_dir);

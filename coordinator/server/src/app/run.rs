@@ -35,7 +35,7 @@ use crate::app::reserved::Reserved;
 use crate::app::services::Services;
 use crate::app::study::{self, Conclusion};
 use crate::app::weight_check::FileHead;
-use crate::app::{chosen, foreign_rank, remote, weights};
+use crate::app::{chosen, foreign_rank, remote, weights, widen};
 use crate::launcher::prepare_libtorch;
 use crate::observe::console::Progress;
 
@@ -123,6 +123,10 @@ async fn perform(
     let head = match (&arguments.sweep, &request.resume) {
         (Some(sweep), None) => {
             *request = study::sweep::plan(sweep, &arguments, &mut progress)?;
+            None
+        }
+        (Some(sweep), Some(resume)) if resume.widens => {
+            widen::add_candidates(request, sweep, &arguments, &mut progress)?;
             None
         }
         _ => weights::prepare(request, arguments, &mut progress)?,

@@ -1,6 +1,8 @@
 //! Turns the arguments of `coordinator sweep` into a study, or refuses them before anything trains.
 
-use coordinator_config::{Point, RunConfig, Sources, Sweep, TrainArgs};
+use coordinator_config::{
+    AutoWeights, Point, RunConfig, Sources, Sweep, TrainArgs, divide_settings, fetch_command,
+};
 use coordinator_core::study::BATCH_PER_GPU;
 use coordinator_core::warning::Warning;
 use rundir::StoreError;
@@ -8,6 +10,7 @@ use rundir::space::{Footprint, free_at};
 use rundir::study::{CandidateRecord, StudyRecord};
 
 use crate::app::exit::Failure;
+use crate::app::exit_code::ExitCode;
 use crate::app::open::Request;
 use crate::app::{lineage, weights};
 use crate::observe::console::Progress;
@@ -18,10 +21,9 @@ pub(in crate::app) fn plan(
     arguments: &TrainArgs,
     progress: &mut Progress,
 ) -> Result<Request, Failure> {
-    let points = sweep.points(Sources::of_process(
-        arguments.config.clone(),
-        arguments.settings.clone(),
-    ))?;
+    let sources = Sources::of_process(arguments.config.clone(), arguments.settings.clone());
+    let (fixed, _) = divide_settings(&sources.merged()?);
+    let points = sweep.points(sources)?;
     let load = |point: &Point| {
         let request = Request::load(arguments.config.clone(), None, point.flags.clone());
         request
@@ -30,6 +32,9 @@ pub(in crate::app) fn plan(
     };
     let mut requests = points.iter().map(load).collect::<Result<Vec<_>, _>>()?;
     check_different(&points, &requests)?;
+    sweep.check_effects(&Vec::from_iter(
+        requests.iter().map(|request| &request.config),
+    ))?;
     check_lineage(&requests, sweep.folds)?;
     check_space(&requests, sweep.folds)?;
 
@@ -50,6 +55,7 @@ pub(in crate::app) fn plan(
         };
         candidates.extend(vec![candidate; sweep.folds]);
     }
+    check_weights(sweep, &points, &requests)?;
     let shared = separate_shared_warnings(&mut candidates, progress);
 
     let mut first = requests.remove(0);
@@ -66,6 +72,7 @@ pub(in crate::app) fn plan(
     first.study = Some(StudyRecord {
         ensemble: arguments.ensemble,
         varied: sweep.arguments(),
+        fixed: fixed.texts().collect(),
         folds: sweep.folds,
         ..StudyRecord::new(candidates, group)
     });
@@ -134,6 +141,27 @@ fn check_different(points: &[Point], requests: &[Request]) -> Result<(), Failure
         }
     }
     Ok(())
+}
+
+/// A candidate whose pretrained weights are unavailable starts from random ones, so its rank would say nothing about
+/// the varied settings.
+fn check_weights(sweep: &Sweep, points: &[Point], requests: &[Request]) -> Result<(), Failure> {
+    let configs = || requests.iter().map(|request| &request.config);
+    let compares =
+        sweep.varies("pretrained") || configs().any(|config| config.pretrained.is_some());
+    let mut named = points.iter().zip(configs());
+    match named.find(|(_, config)| compares && config.auto_weights == AutoWeights::Lacking) {
+        None => Ok(()),
+        Some((point, config)) => Err(Failure::new(
+            ExitCode::Weights,
+            format!(
+                "{} has no pretrained weights, and random ones would make the ranking meaningless; `{}` downloads \
+                 them, or give all candidates --pretrained none",
+                point.name,
+                fetch_command(config.training.model)
+            ),
+        )),
+    }
 }
 
 /// The split keeps the images that trained the initial weights out of the validation set, which works for only one run's

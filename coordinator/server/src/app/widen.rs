@@ -1,0 +1,118 @@
+//! Adds the further values of `--vary` to a sweep that is resumed. Its candidates keep their numbers and results.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use coordinator_config::{Given, RunConfig, Sources, Sweep, TrainArgs, divide_settings};
+use rundir::CONFIG;
+use rundir::study::{CandidateRecord, StudyRecord};
+
+use crate::app::exit::Failure;
+use crate::app::open::Request;
+use crate::app::study::sweep;
+use crate::observe::console::Progress;
+
+type Settings = BTreeMap<String, String>;
+
+/// Makes the `study` in `directory` undecided again. Fails if its winner has trained on, because a candidate would replace
+/// that model.
+pub(super) fn reopen(study: &mut StudyRecord, directory: &Path) -> Result<(), Failure> {
+    let winner = study
+        .winner
+        .take()
+        .and_then(|number| study.candidates.get(number.checked_sub(1)?));
+    let Some(winner) = winner else {
+        return Ok(());
+    };
+    let now = RunConfig::of_file(directory.join(CONFIG))?.config;
+    let changed = now.changed(&now.with_candidate(&winner.settings, None)?);
+    if changed.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "the sweep's winner was resumed with other settings ({}), and a further candidate could replace that model; \
+         start a new sweep",
+        changed.join(", ")
+    )))
+}
+
+/// Plans the wider `sweep` as if it were new, and gives the study of `request` the candidates that it lacks.
+pub(super) fn add_candidates(
+    request: &mut Request,
+    sweep: &Sweep,
+    arguments: &TrainArgs,
+    progress: &mut Progress,
+) -> Result<(), Failure> {
+    let Some(study) = &mut request.study else {
+        return Ok(());
+    };
+    let (asked, _) = divide_settings(
+        &Sources::of_process(arguments.config.clone(), arguments.settings.clone()).merged()?,
+    );
+    let (_, of_job) = divide_settings(&request.config.saved);
+    let fixed = study.fixed.clone().into_iter().chain(asked.texts());
+    let fixed = fixed.filter(|(key, _)| !sweep.varies(key));
+    let anew = TrainArgs {
+        config: None,
+        settings: Given::from_iter(of_job.texts().chain(fixed)),
+        ..arguments.clone()
+    };
+    let planned = sweep::plan(sweep, &anew, progress)?.study;
+    let planned = planned.ok_or_else(|| Failure::internal("a sweep has no study"))?;
+    let kept = study.candidates.len();
+    merge(study, planned, &request.config)?;
+    let count = study.candidates.len();
+    request
+        .changes
+        .push(format!("the sweep grows from {kept} to {count} candidates"));
+    Ok(())
+}
+
+/// Appends the candidates that only the `planned` study has. Fails unless it has all of `study` too.
+fn merge(study: &mut StudyRecord, planned: StudyRecord, job: &RunConfig) -> Result<(), Failure> {
+    // A resume stores the settings that it changes as they were typed.
+    let resolved = |candidate: &CandidateRecord| {
+        let config = job.with_candidate(&candidate.settings, None)?;
+        Ok::<_, Failure>(config.candidate_settings())
+    };
+    let mut left = Vec::new();
+    for candidate in planned.candidates {
+        left.push((resolved(&candidate)?, candidate));
+    }
+    for candidate in &mut study.candidates {
+        let own = resolved(candidate)?;
+        let differences = left.iter().map(|(other, _)| differences(&own, other));
+        let nearest = differences.enumerate().min_by_key(|(_, all)| all.len());
+        match nearest {
+            Some((at, differences)) if differences.is_empty() => {
+                candidate.name = left.remove(at).1.name;
+            }
+            nearest => {
+                let flags = nearest.map(|(_, all)| all.join(" ")).unwrap_or_default();
+                return Err(Failure::usage(format!(
+                    "the sweep to resume has the candidate {}, which these flags leave out, as it has {flags}; repeat \
+                     the sweep's flags and values beside the new ones, or start a new sweep",
+                    candidate.name
+                )));
+            }
+        }
+    }
+    study
+        .candidates
+        .extend(left.into_iter().map(|(_, candidate)| candidate));
+    study.varied = planned.varied;
+    study.fixed = planned.fixed;
+    Ok(())
+}
+
+/// Returns the settings of `own` that `other` does not share, as flags.
+fn differences(own: &Settings, other: &Settings) -> Vec<String> {
+    let different = own
+        .iter()
+        .filter(|(key, value)| other.get(*key) != Some(value));
+    let lacking = other.keys().filter(|key| !own.contains_key(*key));
+    let different = different.map(|(key, value)| format!("--{key} {value}"));
+    different
+        .chain(lacking.map(|key| format!("no --{key}")))
+        .collect()
+}

@@ -33,6 +33,32 @@ pub(crate) fn is_listed_image(path: &str) -> bool {
     is_image(path) || may_be_dicom(path)
 }
 
+/// What becomes of DICOM files and arrays that lie beside pictures.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Companions {
+    /// The data is that of a run. They count if they far outnumber the pictures, which `--exclude` can leave out.
+    #[default]
+    Detected,
+    /// The same holds for the inputs of a model of pictures, whose commands have no `--exclude`.
+    OfPictures,
+    /// They are the inputs of a model of such files, so they always count.
+    Kept,
+}
+
+impl Companions {
+    /// Returns the cause and the remedy for a note about `count` skipped ones.
+    pub(crate) fn skipped(self, count: &str) -> (String, &'static str) {
+        let cause = format!("skipped {count} in DICOM or .npy format beside other images");
+        let remedy = match self {
+            Self::Detected => "to use them, leave the others out with --exclude",
+            Self::OfPictures | Self::Kept => {
+                "to use them, name them in a list, or keep them apart from the others"
+            }
+        };
+        (cause, remedy)
+    }
+}
+
 /// Removes and returns the DICOM files and arrays among `files`, if they accompany [`PHOTOGRAPHS`]. A few previews
 /// or a logo among many of them do not count as such.
 pub(crate) fn take_companions<T>(

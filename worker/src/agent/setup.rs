@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dataset::machine_cache::{self, MachineCache};
-use dataset::manifest::{Manifest, Source};
+use dataset::manifest::{Companions, Manifest, Source};
 use proto::v1;
 
 use crate::agent::connect::{self, Coordinator};
@@ -85,6 +85,7 @@ pub(super) async fn prepare(
                 layout: settings::read(sent.layout.clone())
                     .map_err(|refused| AgentError::Refused(refused.to_string()))?,
                 cache_dir: cli.cache_dir.clone(),
+                companions: Companions::Detected,
             },
         },
     };

@@ -16,6 +16,7 @@ use input::content::{SNIFF_BYTES, failed_download};
 use input::file_name::to_text;
 use input::text::{excerpt, printable};
 
+use crate::extension::Companions;
 use crate::extension::extension;
 use crate::image_file::{Archive, Extent, MAX_BYTES};
 use crate::storage::File;
@@ -140,8 +141,8 @@ impl Format {
 pub(crate) struct Listing {
     pub(crate) archive: Archive,
     pub(crate) entries: Vec<Entry>,
-    /// Whether DICOM files or arrays are left out of `entries`, because they accompany other images.
-    pub(crate) has_companions: bool,
+    /// The DICOM files and arrays that are left out of `entries`, because they accompany other images.
+    pub(crate) companions: Vec<Entry>,
     /// The first image whose name is stored in an unknown code page, and so may be garbled.
     pub(crate) legacy_name: Option<String>,
 }
@@ -156,8 +157,16 @@ impl Listing {
         Self {
             archive,
             entries,
-            has_companions: !companions.is_empty(),
+            companions,
             legacy_name: None,
+        }
+    }
+
+    /// Puts the companions back among the entries, if `rule` keeps them.
+    pub(crate) fn apply(&mut self, rule: Companions) {
+        if rule == Companions::Kept && !self.companions.is_empty() {
+            self.entries.append(&mut self.companions);
+            self.entries.sort_by_key(|entry| entry.extent.offset);
         }
     }
 }

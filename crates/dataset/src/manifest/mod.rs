@@ -61,6 +61,8 @@ pub use targets::cells::Cells;
 use task::Task;
 use tree::Tree;
 pub use unlabelled::{is_collection, list_images};
+
+pub use crate::extension::Companions;
 pub use walk::SkippedFiles;
 
 use crate::archive::Format;
@@ -109,6 +111,7 @@ pub struct Source {
     pub layout: Layout,
     /// The directory into which parquet files are converted.
     pub cache_dir: PathBuf,
+    pub companions: Companions,
 }
 
 impl Source {
@@ -291,8 +294,13 @@ fn first_known(
 
 /// Returns all files with an image extension below `folder`, in bytewise order of the path. Other files are
 /// recorded in `found`.
-pub fn images_below(folder: &Path, found: &mut SkippedFiles) -> Result<Vec<PathBuf>> {
-    let tree = Tree::default();
+pub fn images_below(
+    folder: &Path,
+    companions: Companions,
+    found: &mut SkippedFiles,
+) -> Result<Vec<PathBuf>> {
+    let mut tree = Tree::default();
+    tree.companions = companions;
     let images = found.walk(&tree, folder)?.into_iter();
     for note in tree.outputs_note().into_iter().chain(storage::note(folder)) {
         found.note(note);

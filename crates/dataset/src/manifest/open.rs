@@ -40,6 +40,7 @@ enum Opened {
 pub(super) fn read(request: &Request) -> Result<Manifest> {
     let source = request.source;
     let mut tree = Tree::without(Exclusion::of(source)?);
+    tree.companions = source.companions;
     tree.shows_outputs = request.accepts_namesakes();
     tree.goes_by_extension = request.rules >= Rules::ByExtension;
     let mut manifest = if list::is_list(&source.data) {

@@ -14,7 +14,7 @@ use super::error::{ManifestError, Result, failed};
 use super::exclusion::Exclusion;
 use super::outputs::{Folders, Outputs};
 use crate::archive::{Entry, Listing, zip_name};
-use crate::extension::is_image;
+use crate::extension::{Companions, is_image};
 use crate::image_file::{Archive, Extent, ImageFile, ReadError};
 use crate::storage::{self, Identity};
 
@@ -41,6 +41,7 @@ pub(super) struct Tree {
     pub(super) shows_outputs: bool,
     /// Whether only files with an image extension are images, as in older versions.
     pub(super) goes_by_extension: bool,
+    pub(super) companions: Companions,
     outputs: Outputs,
 }
 
@@ -55,8 +56,9 @@ impl Tree {
     /// Makes archives one directory. Of several entries with one name, the last counts, as when unpacking.
     pub(super) fn mount(&mut self, path: &Path, listings: Vec<Listing>) {
         let mut entries = Vec::new();
-        for listing in listings {
-            if listing.has_companions {
+        for mut listing in listings {
+            listing.apply(self.companions);
+            if !listing.companions.is_empty() {
                 self.note = Some(printable(&format!(
                     "skipped DICOM files or arrays that accompany other images in {}; to use them, pack them alone",
                     listing.archive.path

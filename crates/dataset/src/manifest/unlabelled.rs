@@ -5,7 +5,7 @@ use std::path::Path;
 use input::file_name::{to_path, to_text};
 
 use super::dicom::DicomFinder;
-use super::error::{Result, in_archive};
+use super::error::{Result, counted, in_archive};
 use super::exclusion::Exclusion;
 use super::form::{self, Form};
 use super::tree::Tree;
@@ -37,13 +37,14 @@ pub fn is_collection(path: &Path) -> bool {
 }
 
 /// Returns the images of `source.data` in the order of its rows or entries. Those of a folder are sorted by path.
-/// It adds to `notes` if local files stand in for the URLs of a list.
+/// It adds to `notes` if local files stand in for the URLs of a list, or if it skips DICOM files or arrays.
 pub fn list_images(source: &Source, notes: &mut Vec<String>) -> Result<Vec<ImageFile>> {
     source.checked(images_of(source, notes))
 }
 
 fn images_of(source: &Source, notes: &mut Vec<String>) -> Result<Vec<ImageFile>> {
     let (data, mut tree) = (&source.data, Tree::without(Exclusion::of(source)?));
+    tree.companions = source.companions;
     if list::is_list(data) {
         open::mount_holder(&mut tree, data, Names::Careful)?;
         let request = Request {
@@ -57,7 +58,11 @@ fn images_of(source: &Source, notes: &mut Vec<String>) -> Result<Vec<ImageFile>>
         return Ok(paths.iter().map(|path| tree.file(path)).collect());
     }
     let mut images = Vec::new();
+    let mut skipped = 0;
     let mut add = |file: &Path, mut listing: Listing, below: &Path| {
+        listing.apply(source.companions);
+        let is_below = |entry: &&Entry| file.join(to_path(&entry.name)).starts_with(below);
+        skipped += listing.companions.iter().filter(is_below).count();
         leave_out_outputs(file, &mut listing, below);
         let mut dicom = DicomFinder::default();
         for Entry { name, size, extent } in listing.entries {
@@ -97,6 +102,10 @@ fn images_of(source: &Source, notes: &mut Vec<String>) -> Result<Vec<ImageFile>>
                 add(&path, listing.map_err(in_archive(&path))?, &path);
             }
         }
+    }
+    if skipped > 0 {
+        let (cause, remedy) = source.companions.skipped(&counted(&skipped, "file"));
+        notes.push(format!("{cause}; {remedy}"));
     }
     Ok(images)
 }

@@ -12,7 +12,9 @@ use super::error::counted;
 use super::error::{Result, failed};
 use super::notes::{Note, Notes};
 use super::tree::{Kind, Tree};
-use crate::extension::{extension, is_image, is_listed_image, is_photograph, take_companions};
+use crate::extension::{
+    Companions, extension, is_image, is_listed_image, is_photograph, take_companions,
+};
 use crate::storage::{self, Identity};
 
 /// A class name, with the path and size of each of its images.
@@ -73,6 +75,7 @@ pub struct SkippedFiles {
     folders: BTreeSet<String>,
     /// The number of DICOM files and arrays that accompany other images.
     companions: usize,
+    rule: Companions,
     /// The images that lie outside any class or split folder.
     beside: Vec<String>,
     notes: Notes,
@@ -96,7 +99,11 @@ impl SkippedFiles {
             .parent()
             .and_then(|parent| tree.identity(parent).ok()?);
         self.collect(tree, folder, "", parent.as_slice(), is_wanted, &mut images)?;
-        self.companions += take_companions(&mut images, |(path, _)| path, is_listed_image).len();
+        self.rule = tree.companions;
+        if self.rule != Companions::Kept {
+            self.companions +=
+                take_companions(&mut images, |(path, _)| path, is_listed_image).len();
+        }
         images.sort_unstable();
         Ok(images)
     }
@@ -209,11 +216,7 @@ impl SkippedFiles {
             notes.push(unlisted(self.beside.len(), cause, remedy));
         }
         if self.companions > 0 {
-            let cause = format!(
-                "skipped {} in DICOM or .npy format beside other images",
-                counted(&self.companions, "file")
-            );
-            let remedy = "to use them, leave the others out with --exclude";
+            let (cause, remedy) = self.rule.skipped(&counted(&self.companions, "file"));
             notes.push(unlisted(self.companions, cause, remedy));
         }
         if !self.files.is_empty() {

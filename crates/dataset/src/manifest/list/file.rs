@@ -140,7 +140,9 @@ impl List {
 }
 
 fn is_predicted(headings: &[String]) -> bool {
-    match Vec::from_iter(headings.iter().map(String::as_str))[..] {
+    let mut headings = Vec::from_iter(headings.iter().map(String::as_str));
+    headings.pop_if(|last| last.trim_end_matches('_') == "warning");
+    match headings[..] {
         ["path", "label", "probability", .., "error"] | ["path", "labels", _, .., "error"] => true,
         ["path", target, low, .., "error"] => low.strip_suffix("_low") == Some(target),
         _ => false,

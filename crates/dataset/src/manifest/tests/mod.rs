@@ -192,7 +192,12 @@ fn an_image_whose_name_is_no_text_is_found_again() {
     let manifest = dir.manifest();
     assert_eq!(manifest.files[1].size, 3);
     assert_eq!(manifest.location(1), Some(place.clone()));
-    let found = images_below(&dir.join("a"), &mut SkippedFiles::default()).unwrap();
+    let found = images_below(
+        &dir.join("a"),
+        Companions::Detected,
+        &mut SkippedFiles::default(),
+    )
+    .unwrap();
     assert_eq!(found[1], place);
     // A worker on another machine decodes the name to the same bytes.
     let there = received(&manifest);

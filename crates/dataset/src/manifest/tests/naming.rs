@@ -153,7 +153,7 @@ fn runs_caches_and_exports_are_not_data() {
         dir.assert_lists("--classes-from=leaf-folders", expected);
         dir.assert_says("", &["of runs, models or caches"]);
         assert!(!dir.data("").has(3), "{output}");
-        let below = images_below(dir.path(), &mut SkippedFiles::default());
+        let below = images_below(dir.path(), Companions::Detected, &mut SkippedFiles::default());
         assert_eq!(below.unwrap().len(), 2, "{output}");
         if !output.contains(".version") {
             let (_, source) = uploaded(&dir, &format!("outputs-{number}"), "");

@@ -15,7 +15,8 @@ use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
 use coordinator::launcher::{Placement, prepare_libtorch, worker_program};
 use coordinator_config::Device;
-
+use coordinator_core::warning::Warning;
+use input::text::printable;
 use rundir::OutputError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -87,6 +88,13 @@ pub(super) fn progress(verb: &'static str, all: usize) -> impl FnMut() {
     }
 }
 
+/// Prints the summary of the marked images.
+pub(super) fn print_warnings(warnings: &[Warning]) {
+    for warning in warnings {
+        eprintln!("{}", printable(&warning.line()));
+    }
+}
+
 /// How many intra-op threads a CPU worker gets, as with `torch.set_num_threads`. The count affects floating-point
 /// rounding, so results are bitwise reproducible only with the same count.
 #[derive(Clone, Copy)]
@@ -143,7 +151,6 @@ fn collect<A>(
     for mut other in workers {
         // Its answers have all been taken, or are no longer needed.
         let _ = other.child.kill().and_then(|()| other.child.wait());
-        pass_on_warnings(&other.said.join().unwrap_or_default());
     }
     ended
 }
@@ -203,13 +210,6 @@ fn start<A: DeserializeOwned + Send + 'static>(
     })
 }
 
-/// Prints the warnings about images among what a worker has `said` on its standard error.
-fn pass_on_warnings(said: &str) {
-    said.lines()
-        .filter(|line| line.starts_with("warning: "))
-        .for_each(|line| eprintln!("{line}"));
-}
-
 fn end<A>(mut worker: Worker<A>, broken: Option<io::Error>) -> Result<(), Failure> {
     drop(worker.answers);
     if broken.is_some() {
@@ -222,7 +222,6 @@ fn end<A>(mut worker: Worker<A>, broken: Option<io::Error>) -> Result<(), Failur
         thread.join().map_err(panicked)?;
     }
     let said = worker.said.join().map_err(panicked)?;
-    pass_on_warnings(&said);
     match (broken, status.code()) {
         // The reader closed standard output, as `head` does.
         (Some(error), _) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),

@@ -1,12 +1,17 @@
 //! `coordinator embed`: writes the pooled features of images as a NumPy array, and their paths as a CSV file.
 
+mod reading;
+
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::Read;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use common::inference::{Outcome, Response};
+use common::inference::{Outcome, Response, Row};
+use common::marks::{Tally, causes};
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
 use coordinator::app::open::Request;
@@ -14,18 +19,20 @@ use coordinator::app::weight_check;
 use coordinator_config::{Device, Given, RunConfig};
 use coordinator_core::words::count;
 use dataset::image_file::ImageFile;
+use dataset::manifest::Companions;
 use input::text::printable;
 
-use crate::answers::{WorkerArgs, ask_rows, progress};
+use crate::answers::{WorkerArgs, ask_rows, print_warnings, progress};
 use crate::output::{print, printable_path};
 use crate::predict::file::{OutputFile, check_extension};
 use crate::predict::images::ImageArgs;
 use crate::predict::output::Output;
-use crate::predict::table::path_cell;
-use crate::predict::weights::Weights;
+use crate::predict::table::{path_cell, text_cell};
+use crate::predict::weights::{Weights, companions_of};
 use crate::{backbone, error};
 
-const LIST_HEADER: &str = "path\n";
+/// The header of the list of paths, and that of a list in which some rows have a warning.
+const LIST_HEADERS: [&str; 2] = ["path\n", "path,warning\n"];
 /// The length of the `.npy` header in bytes, which must be a multiple of 64.
 const NPY_HEADER: usize = 128;
 
@@ -58,6 +65,19 @@ pub struct EmbedArgs {
     #[arg(long, value_name = "PIXELS|HxW", requires = "model")]
     pub image_size: Option<String>,
 
+    /// Bands that --model gets, as in training [default: rgb]
+    #[arg(long, value_name = "auto|rgb|all|BANDS", requires = "model")]
+    pub bands: Option<String>,
+
+    /// Values that become black and white for --model, as in training [default: with --bands, estimated from the images]
+    #[arg(
+        long,
+        value_name = "auto|none|per-image|LOW:HIGH",
+        requires = "model",
+        allow_hyphen_values = true
+    )]
+    pub intensity_range: Option<String>,
+
     /// Number of worker processes to divide the images among [default: one per GPU, or 1]
     #[arg(long, short, value_name = "N")]
     pub workers: Option<NonZeroUsize>,
@@ -73,7 +93,8 @@ pub struct EmbedArgs {
 
 const AFTER_HELP: &str = "\
 RUN is a run directory, `latest`, or a run's best.safetensors. The features are the input of the model's \
-last linear layer. An image that cannot be read is left out of both files, and the exit code is 3.
+last linear layer. An image that cannot be read is left out of both files, and the exit code is 3. If images are \
+unlike those of the run's training, the list of paths has a second column with their warnings.
 
 Examples:
   coordinator embed latest photos --output features.npy
@@ -90,7 +111,14 @@ impl EmbedArgs {
         let run = self.model.is_none().then(|| self.images.paths.remove(0));
         let run = run.as_deref().map(Weights::find).transpose()?;
         let list = self.list();
-        let images = self.images.list(&[self.output.clone(), list.clone()])?;
+        let companions = match &run {
+            Some(weights) => companions_of(&weights.path),
+            None if self.sets_reading() => Companions::Kept,
+            None => Companions::OfPictures,
+        };
+        let images = self
+            .images
+            .list(&[self.output.clone(), list.clone()], companions)?;
         let has_list = list.exists();
         if has_list && is_list_of(&list, &self.output) != Some(true) {
             let line = format!(
@@ -100,20 +128,25 @@ impl EmbedArgs {
             return Err(Failure::new(ExitCode::Output, line));
         }
         let header = |rows, bytes| npy_header(rows, bytes / rows / size_of::<f32>());
+        let has_warnings = Arc::new(AtomicBool::new(false));
+        let list_header = {
+            let has_warnings = Arc::clone(&has_warnings);
+            move |_, _| LIST_HEADERS[usize::from(has_warnings.load(Ordering::Relaxed))].into()
+        };
         let files = [
             OutputFile::create(&self.output, self.force, Box::new(header))?,
-            OutputFile::create(&list, has_list, Box::new(|_, _| LIST_HEADER.into()))?,
+            OutputFile::create(&list, has_list, Box::new(list_header))?,
         ];
         let mut arguments = vec!["embed".into()];
         let (weights, _architecture) = match run {
             Some(weights) => (weights.path, None),
             None => {
-                let (config, weights) = self.resolve_model(json)?;
+                let (config, weights) = self.resolve_model(&images.files, json)?;
                 (weights, backbone::add_arguments(&config, &mut arguments)?)
             }
         };
         arguments.extend(["--weights".into(), weights.into()]);
-        let rows = self.write(&arguments, &images.files, files, json)?;
+        let rows = self.write(&arguments, &images.files, files, &has_warnings, json)?;
         Ok((rows == images.files.len() || self.images.allow_unreadable) && images.empty.is_empty())
     }
 
@@ -121,8 +154,16 @@ impl EmbedArgs {
         self.output.with_extension("csv")
     }
 
+    fn sets_reading(&self) -> bool {
+        self.bands.is_some() || self.intensity_range.is_some()
+    }
+
     /// Resolves `--model` as training does. Returns the settings and the checked weights.
-    fn resolve_model(&self, json: bool) -> Result<(RunConfig, PathBuf), Failure> {
+    fn resolve_model(
+        &self,
+        images: &[ImageFile],
+        json: bool,
+    ) -> Result<(RunConfig, PathBuf), Failure> {
         let mut given = Given::default();
         // Without any data, the defaults would be those of the demo set.
         given.set("data", "/dev/null");
@@ -130,8 +171,14 @@ impl EmbedArgs {
             ("model", &self.model),
             ("pretrained", &self.pretrained),
             ("image-size", &self.image_size),
+            ("bands", &self.bands),
+            ("intensity-range", &self.intensity_range),
         ] {
             value.iter().for_each(|value| given.set(key, value));
+        }
+        if self.sets_reading() {
+            let asked = Request::load(None, None, given.clone())?.config;
+            reading::complete(&mut given, &asked.preprocessing, images)?;
         }
         let config = Request::load(None, None, given)?.config;
         let (None, Some(weights)) = (&config.selection, backbone::weights(&config, json)?) else {
@@ -148,6 +195,7 @@ impl EmbedArgs {
         arguments: &[OsString],
         images: &[ImageFile],
         files: [OutputFile; 2],
+        has_warnings: &AtomicBool,
         json: bool,
     ) -> Result<usize, Failure> {
         let gpus = || match self.device {
@@ -160,30 +208,33 @@ impl EmbedArgs {
             worker_binary: self.worker_binary.clone(),
         };
         let (mut rows, mut features, mut advance) = (0, 0, progress("embedded", images.len()));
+        let mut marks = Tally::default();
         Output::write(files, json, |output| {
-            ask_rows(
-                &workers,
-                arguments,
-                images,
-                |Response { path, outcome, .. }| {
-                    advance();
-                    match outcome {
-                        Outcome::Failed { error } => {
-                            eprintln!("skipped {}: {}", printable(&path), printable(&error))
-                        }
-                        Outcome::Done(row) => {
-                            (rows, features) = (rows + 1, row.values().count());
-                            output.append([&row.bytes.0, (path_cell(&path) + "\n").as_bytes()])?;
-                        }
+            ask_rows(&workers, arguments, images, |answer: Response<Row>| {
+                advance();
+                let row = match answer.outcome {
+                    Outcome::Done(row) => row,
+                    Outcome::Failed { error } => {
+                        eprintln!("skipped {}: {}", printable(&answer.path), printable(&error));
+                        return Ok(());
                     }
-                    Ok(())
-                },
-            )?;
+                };
+                rows += 1;
+                features = row.values().count();
+                marks.add(&answer.path, &answer.warnings);
+                let mut line = path_cell(&answer.path);
+                if !answer.warnings.is_empty() {
+                    has_warnings.store(true, Ordering::Relaxed);
+                    line += &format!(",{}", text_cell(&causes(&answer.warnings)));
+                }
+                output.append([&row.bytes.0, (line + "\n").as_bytes()])
+            })?;
             match rows {
                 0 => Err(error::data("no image can be read")),
                 _ => Ok(()),
             }
         })?;
+        print_warnings(&marks.warnings());
         let [array, list] = [&self.output, &self.list()].map(printable_path);
         let shape = format!("{}, {features} features", count(rows, "image"));
         print(&format!("written: {array} ({shape}) and {list}\n"))?;
@@ -204,13 +255,16 @@ fn npy_header(rows: usize, columns: usize) -> Vec<u8> {
     header
 }
 
-/// Returns whether `list` holds nothing but a path for each row of `array`, or `None` if either has another format.
+/// Returns whether `list` holds nothing but a line for each row of `array`, or `None` if either has another format.
 fn is_list_of(list: &Path, array: &Path) -> Option<bool> {
     (list.is_file() && array.is_file()).then_some(())?;
     let mut header = [0; NPY_HEADER];
     File::open(array).ok()?.read_exact(&mut header).ok()?;
     let text = std::fs::read_to_string(list).ok()?;
-    let unquoted = text.strip_prefix(LIST_HEADER)?.split('"').step_by(2);
+    let body = LIST_HEADERS
+        .iter()
+        .find_map(|header| text.strip_prefix(header))?;
+    let unquoted = body.split('"').step_by(2);
     let rows = unquoted.flat_map(|part| part.matches('\n')).count();
     Some(String::from_utf8_lossy(&header).contains(&format!("'shape': ({rows}, ")))
 }

@@ -10,7 +10,8 @@ use std::path::PathBuf;
 
 use coordinator::app::exit::Failure;
 use coordinator::app::find::{self, Needs};
-use judge::Evaluator;
+use input::text::printable;
+use judge::{Evaluator, Problems};
 use report::assessment::{Assessment, EvaluatedSet, SetKind};
 use report::html;
 use report::remarks::REFITTED;
@@ -116,24 +117,27 @@ impl EvaluateArgs {
         // Refitted weights have seen the validation images, so the results from before the refit are shown.
         let kept = results.set(kind).filter(|_| results.is_refitted).cloned();
         let is_recorded = kept.is_some();
-        let (mut set, unreadable) = match kept {
-            Some(set) => (set, Vec::new()),
+        let (mut set, problems) = match kept {
+            Some(set) => (set, Problems::default()),
             None => evaluator.judge(kind)?,
         };
+        let marks = problems.tally.warnings().into_iter();
+        let marks = Vec::from_iter(marks.map(|warning| warning.map_text(printable)));
+        results.data_warnings.extend(marks.clone());
         if !is_recorded {
             results.examined = kind;
             replace(&mut results, set.clone());
         }
         // The text has these remarks among its own lines.
-        for warning in samples.warnings.iter().filter(|_| self.json) {
+        for warning in samples.warnings.iter().chain(&marks).filter(|_| self.json) {
             eprintln!("{}", warning.line());
         }
         if is_recorded && self.json {
             eprintln!("refit: {REFITTED}");
         }
         print(&match self.json {
-            true => json::of(&results, &set, &unreadable).map_err(Failure::internal)? + "\n",
-            false => text::of(&results, &set, &unreadable),
+            true => json::of(&results, &set, &problems).map_err(Failure::internal)? + "\n",
+            false => text::of(&results, &set, &problems.unreadable),
         })?;
         if let Some(file) = &self.report {
             if !is_recorded {
@@ -144,7 +148,7 @@ impl EvaluateArgs {
             let report = html::evaluation(&run, &samples.title, &results);
             write_output(file, report.as_bytes(), self.force)?;
         }
-        Ok(unreadable.is_empty())
+        Ok(problems.unreadable.is_empty())
     }
 }
 

@@ -13,6 +13,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use common::inference::{Outcome, Prediction, Response};
+use common::marks::Tally;
 use coordinator::app::exit::Failure;
 use coordinator_core::words::count;
 use file::{OutputFile, check_extension};
@@ -23,9 +24,9 @@ use report::plots::grid::{self, BEST_SIZE, Detail, MAX_TILES, Tile};
 use report::scores::format_number;
 use rundir::{check_output, write_output};
 use table::Table;
-use weights::Weights;
+use weights::{Weights, companions_of};
 
-use crate::answers::{WorkerArgs, progress, run_workers};
+use crate::answers::{WorkerArgs, print_warnings, progress, run_workers};
 use crate::error;
 use crate::output::{print, printable_path};
 
@@ -85,6 +86,9 @@ With --json: {\"path\": …, \"classes\": [\"CLASS\", …], \"probabilities\": [
 An image is marked as unknown (out-of-distribution) if its features are less similar to the nearest \
 class centroid than those of 95 % of the validation images.
 
+An image whose type, units, bands or values are unlike those of the training images gets a warning in its \
+row (JSON: warnings), and standard error has a count of each kind.
+
 A multi-label run gives the labels that reach their thresholds (JSON: labels, probabilities). A regression \
 run gives each number with its 90 % prediction interval (JSON: values, intervals).
 
@@ -104,7 +108,9 @@ impl PredictArgs {
         }
         let weights = Weights::find(&self.run)?;
         self.check_flags(&weights)?;
-        let images = self.images.list(self.output.as_slice())?;
+        let images = self
+            .images
+            .list(self.output.as_slice(), companions_of(&weights.path))?;
         let all = images.files.len();
         if let Some(file) = &self.grid {
             check_grid(file, all, self.force)?;
@@ -117,6 +123,7 @@ impl PredictArgs {
         }
         let (workers, arguments) = (&self.workers, weights.arguments(&flags));
         let (mut unreadable, mut tiles) = (0, Vec::new());
+        let mut marks = Tally::default();
         let mut predict = |say: &mut dyn FnMut(Response<Prediction>) -> std::io::Result<()>| {
             run_workers(
                 workers,
@@ -124,6 +131,7 @@ impl PredictArgs {
                 &images.files,
                 |answer: Response<Prediction>| {
                     unreadable += usize::from(matches!(answer.outcome, Outcome::Failed { .. }));
+                    marks.add(&answer.path, &answer.warnings);
                     tiles.extend(tile(&answer, &weights.names));
                     say(answer)
                 },
@@ -151,6 +159,7 @@ impl PredictArgs {
                 false => writeln!(std::io::stdout(), "{}", lines::as_text(&answer)),
             })?;
         }
+        print_warnings(&marks.warnings());
         if let Some(file) = &self.grid {
             let title = match weights.path.parent().and_then(Path::file_name) {
                 Some(run) => format!("Predictions of {}", printable_path(run)),

@@ -10,6 +10,7 @@ Importing the package loads only the standard library.
 
 from . import version as _version
 from .candidates import Candidate
+from .embedding import embed
 from .errors import CommandError, DataError, ExportError, FinetuneError, ResultWarning, SettingsError, StopTraining
 from .models import export_model
 from .predictor import MultiLabelPrediction, Prediction, RegressionPrediction, UnreadableImage
@@ -34,6 +35,7 @@ __all__ = [
     "StopTraining",
     "UnreadableImage",
     "WarningRecord",
+    "embed",
     "export_model",
     "sweep",
     "train",

@@ -388,3 +388,17 @@ class EmbedOptions(TypedDict, total=False):
     """Column of a list that holds the image paths, by name or by number from 1. Command-line default: detected."""
     allow_unreadable: bool | None
     """Do not fail because some images cannot be read."""
+
+
+class ModelEmbedOptions(EmbedOptions, total=False):
+    """The keywords of `embed`."""
+
+    pretrained: StrPath | bool | None
+    """Weights of --model. Command-line default: as in training."""
+    image_size: int | str | Sequence[int] | None
+    """Input size of --model. Command-line default: as in training."""
+    bands: str | Sequence[int] | Literal["auto", "rgb", "all"] | None
+    """Bands that --model gets, as in training. Command-line default: rgb."""
+    intensity_range: str | Sequence[float] | Literal["auto", "none", "per-image"] | None
+    """Values that become black and white for --model, as in training. Command-line default: with --bands, estimated
+    from the images."""

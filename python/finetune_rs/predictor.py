@@ -6,6 +6,7 @@ import json
 import os
 import selectors
 import subprocess
+import sys
 import tempfile
 import warnings
 import weakref
@@ -15,15 +16,27 @@ from pathlib import Path
 from typing import IO, Any
 
 from . import forks, programs
-from .errors import DataError
+from .errors import DataError, ResultWarning
 from .images import as_file
+from .warning_records import WarningRecord, parse
 
 # The worker reads this many requests before it answers. With more, both processes could block on full pipes.
 _BATCH_SIZE = 32
 
 
 @dataclass(frozen=True)
-class Prediction:
+class _Result:
+    warning_records: list[WarningRecord] = field(default_factory=list, kw_only=True, compare=False, repr=False)
+    """The ways in which the image is unlike those of training. Each cause is worded to follow the image's name."""
+
+    @property
+    def warnings(self) -> list[str]:
+        """The texts of `warning_records`."""
+        return [str(record) for record in self.warning_records]
+
+
+@dataclass(frozen=True)
+class Prediction(_Result):
     """The result of a single-label model for one image."""
 
     label: str
@@ -37,7 +50,7 @@ class Prediction:
 
 
 @dataclass(frozen=True)
-class MultiLabelPrediction:
+class MultiLabelPrediction(_Result):
     """The labels that reach their thresholds, the most probable first, and the probabilities of all labels."""
 
     labels: list[str]
@@ -47,7 +60,7 @@ class MultiLabelPrediction:
 
 
 @dataclass(frozen=True)
-class RegressionPrediction:
+class RegressionPrediction(_Result):
     """The value of each target, and its 90 % prediction interval if the run has one."""
 
     values: dict[str, float]
@@ -74,20 +87,37 @@ def prediction(answer: dict[str, Any], number: int, temporary: str | None, allow
             return UnreadableImage(answer["error"], path=path)
         cause = f"image {number} ({path or 'in memory'}): {answer['error']}"
         raise DataError(f"{cause}; pass allow_unreadable=True to go on without it")
+    records = [parse(fields) for fields in answer.get("warnings", [])]
     if "labels" in answer:
-        return MultiLabelPrediction(answer["labels"], answer["probabilities"], path=path)
+        return MultiLabelPrediction(answer["labels"], answer["probabilities"], path=path, warning_records=records)
     if "values" in answer:
         intervals = {name: bounds and tuple(bounds) for name, bounds in answer["intervals"].items()}
-        return RegressionPrediction(answer["values"], intervals, path=path)
+        return RegressionPrediction(answer["values"], intervals, path=path, warning_records=records)
     probabilities = dict(zip(answer["classes"], answer["probabilities"], strict=True))
-    return Prediction(answer["classes"][0], probabilities, answer.get("unknown"), path=path)
+    return Prediction(answer["classes"][0], probabilities, answer.get("unknown"), path=path, warning_records=records)
+
+
+def _warn_of_marks(predictions: Sequence[Any]) -> None:
+    """Issues one warning for each kind of difference, at the line that called into this package."""
+    marked: dict[str, list[str]] = {}
+    for number, result in enumerate(predictions):
+        for record in getattr(result, "warning_records", []):
+            marked.setdefault(record.kind, []).append(f"{result.path or f'image {number}'} {record}")
+    frame = sys._getframe()
+    while frame.f_back and frame.f_globals.get("__package__") == __package__:
+        frame = frame.f_back
+    for texts in marked.values():
+        share = f" ({len(texts)} of {len(predictions)} images)" if len(predictions) > 1 else ""
+        # Unlike `warnings.warn`, this does not hide a text that an earlier call from the same line has shown.
+        module = frame.f_globals.get("__name__", "<string>")
+        warnings.warn_explicit(texts[0] + share, ResultWarning, frame.f_code.co_filename, frame.f_lineno, module)
 
 
 class Predictor:
     """A worker process. It ends with `close`, with this object, or with Python."""
 
     def __init__(self, arguments: Sequence[str], environment: dict[str, str], takes_arrays: bool) -> None:
-        self._takes_arrays, self._log_position = takes_arrays, 0
+        self._takes_arrays = takes_arrays
         program = os.environ.get("FINETUNE_WORKER_BINARY") or programs.find("worker")
         self._log = tempfile.TemporaryFile(buffering=0)  # noqa: SIM115
         with forks.starting:
@@ -116,17 +146,10 @@ class Predictor:
             while True:
                 batch = enumerate(itertools.islice(remaining, _BATCH_SIZE))
                 if not (paths := [as_file(image, Path(folder, str(at)), self._takes_arrays) for at, image in batch]):
-                    self._pass_on_warnings(folder)
+                    _warn_of_marks(predictions)
                     return predictions
                 for answer in self._ask(paths):
                     predictions.append(prediction(answer, len(predictions), folder, allow_unreadable))
-
-    def _pass_on_warnings(self, temporary: str) -> None:
-        said = os.pread(self._log.fileno(), 1 << 16, self._log_position)
-        self._log_position += len(said)
-        for line in said.decode(errors="replace").splitlines():
-            if line.startswith("warning: "):
-                warnings.warn(line.removeprefix("warning: ").replace(temporary + os.sep, "image "), stacklevel=5)
 
     def _ask(self, paths: list[str]) -> list[dict[str, Any]]:
         try:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import csv
 import html
 import json
 import os
@@ -12,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, overload
 
-from . import buckets, candidates, forks, history, inputs, models, programs, warning_records
+from . import buckets, candidates, embedding, forks, history, inputs, models, programs, warning_records
 from .candidates import Candidate
 from .errors import DataError, FinetuneError
 from .history import Callback, Metrics
@@ -148,17 +147,7 @@ class Run:
         self, images: Any, output: StrPath | None = None, **options: Unpack[EmbedOptions]
     ) -> tuple[NDArray[Any], list[str]]:
         """Returns the pooled features of a data set or of images, and the path of each row. See `coordinator embed`."""
-        import numpy
-
-        named = inputs.with_names(images)
-        with forks.temporary_folder() as folder:
-            target = output or f"{folder}/features.npy"
-            column, takes_arrays = options.get("path_column"), self._takes_arrays()
-            with inputs.image_sources(named, column, takes_arrays=takes_arrays, may_skip=True) as (sources, variables):
-                _output(self._command("embed", {"output": target, **options}, *sources, variables=variables))
-            array = Path(target)
-            with array.with_suffix(".csv").open(encoding="utf-8", newline="") as file:
-                return numpy.load(array), [row["path"] for row in csv.DictReader(file)]
+        return embedding.features([str(self.path)], images, output, options, self._takes_arrays())
 
     def torch_model(self, module: Module | None = None) -> Module:
         """Returns the best model in eval mode. It takes normalized images.

@@ -6,6 +6,8 @@ use scoring::{Confusion, Evaluation, Metric};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
+use super::judge::Problems;
+
 /// The largest number of classes for which a dense confusion matrix is printed, whose size is quadratic.
 const MOST_IN_MATRIX: usize = 10_000;
 
@@ -44,13 +46,15 @@ fn dense<S: Serializer>(confusion: &Confusion, serializer: S) -> Result<S::Ok, S
 pub(super) fn of(
     results: &Assessment,
     set: &EvaluatedSet,
-    unreadable: &[String],
+    problems: &Problems,
 ) -> serde_json::Result<String> {
     let evaluation = &set.evaluation;
     let records = results.warnings();
     let warnings = Vec::from_iter(records.iter().map(ToString::to_string));
     let recorded = |kind| Some(&results.set(kind).filter(|_| kind != set.kind)?.evaluation);
     let metrics = |kind| recorded(kind).map(|evaluation| &evaluation.metrics);
+    let marked = problems.marked.iter();
+    let marked = marked.map(|(path, marks)| json!({"path": path, "warnings": marks}));
     let common = json!({
         "task": results.objective.name(),
         "samples": evaluation.samples,
@@ -61,7 +65,8 @@ pub(super) fn of(
         "warning": (!warnings.is_empty()).then(|| warnings.join("; ")),
         "warnings": warnings,
         "warning_records": records,
-        "unreadable": unreadable,
+        "unreadable": problems.unreadable,
+        "marked": Value::from_iter(marked),
     });
     let confusion = evaluation.confusion.as_ref();
     let details = match confusion {
@@ -161,7 +166,7 @@ mod tests {
             ..Assessment::default()
         };
         let set = EvaluatedSet::new(SetKind::Other, images.into(), Some(0.5));
-        serde_json::from_str(&of(&results, &set, &[]).unwrap()).unwrap()
+        serde_json::from_str(&of(&results, &set, &Problems::default()).unwrap()).unwrap()
     }
 
     #[test]

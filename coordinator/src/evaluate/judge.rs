@@ -4,6 +4,7 @@
 use std::io;
 
 use common::inference::{Outcome, Prediction, Request, Response, Score};
+use common::marks::{Mark, Tally};
 use coordinator::app::exit::Failure;
 use coordinator::observe::mistakes::image;
 use dataset::image_file::ImageFile;
@@ -27,13 +28,43 @@ pub(super) struct Evaluator<'a> {
     pub(super) workers: &'a WorkerArgs,
 }
 
+/// The images that the model cannot read, or that are unlike those of its training.
+#[derive(Default)]
+pub(super) struct Problems {
+    /// A line for each unreadable image.
+    pub(super) unreadable: Vec<String>,
+    /// The path and the marks of each marked image.
+    pub(super) marked: Vec<(String, Vec<Mark>)>,
+    pub(super) tally: Tally,
+}
+
+impl Problems {
+    /// Notes what is wrong with an image, and returns its result if it has one.
+    fn note<T>(&mut self, response: Response<T>) -> Option<T> {
+        let path = response.path;
+        match response.outcome {
+            Outcome::Failed { error } => {
+                self.unreadable.push(format!("{path}: {error}"));
+                None
+            }
+            Outcome::Done(result) => {
+                self.tally.add(&path, &response.warnings);
+                if !response.warnings.is_empty() {
+                    self.marked.push((path, response.warnings));
+                }
+                Some(result)
+            }
+        }
+    }
+}
+
 impl Evaluator<'_> {
-    /// Returns the results on the readable images, and a line for each unreadable one.
-    pub(super) fn judge(self, kind: SetKind) -> Result<(EvaluatedSet, Vec<String>), Failure> {
-        let mut unreadable = Vec::new();
+    /// Returns the results on the readable images.
+    pub(super) fn judge(self, kind: SetKind) -> Result<(EvaluatedSet, Problems), Failure> {
+        let mut problems = Problems::default();
         let (loss, evaluation) = match self.weights.outputs.is_empty() {
-            true => self.classify(&mut unreadable)?,
-            false => self.score_rows(kind, &mut unreadable)?,
+            true => self.classify(&mut problems)?,
+            false => self.score_rows(kind, &mut problems)?,
         };
         if evaluation.samples == 0 {
             return Err(error::data("no image can be read"));
@@ -49,11 +80,11 @@ impl Evaluator<'_> {
             examples: evaluation.mistakes.iter().map(example).collect(),
             ..EvaluatedSet::new(kind, evaluation, Some(loss))
         };
-        Ok((set, unreadable))
+        Ok((set, problems))
     }
 
     /// Has the workers classify the images. Returns the loss, and an evaluation that lists every mistake.
-    fn classify(self, unreadable: &mut Vec<String>) -> Result<(f64, Evaluation), Failure> {
+    fn classify(self, problems: &mut Problems) -> Result<(f64, Evaluation), Failure> {
         let (arguments, samples) = (self.weights.arguments(&["--top=1"]), self.samples);
         let requests = samples
             .files
@@ -62,25 +93,17 @@ impl Evaluator<'_> {
         let mut truths = (0..).zip(samples.files.iter().map(|(_, truth)| *truth));
         let (mut evaluated, mut top5_correct) = (Vec::new(), 0);
         let mut advance = progress("evaluated", samples.files.len());
-        let record = |Response { path, outcome, .. }| {
+        let record = |response: Response<Score>| {
             let (sample, truth) = truths.next().unwrap_or_default();
             advance();
-            match outcome {
-                Outcome::Failed { error } => unreadable.push(format!("{path}: {error}")),
-                Outcome::Done(Score {
-                    loss,
-                    predicted,
-                    among_five,
-                }) => {
-                    let loss = loss.unwrap_or(f64::NAN);
-                    evaluated.push(Evaluated {
-                        sample,
-                        truth,
-                        predicted,
-                        loss,
-                    });
-                    top5_correct += u64::from(among_five);
-                }
+            if let Some(score) = problems.note(response) {
+                evaluated.push(Evaluated {
+                    sample,
+                    truth,
+                    predicted: score.predicted,
+                    loss: score.loss.unwrap_or(f64::NAN),
+                });
+                top5_correct += u64::from(score.among_five);
             }
             Ok(())
         };
@@ -98,7 +121,7 @@ impl Evaluator<'_> {
     fn score_rows(
         self,
         kind: SetKind,
-        unreadable: &mut Vec<String>,
+        problems: &mut Problems,
     ) -> Result<(f64, Evaluation), Failure> {
         let (weights, samples) = (self.weights, self.samples);
         let images = Vec::from_iter(samples.files.iter().map(|(file, _)| file));
@@ -109,15 +132,12 @@ impl Evaluator<'_> {
             self.workers,
             &weights.arguments(&["--raw"]),
             &images,
-            |Response { path, outcome, .. }| {
+            |response| {
                 advance();
                 let sample = all.next();
-                match outcome {
-                    Outcome::Failed { error } => unreadable.push(format!("{path}: {error}")),
-                    Outcome::Done(row) => {
-                        readable.extend(sample);
-                        outputs.extend(row.values());
-                    }
+                if let Some(row) = problems.note(response) {
+                    readable.extend(sample);
+                    outputs.extend(row.values());
                 }
                 Ok(())
             },

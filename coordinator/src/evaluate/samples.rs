@@ -12,15 +12,18 @@ use coordinator_core::split::Set;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::{count, few};
 use dataset::image_file::ImageFile;
-use dataset::manifest::{CATEGORIES, Layout, Manifest, ManifestError, Part, Source, is_list};
+use dataset::manifest::{
+    CATEGORIES, Companions, Layout, Manifest, ManifestError, Part, Source, is_list,
+};
 use dataset::storage::{self, canonicalize};
 use input::text::{printable, quoted};
 use report::duplicates::RunFiles;
-use rundir::StoredRun;
+use rundir::{BEST_WEIGHTS, StoredRun};
 use scoring::{Objective, Targets};
 use settings::layout::{EmptyCells, MinusOne};
 
 use crate::error;
+use crate::predict::weights::companions_of;
 
 /// The value of the `data` setting that stands for the generated demo set.
 const DEMO: &str = "demo";
@@ -112,8 +115,9 @@ impl Samples {
         let mut own = source(&stored, data.is_none())?;
         own.layout = cells.applied_to(own.layout);
         let other = data.filter(|data| !same(data, &own.data));
+        let companions = companions_of(&stored.path.join(BEST_WEIGHTS));
         let manifest = match other {
-            Some(data) => read_other(data, &own.layout, &split.classes),
+            Some(data) => read_other(data, &own.layout, &split.classes, companions),
             None => {
                 let paths = Vec::from_iter(split.validation.iter().chain(&split.test));
                 own.read_with_paths(&split.classes, &paths)
@@ -229,8 +233,19 @@ fn trained_warning(copies: usize, images: usize) -> Warning {
 
 /// Reads data other than the run's own. The run's `layout` applies where it fits, and detection otherwise. A list's
 /// label column always counts, and groups are not needed.
-fn read_other(data: &Path, layout: &Layout, classes: &[String]) -> Result<Manifest, ManifestError> {
-    let read = |layout| RunConfig::source_at(data, layout).read_with_classes(classes);
+fn read_other(
+    data: &Path,
+    layout: &Layout,
+    classes: &[String],
+    companions: Companions,
+) -> Result<Manifest, ManifestError> {
+    let read = |layout| {
+        Source {
+            companions,
+            ..RunConfig::source_at(data, layout)
+        }
+        .read_with_classes(classes)
+    };
     let detected = Layout {
         task: layout.task,
         exclude: layout.exclude.clone(),

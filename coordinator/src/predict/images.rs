@@ -11,7 +11,7 @@ use coordinator::app::remote::{data_failure, mount_data};
 use coordinator_config::RunConfig;
 use dataset::image_file::ImageFile;
 use dataset::manifest::{
-    Layout, SkippedFiles, Source, images_below, is_collection, is_list, list_images,
+    Companions, Layout, SkippedFiles, Source, images_below, is_collection, is_list, list_images,
 };
 use input::file_name::{to_path, to_text};
 use input::text::{printable, quoted};
@@ -48,8 +48,12 @@ pub(crate) struct Images {
 impl ImageArgs {
     /// Lists the images in input order, and prints what was skipped. Fails if one of `outputs` is an input, under
     /// any name.
-    pub(crate) fn list(&self, outputs: &[PathBuf]) -> Result<Images, Failure> {
-        let images = self.images()?;
+    pub(crate) fn list(
+        &self,
+        outputs: &[PathBuf],
+        companions: Companions,
+    ) -> Result<Images, Failure> {
+        let images = self.images(companions)?;
         let stdin = Path::new("/dev/stdin");
         let identity = |path: &Path| {
             let is_piped = path.as_os_str() == STANDARD_INPUT;
@@ -75,15 +79,18 @@ impl ImageArgs {
         Ok(images)
     }
 
-    fn source(&self, data: &Path) -> Source {
+    fn source(&self, data: &Path, companions: Companions) -> Source {
         let layout = Layout {
             path_column: self.path_column.clone(),
             ..Layout::default()
         };
-        RunConfig::source_at(data, layout)
+        Source {
+            companions,
+            ..RunConfig::source_at(data, layout)
+        }
     }
 
-    fn images(&self) -> Result<Images, Failure> {
+    fn images(&self, companions: Companions) -> Result<Images, Failure> {
         let (mut images, mut found, mut empty) = (Vec::new(), SkippedFiles::default(), Vec::new());
         let mut notes = Vec::new();
         let plain = |path: &OsStr| ImageFile::Plain(to_text(path));
@@ -105,9 +112,11 @@ impl ImageArgs {
                 mounted.map_err(|error| data_failure(error.into()))?;
                 continue;
             } else if is_collection(path) {
-                images.extend(list_images(&self.source(path), &mut notes).map_err(error::data)?);
+                images.extend(
+                    list_images(&self.source(path, companions), &mut notes).map_err(error::data)?,
+                );
             } else if dataset::storage::is_dir(path) {
-                let below = images_below(path, &mut found).map_err(error::data)?;
+                let below = images_below(path, companions, &mut found).map_err(error::data)?;
                 images.extend(below.iter().map(|path| plain(path.as_os_str())));
             } else {
                 // A missing file gets its own error line in the output.
@@ -153,7 +162,7 @@ mod tests {
                 path_column: None,
                 allow_unreadable: false,
             };
-            let found = arguments.images()?;
+            let found = arguments.images(Companions::OfPictures)?;
             let paths = found.files.iter().map(|file| PathBuf::from(file.path()));
             Ok::<_, Failure>((Vec::from_iter(paths), found.notes, found.empty))
         };

@@ -1,6 +1,7 @@
 //! Formats a prediction as a line of the output of `coordinator predict`.
 
 use common::inference::{Outcome, Prediction, Response};
+use common::marks::causes;
 use input::text::printable;
 use report::scores::{format_number, format_with_bounds};
 
@@ -28,7 +29,11 @@ pub(super) fn as_text(response: &Response<Prediction>) -> String {
         } => "; unknown: possibly none of these classes",
         _ => "",
     };
-    format!("{path}: {}{remark}", parts(prediction).join(", "))
+    let line = format!("{path}: {}{remark}", parts(prediction).join(", "));
+    match &response.warnings[..] {
+        [] => line,
+        marks => format!("{line}; warning: {}", printable(&causes(marks))),
+    }
 }
 
 /// Returns the text of each class, label or number.
@@ -91,6 +96,9 @@ mod tests {
         assert_eq!(as_json(response), line);
         let unknown = text_of(&line.replace('}', r#","unknown":true}"#));
         assert!(unknown.contains(" 4.0 %; unknown: "), "{unknown}");
+        let marks = r#","warnings":[{"kind":"input_type","cause":"is odd","remedy":"fix it"}]}"#;
+        let marked = text_of(&line.replace('}', marks));
+        assert!(marked.ends_with(" 4.0 %; warning: is odd"), "{marked}");
         let line = r#"{"path":"c","error":"is empty"}"#;
         assert_eq!(text_of(line), "c: error: is empty");
     }

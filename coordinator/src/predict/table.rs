@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use common::inference::{Outcome, Prediction, Response};
+use common::marks::causes;
 use input::class_name;
 use scoring::Objective;
 
@@ -11,6 +12,8 @@ pub(super) struct Table<'a> {
     names: &'a [String],
     /// The headings between `path` and `error`.
     columns: Vec<String>,
+    /// The heading of the last column, which gives way to an output of the same name.
+    warning: String,
 }
 
 impl<'a> Table<'a> {
@@ -29,17 +32,22 @@ impl<'a> Table<'a> {
                 .collect(),
         };
         let mut taken = HashSet::from(["path", "error"].map(str::to_owned));
-        for column in &mut columns {
+        let mut warning = "warning".to_owned();
+        for column in columns.iter_mut().chain([&mut warning]) {
             while !taken.insert(column.clone()) {
                 column.push('_');
             }
         }
-        Self { names, columns }
+        Self {
+            names,
+            columns,
+            warning,
+        }
     }
 
     pub(super) fn header(&self) -> String {
         let columns = Vec::from_iter(self.columns.iter().map(|name| text_cell(name)));
-        format!("path,{},error\n", columns.join(","))
+        format!("path,{},error,{}\n", columns.join(","), self.warning)
     }
 
     pub(super) fn row(&self, answer: &Response<Prediction>) -> String {
@@ -49,7 +57,8 @@ impl<'a> Table<'a> {
         };
         cells.resize(self.columns.len(), String::new());
         let path = path_cell(&answer.path);
-        format!("{path},{},{problem}\n", cells.join(","))
+        let warning = text_cell(&causes(&answer.warnings));
+        format!("{path},{},{problem},{warning}\n", cells.join(","))
     }
 
     fn cells(&self, prediction: &Prediction) -> Vec<String> {
@@ -93,7 +102,7 @@ pub(crate) fn path_cell(path: &str) -> String {
     cell(path, "./")
 }
 
-fn text_cell(text: &str) -> String {
+pub(crate) fn text_cell(text: &str) -> String {
     let is_negative_number = text.starts_with('-') && text.parse().is_ok_and(f64::is_finite);
     cell(text, if is_negative_number { "" } else { "'" })
 }
@@ -150,8 +159,19 @@ mod tests {
         ] {
             let answer = serde_json::from_str(&format!(r#"{{"path":"@a.jpg",{fields}}}"#)).unwrap();
             let table = Table::new(objective, &names, 5);
-            assert_eq!(table.header(), format!("path,{header},error\n"));
-            assert_eq!(table.row(&answer), format!("./@a.jpg,{row}\n"));
+            assert_eq!(table.header(), format!("path,{header},error,warning\n"));
+            assert_eq!(table.row(&answer), format!("./@a.jpg,{row},\n"));
         }
+    }
+
+    #[test]
+    fn the_last_column_has_the_warnings_and_takes_no_name_from_an_output() {
+        let names = ["warning".to_owned()];
+        let line = r#"{"path":"a","labels":[],"probabilities":{"warning":0.25},
+            "warnings":[{"kind":"input_type","cause":"is odd, or not","remedy":""}]}"#;
+        let table = Table::new(Objective::MultiLabel, &names, 5);
+        assert_eq!(table.header(), "path,labels,warning,error,warning_\n");
+        let row = table.row(&serde_json::from_str(line).unwrap());
+        assert_eq!(row, "a,,0.25,,\"is odd, or not\"\n");
     }
 }

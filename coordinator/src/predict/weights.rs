@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use coordinator::app::exit::Failure;
 use coordinator::app::find::{self, Needs};
+use dataset::manifest::Companions;
+use raster::profile::Profile;
 use scoring::{Objective, OutputStats};
 use weight_files::{class_names, metadata};
 
@@ -44,5 +46,19 @@ impl Weights {
         let mut arguments = vec!["predict".into(), "--weights".into(), (&self.path).into()];
         arguments.extend(flags.iter().map(|flag| flag.as_ref().into()));
         arguments
+    }
+}
+
+/// Returns whether the model in the file `weights` takes DICOM files and arrays even where pictures lie beside them.
+pub(crate) fn companions_of(weights: &Path) -> Companions {
+    let profile = metadata(weights, Profile::METADATA_KEY);
+    let has = |key| metadata(weights, key).is_some();
+    let takes_them = match profile.as_deref().and_then(Profile::from_json) {
+        Some(profile) => profile.has_dicom_or_arrays(),
+        None => has("bands") || has("intensity_range"),
+    };
+    match takes_them {
+        true => Companions::Kept,
+        false => Companions::OfPictures,
     }
 }

@@ -14,7 +14,7 @@ use dataset::manifest::{DataFile, Manifest};
 use serde_json::{Value, json};
 use settings::training::{ClassWeights, Training};
 
-use crate::answers::{WorkerArgs, run_workers};
+use crate::answers::{WorkerArgs, print_warnings, run_workers};
 use crate::output::PROGRESS_INTERVAL;
 use crate::{backbone, error};
 
@@ -70,7 +70,10 @@ impl Pass<'_> {
         let _architecture = backbone::add_arguments(config, &mut arguments)?;
         run_workers(&workers, &arguments, &questions, |line| {
             match line {
-                SurveyLine::Found(all) => found = Some(Findings { objective, ..*all }),
+                SurveyLine::Found(all) => {
+                    print_warnings(&all.warnings);
+                    found = Some(Findings { objective, ..*all });
+                }
                 SurveyLine::Done(images)
                     if images == all && began.elapsed() >= PROGRESS_INTERVAL =>
                 {

@@ -14,8 +14,11 @@
 use std::collections::BTreeMap;
 
 use data_encoding::BASE64;
+use protocol::warning::Warning;
 use scoring::{Mistake, Objective};
 use serde::{Deserialize, Serialize};
+
+use crate::marks::Mark;
 
 /// Bytes that a worker sends in Base64.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -59,6 +62,9 @@ pub struct Response<T> {
     pub path: String,
     #[serde(flatten)]
     pub outcome: Outcome<T>,
+    /// The ways in which the image is unlike those that the model was trained on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Mark>,
     /// With `--thumbnails`, a small square image with its heat map, as interleaved RGB bytes in row-major order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub thumbnail: Option<Bytes>,
@@ -159,6 +165,8 @@ pub struct Findings {
     /// The pairs of identical, copied, altered and look-alike images, including chains.
     pub duplicates: [Vec<(u32, u32)>; 4],
     pub unreadable: Vec<Unreadable>,
+    /// The warnings about images of which the model misses much.
+    pub warnings: Vec<Warning>,
     /// Thumbnails of the flagged images that the report shows, each as its index and its HWC RGB bytes.
     pub pictures: Vec<(usize, Bytes)>,
     /// A JPEG of some images as the model sees them.

@@ -8,6 +8,7 @@ pub mod command_line;
 pub mod inference;
 pub mod keepalive;
 pub mod logging;
+pub mod marks;
 pub mod signals;
 pub mod socket;
 pub mod tls;

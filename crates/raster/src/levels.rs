@@ -10,10 +10,6 @@ use crate::image::{Error, Raster, SampleType};
 const CLIPPED: f64 = 0.005;
 /// The number of values of a band from which its window in one image is estimated.
 const SAMPLE: usize = 1 << 14;
-/// An image is far outside the range if less than this share of its values is inside. A CT window leaves more.
-const MIN_SHARE_INSIDE: f64 = 0.02;
-/// A band is far from its window if the gap between them exceeds this share of the window.
-const FAR: f32 = 0.25;
 
 /// Returns the index in a file of each band that a model gets. The file has `found` bands, which start with `colours`.
 pub fn selected(bands: &Bands, found: usize, colours: usize) -> Result<Vec<usize>, Error> {
@@ -120,45 +116,4 @@ pub fn layers(raster: &Raster, preprocessing: &Preprocessing) -> Result<Vec<Vec<
         bytes
     };
     Ok((0..preprocessing.layers()).map(layer).collect())
-}
-
-/// Returns a warning if an image has no measurements, or if a fixed range leaves next to nothing of them, as when they
-/// have other units. One band suffices only if it lies far from its window, because a single band may well be dark.
-pub fn far_outside(raster: &Raster, preprocessing: &Preprocessing) -> Option<String> {
-    let bands = selected(&preprocessing.bands, raster.bands.len(), raster.colours).ok()?;
-    let has_measurements = |band: &usize| {
-        raster.bands[*band]
-            .iter()
-            .any(|value| raster.is_measured(*value))
-    };
-    if !bands.iter().any(has_measurements) {
-        return Some("has no measurements: all its values are NaN or mark missing data".to_owned());
-    }
-    let is_lost = |(index, band): (usize, &usize)| {
-        let (window, values) = (
-            preprocessing.intensity_range.window(index)?,
-            raster.sample(*band, SAMPLE),
-        );
-        let inside = values
-            .iter()
-            .filter(|value| (window.low..=window.high).contains(value))
-            .count();
-        let [low, high] =
-            [f32::min, f32::max].map(|pick| values.iter().copied().fold(f32::NAN, pick));
-        let is_flat = low < high && (high - low) * window.factor() < 1.0;
-        (is_flat || (inside as f64) < MIN_SHARE_INSIDE * values.len() as f64)
-            .then_some((Window { low, high }, window))
-    };
-    let lost = Vec::from_iter(bands.iter().enumerate().filter_map(is_lost));
-    let is_far = |(values, window): &&(Window, Window)| {
-        let gap = (values.low - window.high).max(window.low - values.high);
-        gap > FAR * (window.high - window.low)
-    };
-    let (values, window) = lost
-        .iter()
-        .find(|band| 2 * lost.len() > bands.len() || is_far(band))?;
-    Some(format!(
-        "has values from {} to {}, which do not suit the model's --intensity-range {window}; check their units",
-        values.low, values.high
-    ))
 }

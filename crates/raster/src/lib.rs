@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! TIFF, DICOM, .npy, PNG ─ read ─▶ Raster ─ levels ─▶ 8-bit layers for the worker
-//!                                     └──── survey ─▶ --bands, --intensity-range and --declarations for a new run
+//!                                     ├──── survey ─▶ --bands, --intensity-range and --declarations for a new run
+//!                                     └──── profile ─▶ what a model was trained on, and how an input differs
 //! ```
 //!
 //! This crate does no IO and links no tensor library, so that the coordinator can use it too. A damaged file is an
@@ -16,6 +17,7 @@ mod image;
 pub mod levels;
 mod npy;
 mod png;
+pub mod profile;
 pub mod survey;
 pub mod tiff;
 

@@ -5,7 +5,7 @@ use models::preprocessing::{Preprocessing, Transparency};
 use tiff::encoder::{TiffEncoder, colortype};
 use tiff::tags::Tag;
 
-use crate::levels::{far_outside, layers};
+use crate::levels::layers;
 use crate::survey::{Choice, Request, Summary, choose};
 use crate::{Error, Raster, dicom};
 
@@ -436,34 +436,6 @@ fn mixed_band_counts_name_the_odd_file() {
         line.starts_with("file2 and file1 have 4 and 5 bands"),
         "{line}"
     );
-}
-
-#[test]
-fn an_image_in_other_units_gets_a_warning() {
-    let warning = |low, high| {
-        far_outside(
-            &raster(&u16_pages(1, low, high)),
-            &settings("rgb", "29000:31000"),
-        )
-    };
-    assert_eq!(warning(29500.0, 40000.0), None);
-    assert!(
-        warning(20.0, 35.0)
-            .unwrap()
-            .starts_with("has values from 20 to 35")
-    );
-}
-
-#[test]
-fn one_band_in_other_units_and_an_image_without_data_get_a_warning() {
-    let warning = |values: [f32; 2]| {
-        let image =
-            Raster::interleaved([1, 1, 2], crate::SampleType::Other, &values, |value| value);
-        far_outside(&image, &settings("all:2", "-25:-10")).unwrap_or_default()
-    };
-    assert_eq!(warning([-20.0, -9.0]), "");
-    assert!(warning([-20.0, 0.02]).starts_with("has values from 0.02"));
-    assert!(warning([f32::NAN, -9999.0]).starts_with("has no measurements"));
 }
 
 #[test]

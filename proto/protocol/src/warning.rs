@@ -33,6 +33,14 @@ pub enum WarningKind {
     CopiesAcrossSets,
     DuplicatesAcrossSets,
 
+    // The inputs of a trained model are unlike its training images.
+    InputType,
+    InputUnits,
+    BandOrder,
+    InputBands,
+    InputValues,
+    NoMeasurements,
+
     // The model does not see what the files hold.
     SkippedFiles,
     UnlistedFiles,

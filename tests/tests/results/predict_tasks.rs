@@ -98,7 +98,7 @@ fn the_table_and_the_features_agree_with_the_predictions() {
     let line = "predict run absent.png numbers.csv --output=out.csv --workers=2";
     run(&data, line, 3);
     let rows = csv(&data, "out.csv");
-    let header = "path,mass,mass_low,mass_high,offset,offset_low,offset_high,error";
+    let header = "path,mass,mass_low,mass_high,offset,offset_low,offset_high,error,warning";
     assert_eq!(rows[0].join(","), header);
     let absent = rows[1].join(",");
     assert!(absent.starts_with("absent.png,,,,,,,cannot be read"));

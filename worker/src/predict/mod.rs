@@ -3,30 +3,27 @@
 //!
 //! [`common::inference`] defines the lines of standard input and output. They are answered in batches, and an empty
 //! line ends a batch early, for a caller that waits for the answers.
-//!
-//! Standard error has a line that starts with `warning: ` for the first few images of which the model misses much.
 
 mod cli;
+mod inputs;
 mod model;
 mod outputs;
 
 use std::io::{self, BufRead, Write};
-use std::panic::resume_unwind;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 pub(crate) use cli::parse_model;
 pub use cli::{ComputeArgs, EmbedArgs, PredictArgs};
 use common::inference::{self, Bytes, Outcome, Prediction, Response, Row, Score};
-use dataset::storage;
+pub(crate) use inputs::{Reader, decode_all};
 use model::Trained;
 pub(crate) use model::{l2_normalize, pretrained};
 use serde_json::{Value, json};
 use tch::{Device, Kind, Tensor};
 use worker_data::cache::batch_shape;
-use worker_data::decode::{DecodeError, decode_file, decode_with_warning};
-use worker_data::{ImageFile, Normaliser, ReadError, Transform};
+use worker_data::decode::decode_file;
+use worker_data::{ImageFile, Normaliser, Transform};
 
-use crate::model::{Explained, Statistics, no_grad};
+use crate::model::{Explained, Network, Statistics, no_grad};
 use crate::objective::activation_maps;
 use crate::trainer::cam_overlay::tile;
 use crate::trainer::evaluate::evaluate_sample;
@@ -61,8 +58,11 @@ pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
     let device = arguments.compute.select_device()?;
     let threads = arguments.compute.threads;
     let trained = Trained::read(&arguments.weights, device)?;
-    serve(trained.transform, device, threads, |requests, images| {
-        let others = other_outputs(&trained, requests, device, threads)?;
+    let members = [&trained].into_iter().chain(&trained.others);
+    let readers = Vec::from_iter(members.map(Trained::reader));
+    serve(&readers, device, threads, |requests, batches| {
+        let images = &batches[0];
+        let others = other_outputs(&trained, &batches[1..])?;
         let combined = |own: &Tensor| {
             others
                 .iter()
@@ -85,75 +85,70 @@ pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
     })
 }
 
-/// Returns the weighted outputs of the further members of an ensemble, on the CPU. Each reads the images in its own way.
-fn other_outputs(
-    trained: &Trained,
-    requests: &[&Request],
-    device: Device,
-    threads: u32,
-) -> Result<Vec<Tensor>, Failed> {
-    let files = Vec::from_iter(requests.iter().map(|request| request.image()));
-    let outputs = |member: &Trained| {
-        let pixels = decode_all(&files, member.transform, threads)?
-            .into_iter()
-            .collect::<Result<Vec<_>, _>>()?;
-        let images = normalized(&pixels.concat(), member.transform, device)?;
-        Ok(member
-            .model
-            .forward(&images, Statistics::Running)?
-            .f_to_device(Device::Cpu)?
-            * member.weight)
+/// Returns the weighted outputs of the further members of an ensemble, on the CPU. Each has its own batch.
+fn other_outputs(trained: &Trained, batches: &[Tensor]) -> Result<Vec<Tensor>, Failed> {
+    let outputs = |(member, images): (&Trained, &Tensor)| {
+        let outputs = member.model.forward(images, Statistics::Running)?;
+        Ok(outputs.f_to_device(Device::Cpu)? * member.weight)
     };
-    trained.others.iter().map(outputs).collect()
+    trained.others.iter().zip(batches).map(outputs).collect()
 }
 
 /// Runs `worker embed`.
 pub fn embed(arguments: &EmbedArgs) -> Result<(), PredictError> {
     let device = arguments.compute.select_device()?;
-    let threads = arguments.compute.threads;
-    let (network, transform) = match arguments.model {
-        Some(model) => (
-            pretrained(
-                model,
-                arguments.preprocessing.input_shape(),
-                &arguments.weights.to_string_lossy(),
-                device,
-            )?,
-            Transform::plain(arguments.preprocessing),
-        ),
-        None => Trained::read(&arguments.weights, device).map(|run| (run.model, run.transform))?,
+    let features = |network: &Network, reader: Reader<'_>| {
+        serve(
+            &[reader],
+            device,
+            arguments.compute.threads,
+            |_, batches| rows(&network.features(0, &batches[0], Statistics::Running)?),
+        )
     };
-    serve(transform, device, threads, |_, images| {
-        rows(&network.features(0, images, Statistics::Running)?)
-    })
+    let Some(model) = arguments.model else {
+        let trained = Trained::read(&arguments.weights, device)?;
+        return features(&trained.model, trained.reader());
+    };
+    let shape = arguments.preprocessing.input_shape();
+    let network = pretrained(model, shape, &arguments.weights.to_string_lossy(), device)?;
+    let reader = Reader {
+        transform: Transform::plain(arguments.preprocessing),
+        profile: None,
+    };
+    features(&network, reader)
 }
 
 /// Answers each line of standard input with a line of standard output. `answer` gets the requests of a batch whose
-/// images are readable, with the normalized images.
+/// images are readable, with the normalized images for each of the `readers`.
 fn serve(
-    transform: Transform,
+    readers: &[Reader<'_>],
     device: Device,
     threads: u32,
-    answer: impl Fn(&[&Request], &Tensor) -> Result<Vec<Answer>, Failed>,
+    answer: impl Fn(&[&Request], &[Tensor]) -> Result<Vec<Answer>, Failed>,
 ) -> Result<(), PredictError> {
     let mut output = io::stdout().lock();
     let mut lines = io::stdin().lock().lines().peekable();
     while lines.peek().is_some() {
         let requests = next_batch(&mut lines)?;
         let files = Vec::from_iter(requests.iter().map(Request::image));
-        let decoded = decode_all(&files, transform, threads)?;
-        let (readable, pixels): (Vec<_>, Vec<_>) = (requests.iter().zip(&decoded))
-            .filter_map(|(request, decoded)| Some((request, decoded.as_deref().ok()?)))
+        let decoded = decode_all(&files, readers, threads)?;
+        let (readable, inputs): (Vec<_>, Vec<_>) = (requests.iter().zip(&decoded))
+            .filter_map(|(request, decoded)| Some((request, decoded.as_ref().ok()?)))
             .unzip();
-        let answers = match pixels.is_empty() {
+        let batch = |(at, reader): (usize, &Reader<'_>)| {
+            let pixels = Vec::from_iter(inputs.iter().map(|input| &input.pixels[at][..]));
+            normalized(&pixels.concat(), reader.transform, device)
+        };
+        let answers = match inputs.is_empty() {
             true => Vec::new(),
-            false => normalized(&pixels.concat(), transform, device)
-                .and_then(|images| no_grad(|| answer(&readable, &images)))
+            false => (readers.iter().enumerate().map(batch))
+                .collect::<Result<Vec<_>, _>>()
+                .and_then(|batches| no_grad(|| answer(&readable, &batches)))
                 .map_err(|error| PredictError::Compute(error.to_string()))?,
         };
         let mut answers = answers.into_iter();
-        for (file, decoded) in files.iter().zip(&decoded) {
-            let (outcome, thumbnail) = match decoded {
+        for (file, decoded) in files.iter().zip(decoded) {
+            let (outcome, thumbnail) = match &decoded {
                 Ok(_) => answers
                     .next()
                     .ok_or_else(|| PredictError::Compute("an image has no result".into()))?,
@@ -164,10 +159,10 @@ fn serve(
                     None,
                 ),
             };
-            let path = file.path().to_owned();
             let line = json!(Response {
-                path,
+                path: file.path().to_owned(),
                 outcome,
+                warnings: decoded.map(|input| input.marks).unwrap_or_default(),
                 thumbnail
             });
             output.write_all(format!("{line}\n").as_bytes())?;
@@ -184,52 +179,6 @@ fn next_batch(lines: impl Iterator<Item = io::Result<String>>) -> io::Result<Vec
 }
 
 type Failed = Box<dyn std::error::Error>;
-type Decoded = Vec<Result<Vec<u8>, DecodeError>>;
-
-/// Decodes images on `threads` threads, and returns the results in the order of `files`. Fails if a bucket does.
-pub(crate) fn decode_all(
-    files: &[&ImageFile],
-    transform: Transform,
-    threads: u32,
-) -> Result<Decoded, PredictError> {
-    let mut sources = Vec::from_iter(files.iter().map(|file| (*file, None)));
-    if files.iter().any(|file| file.is_in_bucket()) {
-        let read = storage::read_each(files, |file| file.read());
-        for ((_, downloaded), bytes) in sources.iter_mut().zip(read) {
-            *downloaded = match bytes {
-                Err(ReadError::Bucket(error)) => return Err(error.into()),
-                bytes => bytes.ok(),
-            };
-        }
-    }
-    let each = files.len().div_ceil(threads.max(1) as usize).max(1);
-    let decode = |(file, downloaded): &(&ImageFile, Option<Vec<u8>>)| {
-        let (pixels, warning) = match downloaded {
-            Some(bytes) => decode_with_warning(bytes, transform)?,
-            None => decode_with_warning(&file.read()?, transform)?,
-        };
-        warning.inspect(|warning| warn(file, warning));
-        Ok(pixels)
-    };
-    std::thread::scope(|scope| {
-        let parts = sources.chunks(each).map(|part| part.iter().map(decode));
-        // Collect, so that all threads start before the first is joined.
-        let threads = Vec::from_iter(parts.map(|part| scope.spawn(|| Vec::from_iter(part))));
-        let parts = threads.into_iter().map(|thread| thread.join());
-        Ok(parts
-            .flat_map(|part| part.unwrap_or_else(|panic| resume_unwind(panic)))
-            .collect())
-    })
-}
-
-/// Prints a warning about an image, unless enough have been printed.
-fn warn(file: &ImageFile, warning: &str) {
-    const MAX_WARNINGS: usize = 3;
-    static PRINTED: AtomicUsize = AtomicUsize::new(0);
-    if PRINTED.fetch_add(1, Ordering::Relaxed) < MAX_WARNINGS {
-        eprintln!("warning: {} {warning}", input::text::printable(file.path()));
-    }
-}
 
 pub(crate) fn normalized(
     pixels: &[u8],

@@ -6,13 +6,14 @@ use std::path::Path;
 use data_encoding::BASE64;
 use models::preprocessing::{Preprocessing, UnknownValue};
 use models::{InputShape, Model};
+use raster::profile::Profile;
 use safetensors::SafeTensors;
 use scoring::{Objective, OutputStats};
 use tch::{Device, Kind, Tensor};
 use weight_files::ensemble::{self, Member};
 use worker_data::Transform;
 
-use super::{Failed, PredictError};
+use super::{Failed, PredictError, Reader};
 use crate::model::{Network, weights};
 
 type Metadata = HashMap<String, String>;
@@ -26,6 +27,8 @@ pub(super) struct Trained {
     /// The threshold or margin of each label or target. Empty for classes.
     pub(super) outputs: Vec<OutputStats>,
     pub(super) transform: Transform,
+    /// What the model was trained on. Older files do not say.
+    profile: Option<Profile>,
     /// The divisor of the logits for temperature scaling; 1 if the file has none.
     pub(super) temperature: f64,
     /// The unit-length feature centroid of each class, `[classes, features]`, and a threshold. An image is
@@ -44,6 +47,13 @@ impl Trained {
             path: path.display().to_string(),
             reason: reason.to_string(),
         })
+    }
+
+    pub(super) fn reader(&self) -> Reader<'_> {
+        Reader {
+            transform: self.transform,
+            profile: self.profile.as_ref(),
+        }
     }
 
     fn load(path: &Path, device: Device) -> Result<Self, Failed> {
@@ -76,6 +86,8 @@ impl Trained {
         Ok(Self {
             temperature: temperature.unwrap_or(1.0),
             centroids: centroids(&metadata, classes.len() as i64).zip(number("unknown_below")),
+            profile: (metadata.get(Profile::METADATA_KEY))
+                .and_then(|json| Profile::from_json(json)),
             model,
             classes,
             transform,

@@ -16,6 +16,7 @@ use std::io::{self, Write};
 
 pub use cli::SurveyArgs;
 use common::inference::{Bytes, Findings, SurveyLine, Unreadable};
+use common::marks::Tally;
 use findings::{Labelled, add_features, of_duplicates, shown_images};
 use protocol::signature::Signature;
 use settings::training::Training;
@@ -25,7 +26,7 @@ use worker_data::pictures::{self, SHOWN_INPUTS, framed};
 use worker_data::{Augmentation, ImageFile, Transform};
 
 use crate::model::{Network, Statistics, no_grad};
-use crate::predict::{PredictError, decode_all, normalized, pretrained};
+use crate::predict::{PredictError, Reader, decode_all, normalized, pretrained};
 
 /// The batch size for feature extraction.
 const BATCH_SIZE: usize = 64;
@@ -39,6 +40,7 @@ struct Pass {
     /// The signature of the image on each input line, or `None` if it is unreadable.
     signatures: Vec<Option<Signature>>,
     unreadable: Vec<Unreadable>,
+    marks: Tally,
     /// The features of each batch. Empty without a network.
     features: Vec<Tensor>,
 }
@@ -113,6 +115,7 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
             duplicates.look_alikes,
         ],
         unreadable: pass.unreadable,
+        warnings: pass.marks.warnings(),
         inputs: (arguments.pictures > 0)
             .then(|| inputs(&images, arguments))
             .transpose()?,
@@ -145,17 +148,24 @@ fn read(
     device: Device,
 ) -> Result<Pass, PredictError> {
     let transform = arguments.transform();
+    let reader = Reader {
+        transform,
+        profile: None,
+    };
     let mut pass = Pass::default();
     for (batch, first) in images.chunks(BATCH_SIZE).zip((0..).step_by(BATCH_SIZE)) {
         let mut pixels = Vec::new();
         let files: Vec<&ImageFile> = batch.iter().map(|(file, ..)| file).collect();
-        let decoded = decode_all(&files, transform, arguments.compute.threads)?;
+        let decoded = decode_all(&files, &[reader], arguments.compute.threads)?;
         for (decoded, line) in decoded.into_iter().zip(first..) {
             let image = decoded.as_ref().ok();
             pass.signatures
-                .push(image.map(|image| transform.signature(image)));
+                .push(image.map(|image| transform.signature(&image.pixels[0])));
             match decoded {
-                Ok(image) => pixels.extend(image),
+                Ok(image) => {
+                    pass.marks.add(images[line].0.path(), &image.marks);
+                    pixels.extend(&image.pixels[0]);
+                }
                 Err(error) => pass.unreadable.push(Unreadable {
                     image: line,
                     error: error.to_string(),

@@ -1,11 +1,14 @@
 //! Serializes the best weights of a run.
 
+pub(super) mod profile;
+
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use data_encoding::BASE64;
 use models::graph::METADATA_KEY;
 use protocol::{Objective, OutputStats};
+use raster::profile::Profile;
 use worker_control::{Best, TrainError};
 
 use super::context::Context;
@@ -15,7 +18,7 @@ use super::snapshot::Snapshot;
 use crate::model::weights;
 
 /// Returns the best weights as a `.safetensors` file with timm's tensor names. Its metadata holds the model
-/// name, classes, preprocessing and calibration, and the architecture of an exported model.
+/// name, classes, preprocessing, input profile and calibration, and the architecture of an exported model.
 pub(super) fn to_file(
     best: &Best<Snapshot>,
     context: &Context<'_>,
@@ -56,7 +59,9 @@ pub(super) fn to_file(
         (*weight, *bias) = (weight.detach().copy(), bias.detach().copy());
         supervision.unstandardize_head([weight.shallow_clone(), bias.shallow_clone()]);
     }
+    let profile = context.profile.deferred(context);
     Ok(LazyFile::new(move || {
+        metadata.extend(profile().map(|json| (Profile::METADATA_KEY.to_owned(), json)));
         weights::to_safetensors(&weights, &metadata).map_err(internal)
     }))
 }

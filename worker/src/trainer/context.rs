@@ -10,6 +10,7 @@ use worker_control::TrainError;
 use worker_data::Batches;
 
 use super::activity::ActivityTracker;
+use super::best::profile::InputProfile;
 use super::data::Data;
 use super::device::{self, Compute};
 use super::failure::weights_failure;
@@ -26,6 +27,7 @@ pub(super) struct Context<'a> {
     pub(super) activity: &'a ActivityTracker,
     pub(super) compute: Compute,
     pub(super) data: Data,
+    pub(super) profile: InputProfile,
     /// The files of pretrained weights that were downloaded for the trials of a search, by path.
     downloads: RefCell<HashMap<String, Vec<u8>>>,
 }
@@ -49,6 +51,7 @@ impl<'a> Context<'a> {
             activity,
             compute,
             data: Data::open(setup, link)?,
+            profile: InputProfile::default(),
             downloads: RefCell::default(),
         })
     }

@@ -1,15 +1,17 @@
-//! Converts between a [`Raster`] and the input of resizing, and words the warnings about what a model misses of a file.
+//! Converts between a [`Raster`] and the input of resizing.
 
 use image::codecs::pnm::PnmDecoder;
 use models::preprocessing::Preprocessing;
 use raster::tiff::Contents;
-use raster::{Format, Raster, SampleType, levels};
+use raster::{Raster, SampleType, levels};
 
 use super::{DecodeError, Image, Original};
 
 /// Whether a photograph has more than 8 bits, so that its decoded levels are not the values of its file.
 pub(super) fn has_deep_samples(file: &[u8]) -> bool {
-    PnmDecoder::new(file).is_ok_and(|decoder| decoder.header().maximal_sample() > 255)
+    const PNG_BIT_DEPTH: usize = 24;
+    file.starts_with(b"\x89PNG") && file.get(PNG_BIT_DEPTH) == Some(&16)
+        || PnmDecoder::new(file).is_ok_and(|decoder| decoder.header().maximal_sample() > 255)
         || Contents::of(file).is_ok_and(|contents| contents.bits() > 8)
 }
 
@@ -42,26 +44,4 @@ pub(super) fn layers(
         .into_iter()
         .map(layer)
         .collect())
-}
-
-pub(super) fn warning(raster: &Raster, preprocessing: &Preprocessing) -> Option<String> {
-    let unread = || unread(raster.bands.len(), raster.colours, raster.alpha.is_some());
-    levels::far_outside(raster, preprocessing)
-        .or_else(|| preprocessing.bands.count().is_none().then(unread)?)
-}
-
-/// Returns a warning if a file that is read as a photograph has further bands or pages.
-pub(super) fn unread_bands(file: &[u8]) -> Option<String> {
-    let contents = (Format::of(file)? == Format::Tiff).then(|| Contents::of(file).ok())??;
-    unread(
-        contents.bands() + contents.other_pages,
-        contents.colours(),
-        contents.has_alpha(),
-    )
-}
-
-fn unread(bands: usize, colours: usize, has_alpha: bool) -> Option<String> {
-    (bands > colours + usize::from(has_alpha)).then(|| {
-        format!("has {bands} bands or pages, but a model with --bands rgb reads only {colours}")
-    })
 }

@@ -22,6 +22,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use dataset::image_file::{ImageFile, ReadError};
 use models::ImageSize;
 use models::preprocessing::{ExifOrientation, Preprocessing, Resize};
+use raster::Raster;
+use raster::profile::{Observation, Photograph};
 pub(crate) use resize::padded;
 pub use transform::Transform;
 
@@ -97,22 +99,31 @@ pub fn decode_file(file: &ImageFile, transform: Transform) -> Result<Vec<u8>, De
 
 /// Like [`decode_file`], for a file that is already in memory.
 pub fn decode_bytes(bytes: &[u8], transform: Transform) -> Result<Vec<u8>, DecodeError> {
-    let (layers, _) = original(bytes, transform.preprocessing, false)?;
+    let layers = original(bytes, transform.preprocessing)?.0;
     Ok(resized(&layers, transform))
 }
 
-/// Like [`decode_bytes`], but also says if the model is going to miss much of the file, worded to follow its name.
-pub fn decode_with_warning(
-    bytes: &[u8],
+/// Like [`decode_bytes`], but also returns what is compared with the profile of a model's training images.
+pub fn decode_and_observe(
+    file: &[u8],
     transform: Transform,
-) -> Result<(Vec<u8>, Option<String>), DecodeError> {
-    let (layers, warning) = original(bytes, transform.preprocessing, true)?;
-    Ok((resized(&layers, transform), warning))
+) -> Result<(Vec<u8>, Observation), DecodeError> {
+    let preprocessing = &transform.preprocessing;
+    let (layers, raster) = original(file, *preprocessing)?;
+    let pixels = resized(&layers, transform);
+    let observation = match raster {
+        Some(raster) => Observation::of_raster(file, &raster, &pixels, preprocessing),
+        None => {
+            let is_deep = measurements::has_deep_samples(file);
+            Observation::of_photograph(Photograph { file, is_deep }, &pixels, preprocessing)
+        }
+    };
+    Ok((pixels, observation))
 }
 
 /// Returns the size that an image file has before it is resized.
 pub(crate) fn size(bytes: &[u8], preprocessing: Preprocessing) -> Result<ImageSize, DecodeError> {
-    Ok(original(bytes, preprocessing, false)?.0[0].size())
+    Ok(original(bytes, preprocessing)?.0[0].size())
 }
 
 fn resized(layers: &[Original], transform: Transform) -> Vec<u8> {
@@ -132,12 +143,11 @@ fn resized(layers: &[Original], transform: Transform) -> Vec<u8> {
         .unwrap_or_default()
 }
 
-/// Returns the layers of an image, of which there is at least one, and with `warns` any warning about it.
+/// Returns the layers of an image, of which there is at least one, and its measurements unless it is a photograph.
 fn original(
     bytes: &[u8],
     preprocessing: Preprocessing,
-    warns: bool,
-) -> Result<(Vec<Original>, Option<String>), DecodeError> {
+) -> Result<(Vec<Original>, Option<Raster>), DecodeError> {
     // A DICOM file may be a TIFF file too.
     let is_tiff = bytes.starts_with(b"II*\0") || bytes.starts_with(b"MM\0*");
     let is_photograph =
@@ -148,10 +158,7 @@ fn original(
     };
     if is_photograph && !preprocessing.reads_measurements() && !has_rows_as_pages() {
         let image = photograph(bytes, preprocessing)?;
-        return Ok((
-            vec![image],
-            warns.then(|| measurements::unread_bands(bytes)).flatten(),
-        ));
+        return Ok((vec![image], None));
     }
     let raster = match raster::read(bytes, &preprocessing)? {
         Some(raster) => raster,
@@ -165,10 +172,7 @@ fn original(
         None => measurements::of_photograph(photograph(bytes, preprocessing)?),
     };
     check_size(raster.width as usize, raster.height as usize)?;
-    let warning = warns
-        .then(|| measurements::warning(&raster, &preprocessing))
-        .flatten();
-    Ok((measurements::layers(&raster, &preprocessing)?, warning))
+    Ok((measurements::layers(&raster, &preprocessing)?, Some(raster)))
 }
 
 fn photograph(bytes: &[u8], preprocessing: Preprocessing) -> Result<Original, DecodeError> {

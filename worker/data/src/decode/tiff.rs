@@ -110,7 +110,7 @@ impl Layout {
             // Like Pillow, take an undeclared fourth sample of an RGB image for alpha.
             has_alpha: extra.map_or(photometric == Photometric::Rgb, |kind| kind != UNSPECIFIED),
             multiplied: extra == Some(ASSOCIATED_ALPHA),
-            palette: list(Tag::ColorMap)?.unwrap_or_default(),
+            palette: widened(list(Tag::ColorMap)?.unwrap_or_default()),
             reversed,
         })
     }
@@ -213,6 +213,14 @@ impl Layout {
     }
 }
 
+/// Scales a colour map to 16 bits if its writer has stored 8-bit levels, as libtiff does. It would be wholly black.
+fn widened(palette: Vec<u16>) -> Vec<u16> {
+    match palette.iter().all(|level| *level <= 255) {
+        true => palette.into_iter().map(|level| 257 * level).collect(),
+        false => palette,
+    }
+}
+
 /// Converts each sample to one byte.
 fn levels(
     layout: &Layout,
@@ -288,6 +296,12 @@ fn unpacked(layout: &Layout, bytes: Vec<u8>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_colour_map_of_8_bits_is_widened() {
+        assert_eq!(widened(vec![0, 1, 255]), [0, 257, 65535]);
+        assert_eq!(widened(vec![0, 1, 256]), [0, 1, 256]);
+    }
 
     #[test]
     fn infinity_and_no_data_markers_do_not_set_the_white_level() {

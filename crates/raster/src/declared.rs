@@ -1,5 +1,7 @@
 //! What a file says about its values.
 
+use serde::{Deserialize, Serialize};
+
 /// The kind of number that a file stores.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Number {
@@ -65,6 +67,38 @@ impl Scaling {
     }
 }
 
+/// How a file asks to be displayed. Like tifffile, rasterio and pydicom, the reading of measurements does not follow
+/// this, so it names the files in which it differs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Presentation {
+    /// Whether low values are light: TIFF's `WhiteIsZero`, or DICOM's `PresentationLUTShape` `INVERSE`.
+    pub is_inverted: bool,
+    /// TIFF's orientation tag, unless the image is stored upright.
+    pub orientation: Option<u16>,
+}
+
+impl Presentation {
+    /// Returns what remains if the file is read as a photograph, which applies the orientation.
+    pub(crate) fn of_photograph(self) -> Self {
+        Self {
+            orientation: None,
+            ..self
+        }
+    }
+
+    /// Says what a file with this presentation declares, in the respect in which it differs from `other`.
+    pub(crate) fn contrast(self, other: Self) -> String {
+        match (self.is_inverted, self.orientation) {
+            (true, _) if !other.is_inverted => {
+                "an inverted grey scale (WhiteIsZero or PresentationLUTShape INVERSE)".to_owned()
+            }
+            (false, _) if other.is_inverted => "a grey scale that is not inverted".to_owned(),
+            (_, Some(tag)) => format!("the orientation {tag}"),
+            (_, None) => "an upright orientation".to_owned(),
+        }
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Declared {
     pub stored: Stored,
@@ -79,6 +113,7 @@ pub struct Declared {
     pub is_relative: bool,
     /// The scaling that maps the window for display to the range 0 to 1.
     pub window: Option<Scaling>,
+    pub presentation: Presentation,
 }
 
 impl Declared {

@@ -134,6 +134,15 @@ impl Raster {
         }
     }
 
+    /// Whether a `band` looks like transparency, because at least half of it is opaque or clear.
+    pub(crate) fn looks_like_alpha(&self, band: usize) -> bool {
+        let values = &self.bands[band];
+        let extreme = values
+            .iter()
+            .filter(|value| [0.0, 1.0, 255.0, 65535.0].contains(value));
+        2 * extreme.count() >= values.len()
+    }
+
     /// Whether `value` is a measurement, as opposed to NaN or a marker of missing data.
     pub fn is_measured(&self, value: f32) -> bool {
         value.abs() < LARGEST_MEASUREMENT

@@ -38,6 +38,7 @@ pub enum WarningKind {
     InputUnits,
     BandOrder,
     InputBands,
+    InputPresentation,
     InputValues,
     NoMeasurements,
 
@@ -49,6 +50,7 @@ pub enum WarningKind {
     UnappliedScales,
     OutsideRange,
     FewLevels,
+    MixedPresentations,
     NegativeValues,
     ChannelFiles,
     UnreadBands,

@@ -5,7 +5,7 @@ use dicom_core::Tag;
 use super::attributes::Attributes;
 use super::codecs::Frame;
 use super::stored;
-use crate::declared::{Declared, Number, Scaling};
+use crate::declared::{Declared, Number, Presentation, Scaling};
 use crate::image::{Raster, SampleType};
 
 const MODALITY: Tag = Tag(0x0008, 0x0060);
@@ -17,6 +17,7 @@ const RESCALE_INTERCEPT: Tag = Tag(0x0028, 0x1052);
 const RESCALE_SLOPE: Tag = Tag(0x0028, 0x1053);
 const RESCALE_TYPE: Tag = Tag(0x0028, 0x1054);
 const PET_UNITS: Tag = Tag(0x0054, 0x1001);
+const PRESENTATION_LUT_SHAPE: Tag = Tag(0x2050, 0x0020);
 
 /// The units that the standard defines. Other text could be anything, and so is not passed on.
 const UNITS: [&str; 12] = [
@@ -66,6 +67,12 @@ pub(super) fn read(attributes: &Attributes, frame: &Frame, words: &[u32], masks:
             units,
             scalings: Vec::from_iter((!is_plain).then_some(scaling)),
             window: window(attributes, mirror),
+            presentation: Presentation {
+                // With MONOCHROME1, it only repeats the inversion that is applied.
+                is_inverted: !is_inverted
+                    && attributes.text(PRESENTATION_LUT_SHAPE).as_deref() == Some("INVERSE"),
+                orientation: None,
+            },
             ..Declared::of(stored)
         },
         ..Raster::interleaved(frame.shape, sample_type, words, value)

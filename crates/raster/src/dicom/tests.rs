@@ -11,6 +11,18 @@ fn values(more: &[Attribute<'_>], declarations: &str) -> Vec<f32> {
 }
 
 #[test]
+fn an_inverse_presentation_counts_unless_it_repeats_monochrome1() {
+    let is_inverted = |photometric: &[u8]| {
+        let file = dicom_with(&[
+            ([0x28, 4], "CS", photometric),
+            ([0x2050, 0x20], "CS", b"INVERSE "),
+        ]);
+        raster(&file).declared.presentation.is_inverted
+    };
+    assert!(is_inverted(b"MONOCHROME2 ") && !is_inverted(b"MONOCHROME1 "));
+}
+
+#[test]
 fn only_values_without_units_are_scaled_to_another_depth() {
     assert_eq!(values(&[], "16-bit")[1], 65535.0);
     assert_eq!(values(&[], "units")[1], 4095.0);

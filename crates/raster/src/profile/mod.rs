@@ -27,6 +27,7 @@ pub use self::encoding::{Container, Encoding};
 pub use self::observation::{Observation, Photograph};
 use self::order::Pair;
 use self::values::BandRanges;
+use crate::declared::Presentation;
 
 /// A summary of some training images.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -39,6 +40,7 @@ pub struct Profile {
     units: BTreeSet<String>,
     /// The name of each band that the model gets, if all files that name their bands agree.
     band_names: Vec<String>,
+    presentations: BTreeSet<Presentation>,
     /// The offsets that files declare and the run does not apply, if there are few. A file without one has 0.
     ignored_offsets: Vec<f32>,
     /// The values of each band that the model gets.
@@ -75,6 +77,7 @@ impl Profile {
             band_counts: images.iter().map(|image| image.band_count).collect(),
             units: (images.iter().filter_map(|image| image.units.clone())).collect(),
             band_names: band_names.cloned().unwrap_or_default(),
+            presentations: images.iter().map(|image| image.presentation).collect(),
             ignored_offsets: offsets,
             bands: (0..bands)
                 .map(|band| BandRanges::of(images, band))
@@ -132,6 +135,19 @@ impl Profile {
         })
     }
 
+    fn other_presentation(&self, image: &Observation) -> Option<Warning> {
+        // An array declares nothing.
+        let is_known = self.presentations.contains(&image.presentation)
+            || image.encoding.container == Container::Npy;
+        let usual = self.presentations.first().filter(|_| !is_known)?;
+        let cause = format!(
+            "declares {}, unlike the training images, and the model gets its values as they are stored",
+            image.presentation.contrast(*usual)
+        );
+        let remedy = "store it as the training images are stored";
+        Some(Warning::new(WarningKind::InputPresentation, cause, remedy))
+    }
+
     fn other_offset(&self, image: &Observation) -> Option<Warning> {
         let usual = *self.ignored_offsets.first()?;
         (!self.ignored_offsets.contains(&image.ignored_offset))
@@ -168,6 +184,7 @@ impl Profile {
             .or_else(|| self.other_band_count(image))
             .or_else(|| self.other_band_names(image))
             .or_else(|| self.other_units(image))
+            .or_else(|| self.other_presentation(image))
             .or_else(|| self.other_offset(image))
             .or_else(|| (!has_right_names).then(other_order)?)
             .or_else(|| encoding::other_depth(self, image, preprocessing))

@@ -3,9 +3,10 @@
 //! With a fixed intensity range, they describe the values of the file, because the range clips. Otherwise the file's
 //! scale does not reach the model, and they describe the 8-bit levels that do.
 
-use models::preprocessing::{FILL, Preprocessing, Resize};
+use models::preprocessing::{FILL, Preprocessing, Resize, Transparency};
 
 use super::encoding::{Container, Encoding};
+use crate::declared::Presentation;
 use crate::image::{Format, Raster, SampleType};
 use crate::levels::selected;
 use crate::tiff::Contents;
@@ -26,6 +27,7 @@ pub struct Observation {
     pub(super) read_bands: Option<usize>,
     pub(super) units: Option<String>,
     pub(super) band_names: Vec<String>,
+    pub(super) presentation: Presentation,
     /// The offset that the file declares and the reading does not apply, in the steps of its stored numbers.
     pub(super) ignored_offset: f32,
     /// Each band that the model gets, or `None` if it has no measurements. A grey image has three equal ones.
@@ -64,7 +66,12 @@ impl Observation {
             let count = (tiff.bands() + tiff.other_pages).checked_sub(tiff.has_alpha().into())?;
             (count > tiff.colours()).then_some((count, tiff.colours()))
         });
-        let colours = if is_grey(&bands, GREY) { 1 } else { 3 };
+        let colours = match &tiff {
+            Some(tiff) if takes_band_for_alpha(file, tiff, preprocessing) => tiff.bands(),
+            _ if is_grey(&bands, GREY) => 1,
+            _ => 3,
+        };
+        let presentation = tiff.as_ref().map(|tiff| tiff.presentation.of_photograph());
         let bits = match tiff {
             _ if !is_deep => 8,
             Some(tiff) => tiff.bits() as u8,
@@ -76,6 +83,7 @@ impl Observation {
             read_bands: further.map(|(_, read)| read),
             units: None,
             band_names: Vec::new(),
+            presentation: presentation.unwrap_or_default(),
             ignored_offset: 0.0,
             bands: bands.into_iter().map(Band::of).collect(),
         }
@@ -121,6 +129,7 @@ impl Observation {
             read_bands: has_unread.then_some(raster.colours),
             units: declared.units.clone().filter(|_| is_fixed),
             band_names: selection.iter().filter_map(name).collect(),
+            presentation: declared.presentation,
             ignored_offset: offset.filter(|offset| offset.is_normal()).unwrap_or(0.0),
             bands: bands.into_iter().map(Band::of).collect(),
         }
@@ -146,6 +155,21 @@ impl Band {
             values,
         })
     }
+}
+
+/// Whether a photograph is composited by a band that looks like measurements. GDAL declares any fourth 8-bit band as
+/// alpha, even an infrared one.
+fn takes_band_for_alpha(file: &[u8], tiff: &Contents, preprocessing: &Preprocessing) -> bool {
+    let is_no_mask = |raster: Raster| {
+        let alpha = raster.alpha.filter(|band| *band < raster.bands.len());
+        alpha.is_some_and(|band| !raster.looks_like_alpha(band))
+    };
+    tiff.has_alpha()
+        && preprocessing.transparency != Transparency::Ignore
+        && crate::read(file, &Preprocessing::TORCHVISION)
+            .ok()
+            .flatten()
+            .is_some_and(is_no_mask)
 }
 
 fn band_total(preprocessing: &Preprocessing) -> usize {

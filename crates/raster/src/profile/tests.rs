@@ -3,6 +3,7 @@ use models::preprocessing::Preprocessing;
 use protocol::warning::WarningKind::{self, *};
 
 use super::{Observation, Photograph, Profile, differences};
+use crate::tiff::tests::{Page, file_of};
 use crate::{Raster, SampleType, Scaling};
 
 const SIDE: usize = 16;
@@ -294,4 +295,34 @@ fn an_empty_band_is_marked_and_a_damaged_profile_is_none() {
     model.marks(NPY, &scene, NoMeasurements, "band 3");
     let json = model.1.unwrap().to_json();
     assert_eq!(Profile::from_json(&json.replace("[2,3]", "[2,4]")), None);
+}
+
+#[test]
+fn a_file_that_asks_to_be_inverted_or_turned_is_marked() {
+    let slice = |seed| image(seed, &[(0.0, 1000.0)]);
+    let model = Model::trained(settings("rgb", "0:1000"), TIFF, slice);
+    let mut raster = slice(50);
+    raster.declared.presentation.orientation = Some(6);
+    model.marks(TIFF, &raster, InputPresentation, "the orientation 6");
+    raster.declared.presentation.is_inverted = true;
+    model.marks(TIFF, &raster, InputPresentation, "an inverted grey scale");
+}
+
+#[test]
+fn a_fourth_band_that_is_taken_for_transparency_is_marked_unless_it_is_a_mask() {
+    let settings = Preprocessing {
+        transparency: models::preprocessing::Transparency::Auto,
+        ..settings("rgb", "none")
+    };
+    let band_count = |fourth: u16| {
+        let page = Page::of([1, 2, 4], &[1, 2, 3, fourth, 4, 5, 6, fourth]);
+        let file = &file_of(&[page.with(&[(262, 2), (338, 2)])]);
+        let photograph = Photograph {
+            file,
+            is_deep: true,
+        };
+        let pixels = [200, 100, 0].repeat(SIDE * SIDE);
+        Observation::of_photograph(photograph, &pixels, &settings).band_count
+    };
+    assert_eq!((band_count(65535), band_count(9000)), (3, 4));
 }

@@ -5,6 +5,7 @@ use protocol::warning::{Warning, WarningKind};
 
 use super::Summary;
 use super::values::Values;
+use crate::declared::Presentation;
 use crate::extremes::Band;
 use crate::image::{Format, SampleType};
 
@@ -91,6 +92,26 @@ pub(super) fn swapped_axes(files: &[Summary], sampled: usize) -> Option<Warning>
     let remedy = "save an array whose bands come last with tifffile's planarconfig=\"contig\"";
     let warning = Warning::new(WarningKind::SwappedAxes, cause, remedy);
     Some(warning.with_share(affected.len(), sampled))
+}
+
+/// Returns a warning if some files ask to be inverted or turned, and others do not. Photographs are turned.
+pub(super) fn mixed_presentations(files: &[Summary], are_photographs: bool) -> Option<Warning> {
+    let of = |file: &Summary| match are_photographs {
+        true => file.declared.presentation.of_photograph(),
+        false => file.declared.presentation,
+    };
+    let frequency = |own: &Presentation| files.iter().filter(|file| of(file) == *own).count();
+    let usual = files.iter().map(of).max_by_key(frequency)?;
+    let affected = Vec::from_iter(files.iter().filter(|file| of(file) != usual));
+    let file = affected.first()?;
+    let cause = format!(
+        "unlike most files, {} declares {}, and the run reads the values as they are stored",
+        file.path,
+        of(file).contrast(usual)
+    );
+    let remedy = "store all images upright and with the same grey scale";
+    let warning = Warning::new(WarningKind::MixedPresentations, cause, remedy);
+    Some(warning.with_share(affected.len(), files.len()))
 }
 
 pub(super) fn constant_band(index: usize) -> Warning {

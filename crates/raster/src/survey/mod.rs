@@ -14,7 +14,8 @@ use models::preprocessing::Preprocessing;
 use protocol::warning::Warning;
 
 use self::doubts::{
-    constant_band, negative_values, outside_range, swapped_axes, unread_bands, unread_pages,
+    constant_band, mixed_presentations, negative_values, outside_range, swapped_axes, unread_bands,
+    unread_pages,
 };
 use self::range::Estimate;
 use self::values::{Pool, Values};
@@ -137,12 +138,7 @@ impl Summary {
         let bands = Vec::from_iter(
             (0..raster.bands.len()).map(|band| Band::of(&raster, band, VALUES_PER_BAND)),
         );
-        let is_mask = |band: usize| {
-            let extreme = raster.bands[band]
-                .iter()
-                .filter(|value| [0.0, 1.0, 255.0, 65535.0].contains(value));
-            format == Format::Png || 2 * extreme.count() >= raster.bands[band].len()
-        };
+        let is_mask = |band: usize| format == Format::Png || raster.looks_like_alpha(band);
         let colours = raster.bands[..raster.colours].iter().flatten().copied();
         let highest = colours
             .filter(|value| *value <= u32::MAX as f32)
@@ -179,7 +175,12 @@ impl Summary {
             path,
             class,
             format: Format::Tiff,
-            declared: Declared::default(),
+            declared: Declared {
+                presentation: Some(contents.presentation)
+                    .filter(|_| contents.holds_measurements())
+                    .unwrap_or_default(),
+                ..Declared::default()
+            },
             size: contents.size(),
             bands: vec![Band::default(); bands],
             colours,
@@ -264,6 +265,10 @@ pub fn choose(files: &[Summary], sampled: usize, request: Request<'_>) -> Result
         warnings,
     };
     choose_scale(&mut choice, files, sampled, request)?;
+    let are_photographs = choice.bands.count().is_none() && !choice.intensity_range.is_set();
+    choice
+        .warnings
+        .extend(mixed_presentations(files, are_photographs));
     Ok(choice)
 }
 

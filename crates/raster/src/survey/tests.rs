@@ -41,6 +41,34 @@ fn kinds(choice: &Choice) -> Vec<WarningKind> {
     choice.warnings.iter().map(|warning| warning.kind).collect()
 }
 
+#[test]
+fn files_that_ask_to_be_inverted_or_turned_are_named_unless_all_do() {
+    for (tag, words) in [
+        ((262, 0), "inverted grey scale"),
+        ((274, 6), "orientation 6"),
+    ] {
+        let warning = |tagged: u32| {
+            let choice = survey("0:1000", |number| {
+                let values = noise(number).map(|value| (1000.0 * value) as u16);
+                let page = Page::of([16, 16, 1], &Vec::from_iter(values.take(256)));
+                file_of(&[if number < tagged {
+                    page.with(&[tag])
+                } else {
+                    page
+                }])
+            });
+            choice.warnings.into_iter().next()
+        };
+        assert_eq!((warning(0), warning(FILES)), (None, None));
+        let warning = warning(9).unwrap();
+        assert_eq!(
+            (warning.kind, warning.count),
+            (WarningKind::MixedPresentations, Some(9))
+        );
+        assert!(warning.cause.contains(words), "{warning}");
+    }
+}
+
 /// Returns noise from 380 to 420.
 fn background(seed: u32) -> Vec<f32> {
     let values = noise(seed).take(SIDE * SIDE);

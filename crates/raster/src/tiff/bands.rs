@@ -32,9 +32,7 @@ pub(crate) fn read(file: &[u8], follows_layout: bool) -> Result<Option<Raster>, 
         colours: contents.colours(),
         alpha: contents.alpha,
         no_data: no_data.and_then(|text| text.trim().parse().ok()),
-        declared: contents
-            .metadata
-            .declared(contents.stored, contents.bands()),
+        declared: contents.declared(),
     };
     for (page, samples) in &contents.pages {
         tiff.seek_to_image(*page)?;

@@ -1,5 +1,7 @@
 //! Parses what GDAL, OME, ImageJ and tifffile record about the bands of a TIFF.
 
+use std::collections::BTreeMap;
+
 use tiff::tags::{ByteOrder, Tag};
 
 use super::Tiff;
@@ -73,11 +75,13 @@ impl Metadata {
         if scalings.iter().all(|scaling| *scaling == Scaling::NONE) {
             scalings.clear();
         }
-        let name = |(tag, _)| unescaped(attribute(tag, "Name").unwrap_or_default());
-        let channels = Vec::from_iter(elements(&self.description, "Channel").map(name));
-        let band_names = [descriptions, channels, self.imagej_labels.clone()]
-            .into_iter()
-            .find(|names| names.len() == bands && names.iter().any(|name| !name.is_empty()));
+        let band_names = [
+            descriptions,
+            self.ome_planes(bands),
+            self.imagej_labels.clone(),
+        ]
+        .into_iter()
+        .find(|names| names.len() == bands && names.iter().any(|name| !name.is_empty()));
         let is_common = |unit: &&String| !unit.is_empty() && units.iter().all(|own| own == *unit);
         Declared {
             units: units.first().filter(is_common).cloned(),
@@ -85,6 +89,48 @@ impl Metadata {
             scalings,
             ..Declared::of(stored)
         }
+    }
+
+    /// Returns the name of each plane of an OME-TIFF file with this many `bands`. It is that of its channel, followed by
+    /// its depth and its time if there are several, so that planes in another `DimensionOrder` have other names.
+    fn ome_planes(&self, bands: usize) -> Vec<String> {
+        let name = |(tag, _)| unescaped(attribute(tag, "Name").unwrap_or_default());
+        let channels = Vec::from_iter(elements(&self.description, "Channel").map(name));
+        let axes = elements(&self.description, "Pixels")
+            .next()
+            .and_then(|(tag, _)| {
+                let size = |axis: char| {
+                    Some((
+                        axis,
+                        attribute(tag, &format!("Size{axis}"))?
+                            .parse::<usize>()
+                            .ok()?,
+                    ))
+                };
+                let order = attribute(tag, "DimensionOrder")?.strip_prefix("XY")?;
+                order.chars().map(size).collect::<Option<Vec<_>>>()
+            });
+        let planes = |axes: &[(char, usize)]| {
+            axes.iter()
+                .try_fold(1_usize, |count, (_, size)| count.checked_mul(*size))
+        };
+        let Some(axes) = axes.filter(|axes| planes(axes) == Some(bands) && channels.len() < bands)
+        else {
+            return channels;
+        };
+        let plane = |mut index: usize| {
+            let mut parts = BTreeMap::new();
+            for (axis, size) in axes.iter().filter(|(_, size)| *size > 1) {
+                let at = index % size;
+                index /= size;
+                let name = channels
+                    .get(at)
+                    .filter(|name| *axis == 'C' && !name.is_empty());
+                parts.insert(axis, name.cloned().unwrap_or_else(|| format!("{axis}{at}")));
+            }
+            Vec::from_iter(parts.into_values()).join(" ")
+        };
+        (0..bands).map(plane).collect()
     }
 
     /// Returns the text of GDAL's item with this `role` for each band.

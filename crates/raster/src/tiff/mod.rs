@@ -20,7 +20,7 @@ use tiff::TiffError;
 use tiff::decoder::{Decoder, Limits};
 use tiff::tags::Tag;
 
-use crate::declared::{Declared, Number, Stored};
+use crate::declared::{Declared, Number, Presentation, Stored};
 use crate::image::Error;
 
 /// The bits of `NewSubfileType` that mark an overview and a mask.
@@ -66,6 +66,7 @@ pub struct Contents {
     /// The index of the page that masks missing data.
     mask: Option<usize>,
     metadata: Metadata,
+    pub(crate) presentation: Presentation,
     /// The pages of another size or depth than the first, apart from those that are marked as overviews or masks.
     pub other_pages: usize,
 }
@@ -97,6 +98,7 @@ impl Contents {
             Some(&FLOAT) => Number::Float,
             _ => Number::Unsigned,
         };
+        let orientation = tiff.find_tag_unsigned(Tag::Orientation).ok().flatten();
         let mut contents = Self {
             pages: vec![(0, samples)],
             size,
@@ -106,6 +108,11 @@ impl Contents {
             alpha,
             mask: None,
             metadata: Metadata::of(&mut tiff),
+            presentation: Presentation {
+                // A picture of up to 8 bits is inverted when it is decoded.
+                is_inverted: photometric == Photometric::WhiteIsZero && bits > 8,
+                orientation: orientation.filter(|tag| (2..=8).contains(tag)),
+            },
             other_pages: 0,
         };
         for index in 1..MAX_PAGES {
@@ -159,7 +166,10 @@ impl Contents {
     }
 
     pub fn declared(&self) -> Declared {
-        self.metadata.declared(self.stored, self.bands())
+        Declared {
+            presentation: self.presentation,
+            ..self.metadata.declared(self.stored, self.bands())
+        }
     }
 
     /// Returns the height, the width and the bands of an array that tifffile has written with a page for each row. It does
@@ -176,8 +186,9 @@ impl Contents {
         self.bits >= 8
             && match self.photometric {
                 Photometric::BlackIsZero | Photometric::Rgb => true,
-                Photometric::WhiteIsZero => self.bits > 8 || self.pages() > 1,
-                Photometric::Palette => self.pages() > 1,
+                Photometric::WhiteIsZero | Photometric::Palette => {
+                    self.bits > 8 || self.pages() > 1
+                }
                 Photometric::Cmyk | Photometric::YCbCr | Photometric::Other => false,
             }
     }

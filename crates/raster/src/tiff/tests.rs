@@ -33,7 +33,7 @@ impl Page {
         ])
     }
 
-    fn with(mut self, shorts: &[(u16, u16)]) -> Self {
+    pub(crate) fn with(mut self, shorts: &[(u16, u16)]) -> Self {
         let entry = |&(tag, value): &(u16, u16)| (tag, 3, value.to_le_bytes().to_vec());
         self.tags.extend(shorts.iter().map(entry));
         self
@@ -138,6 +138,34 @@ fn channel_names_come_from_ome_and_imagej() {
         .tags
         .extend([(50838, 4, counts), (50839, 1, entries)]);
     assert_eq!(names(imagej), ["A", "B"]);
+}
+
+#[test]
+fn the_planes_of_ome_are_named_by_their_channel_and_depth() {
+    let page = Page::of([1, 1, 1], &[0]);
+    let names = |order: &str| {
+        let pixels = format!(r#"<Pixels DimensionOrder="{order}" SizeC="2" SizeZ="2" SizeT="1">"#);
+        let ome = pixels + r#"<Channel Name="DAPI"/><Channel ID="1"/>"#;
+        let pages = [
+            page.clone().with_text(270, &ome),
+            page.clone(),
+            page.clone(),
+            page.clone(),
+        ];
+        crate::tests::raster(&file_of(&pages)).declared.band_names
+    };
+    assert_eq!(names("XYZCT"), ["DAPI Z0", "DAPI Z1", "C1 Z0", "C1 Z1"]);
+    assert_eq!(names("XYCZT"), ["DAPI Z0", "C1 Z0", "DAPI Z1", "C1 Z1"]);
+}
+
+#[test]
+fn a_lookup_table_of_16_bits_leaves_the_measurements() {
+    let mut page = Page::of([1, 2, 1], &[7, 900]).with(&[(262, 3)]);
+    page.tags.push((320, 3, vec![0; 6 << 16]));
+    assert_eq!(
+        crate::tests::raster(&file_of(&[page])).bands,
+        [[7.0, 900.0]]
+    );
 }
 
 #[test]

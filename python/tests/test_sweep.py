@@ -60,7 +60,7 @@ def test_an_ensemble_predicts_and_exports_the_mean_of_its_members(photos, task, 
     vary = {"image_size": [33, 40], "seed": [1, 2, 3]}
     with ft.sweep(**data, vary=vary, ensemble=3, **settings) as run:
         said = capsys.readouterr().out
-        assert "times the winner's" in said
+        assert "times the winner's" in said and "with another --seed, a candidate's config.toml" in said
         numbers = re.findall(r"^  (\d): image", said, re.MULTILINE)
         members = [ft.Run(run.candidates[int(number) - 1].location) for number in numbers]
         assert 2 <= len(members) <= 3

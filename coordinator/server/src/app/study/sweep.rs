@@ -67,6 +67,7 @@ pub(in crate::app) fn plan(
     first
         .notes
         .retain(|note| requests.iter().all(|other| other.notes.contains(note)));
+    first.notes.extend(split_note(sweep));
     first.warnings = shared;
     first.ensemble = arguments.ensemble;
     first.study = Some(StudyRecord {
@@ -77,6 +78,17 @@ pub(in crate::app) fn plan(
         ..StudyRecord::new(candidates, group)
     });
     Ok(first)
+}
+
+/// Returns a note if a varied setting would give a run of its own another split: the seed draws it, and the bands and
+/// their range decide which images are duplicates.
+fn split_note(sweep: &Sweep) -> Option<String> {
+    let mut keys = ["seed", "bands", "intensity-range"].into_iter();
+    let key = keys.find(|key| sweep.varies(key))?;
+    Some(format!(
+        "split: all candidates use that of the first; with another --{key}, a candidate's config.toml may draw another \
+         split, and then does not repeat its figures"
+    ))
 }
 
 /// Removes the warnings that all `candidates` have, and returns them. Prints the others with the name of their candidate.

@@ -9,8 +9,8 @@ use protocol::{
     Ablation, Activity, AspectRatios, Assignment, Backend, Checksum, Chunk, DataFile, Decoded,
     EarlierScore, EpochPlan, EpochReport, EpochResult, FailureKind, Finish, ImageSize, Link,
     Locality, Origin, OutOfFold, OutputStats, Part, Phases, Position, Precision, Prepared,
-    ProbePlan, Processors, Report, SaveState, StateChecksum, StepGrant, StepReport, StepSeconds,
-    Timing, TimingPlan, TrialScore, TrialSetup, ValidationSum,
+    ProbePlan, Processors, Report, Reversals, SaveState, StateChecksum, StepGrant, StepReport,
+    StepSeconds, Timing, TimingPlan, TrialScore, TrialSetup, ValidationSum,
 };
 use v1::worker_message::Message as Up;
 
@@ -57,7 +57,8 @@ same! {
     }
     OutputStats as OutputStats { mean, std, threshold, margin }
     Ablation as Ablation { last_stage, hflip, vflip, affine }
-    ProbePlan as ProbePlan { generation, all_stages, caches; setup }
+    Reversals as Reversals { hflip, vflip, both_flips, rotation }
+    ProbePlan as ProbePlan { generation, all_stages, symmetries, caches; setup }
     ImageSize as ImageSize { height, width }
     AspectRatios as AspectRatios { low, median, high }
     TrialSetup as TrialSetup { weights, is_letterboxed; image_size; train; training }
@@ -176,6 +177,7 @@ impl From<Report> for Up {
                 metric: score.metric,
                 baseline_loss: score.baseline_loss,
                 ablation: score.ablation.map(Into::into),
+                reversals: score.reversals.map(Into::into),
                 file_side: score.file_side,
                 aspect_ratios: score.aspect_ratios.map(Into::into),
                 images_per_second: score.images_per_second,
@@ -240,6 +242,7 @@ impl TryFrom<Up> for Report {
                     metric: m.metric,
                     baseline_loss: m.baseline_loss,
                     ablation: m.ablation.map(Into::into),
+                    reversals: m.reversals.map(Into::into),
                     file_side: m.file_side,
                     aspect_ratios: m.aspect_ratios.map(Into::into),
                     images_per_second: m.images_per_second,

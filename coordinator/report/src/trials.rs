@@ -1,7 +1,7 @@
 //! Describes the trials and the decision of `--recipe auto`, for the console and the report.
 
 use coordinator_core::search::{
-    Choice, Decision, FineTuning, Overview, Reason, Trial, TrialKind, TrialResult,
+    Choice, Decision, FineTuning, Overview, Reason, Reversals, Trial, TrialKind, TrialResult,
 };
 use coordinator_core::words::count;
 use scoring::Metric;
@@ -33,8 +33,24 @@ pub fn trial(trial: &Trial) -> String {
         TrialKind::AllStages => {
             format!("trial: probing all stages of {model} at {size} on {images}")
         }
+        TrialKind::Symmetries => format!("trial: testing flips and rotations on {images}"),
         _ => format!("trial: probing {model} at {size} on {images}"),
     }
+}
+
+/// Describes how far each transform turns a class into another, or changes a target.
+pub(crate) fn reversals(of: Reversals) -> String {
+    let shares = [
+        ("hflip", of.hflip),
+        ("vflip", of.vflip),
+        ("both flips", of.both_flips),
+        ("rotation", of.rotation),
+    ];
+    let shares = shares.map(|(name, share)| format!("{name} {:.0} %", 100.0 * share));
+    format!(
+        "the worst reversal of a class or target: {}",
+        shares.join(", ")
+    )
 }
 
 /// Describes what the search is going to compare, and how long that takes.
@@ -122,11 +138,12 @@ pub fn reason(decision: &Decision) -> String {
     }
 }
 
-/// Returns the rows of the table of trials, with the chosen one marked. The pilot has none, as it decides nothing.
+/// Returns the rows of the table of trials, with the chosen one marked. The pilot has none, as it decides nothing, and
+/// the test of symmetries has no loss.
 pub fn rows(decision: &Decision, metric: Metric) -> Vec<Row> {
     let results = decision.trials.iter();
-    let mut results =
-        Vec::from_iter(results.filter(|result| result.trial.kind != TrialKind::Pilot));
+    let has_row = |kind| !matches!(kind, TrialKind::Pilot | TrialKind::Symmetries);
+    let mut results = Vec::from_iter(results.filter(|result| has_row(result.trial.kind)));
     // The fine-tuning trials of older versions ran side by side, and may have ended in any order.
     results.sort_by_key(|TrialResult { trial, .. }| {
         let key = |tuning: FineTuning| (tuning.epochs, &trial.choice.model, tuning.lr.to_bits());

@@ -109,6 +109,9 @@ fn selected(model: &str, samples: usize, candidates: &[CandidateScore], metric: 
 
 /// Describes a trial and its score.
 fn trial(TrialResult { trial, score }: &TrialResult, metric: Metric) -> String {
+    if let Some(reversals) = score.reversals {
+        return trials::reversals(reversals);
+    }
     let scored = match trial.kind {
         TrialKind::Short | TrialKind::Finished => trial.images[1],
         _ => trial.images.iter().sum(),

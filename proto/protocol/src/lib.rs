@@ -33,7 +33,7 @@ pub use report::{
     Phases, Prepared, Processors, Report, RetainedState, StateChecksum, StepReport, ValidationSum,
 };
 pub use timing::{Link, StepSeconds, Timing, TimingPlan};
-pub use trial::{Ablation, AspectRatios, ProbePlan, TrialScore, TrialSetup};
+pub use trial::{Ablation, AspectRatios, ProbePlan, Reversals, TrialScore, TrialSetup};
 
 /// Returns how many of an epoch's first batches are used to fit the head, given `steps` batches of `batch`
 /// images. The cap of about 50,000 images bounds the memory and the time.

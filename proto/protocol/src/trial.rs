@@ -24,6 +24,8 @@ pub struct ProbePlan {
     pub setup: TrialSetup,
     /// Whether the probe reads all stages of the backbone, and its score has an [`Ablation`].
     pub all_stages: bool,
+    /// Whether the trial measures [`Reversals`] instead of a loss.
+    pub symmetries: bool,
     /// Whether the features may go into the feature cache, from which later trials and the chosen probe read them.
     pub caches: bool,
 }
@@ -38,6 +40,7 @@ pub struct TrialScore {
     /// The loss of a model that ignores the images.
     pub baseline_loss: f64,
     pub ablation: Option<Ablation>,
+    pub reversals: Option<Reversals>,
     /// The throughput of the forward pass over all ranks.
     pub images_per_second: f64,
     /// The side length in pixels of a square with the median area of some image files.
@@ -63,4 +66,16 @@ pub struct Ablation {
     pub hflip: f64,
     pub vflip: f64,
     pub affine: f64,
+}
+
+/// For each transform, the largest share of the gap between two classes, or between the high and the low values of a
+/// label or a target, that it reverses. It is 0 without a significant effect, and 1 if the transform swaps them.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+pub struct Reversals {
+    pub hflip: f64,
+    pub vflip: f64,
+    /// Both flips together are a rotation by 180 degrees.
+    pub both_flips: f64,
+    /// The largest rotation of the affine transforms.
+    pub rotation: f64,
 }

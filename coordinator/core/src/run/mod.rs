@@ -80,6 +80,8 @@ pub struct Run {
     local_workers: LocalWorkers,
     dataset: Dataset,
     search_state: SearchState,
+    /// The images of the trial that needs all classes. They follow from the split, so they are not recorded.
+    balanced_sample: Vec<u32>,
     history: History,
     /// The samples with the worst validation mistakes, by epoch. An epoch's entry is replaced when the epoch
     /// is repeated after a rollback.
@@ -134,6 +136,7 @@ impl Run {
             dataset: Dataset::default(),
             history: History::new(spec.stopping, spec.budget, &[]),
             search_state: SearchState::default(),
+            balanced_sample: Vec::new(),
             mistakes: BTreeMap::new(),
             ledger: Ledger::default(),
             best_weights: BestWeights::new(None),

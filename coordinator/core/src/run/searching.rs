@@ -14,6 +14,16 @@ impl Run {
             self.search_state.sample = self.dataset.trial_sample(&self.spec, None);
             self.notify_all(self.search_state.sample.clone().map(Fact::TrialSample));
         }
+        if let Some(split) = self
+            .dataset
+            .split()
+            .filter(|_| self.balanced_sample.is_empty())
+        {
+            let label = |sample| self.dataset.label(sample);
+            let duplicates = &self.dataset.duplicate_pairs;
+            self.balanced_sample =
+                search::sample::draw_balanced(split, label, duplicates, self.spec.seed);
+        }
         self.phase = Phase::Searching(None);
     }
 
@@ -55,6 +65,7 @@ impl Run {
             validation: split.validation.len(),
             test: split.test.len(),
             sample: [sample.train.len(), sample.validation.len()],
+            balanced_sample: self.balanced_sample.len(),
             // An elastic job may have more than it started with.
             workers: self.spec.workers.max(self.members.world_size()),
             on_gpu: self.all_scans(|scan| scan.on_gpu),
@@ -77,7 +88,7 @@ impl Run {
             return;
         };
         *running = Some(trial.clone());
-        let command = space.command(&trial, sample, self.generation);
+        let command = space.command(&trial, sample, &self.balanced_sample, self.generation);
         self.send_ranks(&command);
         self.notify(Fact::TrialStarted(trial));
     }

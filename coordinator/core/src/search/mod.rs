@@ -28,7 +28,7 @@ pub use overview::{Overview, overview};
 pub use plan::MAX_EPOCHS;
 pub(crate) use plan::timing;
 pub use portfolio::MAX_CANDIDATES;
-pub use protocol::{Ablation, AspectRatios, ImageSize, TrialScore};
+pub use protocol::{Ablation, AspectRatios, ImageSize, Reversals, TrialScore};
 pub use trial::{Trial, TrialKind, TrialResult};
 
 use crate::scaling::{Exchange, Network, Open, Verdict};
@@ -123,6 +123,8 @@ pub struct Job {
     pub test: usize,
     /// The numbers of training and validation images in the sample of the trials.
     pub sample: [usize; 2],
+    /// The number of images in the sample that has all classes.
+    pub balanced_sample: usize,
     pub workers: usize,
     /// The workers that share the trials. With `--data-parallel one-machine`, they are those of one machine.
     pub ranks: usize,

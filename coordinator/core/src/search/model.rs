@@ -77,6 +77,7 @@ mod tests {
             validation: 100,
             test: 100,
             sample: [100, 0],
+            balanced_sample: 0,
             workers: 1,
             ranks: 1,
             on_gpu,

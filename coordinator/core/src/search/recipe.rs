@@ -29,6 +29,11 @@ const NOISE_MARGIN: f64 = 1.1;
 /// The factor by which affine transforms may raise the loss of a probe. Unlike a flip, they blur an image and repeat its
 /// border, which costs every probe something. Images that are aligned with their axes, such as plots, lose far more.
 const AFFINE_TOLERANCE: f64 = 2.0;
+/// The share of the gap between two classes from which a flip turns one into the other. A flip that only leaves a
+/// class unrecognisable reverses up to half.
+const FLIP_REVERSAL: f64 = 0.6;
+/// The same for the largest rotation. The ranges of two classes overlap long before it swaps them.
+const ROTATION_REVERSAL: f64 = 0.4;
 
 /// The share of the budget for comparing linear probes, as long as fine-tuning needs the rest.
 const PROBES_SHARE: f64 = 0.1;
@@ -42,6 +47,10 @@ const TRIALS_SHARE: f64 = 0.1;
 /// The forward passes per image of the augmentation ablation: unchanged, flipped horizontally, flipped vertically, and
 /// with an affine transform.
 const ABLATION_PASSES: f64 = 4.0;
+/// The forward passes per image of the test of symmetries: unchanged, with each flip and with both, and rotated each way.
+const SYMMETRY_PASSES: f64 = 6.0;
+/// The share of a time limit for that test.
+const SYMMETRIES_SHARE: f64 = 0.05;
 
 pub(super) fn next(
     space: &Space,
@@ -292,11 +301,14 @@ impl Search<'_> {
     }
 
     fn score(&mut self, choice: &Choice, kind: TrialKind) -> Found<TrialScore> {
-        let trial = Trial {
+        self.result(Trial {
             choice: choice.clone(),
             kind,
             images: self.images,
-        };
+        })
+    }
+
+    fn result(&mut self, trial: Trial) -> Found<TrialScore> {
         let Some(result) = self.results.iter().find(|result| result.trial == trial) else {
             return Err(trial);
         };
@@ -404,6 +416,7 @@ impl Search<'_> {
     }
 
     /// Returns the augmentations that the user has not set and that pass the ablation of a probe on all stages.
+    /// That judges the mean loss, so they must also leave each class, label and target as it is.
     fn augmentations(&mut self, tuning: &Choice) -> Found<Augmentations> {
         let open = self.constraints.tunes;
         if open == Augmentations::default() {
@@ -416,10 +429,45 @@ impl Search<'_> {
             return Ok(Augmentations::default());
         };
         let is_harmless = |loss, factor| !self.is_lower_by(score.loss, loss, factor);
-        Ok(Augmentations {
+        let usable = Augmentations {
             hflip: open.hflip && is_harmless(ablation.hflip, NOISE_MARGIN),
             vflip: open.vflip && is_harmless(ablation.vflip, NOISE_MARGIN),
             affine: open.affine && is_harmless(ablation.affine, AFFINE_TOLERANCE),
+        };
+        if usable == Augmentations::default() {
+            return Ok(usable);
+        }
+        let Some(reversals) = self.symmetries(tuning)?.reversals else {
+            return Ok(Augmentations::default());
+        };
+        let hflip = usable.hflip && reversals.hflip < FLIP_REVERSAL;
+        // The user's own setting may flip horizontally too.
+        let turns_over = (hflip || !open.hflip) && reversals.both_flips >= FLIP_REVERSAL;
+        Ok(Augmentations {
+            hflip,
+            vflip: usable.vflip && reversals.vflip < FLIP_REVERSAL && !turns_over,
+            affine: usable.affine && reversals.rotation < ROTATION_REVERSAL,
+        })
+    }
+
+    /// Tests the flips and the rotations with the backbone and the image size of `tuning`.
+    fn symmetries(&mut self, tuning: &Choice) -> Found<TrialScore> {
+        let forward = self
+            .space
+            .backbone(tuning)
+            .forward(tuning.image_size.side());
+        let affordable = SYMMETRIES_SHARE * self.plan.budget.total / (SYMMETRY_PASSES * forward);
+        let most = match self.job.time {
+            Some(_) => MIN_TRIAL_IMAGES.max(affordable as usize),
+            None => usize::MAX,
+        };
+        self.result(Trial {
+            choice: Choice {
+                fine_tuning: None,
+                ..tuning.clone()
+            },
+            kind: TrialKind::Symmetries,
+            images: [self.job.balanced_sample.min(most), 0],
         })
     }
 }

@@ -1,9 +1,9 @@
 //! Draws the images of the trials from a run's training and validation sets. No test image is among them.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use crate::shard::epoch_order;
-use crate::split::{Division, Method, Split};
+use crate::split::{Division, Groups, Method, Pair, Split};
 
 /// The bounds of the sample's size, which is otherwise a third of the images.
 const SIZE: (usize, usize) = (400, 1200);
@@ -11,6 +11,11 @@ const SIZE: (usize, usize) = (400, 1200);
 const VALIDATION: f64 = 0.3;
 /// The number of images per class that the sample keeps, where the data set has them, by leaving out classes.
 const PER_CLASS: usize = 24;
+
+/// The most images of the sample that has all classes. The trial on it inverts a matrix of that size.
+const MAX_BALANCED: usize = 3072;
+/// The fewest images per class that it keeps by leaving out classes, which happens only above 512 classes.
+const MIN_PER_CLASS: usize = 6;
 
 /// The number of training images on which `--model auto` probes each backbone.
 const MODEL_SAMPLE: usize = 192;
@@ -98,6 +103,33 @@ pub(crate) fn draw(
     }
 }
 
+/// Returns training and validation images of all classes, by turns, so that each prefix is balanced too. It has one
+/// image of each set of `duplicates` in a class, because the others would give away its leave-one-out prediction.
+pub(crate) fn draw_balanced(
+    split: &Split,
+    label: impl Fn(u32) -> u32,
+    duplicates: &[Pair],
+    seed: u64,
+) -> Vec<u32> {
+    let mut samples = epoch_order(&[&split.train[..], &split.validation].concat(), seed, 0);
+    let last = duplicates.iter().map(|(one, other)| *one.max(other));
+    let last = last.chain(samples.iter().copied()).max().unwrap_or(0);
+    let mut groups = Groups::separate(last as usize + 1);
+    groups.join(duplicates);
+    let mut seen = HashSet::new();
+    samples.retain(|sample| seen.insert((groups.of(*sample), label(*sample))));
+    let (samples, classes) = of_first_classes(&samples, &label, MAX_BALANCED / MIN_PER_CLASS);
+    let mut counts = HashMap::new();
+    let mut turns = Vec::from_iter(samples.into_iter().map(|sample| {
+        let count = counts.entry(label(sample)).or_insert(0_usize);
+        *count += 1;
+        (*count, sample)
+    }));
+    turns.sort_by_key(|(turn, _)| *turn);
+    turns.truncate((PER_CLASS * classes.len()).clamp(SIZE.0, MAX_BALANCED));
+    turns.into_iter().map(|(_, sample)| sample).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -143,6 +175,24 @@ mod tests {
             (classes.len(), sample.train.len(), sample.validation.len()),
             (50, 840, 360)
         );
+    }
+
+    #[test]
+    fn the_balanced_sample_has_every_class_but_no_test_image_and_no_duplicate() {
+        let split = split(30_000, 500, 1);
+        let label = |sample| sample % 500;
+        let copies = Vec::from_iter((0..15_000).map(|sample| (sample, sample + 15_000)));
+        let sample = draw_balanced(&split, label, &copies, 1);
+        assert_eq!(sample.len(), MAX_BALANCED);
+        for turn in sample.chunks_exact(500) {
+            assert_eq!(
+                BTreeSet::from_iter(turn.iter().copied().map(label)).len(),
+                500
+            );
+        }
+        let originals = BTreeSet::from_iter(sample.iter().map(|sample| sample % 15_000));
+        assert_eq!(originals.len(), sample.len());
+        assert!(sample.iter().all(|sample| !split.test.contains(sample)));
     }
 
     #[test]

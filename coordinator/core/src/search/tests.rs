@@ -2,6 +2,7 @@
 
 mod framing;
 mod portfolio;
+mod symmetries;
 
 use proptest::prelude::*;
 
@@ -61,6 +62,7 @@ const SMALL: Job = Job {
     validation: 80,
     test: 300,
     sample: [280, 120],
+    balanced_sample: 400,
     workers: 2,
     ranks: 2,
     on_gpu: false,
@@ -99,6 +101,7 @@ struct Data {
     loss: fn(&Choice) -> f64,
     all_stages: f64,
     ablation: Ablation,
+    reversals: Option<Reversals>,
     file_side: u32,
     aspect_ratios: Option<AspectRatios>,
     /// The work that the workers do in a second.
@@ -116,6 +119,12 @@ const CLOSE: Data = Data {
         vflip: 0.6,
         affine: 0.33,
     },
+    reversals: Some(Reversals {
+        hflip: 0.3,
+        vflip: 0.3,
+        both_flips: 0.3,
+        rotation: 0.3,
+    }),
     file_side: 500,
     aspect_ratios: None,
     speed: 60.0,
@@ -147,6 +156,9 @@ impl Data {
                 vflip,
                 affine,
             }),
+            reversals: self
+                .reversals
+                .filter(|_| trial.kind == TrialKind::Symmetries),
             images_per_second: self.speed
                 / space.backbone(choice).forward(choice.image_size.side()),
             file_side: self.file_side,

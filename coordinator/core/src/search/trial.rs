@@ -24,6 +24,9 @@ pub enum TrialKind {
     /// A cross-validated linear probe on all stages of the backbone, with an ablation. It shows what fine-tuning at
     /// that image size could gain, and which augmentations suit the images.
     AllStages,
+    /// A test of whether a flip or a rotation turns any class into another. It uses the first images of the sample
+    /// that has all classes, and has no loss.
+    Symmetries,
     /// A short fine-tuning run. This kind and the next occur only in the journals of older versions.
     Short,
     /// A model that was trained to the end on the run's training set, and scored on its validation set.
@@ -37,12 +40,23 @@ pub struct TrialResult {
 }
 
 impl Space {
-    /// Returns the command that runs `trial` on the images of `sample`.
-    pub(crate) fn command(&self, trial: &Trial, sample: &Split, generation: u64) -> Command {
+    /// Returns the command that runs `trial` on the images of `sample`, or on those of the `balanced` sample.
+    pub(crate) fn command(
+        &self,
+        trial: &Trial,
+        sample: &Split,
+        balanced: &[u32],
+        generation: u64,
+    ) -> Command {
         let (backbone, [train, validation]) = (self.backbone(&trial.choice), trial.images);
         // A measured speed must not include features from the cache.
         let is_timed =
             trial.kind == TrialKind::Pilot || matches!(self.strategy, Strategy::Model { .. });
+        let symmetries = trial.kind == TrialKind::Symmetries;
+        let images = match symmetries {
+            true => balanced[..train].to_vec(),
+            false => [&sample.train[..train], &sample.validation[..validation]].concat(),
+        };
         Command::Probe(ProbePlan {
             generation,
             setup: TrialSetup {
@@ -50,9 +64,10 @@ impl Space {
                 weights: backbone.weights.clone(),
                 image_size: trial.choice.image_size,
                 is_letterboxed: trial.choice.is_letterboxed,
-                train: [&sample.train[..train], &sample.validation[..validation]].concat(),
+                train: images,
             },
             all_stages: trial.kind == TrialKind::AllStages,
+            symmetries,
             caches: !is_timed,
         })
     }

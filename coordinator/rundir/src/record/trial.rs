@@ -3,8 +3,8 @@
 
 use coordinator_core::scaling::Exchange;
 use coordinator_core::search::{
-    Ablation, AspectRatios, Augmentations, Choice, Decision, FineTuning, ImageSize, Reason, Trial,
-    TrialKind, TrialResult, TrialScore,
+    Ablation, AspectRatios, Augmentations, Choice, Decision, FineTuning, ImageSize, Reason,
+    Reversals, Trial, TrialKind, TrialResult, TrialScore,
 };
 use serde::{Deserialize, Serialize};
 
@@ -85,6 +85,9 @@ pub struct TrialRecord {
     flipped_losses: Option<[Option<f64>; 2]>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     affine_loss: Option<f64>,
+    /// Those of a horizontal flip, a vertical flip, both flips, and a rotation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reversals: Option<[f64; 4]>,
     images_per_second: f64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     file_side: Option<u32>,
@@ -99,6 +102,7 @@ enum KindName {
     Pilot,
     CrossValidated,
     AllStages,
+    Symmetries,
     Short,
     Finished,
 }
@@ -210,6 +214,9 @@ impl From<&TrialResult> for TrialRecord {
             last_stage_loss: ablation.and_then(|losses| finite(losses.last_stage)),
             flipped_losses: ablation.map(|losses| [losses.hflip, losses.vflip].map(finite)),
             affine_loss: ablation.and_then(|losses| finite(losses.affine)),
+            reversals: score
+                .reversals
+                .map(|of| [of.hflip, of.vflip, of.both_flips, of.rotation]),
             images_per_second: score.images_per_second,
             file_side: Some(score.file_side).filter(|side| *side > 0),
             aspect_ratios: score
@@ -228,6 +235,12 @@ impl From<&TrialRecord> for TrialResult {
             vflip: number(vflip),
             affine: number(record.affine_loss),
         };
+        let reversals = |[hflip, vflip, both_flips, rotation]: [f64; 4]| Reversals {
+            hflip,
+            vflip,
+            both_flips,
+            rotation,
+        };
         Self {
             trial: Trial {
                 choice: (&record.choice).into(),
@@ -239,6 +252,7 @@ impl From<&TrialRecord> for TrialResult {
                 metric: number(record.metric),
                 baseline_loss: record.baseline_loss.unwrap_or(0.0),
                 ablation: record.flipped_losses.map(ablation),
+                reversals: record.reversals.map(reversals),
                 images_per_second: record.images_per_second,
                 file_side: record.file_side.unwrap_or(0),
                 aspect_ratios: record
@@ -252,6 +266,17 @@ impl From<&TrialRecord> for TrialResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_reversals_of_a_trial_survive_a_round_trip() {
+        let line = r#"{"choice":{"model":"a","image_size":64,"fine_tuning":null},"kind":"symmetries","train_images":400,
+            "validation_images":0,"loss":null,"accuracy":null,"reversals":[0.8,0.1,0.2,0.0],"images_per_second":50.0}"#;
+        let record: TrialRecord = serde_json::from_str(line).unwrap();
+        let result = TrialResult::from(&record);
+        assert_eq!(result.trial.kind, TrialKind::Symmetries);
+        assert_eq!(result.score.reversals.unwrap().both_flips, 0.2);
+        assert_eq!(TrialRecord::from(&result), record);
+    }
 
     #[test]
     fn a_decision_of_an_older_version_keeps_its_meaning_and_survives_a_round_trip() {

@@ -1,10 +1,12 @@
 //! Runs the trials of `--recipe auto` and `--model auto`. A trial has a replica of its own, and its score does not
 //! depend on the number of workers.
 //!
-//! All ranks share the forward pass of a linear `probe`, and `ablation` scores variants of one.
+//! All ranks share the forward pass of a linear `probe`, and `ablation` scores variants of one. `symmetry` tests
+//! flips and rotations on each class.
 
 mod ablation;
 mod probe;
+mod symmetry;
 mod throughput;
 
 use models::preprocessing::Resize;

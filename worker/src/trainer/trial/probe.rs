@@ -38,6 +38,9 @@ impl Trial<'_> {
         plan: &ProbePlan,
     ) -> Result<Option<TrialScore>, TrainError> {
         self.replica.freeze_backbone();
+        if plan.symmetries {
+            return self.test_symmetries(rank);
+        }
         let score = match plan.all_stages {
             true => self.probe_all_stages(rank)?,
             false => self.probe_last_stage(rank, plan.caches)?,

@@ -32,6 +32,8 @@ impl Training {
             "train on your own images with --data"
         } else if results.worse_than_earlier_model().is_some() {
             "keep the earlier model, or train on its images together with the new ones"
+        } else if let Some(advice) = self.mirror_advice(results) {
+            return advice;
         } else if self.setting("class-weights") == Some("none")
             && sets().any(neglects_small_classes)
         {
@@ -55,7 +57,7 @@ impl Training {
         step.to_owned()
     }
 
-    fn setting(&self, key: &str) -> Option<&str> {
+    pub(crate) fn setting(&self, key: &str) -> Option<&str> {
         self.settings.get(key)?.as_str()
     }
 

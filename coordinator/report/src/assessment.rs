@@ -5,9 +5,10 @@ use std::iter::zip;
 
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::{FinishedEpoch, StopReason, TestFigures};
+use coordinator_core::split::MirroredClasses;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
-use rundir::{EarlierModel, MistakeImage, RunState, StoreError, StoredRun};
+use rundir::{EarlierModel, MistakeImage, RunState, Split, StoreError, StoredRun};
 use scoring::{Breakdown, Evaluation, Metric, Objective};
 
 use crate::duplicates::{Leaks, RunFiles};
@@ -125,13 +126,16 @@ pub struct Training {
     pub(crate) settings: toml::Table,
     /// The typical width and height of the images before resizing.
     pub(crate) original_size: Option<[u32; 2]>,
+    /// The classes whose images look like each other's mirror images.
+    pub(crate) mirrored: Vec<MirroredClasses>,
     pub(crate) is_interrupted: bool,
     pub(crate) has_non_finite_loss: bool,
 }
 
 impl Training {
-    fn read(run: &StoredRun) -> Self {
+    fn read(run: &StoredRun, split: &Split) -> Self {
         Self {
+            mirrored: split.mirrored_classes.clone(),
             settings: toml::from_str(&run.settings).unwrap_or_default(),
             original_size: run.original_size().unwrap_or_default(),
             is_interrupted: run.state == RunState::Interrupted,
@@ -218,7 +222,6 @@ impl Assessment {
         let mut assessment = Self {
             ensemble_size: run.ensemble_size(),
             is_refitted: run.is_refitted(),
-            training: Some(Training::read(run)),
             ..Self::new(
                 objective(run),
                 best,
@@ -265,6 +268,7 @@ impl Assessment {
             .earlier_model()
             .unwrap_or_default()
             .map(|score| (compared, score));
+        assessment.training = Some(Training::read(run, &split));
         assessment.names = split.classes;
         let recorded = run.record.warnings().into_values();
         assessment.data_warnings = recorded

@@ -8,6 +8,7 @@ mod earlier;
 pub mod facts;
 pub mod html;
 pub mod leaderboard;
+mod mirrors;
 pub mod plots;
 pub mod remarks;
 pub mod scores;

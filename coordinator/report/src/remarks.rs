@@ -43,6 +43,11 @@ impl Assessment {
     pub fn warnings(&self) -> Vec<Warning> {
         let mut warnings = self.data_warnings.clone();
         warnings.extend(self.worse_than_earlier_model());
+        warnings.extend(
+            self.training
+                .as_ref()
+                .and_then(|training| training.flip_warning(self)),
+        );
         for set in &self.sets {
             warnings.extend(self.optimism(set));
             warnings.extend(self.weakness(set).map(|doubt| self.warning(&doubt, set)));

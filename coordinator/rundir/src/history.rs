@@ -55,6 +55,7 @@ impl RunHistory {
                 validation: split.validation,
                 test: split.test,
                 duplicates: split.duplicates,
+                mirrored_classes: split.mirrored_classes,
             },
             files,
             epochs: record.epochs.iter().map(Into::into).collect(),

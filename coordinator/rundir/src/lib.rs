@@ -45,6 +45,7 @@ pub use checksums::{
     CHECKSUMS, Checksum, Checksums, adopt, has_edited_settings, verify, verify_weights,
 };
 use coordinator_core::event::{BadFile, FinishedEpoch, ListedFile, Position};
+use coordinator_core::split::MirroredClasses;
 use coordinator_core::split::Set;
 use dataset::manifest::{DataFile, Part};
 pub use error::StoreError;
@@ -124,6 +125,9 @@ pub struct Split {
     /// The pairs of duplicates that the run has found.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub duplicates: Vec<[String; 2]>,
+    /// The classes whose images look like each other's mirror images.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mirrored_classes: Vec<MirroredClasses>,
 }
 
 impl Split {

@@ -100,6 +100,7 @@ impl Job {
                 files,
                 split,
                 duplicates,
+                mirrored_classes,
                 ..
             } => {
                 let path = |sample: &u32| files.get(*sample as usize).cloned();
@@ -112,6 +113,7 @@ impl Job {
                     validation: paths(&split.validation),
                     test: paths(&split.test),
                     duplicates: duplicates.iter().filter_map(pair).collect(),
+                    mirrored_classes: mirrored_classes.clone(),
                 })))
             }
             Fact::FilesListed { files } => Some(Self::Files(files.clone())),

@@ -190,6 +190,7 @@ fn divide(
             let paths = |set: &[u32]| set.iter().map(path).collect();
             let split = rundir::Split {
                 duplicates: Vec::new(),
+                mirrored_classes: Vec::new(),
                 fingerprint: manifest.fingerprint(),
                 classes: manifest.classes.clone(),
                 train: paths(&sets.split.train),

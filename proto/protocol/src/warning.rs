@@ -72,6 +72,7 @@ pub enum WarningKind {
     RandomWeights,
     ExportedModel,
     WorseThanEarlierModel,
+    MirroredClasses,
     NotAboveBaseline,
     UnlearnedOutputs,
 

@@ -4,6 +4,7 @@ mod auto_recipe;
 pub(crate) mod backbones;
 mod determinism;
 mod frozen;
+mod mirrors;
 pub(crate) mod own_models;
 mod sweep;
 mod tasks;

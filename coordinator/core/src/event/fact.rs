@@ -16,7 +16,7 @@ use crate::run::AllLimits;
 use crate::scaling::Verdict;
 use crate::schedule::GroupLrs;
 use crate::search::{Decision, Overview, Trial, TrialResult};
-use crate::split::{Pair, Split};
+use crate::split::{MirroredClasses, Pair, Split};
 
 /// An image file that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -315,6 +315,8 @@ pub enum Fact {
         split: Split,
         /// The pairs of duplicates that the run treats as groups.
         duplicates: Vec<Pair>,
+        /// The classes whose images look like each other's mirror images.
+        mirrored_classes: Vec<MirroredClasses>,
     },
     /// All ranks of a generation have joined its process group.
     GroupFormed {

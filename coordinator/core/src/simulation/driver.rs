@@ -234,6 +234,7 @@ impl Cluster {
                     validation: paths(&split.validation),
                     test: paths(&split.test),
                     duplicates: Vec::new(),
+                    mirrored_classes: Vec::new(),
                 }));
             }
             Fact::EpochEnded {

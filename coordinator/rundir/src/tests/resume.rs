@@ -60,6 +60,7 @@ fn everything_comes_back_and_half_written_files_go() {
 
     let split = Split {
         duplicates: vec![["a/1.jpg", "a/2.jpg"].map(str::to_owned)],
+        mirrored_classes: Vec::new(),
         fingerprint: "ba78".to_owned(),
         classes: vec!["ä \"b\"".to_owned(), "c\nd".to_owned()],
         train: vec!["a/1.jpg".to_owned()],

@@ -19,7 +19,7 @@ use crate::event::{
 use crate::known::ClassCentroids;
 use crate::search::{Strategy, sample};
 use crate::shard::epoch_order;
-use crate::split::{Duplicates, Groups, Method, Pair, Signature, Split};
+use crate::split::{Duplicates, Groups, Method, MirroredClasses, Pair, Signature, Split};
 
 #[derive(Debug, Default)]
 pub(crate) struct Dataset {
@@ -44,6 +44,7 @@ pub(crate) struct Dataset {
     split: Option<Split>,
     /// The duplicates that the search before the split has found.
     pub(crate) duplicate_pairs: Vec<Pair>,
+    mirrored_classes: Vec<MirroredClasses>,
     /// The samples on which an earlier run fine-tuned the initial backbone, with their groups, in ascending order.
     pub(crate) fine_tuned: Vec<u32>,
     /// The split that a resumed run stored in its run directory.
@@ -61,6 +62,7 @@ pub struct SplitPaths {
     pub test: Vec<String>,
     /// The pairs of duplicates, which a resumed run does not search for again.
     pub duplicates: Vec<[String; 2]>,
+    pub mirrored_classes: Vec<MirroredClasses>,
 }
 
 fn sizes(files: &[DataFile]) -> Vec<(String, u64)> {
@@ -184,6 +186,7 @@ impl Dataset {
             .chunks_exact(2)
             .map(|pair| (pair[0], pair[1]))
             .collect();
+        self.mirrored_classes.clone_from(&split.mirrored_classes);
         self.split = Some(Split {
             train: find(&split.train)?,
             validation: find(&split.validation)?,
@@ -219,7 +222,7 @@ impl Dataset {
         }
     }
 
-    /// Searches the decodable images for duplicates. Returns `None` if the workers have sent no signatures.
+    /// Searches the decodable images for duplicates and mirrored classes. Returns `None` without signatures.
     fn find_duplicates(&mut self) -> Option<Duplicates> {
         let mut signatures = std::mem::take(&mut self.signatures);
         for sample in self.bad.keys() {
@@ -228,6 +231,9 @@ impl Dataset {
             }
         }
         let labels = Vec::from_iter(self.files.iter().map(|file| file.label));
+        if self.objective.has_classes() {
+            self.mirrored_classes = duplicates::mirrored_classes(&signatures, &labels);
+        }
         (!signatures.is_empty()).then(|| duplicates::find(&signatures, &labels))
     }
 
@@ -499,6 +505,7 @@ impl Dataset {
             labels: self.files.iter().map(|file| file.label).collect(),
             split: self.split.clone()?,
             duplicates: self.duplicate_pairs.clone(),
+            mirrored_classes: self.mirrored_classes.clone(),
         })
     }
 
@@ -550,43 +557,4 @@ impl Dataset {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::fixtures::{data_file, listed_file};
-
-    #[test]
-    fn data_that_changed_since_the_run_is_not_taken_for_the_runs() {
-        let scan = |fingerprint: &str, paths: [&str; 3]| Scan {
-            fingerprint: fingerprint.to_owned(),
-            files: paths.map(|path| data_file(path, 0, None)).into(),
-            ..Scan::default()
-        };
-        let paths = ["a/1", "a/2", "a/3"];
-        let [train, validation, test] = paths.map(|path| vec![path.to_owned()]);
-        let split = SplitPaths {
-            train,
-            validation,
-            test,
-            duplicates: vec![["a/1", "a/2"].map(str::to_owned)],
-        };
-        let run = |files| Dataset::remembered("same".to_owned(), split.clone(), files);
-        let mut changed = scan("other", ["a/0", "a/1", "a/2"]);
-        let files = paths.map(|path| listed_file(path, 0, 0)).to_vec();
-        let mut known = run(Some(files.clone()));
-        let difference = known.difference(&changed.files).to_string();
-        assert_eq!(difference, "1 added (a/0), 1 removed (a/3)");
-        assert_eq!(known.new_files(), None);
-        // The run directory of an older version has the split, but no file list.
-        let mut dataset = run(None);
-        let difference = dataset.difference(&changed.files).to_string();
-        assert_eq!(difference, "1 removed (a/3)");
-        dataset
-            .adopt(&mut changed, Objective::SingleLabel)
-            .unwrap_err();
-        assert_eq!(dataset.differs("same"), None);
-        let adopted = dataset.adopt(&mut scan("same", paths), Objective::SingleLabel);
-        assert!(matches!(adopted, Ok(Some(Fact::SplitReady { .. }))));
-        assert_eq!(dataset.duplicate_pairs, [(0, 1)]);
-        assert_eq!(dataset.new_files(), Some(Fact::FilesListed { files }));
-    }
-}
+mod tests;

@@ -21,6 +21,7 @@ pub(super) fn split() -> Split {
     let paths = |range: std::ops::Range<u32>| range.map(|at| format!("a/{at}.jpg")).collect();
     Split {
         duplicates: Vec::new(),
+        mirrored_classes: Vec::new(),
         fingerprint: "f".to_owned(),
         classes: vec!["a".to_owned(), "b".to_owned()],
         train: paths(0..8),

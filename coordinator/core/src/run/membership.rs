@@ -41,10 +41,16 @@ impl Run {
             }
             return self.refuse(info, reason);
         }
-        self.peer_to_peer.joined(&member);
         self.members.insert(worker, member);
         if let (Phase::Assembling(assembling), None, None) = (&mut self.phase, local_rank, former) {
             assembling.absent = assembling.absent.saturating_sub(1);
+        }
+        if local_rank.is_none()
+            && self.peer_to_peer.joined(self.now)
+            && let Phase::Assembling(assembling) = &mut self.phase
+        {
+            // The restart does not use up the time in which the worker may prepare.
+            assembling.since = self.now;
         }
         self.send(worker, Command::Registered);
         self.notify(Fact::Joined {

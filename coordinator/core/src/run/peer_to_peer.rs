@@ -40,7 +40,7 @@ impl Run {
         };
         let until = self.now + self.limits.of(Work::Start);
         match member.local_rank {
-            None => self.peer_to_peer.await_restart(member, until),
+            None => self.peer_to_peer.await_restart(until),
             // It exits without the coordinator that started it, so the launcher starts another.
             Some(_) if member.from_before => {}
             Some(rank) => self.local_workers.await_rejoin(rank, member.pid, until),

@@ -70,8 +70,9 @@ pub(crate) struct PeerToPeer {
     is_retry: bool,
     /// Whether the latest generation has timed out.
     has_hung: bool,
-    /// The time until which each restarting external worker is awaited, by its host and pid.
-    restarting: BTreeMap<(String, u32), Now>,
+    /// The time until which each restarting external worker is awaited, oldest first. Any worker may take its place,
+    /// because a study may give it to another candidate.
+    restarting: Vec<Now>,
 }
 
 impl PeerToPeer {
@@ -155,18 +156,19 @@ impl PeerToPeer {
         }
     }
 
-    pub(crate) fn await_restart(&mut self, member: &Member, until: Now) {
-        let process = (member.host.clone(), member.pid);
-        self.restarting.insert(process, until);
+    pub(crate) fn await_restart(&mut self, until: Now) {
+        self.restarting.push(until);
     }
 
-    pub(crate) fn joined(&mut self, member: &Member) {
-        self.restarting.remove(&(member.host.clone(), member.pid));
+    /// Records that an external worker has joined, and returns whether it was awaited.
+    pub(crate) fn joined(&mut self, now: Now) -> bool {
+        self.restarting.retain(|until| now < *until);
+        self.restarting.pop().is_some()
     }
 
     /// Returns the number of external workers that are expected back from their restart.
     pub(crate) fn restarting(&self, now: Now) -> usize {
-        let deadlines = self.restarting.values();
+        let deadlines = self.restarting.iter();
         deadlines.filter(|until| now < **until).count()
     }
 }

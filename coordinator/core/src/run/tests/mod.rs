@@ -3,6 +3,7 @@
 mod checkpoints;
 mod data;
 mod end;
+mod peer_to_peer;
 mod search;
 mod timing;
 mod workers;

@@ -8,6 +8,7 @@ mod layout;
 mod list;
 mod naming;
 mod published;
+mod scientific;
 mod selection;
 mod shards;
 mod targets;

@@ -45,6 +45,13 @@ bool is_at_rest(pid_t thread) {
   return status.empty() || status.find(") S ") != std::string::npos;
 }
 
+// Like the real NCCL, it reads this once per process.
+bool uses_p2p() {
+  static const char* const disabled = std::getenv("NCCL_P2P_DISABLE");
+  static const bool uses = disabled == nullptr || std::string(disabled) != "1";
+  return uses;
+}
+
 void require(bool succeeded, const std::string& path) {
   if (!succeeded) {
     std::perror(path.c_str());
@@ -198,6 +205,11 @@ class Communicator {
     }
   }
 
+  // Holds all but rank 0 before an all-reduce while a test requests it, as if they were still computing.
+  void hold_all_reduce() const {
+    hold_while("hold-all-reduce");
+  }
+
   const int ranks;
   const int rank;
 
@@ -236,18 +248,22 @@ class Communicator {
     }
   }
 
-  // Connects the ranks, unless that has been done. All but rank 0 are held here while a test requests it, and each
-  // held process writes a marker file.
+  // Holds all but rank 0 while there is a file `request`. Each held process writes a marker file.
+  void hold_while(const char* request) const {
+    const auto held = fake::folder() + "/held." + std::to_string(::getpid());
+    while (rank != 0 && fake::is_told(request)) {
+      write_file(held, "", 0);
+      pause();
+    }
+  }
+
+  // Connects the ranks, unless that has been done.
   void connect(const char* when) {
     if (std::exchange(connected_, true)) {
       return;
     }
     fake::trace("connect", when);
-    const auto held = fake::folder() + "/held." + std::to_string(::getpid());
-    while (rank != 0 && fake::is_told("hold-set-up")) {
-      write_file(held, "", 0);
-      pause();
-    }
+    hold_while("hold-set-up");
     meet("connect");
   }
 
@@ -283,6 +299,9 @@ class Communicator {
   }
 
   void exchange(const Collective& collective) const {
+    while (ranks > 1 && uses_p2p() && fake::is_told("p2p-hangs") && !aborted_) {
+      pause();
+    }
     if (aborted_) {
       return;
     }
@@ -493,6 +512,8 @@ ncclResult_t ncclAllReduce(
   if (operation != ncclSum) {
     return ncclInvalidArgument;
   }
+  of(comm).hold_all_reduce();
+  fake::trace("reduce", type == ncclBfloat16 ? "bfloat16" : "uncompressed");
   const size_t size = count * width(type);
   return of(comm).add(input, size, output, size, stream, std::move(combine));
 }

@@ -196,6 +196,7 @@ cudaError_t cudaMalloc(void** out, size_t size) {
 }
 
 cudaError_t cudaFree(void* pointer) {
+  fake::trace("free", "device memory");
   fake::wait_for_device();
   Lock lock(device().lock);
   const auto found = device().memory.find(static_cast<char*>(pointer));

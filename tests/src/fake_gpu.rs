@@ -105,6 +105,16 @@ impl FakeGpu {
         self.mark("hold-set-up", held);
     }
 
+    /// Sets whether all ranks but rank 0 are held before an all-reduce.
+    pub fn hold_all_reduce(&self, held: bool) {
+        self.mark("hold-all-reduce", held);
+    }
+
+    /// Makes every collective hang, except in processes that have started with `NCCL_P2P_DISABLE=1`.
+    pub fn break_p2p(&self) {
+        self.mark("p2p-hangs", true);
+    }
+
     /// Sets whether each collective takes 0.25 s to launch.
     pub fn slow_starts(&self, slow: bool) {
         self.mark("slow-starts", slow);
@@ -140,7 +150,7 @@ impl FakeGpu {
         self.mark("resetting", resetting);
     }
 
-    /// Whether this process is or was held in NCCL's set-up.
+    /// Whether this process is or was held in NCCL's set-up or before an all-reduce.
     pub fn is_held(&self, pid: u32) -> bool {
         self.exchange.path().join(format!("held.{pid}")).exists()
     }

@@ -101,6 +101,15 @@ mod slow {
     }
 
     #[test]
+    fn transfers_that_hang_are_found_although_a_run_survives_them() {
+        let Some(gpu) = FakeGpu::new() else { return };
+        gpu.break_p2p();
+        let said = doctor(8, |command| gpu.prepare_to_compute(command, "0,1"));
+        let line = "FAILED  all-reduce, 2 GPUs: the GPUs hang unless NCCL_P2P_DISABLE=1 is set";
+        assert_contains(&said, &[line, "1 check failed"]);
+    }
+
+    #[test]
     fn a_broken_all_reduce_is_found() {
         let Some(gpu) = FakeGpu::new() else { return };
         gpu.hold_set_up(true);

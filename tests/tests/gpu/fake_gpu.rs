@@ -4,8 +4,8 @@ use std::process::Command;
 
 use integration_tests::fake_gpu::{BUILTINS, FakeGpu};
 use integration_tests::{
-    Cause, ENDLESS, Ended, NO_TIMEOUTS, Run, SMALL, STEADY, STEADY_EPOCHS, SYNC, assert_contains,
-    assert_lacks, kill, pause, read,
+    Cause, ENDLESS, Ended, NO_TIMEOUTS, Run, SMALL, STEADY, STEADY_EPOCHS, STEADY_STEPS, SYNC,
+    assert_contains, assert_lacks, kill, pause, read,
 };
 use rustix::process::Signal;
 
@@ -73,6 +73,35 @@ fn a_rank_killed_while_batch_norm_sums_over_the_ranks_is_replaced() {
     let (run, workers) = in_the_second_epoch(&gpu, SYNC);
     kill(workers[1]);
     recovers_with(run, workers[0], 1);
+}
+
+/// With synchronized BatchNorm, DDP's reducer all-reduces the gradients, so only its hook can compress them.
+/// `cluster/slow_network.rs` compares the results with those of CPUs.
+#[test]
+fn the_hook_sends_bfloat16_from_within_the_backward_pass() {
+    for (compression, compresses) in [("none", false), ("bf16", true)] {
+        let Some(gpu) = FakeGpu::new() else { return };
+        let compression = format!("--gradient-compression={compression}");
+        let flags = [SYNC, &["--epochs=1", &compression]].concat();
+        let run = start_with(&gpu, 2, &flags, |command| {
+            _ = command.env("FAKEGPU_TRACE", "1")
+        });
+        run.finish().assert_said(0, &[OVER_NCCL]);
+        let traces = gpu.traces();
+        let senders = traces
+            .lines()
+            .filter_map(|call| call.strip_suffix(": reduce bfloat16"));
+        let senders = Vec::from_iter(senders);
+        // Each of the two ranks has at least one bucket per step.
+        assert_eq!(senders.len() >= 2 * STEADY_STEPS, compresses, "{senders:?}");
+        assert_eq!(senders.is_empty(), !compresses);
+        assert!(
+            senders
+                .iter()
+                .all(|thread| thread.starts_with("pt_autograd")),
+            "{senders:?}"
+        );
+    }
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod device_faults;
 mod doctor;
 mod fake_gpu;
 mod fake_gpu_steps;
+mod first_step;
 mod gpu_check;
 mod graph_replay;
 mod input_pipeline;

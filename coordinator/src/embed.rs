@@ -167,6 +167,8 @@ impl EmbedArgs {
         let mut given = Given::default();
         // Without any data, the defaults would be those of the demo set.
         given.set("data", "/dev/null");
+        // Nothing is trained, so no image size is too small for BatchNorm.
+        given.set("batch-norm", "frozen");
         for (key, value) in [
             ("model", &self.model),
             ("pretrained", &self.pretrained),

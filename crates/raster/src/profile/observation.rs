@@ -11,8 +11,10 @@ use crate::image::{Format, Raster, SampleType};
 use crate::levels::selected;
 use crate::tiff::Contents;
 
-/// The number of pixels that are looked at.
+/// The number of pixels that are looked at. Many bands get fewer, which keeps the check cheap.
 const SAMPLE: usize = 1024;
+const SMALL_SAMPLE: usize = 256;
+const MANY_BANDS: usize = 5;
 /// The shares of a band's values that lie below its low end, its median and its high end.
 const QUANTILES: [f32; 3] = [0.01, 0.5, 0.99];
 /// The colours of a grey photograph differ by less than this many levels on average, which allows for compression.
@@ -102,7 +104,9 @@ impl Observation {
         let bands = match is_fixed {
             true => {
                 let repeated = selection.iter().cycle().take(band_total(preprocessing));
-                repeated.map(|band| measurements(raster, *band)).collect()
+                repeated
+                    .map(|band| measurements(raster, *band, selection.len()))
+                    .collect()
             }
             false => levels(pixels, preprocessing),
         };
@@ -110,7 +114,7 @@ impl Observation {
         let container = Container::of(file);
         let is_compressed = container == Container::Picture && raster.sample_type == SampleType::U8;
         let is_one_band = count == 3 && {
-            let colours = [0, 1, 2].map(|band| measurements(raster, band));
+            let colours = [0, 1, 2].map(|band| measurements(raster, band, 3));
             is_grey(&colours, if is_compressed { GREY } else { 0.0 })
         };
         let has_unread = preprocessing.bands.count().is_none() && count > raster.colours;
@@ -176,29 +180,35 @@ fn band_total(preprocessing: &Preprocessing) -> usize {
     preprocessing.bands.count().unwrap_or(3)
 }
 
-/// Returns up to [`SAMPLE`] of `count` positions. Multiples of the golden ratio avoid any period of the rows.
-fn positions(count: usize) -> impl Iterator<Item = usize> {
+/// Returns a sample of `count` positions. Multiples of the golden ratio avoid any period of the rows.
+fn positions(count: usize, bands: usize) -> impl Iterator<Item = usize> {
     const GOLDEN_RATIO: u32 = 2_654_435_769;
-    (0..count.min(SAMPLE)).map(move |at| match count > SAMPLE {
+    let most = if bands < MANY_BANDS {
+        SAMPLE
+    } else {
+        SMALL_SAMPLE
+    };
+    (0..count.min(most)).map(move |at| match count > most {
         true => ((u64::from((at as u32).wrapping_mul(GOLDEN_RATIO)) * count as u64) >> 32) as usize,
         false => at,
     })
 }
 
-fn measurements(raster: &Raster, band: usize) -> Vec<f32> {
+fn measurements(raster: &Raster, band: usize, bands: usize) -> Vec<f32> {
     let values = &raster.bands[band];
     let measurement = |at: usize| match raster.is_measured(values[at]) {
         true => values[at],
         false => f32::NAN,
     };
-    positions(values.len()).map(measurement).collect()
+    positions(values.len(), bands).map(measurement).collect()
 }
 
 /// Returns a sample of each band of a model's input, without the padding of a letterbox.
 fn levels(pixels: &[u8], preprocessing: &Preprocessing) -> Vec<Vec<f32>> {
     let (pixels, area) = (pixels.as_chunks::<3>().0, preprocessing.image_size.area());
     let is_padding = |at: &usize| preprocessing.resize == Resize::Letterbox && pixels[*at] == FILL;
-    let mut sampled = Vec::from_iter(positions(area).filter(|at| !is_padding(at)));
+    let mut sampled =
+        Vec::from_iter(positions(area, band_total(preprocessing)).filter(|at| !is_padding(at)));
     if sampled.is_empty() {
         sampled.push(0);
     }

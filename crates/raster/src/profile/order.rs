@@ -69,17 +69,25 @@ pub(super) fn other_order(pairs: &[Pair], images: usize, image: &Observation) ->
         Vec::from_iter(pairs.iter().map(|pair| {
             [0, 1, 2].map(|at| 1.0 / (widening * pair.std[at].hypot(MIN_DEVIATION[at])))
         }));
-    let cost = |order: &[usize]| {
-        let of_pair = |(pair, precision): (&Pair, &Relations)| {
-            let relations = table.get(pair.bands.map(|band| order[band]));
-            let scores = [0, 1, 2].map(|at| (relations[at] - pair.mean[at]) * precision[at]);
-            let terms = scores.map(|score| 1.0 + score * score / FREEDOM);
-            terms.iter().product::<f32>().ln()
-        };
-        (FREEDOM + 1.0) / 2.0 * pairs.iter().zip(&precisions).map(of_pair).sum::<f32>()
+    // The sum stops once it exceeds `bound`, as it soon does for most orders.
+    let cost = |order: &[usize], bound: f32| {
+        let mut sum = 0.0;
+        for (pair, precision) in pairs.iter().zip(&precisions) {
+            let relations = table.get([order[pair.bands[0]], order[pair.bands[1]]]);
+            let mut product = 1.0_f32;
+            for at in 0..3 {
+                let score = (relations[at] - pair.mean[at]) * precision[at];
+                product *= 1.0 + score * score / FREEDOM;
+            }
+            sum += (FREEDOM + 1.0) / 2.0 * product.ln();
+            if sum > bound {
+                return f32::INFINITY;
+            }
+        }
+        sum
     };
     let mut order = Vec::from_iter(0..table.bands);
-    let given = cost(&order);
+    let given = cost(&order, f32::INFINITY);
     let needed = (given - MIN_GAIN * ((table.bands - 1) as f32).sqrt()).min(MAX_REMAINDER * given);
     if needed <= 0.0 {
         return None;
@@ -87,7 +95,8 @@ pub(super) fn other_order(pairs: &[Pair], images: usize, image: &Observation) ->
     let mut least = given;
     let is_gross = given > GROSS_MISFIT * (3 * pairs.len()) as f32;
     for _ in 0..if is_gross { MAX_CHANGES } else { CHANGES } {
-        let costs = changes(&order).map(|order| (cost(&order), order));
+        let bound = if is_gross { least } else { needed };
+        let costs = changes(&order).map(|order| (cost(&order, bound), order));
         match costs.min_by(|one, other| one.0.total_cmp(&other.0)) {
             Some(best) if best.0 < least => (least, order) = best,
             _ => break,

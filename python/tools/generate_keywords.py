@@ -125,7 +125,11 @@ def generate() -> str:
         "embed": options("embed", "output", "model", "pretrained", "image_size", "bands", "intensity_range"),
     }.items():
         classes.append((f"{command.title()}Options", "TypedDict", f"The keywords of `Run.{command}`.", members))
-    of_model = [keyword for keyword in options("embed") if keyword.name in ("pretrained", "image_size", "bands", "intensity_range")]
+    of_model = [
+        keyword
+        for keyword in options("embed")
+        if keyword.name in ("pretrained", "image_size", "bands", "intensity_range")
+    ]
     classes.append(("ModelEmbedOptions", "EmbedOptions", "The keywords of `embed`.", of_model))
     return HEADER + "".join(typed_dict(*arguments) for arguments in classes)
 

@@ -149,19 +149,7 @@ impl Samples {
         }
         let title = printable(&format!("{} of {folder}", kinds(&manifest)));
         // The run has already printed the notes about its own data.
-        let mut warnings = data.map_or(Vec::new(), |_| manifest.warnings.clone());
-        // The other kinds are about what a run would learn from the data.
-        warnings.retain(|warning| {
-            matches!(
-                warning.kind,
-                WarningKind::UnlistedFiles
-                    | WarningKind::UnlabelledRows
-                    | WarningKind::MasksAsImages
-                    | WarningKind::Targets
-            )
-        });
-        let mut notes = data.map_or(Vec::new(), |_| std::mem::take(&mut manifest.notes));
-        notes.retain(|note| warnings.iter().all(|warning| warning.to_string() != *note));
+        let (mut notes, mut warnings) = data.map(|_| remarks(&manifest)).unwrap_or_default();
         let left_out = all - manifest.files.len();
         if chosen.is_none() && left_out > 0 {
             let left_out = count(left_out, "training image");
@@ -217,6 +205,23 @@ impl Samples {
         }
         Ok(())
     }
+}
+
+/// Returns the notes and the warnings about a data set that bear on an evaluation.
+fn remarks(manifest: &Manifest) -> (Vec<String>, Vec<Warning>) {
+    use WarningKind::{MasksAsImages, UnlabelledRows, UnlistedFiles};
+    // The other kinds are about what a run would learn from the data.
+    let kinds = [
+        UnlistedFiles,
+        UnlabelledRows,
+        MasksAsImages,
+        WarningKind::Targets,
+    ];
+    let mut warnings = manifest.warnings.clone();
+    warnings.retain(|warning| kinds.contains(&warning.kind));
+    let mut notes = manifest.notes.clone();
+    notes.retain(|note| warnings.iter().all(|warning| warning.to_string() != *note));
+    (notes, warnings)
 }
 
 fn trained_warning(copies: usize, images: usize) -> Warning {

@@ -45,6 +45,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use self::notes::{Note, Notes};
+pub use crate::extension::Companions;
 pub use error::ManifestError;
 use error::Result;
 pub use form::exists;
@@ -61,8 +62,6 @@ pub use targets::cells::Cells;
 use task::Task;
 use tree::Tree;
 pub use unlabelled::{is_collection, list_images};
-
-pub use crate::extension::Companions;
 pub use walk::SkippedFiles;
 
 use crate::archive::Format;

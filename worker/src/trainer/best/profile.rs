@@ -11,9 +11,9 @@ use raster::profile::Profile;
 use worker_data::decode::decode_and_observe;
 use worker_data::{DataFile, Manifest, OnDemand, Transform};
 
-use crate::trainer::context::Context;
 use crate::trainer::images::ImageLink;
-use crate::trainer::setup::Images;
+use crate::trainer::link::Link;
+use crate::trainer::setup::{Images, Setup};
 
 /// The most files that are read, and the bytes beyond which there are fewer, but at least [`MIN_FILES`].
 const MAX_FILES: usize = 256;
@@ -30,18 +30,20 @@ impl InputProfile {
     /// Returns a function that computes the profile, so that an upload does it and training goes on.
     pub(super) fn deferred(
         &self,
-        context: &Context<'_>,
+        setup: &Setup,
+        link: &Link,
+        manifest: &Arc<Manifest>,
     ) -> impl FnOnce() -> Option<String> + use<> {
         let known = Arc::clone(&self.0);
-        let manifest = Arc::clone(&context.data.manifest);
-        let transform = Transform::plain(context.settings.transform.preprocessing);
+        let manifest = Arc::clone(manifest);
+        let transform = Transform::plain(setup.settings.transform.preprocessing);
         let samples = match known.get() {
             Some(_) => Vec::new(),
             None => sample(&manifest.files),
         };
-        let is_downloaded = matches!(context.setup.images, Images::Coordinator(_));
+        let is_downloaded = matches!(setup.images, Images::Coordinator(_));
         let link = ImageLink {
-            link: context.link.clone(),
+            link: link.clone(),
             downloaded: is_downloaded.then(|| Arc::clone(&manifest)),
         };
         // The agent may be waiting for the upload, and would then not answer a request from it.

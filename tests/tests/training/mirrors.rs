@@ -66,12 +66,12 @@ fn the_auto_recipe_finds_the_one_flip_that_swaps_two_classes_or_labels() {
 #[test]
 fn a_run_that_flips_and_confuses_mirrored_classes_names_the_flag_also_after_a_resume() {
     let folder = slopes();
-    let flags = "--workers=1 --data=images --augment=flip --epochs=2 --validation-fraction=0.5 \
-        --recipe=transfer --head=fitted";
+    let flags = "--workers=1 --data=images --augment=flip --epochs=15 --validation-fraction=0.5 \
+        --patience=99 --freeze=none --head=random --batch-norm=per-rank --image-size=33";
     let ended = start(&folder, flags).finish();
     let expected = ["falling and rising", "mirror images", "--hflip 0"];
     ended.assert_said(0, &expected);
-    let resumed = ended.resume_in(&folder, &["--epochs=3"]).finish();
+    let resumed = ended.resume_in(&folder, &["--epochs=16"]).finish();
     resumed.assert_said(0, &expected);
     assert_contains(&read(resumed.path().join("report.html")), &expected);
 }

@@ -251,7 +251,7 @@ fn each_image_validates_exactly_one_fold() {
 
 #[test]
 fn further_values_train_only_their_candidates_and_give_the_result_of_the_whole_sweep() {
-    let flags = "--workers=1 --epochs=2 --test-fraction=0.2 --weight-decay=1e-4";
+    let flags = "--workers=1 --epochs=3 --test-fraction=0.2 --batch-norm=per-rank --image-size=33";
     let whole = start(&format!("{flags} --vary=lr=1e-7,1e-8,1e-3")).finish();
     let first = start(&format!("{flags} --vary=lr=1e-7,1e-8")).finish();
     let journal = || read(first.path().join("candidates/1/events.jsonl"));
@@ -277,7 +277,7 @@ fn further_values_train_only_their_candidates_and_give_the_result_of_the_whole_s
 
     widen("--vary=lr=1e-3,1e-7,1e-8,1e-9", 0);
     assert_eq!(first.json("test.json"), whole.json("test.json"));
-    widen("--epochs=3", 0);
+    widen("--epochs=4 --patience=9", 0);
     let refusal = widen("--vary=lr=1e-3,1e-7,1e-8,1e-9,1e-2", 2);
     assert_contains(&refusal, &["winner was resumed", "epochs"]);
 }

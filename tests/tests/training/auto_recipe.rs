@@ -92,7 +92,7 @@ fn kills_during_the_trials_and_during_training_change_no_bit() {
     // The demo images vary in their proportions, so two of the trials compare letterboxing with squashing.
     assert_eq!(
         (trials.len(), undisturbed.candidates().len()),
-        (4, 3),
+        (5, 3),
         "{trials:?}"
     );
     assert_eq!(choice["fine_tuning"]["epochs"], 4);

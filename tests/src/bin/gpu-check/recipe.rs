@@ -108,6 +108,7 @@ fn trial_losses(ended: &Ended) -> BTreeMap<(&'static str, String), f64> {
     let trials = ended
         .events("trial")
         .into_iter()
+        .filter(|trial| trial["kind"] != "symmetries")
         .map(|trial| (("probe", trial["choice"].to_string()), loss(&trial)));
     let candidates = ended.candidates().into_iter();
     let candidates = candidates.map(|candidate| {

@@ -36,7 +36,11 @@ fn each_transform_that_reverses_two_classes_is_ruled_out() {
 
 #[test]
 fn no_candidate_flips_mirrored_classes() {
-    let decision = indifferent([0.8, 0.0, 0.0, 0.0]).search(with_effort(Effort::Thorough), &SMALL);
+    let constraints = Constraints {
+        tunes_model: false,
+        ..OPEN
+    };
+    let decision = indifferent([0.8, 0.0, 0.0, 0.0]).search(constraints, &SMALL);
     let tunings = Vec::from_iter(
         decision
             .candidates()

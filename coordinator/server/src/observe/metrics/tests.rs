@@ -302,3 +302,73 @@ fn a_regression_exports_its_errors_and_no_accuracy() {
     );
     assert!(!lines.concat().contains("accuracy"));
 }
+
+/// Returns the metrics of a study, and a function that scrapes it while it shows a candidate.
+fn study() -> (Metrics, impl Fn(Option<&Registry>) -> Vec<String>) {
+    let (job, metrics, _) = after(&[]);
+    let (shown, candidate) = tokio::sync::watch::channel(None);
+    let served = Registry::new();
+    let collector = StudyCollector { job, candidate };
+    served.register(Box::new(collector)).unwrap();
+    let scrape_with = move |candidate: Option<&Registry>| {
+        shown.send_replace(candidate.cloned());
+        scrape(&served)
+    };
+    (metrics, scrape_with)
+}
+
+fn candidate_after(job: &Metrics, facts: &[Fact]) -> (Registry, Metrics) {
+    let registry = Registry::new();
+    let metrics = job.of_candidate(&registry, &config()).unwrap();
+    let mut view = RunView::new(15, 2, RunRecord::default());
+    for fact in facts {
+        apply(&metrics, &mut view, fact);
+    }
+    (registry, metrics)
+}
+
+fn lacks_training_loss(lines: &[String]) -> bool {
+    let is_loss = |line: &String| line.starts_with("finetune_loss{split=\"train\"}");
+    !lines.iter().any(is_loss)
+}
+
+#[test]
+fn counters_and_histograms_add_up_the_candidates_and_the_stages_of_a_job() {
+    let (job, scrape_with) = study();
+    let (first, _) = candidate_after(&job, &facts_of_a_run());
+    let (second, _) = candidate_after(&job, &facts_of_a_run());
+    let (new, _) = candidate_after(&job, &[group(1, &["alone"])]);
+    let sums = [
+        "finetune_steps_total 2",
+        "finetune_step_duration_seconds_count{rank=\"1\"} 2",
+    ];
+    for shown in [Some(&first), Some(&second), Some(&new), None] {
+        expect(&scrape_with(shown), &sums);
+    }
+    let last_stage = Registry::new();
+    job.of_next_stage(&last_stage, &config()).unwrap();
+    expect(&scrape(&last_stage), &sums);
+    assert!(lacks_training_loss(&scrape(&last_stage)));
+}
+
+#[test]
+fn a_candidate_that_fails_or_diverges_is_not_the_job() {
+    let (job, scrape_with) = study();
+    let (registry, candidate) = candidate_after(&job, &facts_of_a_run());
+    let loss = "finetune_loss{split=\"train\"} 0.75";
+    expect(&scrape_with(Some(&registry)), &[loss]);
+    set(&candidate.series.loss, &[TRAIN], f64::INFINITY);
+    candidate.set_stop_reason(StopReason::NonFiniteLoss.label());
+    candidate.set_run_state(RunState::Failed);
+    job.show_study_state(&[RunState::Failed, RunState::Training]);
+    let lines = scrape_with(Some(&registry));
+    let healthy = [
+        "finetune_run_state{state=\"failed\"} 0",
+        "finetune_run_state{state=\"training\"} 1",
+        "finetune_stop_reason_info{reason=\"non_finite_loss\"} 0",
+    ];
+    expect(&lines, &healthy);
+    assert!(lacks_training_loss(&lines) && lacks_training_loss(&scrape_with(None)));
+    job.show_study_state(&[RunState::Failed]);
+    expect(&scrape_with(Some(&registry)), &healthy[..1]);
+}

@@ -169,7 +169,7 @@ mod tests {
         let (found, notes, _) = images(&["a", "b", "a/1.heic"]).unwrap();
         assert_eq!(found, ["a/2.JFIF", "b/3.jpg", "a/1.heic"].map(path));
         assert_eq!(notes.len(), 1, "{notes:?}");
-        assert!(notes[0].ends_with(": 2 .heic"), "{notes:?}");
+        assert!(notes[0].contains(": 2 .heic; convert"), "{notes:?}");
         let list = "id,file\n7,b/3.jpg\n7,a/2.JFIF\n8,b/3.jpg\n";
         std::fs::write(path("list.csv"), list).unwrap();
         let (found, ..) = images(&["list.csv"]).unwrap();
@@ -182,6 +182,6 @@ mod tests {
         assert!(empty[0].ends_with("c holds no images"), "{empty:?}");
         let none = images(&["c"]).unwrap_err().message;
         assert!(none.contains("holds no images; "), "{none}");
-        assert!(none.ends_with("1 .heic"), "{none}");
+        assert!(none.contains(": 1 .heic; convert"), "{none}");
     }
 }

@@ -39,6 +39,18 @@ impl Assessment {
         warnings.chain(others.into_iter().flatten()).collect()
     }
 
+    /// Returns the remarks for a document that is published. They have no next step, and name no file.
+    pub fn public_remarks(&self) -> Vec<Remark> {
+        let warnings = self.warnings();
+        let warnings = warnings
+            .iter()
+            .map(|warning| (WARNING, without_files(warning)));
+        let others = self.remarks().into_iter();
+        warnings
+            .chain(others.filter(|(title, _)| ![WARNING, NEXT_STEP].contains(title)))
+            .collect()
+    }
+
     /// Returns every reason not to take the figures at face value, ordered by its likely effect.
     pub fn warnings(&self) -> Vec<Warning> {
         let mut warnings = self.data_warnings.clone();
@@ -247,6 +259,37 @@ impl Assessment {
         }
         notes
     }
+}
+
+/// Words a warning by its kind and its count, unless its text is known to hold no path and no cell of a list. Those may
+/// identify a person.
+fn without_files(warning: &Warning) -> String {
+    use WarningKind::*;
+    let is_public = matches!(
+        warning.kind,
+        PatientsAcrossSets
+            | LeakedImages
+            | MixedDepths
+            | ConstantBand
+            | UnexaminedFiles
+            | SuspectLabels
+            | UndecodableClasses
+            | UntrainedClasses
+    ) || (RandomWeights..EditedSettings).contains(&warning.kind);
+    if is_public {
+        return warning.to_string();
+    }
+    let count = match (warning.count, warning.total) {
+        (Some(count), Some(total)) => format!(" ({count} of {total})"),
+        (Some(count), None) => format!(" ({count})"),
+        (None, _) => String::new(),
+    };
+    let remedy = match warning.remedy.as_str() {
+        remedy if remedy.is_empty() || warning.kind == SuspectLayout => String::new(),
+        remedy => format!("; {remedy}"),
+    };
+    let name = warning.kind.to_string().replace('_', " ");
+    format!("{name}{count}, as the run's report describes{remedy}")
 }
 
 fn kind_and_remedy(doubt: &Doubt) -> (WarningKind, &'static str) {

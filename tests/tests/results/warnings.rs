@@ -1,6 +1,6 @@
 //! Tests that a warning reaches every place that shows results. `python/tests/test_warnings.py` covers Python.
 
-use integration_tests::{Ended, Run, assert_contains, flag, words};
+use integration_tests::{Ended, Run, assert_contains, assert_lacks, flag, words};
 use serde_json::Value;
 
 use crate::data::measurements::arrays;
@@ -47,7 +47,12 @@ fn assert_shown_everywhere(ended: &Ended) {
     let report = ended.text("report.html");
     let (first_card, _) = report.split_once("</section>").unwrap();
     assert_contains(first_card, &causes);
-    assert_contains(&ended.text("model-card.md"), &causes);
+    let card = ended.text("model-card.md");
+    assert_contains(
+        &card,
+        &["outside range", causes[1], "skipped files (1 of 45)"],
+    );
+    assert_lacks(&card, &[".npy"]);
     assert_recorded(&ended.json("warnings.json")["warning_records"]);
     let evaluated: Value = serde_json::from_str(&ended.ask("evaluate", &["--json"], 0)[0]).unwrap();
     let kinds = evaluated["warning_records"].to_string();

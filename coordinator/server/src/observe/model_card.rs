@@ -4,7 +4,6 @@
 use models::Model;
 use models::preprocessing::{Preprocessing, Resize};
 use report::assessment::{Assessment, EvaluatedSet};
-use report::remarks::NEXT_STEP;
 use report::scores::{DASH, capitalized, format_value, heading, output_rows};
 use report::wording::Wording;
 use scoring::{Evaluation, Metric, Objective};
@@ -272,12 +271,8 @@ fn figures(results: &Assessment) -> String {
             set.headline()
         );
     }
-    for (title, remark) in results
-        .remarks()
-        .iter()
-        .filter(|(title, _)| *title != NEXT_STEP)
-    {
-        text += &format!("**{title}:** {}.\n\n", escaped(remark));
+    for (title, remark) in results.public_remarks() {
+        text += &format!("**{title}:** {}.\n\n", escaped(&remark));
     }
     let metrics = Metric::all_of(objective).iter();
     let titles = ["set", "images"]

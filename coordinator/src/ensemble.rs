@@ -160,9 +160,10 @@ fn contenders(run: &Path, size: u32) -> Result<(StudyRecord, Vec<usize>), Failur
 fn store(location: &Path, file: Option<Vec<u8>>) -> Result<(), Failure> {
     let change = |directory: &Path| {
         let store = RunStore::open(directory)?;
-        if (file.is_some() || directory.join(ENSEMBLE).exists())
-            && exports::set_aside_onnx(directory)?
-        {
+        if file.is_none() && !directory.join(ENSEMBLE).exists() {
+            return Ok(store.remove(ENSEMBLE)?);
+        }
+        if exports::set_aside_onnx(directory)? {
             eprintln!(
                 "the ONNX export is outdated, and has moved to {}/; export again",
                 exports::PREVIOUS
@@ -172,7 +173,11 @@ fn store(location: &Path, file: Option<Vec<u8>>) -> Result<(), Failure> {
             || store.remove(ENSEMBLE),
             |file| store.write(ENSEMBLE, file),
         )?;
-        update_documents(&store).map_err(Failure::internal)
+        if let Err(error) = update_documents(&store) {
+            let error = printable(&error.to_string());
+            eprintln!("the report and the model card are outdated: {error}");
+        }
+        Ok::<_, Failure>(())
     };
     let Some(url) = remote::url(location)? else {
         return change(location);

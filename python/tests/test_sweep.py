@@ -1,6 +1,7 @@
 """Sweeps, and the candidates of a run."""
 
 import re
+import subprocess
 from pathlib import Path
 
 import numpy as np
@@ -61,6 +62,10 @@ def test_an_ensemble_predicts_and_exports_the_mean_of_its_members(photos, task, 
     with ft.sweep(**data, vary=vary, ensemble=3, **settings) as run:
         said = capsys.readouterr().out
         assert "times the winner's" in said and "with another --seed, a candidate's config.toml" in said
+        if task == "regression":
+            (run.path / "model-card.md").write_text("edited")
+            subprocess.run(["coordinator", "ensemble", run.path], check=True, capture_output=True)
+            assert (run.path / "model-card.md").read_text() == "edited"
         numbers = re.findall(r"^  (\d): image", said, re.MULTILINE)
         members = [ft.Run(run.candidates[int(number) - 1].location) for number in numbers]
         assert 2 <= len(members) <= 3

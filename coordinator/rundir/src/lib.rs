@@ -42,7 +42,7 @@ pub use breakdowns::{EPOCHS, MistakeImage};
 pub use checkpoints::{Checkpoints, Newest};
 use checksums::declare;
 pub use checksums::{
-    CHECKSUMS, Checksum, Checksums, adopt, has_edited_settings, verify, verify_weights,
+    CHECKSUMS, Checksum, Checksums, adopt, has_edited_settings, is_edited, verify, verify_weights,
 };
 use coordinator_core::event::{BadFile, FinishedEpoch, ListedFile, Position};
 use coordinator_core::split::MirroredClasses;

@@ -16,7 +16,7 @@ use std::path::Path;
 pub use declare::adopt;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
-pub use verify::{has_edited_settings, verify, verify_weights};
+pub use verify::{has_edited_settings, is_edited, verify, verify_weights};
 
 use crate::Role;
 use crate::checkpoints::CHECKPOINTS;

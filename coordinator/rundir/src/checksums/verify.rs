@@ -30,6 +30,14 @@ fn not_as_written(root: &Path, name: &str) -> StoreError {
     }
 }
 
+/// Returns whether the file `name` of the run in `root` exists, and is not what the run wrote.
+pub fn is_edited(root: &Path, name: &str) -> bool {
+    root.join(name).exists()
+        && !Checksums::read(root)
+            .unwrap_or_default()
+            .is_sound(root, name)
+}
+
 /// Returns whether the settings of the run in `root` are not those that it wrote, but are still complete.
 pub fn has_edited_settings(root: &Path) -> bool {
     let checksums = Checksums::read(root).unwrap_or_default();

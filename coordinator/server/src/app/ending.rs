@@ -150,7 +150,8 @@ pub(super) fn write_report(run_dir: &Path) -> anyhow::Result<()> {
     Ok(rundir::write_file(run_dir, REPORT, text.as_bytes())?)
 }
 
-/// Writes the model card and the report of a run that has ended again, because its ensemble has changed.
+/// Writes the model card and the report of a run that has ended again, because its ensemble has changed. A card that
+/// the user has edited stays.
 pub fn update_documents(store: &RunStore) -> anyhow::Result<()> {
     let run = StoredRun::read(store.root())?;
     let config = RunConfig::of_file(store.root().join(CONFIG))?.config;
@@ -158,7 +159,8 @@ pub fn update_documents(store: &RunStore) -> anyhow::Result<()> {
         Assessment::read(&run)?,
         run.split()?,
         run.record.best_epoch(),
-    ) {
+    ) && !rundir::is_edited(store.root(), MODEL_CARD)
+    {
         let course = Course {
             images: split.train.len(),
             epochs: run.record.epochs.len(),

@@ -270,7 +270,15 @@ impl Assessment {
             .map(|score| (compared, score));
         assessment.training = Some(Training::read(run, &split));
         assessment.names = split.classes;
-        let recorded = run.record.warnings().into_values();
+        // After a sweep has grown, the journal may have warnings about an earlier winner.
+        let study = run.study().unwrap_or_default();
+        let shown = study
+            .as_ref()
+            .and_then(|study| Some((study, study.leader()?)));
+        let is_own = |warning: &Warning| {
+            !shown.is_some_and(|(study, index)| study.is_foreign(warning, index))
+        };
+        let recorded = run.record.warnings().into_values().filter(is_own);
         assessment.data_warnings = recorded
             .filter(|warning| !assessment.supersedes(warning))
             .collect();

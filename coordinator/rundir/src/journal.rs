@@ -11,7 +11,7 @@ use coordinator_core::warning::{Warning, one_per_kind};
 use serde::de::IgnoredAny;
 
 use super::{StoreError, json_lines, read_if_there};
-use crate::record::{JournalEntry, JournalLine};
+use crate::record::{JournalEntry, JournalLine, RunRecord};
 
 pub const EVENTS: &str = "events.jsonl";
 
@@ -46,17 +46,22 @@ impl Journal {
         self.append_all(&[JournalLine::now(entry)])
     }
 
-    /// Appends those of the `warnings` that the journal does not have yet.
+    /// Appends each of the `warnings` that is not the journal's last of its kind already.
     pub fn add_warnings(
         &mut self,
         warnings: impl IntoIterator<Item = Warning>,
     ) -> Result<(), StoreError> {
-        let known = self.lines()?;
-        let entries = one_per_kind(warnings)
+        let record = RunRecord {
+            events: self.lines()?,
+            ..RunRecord::default()
+        };
+        let known = record.warnings();
+        let new = one_per_kind(warnings)
             .into_iter()
-            .map(JournalEntry::Warning);
-        let new = entries.filter(|entry| known.iter().all(|line| line.entry != *entry));
-        self.append_all(&Vec::from_iter(new.map(JournalLine::now)))
+            .filter(|warning| known.get(&warning.kind) != Some(warning));
+        self.append_all(&Vec::from_iter(
+            new.map(JournalEntry::Warning).map(JournalLine::now),
+        ))
     }
 
     /// Appends `lines` with a single sync. On error, the journal is unchanged.

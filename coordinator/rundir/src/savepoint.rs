@@ -7,11 +7,24 @@ use std::path::{Path, PathBuf};
 use crate::checksums::{Checksums, declare};
 use crate::journal::{EVENTS, is_tentative};
 use crate::tensorboard::TENSORBOARD;
-use crate::{ADDRESS, BAD_FILES, CONFIG, CURVES, LR_FINDER, METRICS, ORIGINAL_SIZE};
+use crate::{
+    ADDRESS, BAD_FILES, CONFIG, CURVES, EARLIER_MODEL, LR_FINDER, METRICS, ORIGINAL_SIZE, STUDY,
+    TEST,
+};
 use crate::{StoreError, file_names, read_if_there, write_file};
 
-/// The files that a coordinator may replace before it trains.
-const SAVED: [&str; 6] = [CONFIG, ADDRESS, CURVES, LR_FINDER, ORIGINAL_SIZE, BAD_FILES];
+/// The files that a coordinator may replace or remove before it trains.
+const SAVED: [&str; 9] = [
+    CONFIG,
+    ADDRESS,
+    CURVES,
+    LR_FINDER,
+    ORIGINAL_SIZE,
+    BAD_FILES,
+    STUDY,
+    TEST,
+    EARLIER_MODEL,
+];
 
 /// The state of a run before a resume. The workers' logs are not part of it, because they explain a refusal.
 #[derive(Debug)]

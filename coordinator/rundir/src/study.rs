@@ -46,7 +46,7 @@ pub struct CandidateRecord {
     /// The indices of the local workers on which it last started.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub local_workers: Vec<u32>,
-    /// The warnings about its settings that do not hold for all candidates. Its journal starts with them.
+    /// The warnings that follow from its settings in a sweep. Its journal starts with them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
     pub result: Option<CandidateResult>,
@@ -125,6 +125,12 @@ impl StudyRecord {
                 .then_some(record)
                 .ok_or_else(|| "its numbers of candidates, folds and workers do not fit".to_owned())
         })
+    }
+
+    /// Returns whether `warning` follows from the settings of some candidates, but not from those with this `index`.
+    pub fn is_foreign(&self, warning: &Warning, index: usize) -> bool {
+        let has = |candidate: &CandidateRecord| candidate.warnings.contains(warning);
+        self.candidates.iter().any(has) && !self.candidates.get(index).is_some_and(has)
     }
 
     pub fn is_sweep(&self) -> bool {

@@ -277,6 +277,13 @@ fn further_values_train_only_their_candidates_and_give_the_result_of_the_whole_s
 
     widen("--vary=lr=1e-3,1e-7,1e-8,1e-9", 0);
     assert_eq!(first.json("test.json"), whole.json("test.json"));
+    let files = || ["study.json", "test.json", "metrics.jsonl"].map(|name| first.text(name));
+    let before = files();
+    std::fs::remove_dir_all(first.path().join("candidates/3")).unwrap();
+    let refusal = widen("--vary=lr=1e-3,1e-7,1e-8,1e-9,1e-2", 2);
+    assert_contains(&refusal, &["candidate 3 has been removed"]);
+    assert_eq!(files(), before);
+
     widen("--epochs=4 --patience=9", 0);
     let refusal = widen("--vary=lr=1e-3,1e-7,1e-8,1e-9,1e-2", 2);
     assert_contains(&refusal, &["winner was resumed", "epochs"]);

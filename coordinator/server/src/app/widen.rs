@@ -50,7 +50,17 @@ pub(super) fn add_candidates(
         &Sources::of_process(arguments.config.clone(), arguments.settings.clone()).merged()?,
     );
     let (_, of_job) = divide_settings(&request.config.saved);
-    let fixed = study.fixed.clone().into_iter().chain(asked.texts());
+    // The candidates of an older version lack this setting, and further ones read their files alike.
+    let is_older = |candidate: &CandidateRecord| !candidate.settings.contains_key("declarations");
+    let reading = study
+        .candidates
+        .iter()
+        .any(is_older)
+        .then(|| ("declarations".to_owned(), "ignore".to_owned()));
+    let fixed = reading
+        .into_iter()
+        .chain(study.fixed.clone())
+        .chain(asked.texts());
     let fixed = fixed.filter(|(key, _)| !sweep.varies(key));
     let anew = TrainArgs {
         config: None,

@@ -106,7 +106,8 @@ fn create(
     let mut store = RunStore::create(directory)?;
     let job = StoredRun::read(source)?;
     let mut journal = open::begin(&store, config, plan.run_id(index))?;
-    let shared = job.record.warnings().into_values();
+    let of_job = job.record.warnings().into_values();
+    let shared = of_job.filter(|warning| !study.is_foreign(warning, index));
     journal.add_warnings(shared.chain(study.candidates[index].warnings.clone()))?;
     store.copy_data(source)?;
     let split = job.split()?.ok_or_else(|| StoreError::not_a_run(source))?;

@@ -121,7 +121,8 @@ async fn start(
     };
     let (id, in_bucket) = (opened.run_id.clone(), job.uploads.is_some());
     let plan = Arc::new(Plan::new(config, id, &record, &split, in_bucket)?);
-    if let Err(failure) = reopen_candidates(&mut record, &plan, job).await {
+    let widens = request.resume.as_ref().is_some_and(|resume| resume.widens);
+    if let Err(failure) = reopen_candidates(&mut record, &plan, job, widens).await {
         undo_if_refused(opened.savepoint.as_ref());
         return Err(failure);
     }
@@ -185,12 +186,15 @@ async fn start(
 }
 
 /// Forgets the results that a resume must produce again: the failures if they have left no winner, and those of the
-/// candidates whose directory has been removed. Fails if the files of the best one are damaged.
+/// candidates whose directory has been removed. Fails if the files of the best one are damaged, or if they are gone and
+/// the sweep `widens`, because the job's directory then has the only copy of that model.
 async fn reopen_candidates(
     record: &mut StudyRecord,
     plan: &Plan,
     job: &Job,
+    widens: bool,
 ) -> Result<(), Failure> {
+    let best = record.leader().filter(|_| widens);
     let has_no_winner = record.standings().is_empty()
         && record
             .candidates
@@ -208,7 +212,14 @@ async fn reopen_candidates(
     {
         record.candidates[leader].result = None;
     }
-    Ok(())
+    match best.filter(|best| record.candidates[*best].result.is_none()) {
+        None => Ok(()),
+        Some(best) => Err(Failure::usage(format!(
+            "the directory of candidate {} has been removed, and further candidates would replace the only copy of its \
+             model; start a new sweep",
+            best + 1
+        ))),
+    }
 }
 
 /// Returns the index of the winner, or `None` if the study was interrupted.

@@ -56,7 +56,7 @@ pub(in crate::app) fn plan(
         candidates.extend(vec![candidate; sweep.folds]);
     }
     check_weights(sweep, &points, &requests)?;
-    let shared = separate_shared_warnings(&mut candidates, progress);
+    let shared = shared_warnings(&candidates, progress);
 
     let mut first = requests.remove(0);
     let smallest_batch = requests.iter().map(|request| request.config.global_batch);
@@ -91,11 +91,8 @@ fn split_note(sweep: &Sweep) -> Option<String> {
     ))
 }
 
-/// Removes the warnings that all `candidates` have, and returns them. Prints the others with the name of their candidate.
-fn separate_shared_warnings(
-    candidates: &mut [CandidateRecord],
-    progress: &mut Progress,
-) -> Vec<Warning> {
+/// Returns the warnings that all `candidates` have. Prints the others with the name of their candidate.
+fn shared_warnings(candidates: &[CandidateRecord], progress: &mut Progress) -> Vec<Warning> {
     let mut shared = candidates[0].warnings.clone();
     shared.retain(|warning| {
         candidates
@@ -103,10 +100,11 @@ fn separate_shared_warnings(
             .all(|other| other.warnings.contains(warning))
     });
     for candidate in candidates {
-        candidate
+        for warning in candidate
             .warnings
-            .retain(|warning| !shared.contains(warning));
-        for warning in &candidate.warnings {
+            .iter()
+            .filter(|warning| !shared.contains(warning))
+        {
             progress.warn(&Warning {
                 cause: format!("with {}: {}", candidate.name, warning.cause),
                 ..warning.clone()

@@ -193,11 +193,11 @@ impl Request {
             failure
         })?;
         request.warnings.extend(edited.map(|edited| {
-            let cause = format!("{edited}, and the run continues with it");
+            let cause = format!("{edited}, and a resume has used it");
             Warning::new(
                 WarningKind::EditedSettings,
                 cause,
-                "if that was not meant, restore it",
+                "if that was not meant, restore it before the run trains on",
             )
         }));
         Ok(request)

@@ -27,7 +27,15 @@ pub(super) fn prepare(
 ) -> Result<Option<FileHead>, Failure> {
     if let Some(selection) = &mut request.config.selection {
         let json = request.config.log_format == LogFormat::Json;
-        return prepare_candidates(selection, json, progress).map(|()| None);
+        prepare_candidates(selection, json, progress)?;
+        let available = selection
+            .candidates
+            .iter()
+            .filter(|candidate| candidate.pretrained.is_some());
+        request
+            .warnings
+            .extend(available.filter_map(random_weights).take(1));
+        return Ok(None);
     }
     // A resumed run takes its weights from its checkpoint.
     if request.resume.is_some() {

@@ -18,6 +18,8 @@ const MAX_CODE_BITS: u32 = 12;
 const MAX_BYTES_PER_BYTE: usize = 1 << MAX_CODE_BITS;
 /// The most bytes of a file with its decompressed samples, which keeps its offsets within 32 bits.
 const MAX_BYTES: usize = 3 << 30;
+/// The bytes that the tiles of a small image may take beyond it.
+const MAX_PADDING: usize = 256 << 20;
 
 /// Appends the samples of the current page to `copy`, and makes the page refer to them.
 pub(super) fn unpack(tiff: &mut Tiff<'_>, file: &[u8], copy: &mut Vec<u8>) -> Result<(), Error> {
@@ -38,6 +40,11 @@ pub(super) fn unpack(tiff: &mut Tiff<'_>, file: &[u8], copy: &mut Vec<u8>) -> Re
     let total = full.saturating_mul(offsets.len());
     if total.saturating_add(copy.len()) > MAX_BYTES {
         return Err(Error::corrupt("its samples take more than 3 GiB"));
+    }
+    let pixels = width as usize * height as usize;
+    let image_bytes = pixels.saturating_mul(samples * usize::from(bits)) / 8;
+    if total > image_bytes.saturating_mul(4).saturating_add(MAX_PADDING) {
+        return Err(Error::corrupt("its tiles are far larger than the image"));
     }
     if total > 2 * MAX_BYTES_PER_BYTE * file.len() {
         return Err(Error::truncated());

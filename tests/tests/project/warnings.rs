@@ -10,7 +10,7 @@ const OWNER: &str = "proto/protocol/src/warning.rs";
 
 /// The files that word a warning themselves, with the number of such texts. None of these bears on a result: they are
 /// about speed, storage, or a command that trains nothing.
-const CONSOLE_ONLY: [(&str, usize); 11] = [
+const CONSOLE_ONLY: [(&str, usize); 12] = [
     ("coordinator/mirror/src/uploads.rs", 3),
     ("coordinator/server/src/app/changed_data.rs", 2),
     ("coordinator/server/src/app/ending.rs", 2),
@@ -19,6 +19,8 @@ const CONSOLE_ONLY: [(&str, usize); 11] = [
     ("coordinator/server/src/app/open.rs", 2),
     ("coordinator/server/src/app/study/mod.rs", 1),
     ("coordinator/server/src/observe/messages.rs", 4),
+    // This one repeats a run's stored warnings after its name.
+    ("coordinator/src/compare.rs", 1),
     ("coordinator/src/download.rs", 1),
     ("coordinator/src/export.rs", 1),
     ("crates/bucket/src/patience.rs", 1),

@@ -8,13 +8,10 @@ use input::text::{excerpt, printable};
 use protocol::warning::{Warning, WarningKind};
 
 use super::Manifest;
-use super::error::{counted, few};
+use super::error::{STACK_THEM, counted, few};
 use super::names::{folder_and_name, stem};
 use super::tree::Tree;
 use crate::extension::is_image;
-
-pub(super) const STACK_THEM: &str = "stack the channels of each image into one TIFF or .npy file, as \
-    `tifffile.imwrite(path, numpy.stack(channels))` does, and pass --bands all";
 
 pub(super) const SEPARATORS: [char; 4] = ['_', '-', '.', ' '];
 /// Colours, spectral bands, polarisations of radar, and stains.

@@ -9,6 +9,9 @@ use super::table::LineError;
 use crate::archive::ArchiveError;
 use crate::extension::extension;
 
+pub(super) const STACK_THEM: &str = "stack the channels of each image into one TIFF or .npy file, as \
+    `tifffile.imwrite(path, numpy.stack(channels))` does, and pass --bands all";
+
 pub(super) type Result<T, E = ManifestError> = std::result::Result<T, E>;
 
 /// The reason why a data set cannot be listed. Each message is one line that names the path and the remedy.
@@ -123,7 +126,7 @@ pub enum ManifestError {
 
     #[error(
         "`{}` names images that have one file for each channel ({}), such as `{}`: {}",
-        .file.display(), printable(&few(.channels)), printable(&excerpt(.first)), super::channels::STACK_THEM
+        .file.display(), printable(&few(.channels)), printable(&excerpt(.first)), STACK_THEM
     )]
     ListOfChannels {
         file: PathBuf,

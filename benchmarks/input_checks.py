@@ -60,7 +60,7 @@ def read(kind: str, file: Path, noise: np.random.Generator) -> Array:
     if kind == "measured":
         readers = {".npy": np.load, ".dcm": lambda file: pydicom.dcmread(file).pixel_array}
         values = np.atleast_3d(readers.get(file.suffix, tifffile.imread)(file))
-        return np.moveaxis(values, np.argmin(values.shape), 0).astype("float32")
+        return np.asarray(np.moveaxis(values, np.argmin(values.shape), 0), np.float32)
     rgb = np.asarray(Image.open(file).convert("RGB").resize((64, 64)), "float32").transpose(2, 0, 1)
     grey = rgb.mean(0, keepdims=True) / 255
     if kind == "thermal":
@@ -72,7 +72,7 @@ def read(kind: str, file: Path, noise: np.random.Generator) -> Array:
         "fluorescence": noise.normal(100, 5, grey.shape) + 3000 * grey**4 * noise.lognormal(0, 0.4),
         "reflectance": 100 + 2000 * np.concatenate([rgb / 255, 1 - grey]),
     }
-    return stored[kind].round().astype("float32")
+    return np.asarray(stored[kind].round(), np.float32)
 
 
 def write_sound(kind: str, file: Path, values: Array, stem: Path) -> None:
@@ -106,7 +106,7 @@ def levels(values: Array, run: Path) -> Array:
         metadata = json.loads(file.read(int.from_bytes(file.read(8), "little")))["__metadata__"]
     windows = [window.split(":") for window in metadata.get("intensity_range", "0:255").split(",")]
     low, high = np.array(windows, "float32").T[..., None, None]
-    return (255 * (values - low) / (high - low)).clip(0, 255)
+    return np.asarray((255 * (values - low) / (high - low)).clip(0, 255), np.float32)
 
 
 def measure(program: str, kind: str, folder: Path, seed: int, work: Path, counts: Counter[tuple[str, bool]]) -> None:

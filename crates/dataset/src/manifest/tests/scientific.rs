@@ -33,7 +33,12 @@ fn dicom_files_are_found_by_their_content_and_their_index_is_not() {
     let expected = "a/IM0001=a a/IM0002=a a/x.IMA=a b/1.2.840.7=b b/1.2.840.8=b b/s/MR.1.2.3=b";
     dir.assert_lists("", expected);
     assert_eq!(dir.manifest().warnings, []);
-    let unlabelled = images_below(dir.path(), &mut SkippedFiles::default()).unwrap();
+    let unlabelled = images_below(
+        dir.path(),
+        crate::manifest::Companions::Detected,
+        &mut SkippedFiles::default(),
+    )
+    .unwrap();
     assert_eq!(unlabelled.len(), 6);
 }
 

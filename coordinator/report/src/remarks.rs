@@ -39,7 +39,7 @@ impl Assessment {
         warnings.chain(others.into_iter().flatten()).collect()
     }
 
-    /// Returns the remarks for a document that is published. They have no next step, and name no file.
+    /// Returns the remarks for a document that is published. They have no next step, and name few files.
     pub fn public_remarks(&self) -> Vec<Remark> {
         let warnings = self.warnings();
         let warnings = warnings
@@ -261,18 +261,22 @@ impl Assessment {
     }
 }
 
-/// Words a warning by its kind and its count, unless its text is known to hold no path and no cell of a list. Those may
-/// identify a person.
+/// Words a warning by its kind and its count if its cause may name files, which can identify a person. A leak between
+/// the sets and a contradiction keep their example, without which a reader could not judge the figures.
 fn without_files(warning: &Warning) -> String {
     use WarningKind::*;
     let is_public = matches!(
         warning.kind,
         PatientsAcrossSets
+            | GroupsAcrossSets
             | LeakedImages
+            | DuplicatesAcrossSets
             | MixedDepths
             | ConstantBand
             | UnexaminedFiles
             | SuspectLabels
+            | Targets
+            | ConflictingLabels
             | UndecodableClasses
             | UntrainedClasses
     ) || (RandomWeights..EditedSettings).contains(&warning.kind);

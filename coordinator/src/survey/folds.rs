@@ -257,6 +257,6 @@ mod tests {
             lines[1],
             "  per fold  80.0, 100.0 % (standard deviation 14.1 points)"
         );
-        assert!(lines[2].contains("leaves out cat:"), "{}", lines[2]);
+        assert!(lines[2].contains("leaves out cat;"), "{}", lines[2]);
     }
 }

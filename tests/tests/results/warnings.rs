@@ -15,11 +15,11 @@ fn doubtful_data() -> tempfile::TempDir {
             std::fs::rename(folder.join(class), folder.join(name)).unwrap();
         }
     }
-    std::fs::write(data.path().join("train/cat/empty.npy"), "").unwrap();
+    std::fs::write(data.path().join("train/cat/0-empty.npy"), "").unwrap();
     data
 }
 
-/// The kind of each doubt in the order of their effect, and a part of its cause. One file of 45 is minor.
+/// The kind of each doubt in the order of their effect, and a part of its cause. One file of 36 is minor.
 const DOUBTS: [(&str, &str); 3] = [
     ("outside_range", "intensity range"),
     ("suspect_labels", "differ only in case"),
@@ -37,7 +37,7 @@ fn assert_recorded(records: &Value) {
         assert_ne!(record["remedy"], "", "{record}");
     }
     let skipped = records.last().unwrap();
-    assert_eq!([&skipped["count"], &skipped["total"]], [1, 45]);
+    assert_eq!([&skipped["count"], &skipped["total"]], [1, 36]);
 }
 
 fn assert_shown_everywhere(ended: &Ended) {
@@ -50,7 +50,7 @@ fn assert_shown_everywhere(ended: &Ended) {
     let card = ended.text("model-card.md");
     assert_contains(
         &card,
-        &["outside range", causes[1], "skipped files (1 of 45)"],
+        &["outside range", causes[1], "skipped files (1 of 36)"],
     );
     assert_lacks(&card, &[".npy"]);
     assert_recorded(&ended.json("warnings.json")["warning_records"]);

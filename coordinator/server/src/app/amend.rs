@@ -1,6 +1,9 @@
 //! Applies the settings that a resume changes to the run's study.
 
+use std::path::Path;
+
 use coordinator_config::{RunConfig, Sources, Sweep, is_amendable};
+use rundir::CONFIG;
 use rundir::study::StudyRecord;
 
 use crate::app::exit::Failure;
@@ -26,6 +29,28 @@ pub(super) fn has_other_values(
         )));
     }
     Ok(!sweep.is_empty() && sweep.arguments() != stored.varied)
+}
+
+/// Makes the `study` in `directory` undecided again. Fails if its winner has trained on, because a candidate would replace
+/// that model.
+pub(super) fn reopen(study: &mut StudyRecord, directory: &Path) -> Result<(), Failure> {
+    let winner = study
+        .winner
+        .take()
+        .and_then(|number| study.candidates.get(number.checked_sub(1)?));
+    let Some(winner) = winner else {
+        return Ok(());
+    };
+    let now = RunConfig::of_file(directory.join(CONFIG))?.config;
+    let changed = now.changed(&now.with_candidate(&winner.settings, None)?);
+    if changed.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "the sweep's winner was resumed with other settings ({}), and a further candidate could replace that model; \
+         start a new sweep",
+        changed.join(", ")
+    )))
 }
 
 /// Gives every candidate of an undecided `study` the settings that the flags or the environment of a resume have

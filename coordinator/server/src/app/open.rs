@@ -21,7 +21,7 @@ use crate::app::continuation::{Continuation, exports_note};
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
 use crate::app::find::{self, Needs};
-use crate::app::{amend, changed_data, fallback, lineage, load, model_source, remote, spec, widen};
+use crate::app::{amend, changed_data, fallback, lineage, load, model_source, remote, spec};
 use crate::launcher::worker_program;
 use crate::rpc::convert::CacheRegion;
 
@@ -133,7 +133,7 @@ impl Request {
             (None, _) => {}
         }
         if let Some((study, directory)) = study.as_mut().zip(resume.as_ref()).filter(|_| widens) {
-            widen::reopen(study, directory)?;
+            amend::reopen(study, directory)?;
         }
         let asked = Sources::of_process(None, settings.clone());
         if study.as_ref().is_some_and(|study| study.winner.is_none()) {

@@ -1,10 +1,8 @@
 //! Adds the further values of `--vary` to a sweep that is resumed. Its candidates keep their numbers and results.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use coordinator_config::{Given, RunConfig, Sources, Sweep, TrainArgs, divide_settings};
-use rundir::CONFIG;
 use rundir::study::{CandidateRecord, StudyRecord};
 
 use crate::app::exit::Failure;
@@ -13,28 +11,6 @@ use crate::app::study::sweep;
 use crate::observe::console::Progress;
 
 type Settings = BTreeMap<String, String>;
-
-/// Makes the `study` in `directory` undecided again. Fails if its winner has trained on, because a candidate would replace
-/// that model.
-pub(super) fn reopen(study: &mut StudyRecord, directory: &Path) -> Result<(), Failure> {
-    let winner = study
-        .winner
-        .take()
-        .and_then(|number| study.candidates.get(number.checked_sub(1)?));
-    let Some(winner) = winner else {
-        return Ok(());
-    };
-    let now = RunConfig::of_file(directory.join(CONFIG))?.config;
-    let changed = now.changed(&now.with_candidate(&winner.settings, None)?);
-    if changed.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::usage(format!(
-        "the sweep's winner was resumed with other settings ({}), and a further candidate could replace that model; \
-         start a new sweep",
-        changed.join(", ")
-    )))
-}
 
 /// Plans the wider `sweep` as if it were new, and gives the study of `request` the candidates that it lacks.
 pub(super) fn add_candidates(

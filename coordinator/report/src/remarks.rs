@@ -128,7 +128,13 @@ impl Assessment {
             Metric::headline(self.objective).title(),
             Vec::from_iter(reasons.chain(leaks)).join("; ")
         );
-        Some(Warning::new(kind, cause, remedy).with_count(samples as usize))
+        let warning = Warning::new(kind, cause, remedy);
+        let known = |set: usize| self.leaks.duplicates[set].max(self.leaks.trained_before[set]);
+        Some(match set.kind {
+            SetKind::Validation if known(0) > 0 => warning.with_share(known(0), samples as usize),
+            SetKind::Test if known(1) > 0 => warning.with_share(known(1), samples as usize),
+            _ => warning.with_count(samples as usize),
+        })
     }
 
     fn describe(&self, doubt: &Doubt, set: &EvaluatedSet) -> String {
@@ -372,6 +378,17 @@ pub(crate) mod tests {
             WarningKind::SkippedFiles,
         ];
         assert_eq!(Vec::from_iter(kinds), expected);
+    }
+
+    #[test]
+    fn a_leak_counts_the_images_that_have_leaked() {
+        let mut assessment = assessed(&[(SetKind::Validation, [(45, 50); 2])]);
+        assessment.leaks.duplicates = [12, 0];
+        let leak = &assessment.warnings()[0];
+        assert_eq!(
+            (leak.kind, leak.count, leak.total),
+            (WarningKind::LeakedImages, Some(12), Some(100))
+        );
     }
 
     #[test]

@@ -125,3 +125,21 @@ impl Declared {
         }
     }
 }
+
+/// Returns one spelling for the usual ones of some `units`, such as `degC`, `°C` and `Celsius`.
+pub(crate) fn canonical_units(units: &str) -> String {
+    let units = units.to_lowercase().replace([' ', '_', '°'], "");
+    let mut prefixes = ["degrees", "degree", "deg", ""].into_iter();
+    let name =
+        prefixes.find_map(|prefix| units.strip_prefix(prefix).filter(|name| !name.is_empty()));
+    let symbol = match name.unwrap_or_default() {
+        "celsius" => "c",
+        "fahrenheit" => "f",
+        "kelvin" => "k",
+        "meter" | "meters" | "metre" | "metres" => "m",
+        "decibel" | "decibels" => "db",
+        "percent" => "%",
+        other => other,
+    };
+    symbol.to_owned()
+}

@@ -50,6 +50,8 @@ pub enum WarningKind {
     UnappliedScales,
     OutsideRange,
     FewLevels,
+    MixedUnits,
+    MixedBandOrders,
     MixedPresentations,
     NegativeValues,
     ChannelFiles,

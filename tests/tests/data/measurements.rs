@@ -122,6 +122,17 @@ fn the_command_that_started_a_run_resumes_it_bit_for_bit() {
 }
 
 #[test]
+fn empty_files_are_no_files_of_another_depth() {
+    let data = arrays();
+    for number in 0..4 {
+        std::fs::write(data.path().join(format!("train/0/0-{number}.npy")), "").unwrap();
+    }
+    let ended = Run::on_data(data.path(), &["--epochs=1"]);
+    assert_contains(&ended.output, &["skipped 4 of its images"]);
+    assert_lacks(&ended.output, &["per-image"]);
+}
+
+#[test]
 fn a_file_with_other_bands_is_named_before_a_worker_starts() {
     let data = arrays();
     write_array(&data.path().join("train/1/odd.npy"), 4, |_| 0.0);

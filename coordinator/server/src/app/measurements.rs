@@ -80,14 +80,27 @@ pub(super) fn choose(config: &RunConfig, asked: &Given) -> Result<Option<Choice>
         let _turn = decoding.lock();
         Summary::of(path(sample).clone(), class(sample), &file, preprocessing)
     };
-    let summaries = Vec::from_iter(read_each(&sampled, summary).into_iter().flatten());
+    let summaries = read_each(&sampled, summary);
+    // A file that the run is going to skip says nothing about the others.
+    let is_picture = |sample: &u32| {
+        let start = start(&manifest, *sample, survey::START).unwrap_or_default();
+        !start.is_empty() && !Summary::is_wanted(&start, preprocessing)
+    };
+    let unsummarised = sampled
+        .iter()
+        .zip(&summaries)
+        .filter(|(_, summary)| summary.is_none());
+    let unsummarised = Vec::from_iter(unsummarised.map(|(sample, _)| *sample));
+    let pictures = read_each(&unsummarised, is_picture);
+    let readable = sampled.len() - pictures.iter().filter(|is_one| !**is_one).count();
+    let summaries = Vec::from_iter(summaries.into_iter().flatten());
     let request = survey::Request {
         preprocessing,
         prefers_all_bands: config.recipe == Preset::Auto,
         has_bit_depth: asked.text("bit-depth").is_some_and(|depth| depth != "auto"),
     };
     // The photographs count too, although they were not read.
-    let represented = sampled.len() * split.train.len() / candidates.len().max(1);
+    let represented = readable * split.train.len() / candidates.len().max(1);
     let mut choice = survey::choose(&summaries, represented, request)
         .map_err(|line| Failure::new(ExitCode::Data, printable(&line)))?;
     if summaries.iter().any(Summary::is_dicom) {

@@ -27,7 +27,7 @@ pub use self::encoding::{Container, Encoding};
 pub use self::observation::{Observation, Photograph};
 use self::order::Pair;
 use self::values::BandRanges;
-use crate::declared::Presentation;
+use crate::declared::{Presentation, canonical_units};
 
 /// A summary of some training images.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -128,7 +128,7 @@ impl Profile {
 
     fn other_units(&self, image: &Observation) -> Option<Warning> {
         let (found, usual) = (image.units.as_ref()?, self.units.first()?);
-        let is_known = |known: &String| known.eq_ignore_ascii_case(found);
+        let is_known = |known: &String| canonical_units(known) == canonical_units(found);
         (!self.units.iter().any(is_known)).then(|| {
             let cause = format!("has the units `{found}`, but the training images have `{usual}`");
             Warning::new(WarningKind::InputUnits, cause, "convert its values")

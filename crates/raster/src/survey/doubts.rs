@@ -1,11 +1,13 @@
 //! Words what a model is going to miss of the sampled files.
 
+use std::collections::BTreeSet;
+
 use models::bands::{Declarations, IntensityRange};
 use protocol::warning::{Warning, WarningKind};
 
 use super::Summary;
 use super::values::Values;
-use crate::declared::Presentation;
+use crate::declared::canonical_units;
 use crate::extremes::Band;
 use crate::image::{Format, SampleType};
 
@@ -28,7 +30,7 @@ pub(super) fn outside_range(
             .any(|file| file.sample_type == SampleType::U8 && !is_converted(file));
     let remedy = "if the files have different units, pass --intensity-range per-image";
     if are_wide && has_bytes {
-        let cause = "some files have 8 bits or cannot be read, and others have more";
+        let cause = "some files have 8 bits, and others have more";
         return Some(Warning::new(WarningKind::MixedDepths, cause, remedy));
     }
     let outside = values.outside(window);
@@ -94,20 +96,77 @@ pub(super) fn swapped_axes(files: &[Summary], sampled: usize) -> Option<Warning>
     Some(warning.with_share(affected.len(), sampled))
 }
 
+/// Returns a file with the most frequent value of a `property`, and the files that have another. Files that lack it do not count.
+fn odd_files<T: PartialEq>(
+    files: &[Summary],
+    property: impl Fn(&Summary) -> Option<T>,
+) -> Option<(&Summary, Vec<&Summary>)> {
+    let known = Vec::from_iter(
+        files
+            .iter()
+            .filter_map(|file| Some((file, property(file)?))),
+    );
+    let frequency =
+        |(_, own): &&(&Summary, T)| known.iter().filter(|(_, other)| other == own).count();
+    let (usual, value) = known.iter().max_by_key(frequency)?;
+    let odd = known.iter().filter(|(_, other)| other != value);
+    Some((usual, odd.map(|(file, _)| *file).collect()))
+}
+
+/// Returns a warning if the files declare different units, although they share an intensity range.
+pub(super) fn mixed_units(files: &[Summary]) -> Option<Warning> {
+    let (usual, odd) = odd_files(files, |file| {
+        file.declared.units.as_deref().map(canonical_units)
+    })?;
+    let file = odd.first()?;
+    let cause = format!(
+        "{} has the units `{}`, but most files have `{}`",
+        file.path,
+        file.declared.units.as_ref()?,
+        usual.declared.units.as_ref()?
+    );
+    let warning = Warning::new(
+        WarningKind::MixedUnits,
+        cause,
+        "convert all files to the same units",
+    );
+    Some(warning.with_share(odd.len(), files.len()))
+}
+
+/// Returns a warning if files have the same names for their bands as most, but in another order.
+pub(super) fn mixed_band_orders(files: &[Summary]) -> Option<Warning> {
+    let names =
+        |file: &Summary| Some(file.declared.band_names.clone()).filter(|names| !names.is_empty());
+    let (usual, mut odd) = odd_files(files, names)?;
+    let usual = &usual.declared.band_names;
+    // Names that differ altogether may be those of a scene or a date.
+    odd.retain(|file| BTreeSet::from_iter(&file.declared.band_names) == BTreeSet::from_iter(usual));
+    let file = odd.first()?;
+    let cause = format!(
+        "{} has the bands {}, but most files have {}, and the run takes them by position",
+        file.path,
+        file.declared.band_names.join(", "),
+        usual.join(", ")
+    );
+    let remedy = "store the bands of all files in one order";
+    Some(
+        Warning::new(WarningKind::MixedBandOrders, cause, remedy)
+            .with_share(odd.len(), files.len()),
+    )
+}
+
 /// Returns a warning if some files ask to be inverted or turned, and others do not. Photographs are turned.
 pub(super) fn mixed_presentations(files: &[Summary], are_photographs: bool) -> Option<Warning> {
     let of = |file: &Summary| match are_photographs {
         true => file.declared.presentation.of_photograph(),
         false => file.declared.presentation,
     };
-    let frequency = |own: &Presentation| files.iter().filter(|file| of(file) == *own).count();
-    let usual = files.iter().map(of).max_by_key(frequency)?;
-    let affected = Vec::from_iter(files.iter().filter(|file| of(file) != usual));
+    let (usual, affected) = odd_files(files, |file| Some(of(file)))?;
     let file = affected.first()?;
     let cause = format!(
         "unlike most files, {} declares {}, and the run reads the values as they are stored",
         file.path,
-        of(file).contrast(usual)
+        of(file).contrast(of(usual))
     );
     let remedy = "store all images upright and with the same grey scale";
     let warning = Warning::new(WarningKind::MixedPresentations, cause, remedy);

@@ -14,8 +14,8 @@ use models::preprocessing::Preprocessing;
 use protocol::warning::Warning;
 
 use self::doubts::{
-    constant_band, mixed_presentations, negative_values, outside_range, swapped_axes, unread_bands,
-    unread_pages,
+    constant_band, mixed_band_orders, mixed_presentations, mixed_units, negative_values,
+    outside_range, swapped_axes, unread_bands, unread_pages,
 };
 use self::range::Estimate;
 use self::values::{Pool, Values};
@@ -175,11 +175,9 @@ impl Summary {
             path,
             class,
             format: Format::Tiff,
-            declared: Declared {
-                presentation: Some(contents.presentation)
-                    .filter(|_| contents.holds_measurements())
-                    .unwrap_or_default(),
-                ..Declared::default()
+            declared: match contents.holds_measurements() {
+                true => contents.declared(),
+                false => Declared::default(),
             },
             size: contents.size(),
             bands: vec![Band::default(); bands],
@@ -257,6 +255,7 @@ pub fn choose(files: &[Summary], sampled: usize, request: Request<'_>) -> Result
     };
     warnings.extend(unread_pages(files, sampled));
     warnings.extend(swapped_axes(files, sampled));
+    warnings.extend(mixed_band_orders(files));
     let mut choice = Choice {
         bands,
         intensity_range: request.preprocessing.intensity_range,
@@ -265,6 +264,9 @@ pub fn choose(files: &[Summary], sampled: usize, request: Request<'_>) -> Result
         warnings,
     };
     choose_scale(&mut choice, files, sampled, request)?;
+    if choice.intensity_range.is_fixed() {
+        choice.warnings.extend(mixed_units(files));
+    }
     let are_photographs = choice.bands.count().is_none() && !choice.intensity_range.is_set();
     choice
         .warnings

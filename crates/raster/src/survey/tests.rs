@@ -69,6 +69,33 @@ fn files_that_ask_to_be_inverted_or_turned_are_named_unless_all_do() {
     }
 }
 
+#[test]
+fn other_units_and_orders_of_bands_are_named_but_other_spellings_and_names_are_not() {
+    let found = |role, usual: [&str; 2], odd: [&str; 2]| {
+        let choice = survey("0:1000", |number| {
+            let values = noise(number).map(|value| (1000.0 * value) as u16);
+            let page = Page::of([16, 16, 2], &Vec::from_iter(values.take(512)));
+            file_of(&[page.described(role, if number < 9 { &odd } else { &usual })])
+        });
+        let mut warnings = choice.warnings.into_iter();
+        let warning = warnings.find(|warning| warning.kind != WarningKind::UnreadBands)?;
+        Some((warning.kind, warning.count?))
+    };
+    assert_eq!(
+        found("unittype", ["degC"; 2], ["degF"; 2]),
+        Some((WarningKind::MixedUnits, 9))
+    );
+    assert_eq!(found("unittype", ["degC"; 2], ["Celsius"; 2]), None);
+    assert_eq!(
+        found("description", ["VV", "VH"], ["VH", "VV"]),
+        Some((WarningKind::MixedBandOrders, 9))
+    );
+    assert_eq!(
+        found("description", ["May", "June"], ["July", "August"]),
+        None
+    );
+}
+
 /// Returns noise from 380 to 420.
 fn background(seed: u32) -> Vec<f32> {
     let values = noise(seed).take(SIDE * SIDE);

@@ -44,6 +44,15 @@ impl Page {
         self
     }
 
+    /// Gives the bands these texts for one of GDAL's roles.
+    pub(crate) fn described(self, role: &str, texts: &[&str]) -> Self {
+        let items = texts
+            .iter()
+            .enumerate()
+            .map(|(band, text)| item(role, band, text));
+        self.with_text(42112, &String::from_iter(items))
+    }
+
     /// Adds GDAL's scale and offset for the first band.
     pub(crate) fn scaled(self, scale: f64, offset: f64) -> Self {
         self.with_text(

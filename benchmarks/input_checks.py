@@ -64,7 +64,7 @@ def read(kind: str, file: Path, noise: np.random.Generator) -> Array:
     rgb = np.asarray(Image.open(file).convert("RGB").resize((64, 64)), "float32").transpose(2, 0, 1)
     grey = rgb.mean(0, keepdims=True) / 255
     if kind == "thermal":
-        return (20 + 15 * grey + noise.normal(0, 2)).astype("float32")
+        return np.asarray(20 + 15 * grey + noise.normal(0, 2), np.float32)
     stored = {
         "photo": rgb,
         "ct": 1400 * grey - 1000,

@@ -24,9 +24,9 @@ from .warning_records import WarningRecord, parse
 _BATCH_SIZE = 32
 
 
-@dataclass(frozen=True)
 class _Result:
-    warning_records: list[WarningRecord] = field(default_factory=list, kw_only=True, compare=False, repr=False)
+    # This is no field, so that `dataclasses.astuple` and `asdict` give only the prediction and its path.
+    warning_records: Sequence[WarningRecord] = ()
     """The ways in which the image is unlike those of training. Each cause is worded to follow the image's name."""
 
     @property
@@ -87,14 +87,17 @@ def prediction(answer: dict[str, Any], number: int, temporary: str | None, allow
             return UnreadableImage(answer["error"], path=path)
         cause = f"image {number} ({path or 'in memory'}): {answer['error']}"
         raise DataError(f"{cause}; pass allow_unreadable=True to go on without it")
-    records = [parse(fields) for fields in answer.get("warnings", [])]
+    result: _Result
     if "labels" in answer:
-        return MultiLabelPrediction(answer["labels"], answer["probabilities"], path=path, warning_records=records)
-    if "values" in answer:
+        result = MultiLabelPrediction(answer["labels"], answer["probabilities"], path=path)
+    elif "values" in answer:
         intervals = {name: bounds and tuple(bounds) for name, bounds in answer["intervals"].items()}
-        return RegressionPrediction(answer["values"], intervals, path=path, warning_records=records)
-    probabilities = dict(zip(answer["classes"], answer["probabilities"], strict=True))
-    return Prediction(answer["classes"][0], probabilities, answer.get("unknown"), path=path, warning_records=records)
+        result = RegressionPrediction(answer["values"], intervals, path=path)
+    else:
+        probabilities = dict(zip(answer["classes"], answer["probabilities"], strict=True))
+        result = Prediction(answer["classes"][0], probabilities, answer.get("unknown"), path=path)
+    object.__setattr__(result, "warning_records", [parse(fields) for fields in answer.get("warnings", [])])
+    return result
 
 
 def _warn_of_marks(predictions: Sequence[Any]) -> None:

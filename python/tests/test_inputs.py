@@ -107,7 +107,7 @@ def test_a_run_finds_its_target_in_an_index_again(photos):
     given, own = run.evaluate(frame, part="all"), run.evaluate(part="all")
     assert "the run trained on" in given["warnings"][0]
     assert given["warnings"][1:] == own["warnings"]
-    assert given | {"warning": own["warning"], "warnings": own["warnings"]} == own
+    assert given | {key: own[key] for key in ("warning", "warnings", "warning_records")} == own
 
 
 @pytest.mark.parametrize("dtype", ["float64", "float32", "Float64", "Int64", "double[pyarrow]", "category", "object"])

@@ -65,6 +65,7 @@ fn title(kind: WarningKind) -> &'static str {
         WarningKind::InputUnits => "other units than in training",
         WarningKind::InputValues => "unexpected values",
         WarningKind::InputBands => "other bands than in training",
+        WarningKind::InputPresentation => "another orientation or inversion than in training",
         WarningKind::BandOrder => "another band order than in training",
         WarningKind::NoMeasurements => "missing measurements",
         WarningKind::UnreadBands => "unread bands",

@@ -180,11 +180,11 @@ impl Profile {
     fn difference(&self, image: &Observation, preprocessing: &Preprocessing) -> Option<Warning> {
         let has_right_names = !self.band_names.is_empty() && image.band_names == self.band_names;
         let other_order = || order::other_order(&self.pairs, self.images, image);
-        encoding::other_type(self, image, preprocessing)
+        self.other_presentation(image)
+            .or_else(|| encoding::other_type(self, image, preprocessing))
             .or_else(|| self.other_band_count(image))
             .or_else(|| self.other_band_names(image))
             .or_else(|| self.other_units(image))
-            .or_else(|| self.other_presentation(image))
             .or_else(|| self.other_offset(image))
             .or_else(|| (!has_right_names).then(other_order)?)
             .or_else(|| encoding::other_depth(self, image, preprocessing))

@@ -51,6 +51,8 @@ PAGE_VARIABLES = {
     "first-run": FEW_IMAGES,
     "monitoring": FEW_IMAGES,
     "large-data": FEW_IMAGES,
+    # One epoch would otherwise fit only a linear probe, on which a varied learning rate has no effect.
+    "sweeps": {"FINETUNE_HEAD": "soft"},
     # The finished runs then have an epoch left, like interrupted ones.
     "resuming": {"FINETUNE_EPOCHS": "2", "FINETUNE_PATIENCE": "100"},
 }

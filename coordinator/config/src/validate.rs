@@ -290,7 +290,7 @@ pub(super) fn why_idle(config: &RunConfig, key: &str) -> Option<String> {
     let needs_steps =
         OF_STEPS.contains(&key) || need.is_some_and(|(_, (other, _))| OF_STEPS.contains(other));
     if needs_steps && training.head == Head::Probe && config.epochs == 1 {
-        return Some("on a linear probe; add --recipe finetune".to_owned());
+        return Some("on a linear probe; use --recipe finetune with several epochs".to_owned());
     }
     if let Some((_, (other, needed))) = need {
         let is_met = needed.iter().any(|value| is(other, value));

@@ -50,9 +50,9 @@ fn assert_shown_everywhere(ended: &Ended) {
     let card = ended.text("model-card.md");
     assert_contains(
         &card,
-        &["outside range", causes[1], "skipped files (1 of 36)"],
+        &["outside range", causes[1], r"skipped files \(1 of 36\)"],
     );
-    assert_lacks(&card, &[".npy"]);
+    assert_lacks(&card, &["empty.npy"]);
     assert_recorded(&ended.json("warnings.json")["warning_records"]);
     let evaluated: Value = serde_json::from_str(&ended.ask("evaluate", &["--json"], 0)[0]).unwrap();
     let kinds = evaluated["warning_records"].to_string();

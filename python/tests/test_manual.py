@@ -52,7 +52,7 @@ PAGE_VARIABLES = {
     "monitoring": FEW_IMAGES,
     "large-data": FEW_IMAGES,
     # One epoch would otherwise fit only a linear probe, on which a varied learning rate has no effect.
-    "sweeps": {"FINETUNE_HEAD": "soft"},
+    "sweeps": {"FINETUNE_EPOCHS": "2"},
     # The finished runs then have an epoch left, like interrupted ones.
     "resuming": {"FINETUNE_EPOCHS": "2", "FINETUNE_PATIENCE": "100"},
 }

@@ -26,7 +26,8 @@ const UNITS: [&str; 12] = [
 /// The modalities whose values are signals or counts, which do not grow with the number of bits that hold them.
 const UNBOUNDED: [&str; 4] = ["CT", "MR", "NM", "PT"];
 
-/// With `masks`, the whole range of padding values is missing data.
+/// Returns the frame as one band of rescaled values. Pixels with the `PixelPaddingValue` are missing data. If `masks` is
+/// set, so are those between that value and the `PixelPaddingRangeLimit`.
 pub(super) fn read(attributes: &Attributes, frame: &Frame, words: &[u32], masks: bool) -> Raster {
     let stored = stored(attributes, frame);
     let unused_bits = u32::BITS - u32::from(stored.significant_bits);

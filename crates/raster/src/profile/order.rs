@@ -16,7 +16,8 @@ const NEIGHBOURS: usize = 12;
 const MIN_DEVIATION: Relations = [0.01, 0.01, 0.05];
 /// The degrees of freedom of the Student's t-distribution that a relation is taken to follow.
 const FREEDOM: f32 = 4.0;
-/// The log-likelihood that another order must gain, for two bands. It grows with the root of the further bands.
+/// An image is marked if another order of its bands raises the log-likelihood by this much, times the square root of the
+/// number of bands minus one.
 const MIN_GAIN: f32 = 7.0;
 /// The share of the negative log-likelihood that another order may leave.
 const MAX_REMAINDER: f32 = 0.6;

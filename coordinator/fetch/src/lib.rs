@@ -112,8 +112,8 @@ pub fn weights(model: Model, folder: &Path, quiet: bool) -> Result<PathBuf, Erro
 /// Downloads `config.json` and `model.safetensors` of the Hub's repository `timm/NAME` into `folder`, unless they are
 /// there already.
 pub fn timm_repository(name: &str, folder: &Path, quiet: bool) -> Result<(), Error> {
-    const WEIGHTS: &str = "model.safetensors";
-    for (file, quiet) in [("config.json", true), (WEIGHTS, quiet)] {
+    let [config, weights] = stored::REPOSITORY_FILES;
+    for (file, quiet) in [(config, true), (weights, quiet)] {
         if !folder.join(file).exists() {
             let source = sources::timm_file(name, file, variable);
             // A run has no --url.
@@ -123,10 +123,8 @@ pub fn timm_repository(name: &str, folder: &Path, quiet: bool) -> Result<(), Err
             };
             obtain(&source, folder, &impatient_client(quiet))
                 .map_err(|error| remedies.apply(error))?;
-            if file == WEIGHTS {
-                // Without the stamp, `coordinator cache clean` keeps the folder.
-                let _ = std::fs::write(folder.join(stored::STAMP), &source.file_name);
-            }
+            // Without this line, `coordinator cache clean` keeps the folder.
+            let _ = stored::add_to_stamp(folder, file);
         }
     }
     Ok(())

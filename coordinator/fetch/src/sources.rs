@@ -323,7 +323,7 @@ impl fmt::Display for Checksum {
     }
 }
 
-fn digest<D: Digest + io::Write>(path: &Path) -> io::Result<String> {
+pub(super) fn digest<D: Digest + io::Write>(path: &Path) -> io::Result<String> {
     let mut sum = D::new();
     io::copy(&mut File::open(path)?, &mut sum)?;
     Ok(HEXLOWER.encode(&sum.finalize()))

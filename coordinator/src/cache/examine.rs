@@ -9,7 +9,8 @@ use fetch::{cuda, stored};
 use mirror::stored::{Purpose, StoredCopy};
 
 use super::decision::{Kind, Reason};
-use super::inventory::{DEMO_STAMP, Entry, Form};
+use super::inventory::{Entry, Form};
+use super::stamp::Stamp;
 
 /// Visits `path` and everything below it, without following symbolic links. Returns the first error at the end.
 fn walk(path: &Path, visit: &mut impl FnMut(&Path, &Metadata)) -> io::Result<()> {
@@ -40,8 +41,7 @@ pub(super) fn check(entry: &Entry) -> Result<(), Reason> {
         (Form::Files(_), _) => Ok(()),
         (Form::Copy(copy), _) => check_copy(entry, copy),
         (_, Kind::Weights) if !stored::is_published(path) => Err(Reason::OtherChecksum),
-        (_, Kind::Repository) => check_stamp(path, stored::STAMP),
-        (_, Kind::Demo) => check_stamp(path, DEMO_STAMP),
+        (_, Kind::Repository | Kind::Demo) => check_stamp(path, entry.kind),
         (_, Kind::Cuda { .. }) => check_each(path, |file, metadata| {
             metadata.is_dir() || file.strip_prefix(path).is_ok_and(cuda::is_downloaded)
         }),
@@ -63,13 +63,13 @@ fn check_each(root: &Path, mut is_own: impl FnMut(&Path, &Metadata) -> bool) -> 
     foreign.map_or(walked.map_err(unchecked), |file| Err(Reason::Foreign(file)))
 }
 
-/// Fails if anything in `folder` has been added or changed since the file `stamp` was written.
-fn check_stamp(folder: &Path, stamp: &str) -> Result<(), Reason> {
-    // A file that was moved here keeps its modification time, but not the time of its last change.
-    let changed = |of: &Metadata| (of.ctime(), of.ctime_nsec()).max((of.mtime(), of.mtime_nsec()));
-    let stamp = folder.join(stamp).symlink_metadata();
-    let written = changed(&stamp.map_err(|_| Reason::Unknown)?);
-    check_each(folder, |_, metadata| changed(metadata) <= written)
+/// Fails if anything in `folder` has been added or changed since the programs wrote it.
+fn check_stamp(folder: &Path, kind: Kind) -> Result<(), Reason> {
+    let stamp = Stamp::read(folder, kind)?;
+    check_each(folder, |path, metadata| {
+        let name = path.strip_prefix(folder).ok().and_then(Path::to_str);
+        name.is_some_and(|name| stamp.covers(folder, name, metadata))
+    })
 }
 
 fn check_copy(entry: &Entry, copy: &StoredCopy) -> Result<(), Reason> {

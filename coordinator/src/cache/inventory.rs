@@ -13,7 +13,7 @@ use mirror::stored::{Purpose, StoredCopy};
 use super::decision::Kind;
 
 /// The file that a worker writes last into the demo set.
-pub(super) const DEMO_STAMP: &str = ".version";
+pub(super) const DEMO_VERSION: &str = ".version";
 /// The folder in which a worker generates the demo set.
 const PARTIAL_DEMO: &str = ".demo.part";
 
@@ -146,7 +146,7 @@ impl Found {
         if self.is_folder(&partial) {
             self.add(Kind::Partial, &partial, Form::Whole);
         }
-        if demo.join(DEMO_STAMP).is_file() && self.is_folder(&demo) {
+        if demo.join(DEMO_VERSION).is_file() && self.is_folder(&demo) {
             self.add(Kind::Demo, &demo, Form::Whole);
         }
         self.each_in(&cache.join("images"), |name, file_type| {

@@ -6,6 +6,7 @@
 mod decision;
 mod examine;
 mod inventory;
+mod stamp;
 mod text;
 mod users;
 

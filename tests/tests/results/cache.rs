@@ -118,6 +118,55 @@ fn only_what_can_be_restored_is_removed() {
     assert_contains(&cleaned, &["symbolic link", "notes.txt", "published file"]);
 }
 
+/// Gives the files that are written last the newest times, as `cp -r` may.
+fn renew_stamps(folder: &Path) {
+    let later = SystemTime::now() + Duration::from_secs(60);
+    for name in [".stamp", ".version", ".downloaded"] {
+        if let Ok(file) = File::open(folder.join(name)) {
+            file.set_modified(later).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_file_of_the_user_stays_whatever_the_times_say() {
+    let machine = Machine::new();
+    let weights = "finetune/weights/resnet50.a1_in1k";
+    let images = "data/demo/101_ObjectCategories";
+    // These folders are as older versions left them.
+    machine.write(format!("{weights}/model.safetensors"));
+    machine.write(format!("{images}/ring/image_0001.jpg"));
+    let own = [
+        machine.write(format!("{weights}/mine.safetensors")),
+        machine.write(format!("{images}/cats/image_0001.jpg")),
+    ];
+    for stamp in [&format!("{weights}/.downloaded"), "data/demo/.version"] {
+        renew_stamps(machine.write(stamp).parent().unwrap());
+    }
+    let cleaned = machine.run("cache clean");
+    assert!(own.iter().all(|file| file.exists()), "{cleaned}");
+
+    let demo = machine.path("data/demo");
+    fs::remove_dir_all(&demo).unwrap();
+    let arguments = [SMALL, &["--workers=1", "--epochs=1"]].concat();
+    let run = Run::start_with(&arguments, |command| {
+        machine.enter(command);
+    });
+    run.finish().left_no_process();
+    let edited = machine.path(format!("{images}/ring/image_0001.jpg"));
+    let drawn = fs::read(&edited).unwrap();
+    fs::write(&edited, vec![0; drawn.len()]).unwrap();
+    renew_stamps(&demo);
+    assert_contains(&machine.run("cache clean"), &["ring/image_0001.jpg"]);
+    fs::write(&edited, drawn).unwrap();
+    let added = machine.write(format!("{images}/ring/mine.jpg"));
+    renew_stamps(&demo);
+    assert_contains(&machine.run("cache clean"), &["ring/mine.jpg"]);
+    fs::remove_file(added).unwrap();
+    let cleaned = machine.run("cache clean");
+    assert!(!demo.exists(), "{cleaned}");
+}
+
 #[test]
 fn results_that_await_an_upload_and_files_added_to_a_download_stay() {
     let machine = Machine::new();

@@ -14,6 +14,7 @@ use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 
 use dataset::manifest::CATEGORIES;
+use sha2::{Digest, Sha256};
 
 use self::shapes::Shape;
 use super::DataError;
@@ -21,7 +22,10 @@ use super::DataError;
 /// The version stamp written into the demo set. A set with another stamp is regenerated, so increase the
 /// number whenever any byte of an image changes.
 const VERSION: &str = "drawn shapes 1\n";
-const STAMP: &str = ".version";
+const VERSION_FILE: &str = ".version";
+/// The file with the SHA-256, the size and the name of each image, by which `coordinator cache` tells the set from a
+/// user's files.
+const STAMP: &str = ".stamp";
 
 /// The number of images per class: enough for a randomly initialised ResNet18 to learn the shapes within a
 /// few epochs at 48 px.
@@ -53,7 +57,7 @@ fn place(dir: &Path, images_per_class: usize) -> Result<PathBuf, DataError> {
     remove(&part)?;
     draw_into(&part, images_per_class)?;
     if dir.exists() {
-        if !dir.join(STAMP).is_file() && !is_empty(dir)? {
+        if !dir.join(VERSION_FILE).is_file() && !is_empty(dir)? {
             return Err(DataError::NotADemoSet(dir.to_path_buf()));
         }
         remove(dir)?;
@@ -64,31 +68,40 @@ fn place(dir: &Path, images_per_class: usize) -> Result<PathBuf, DataError> {
 
 /// Generates the demo set in `dir` with one thread per class, because the run waits for it.
 fn draw_into(dir: &Path, images_per_class: usize) -> Result<(), DataError> {
-    std::thread::scope(|scope| {
+    let listing: Result<String, DataError> = std::thread::scope(|scope| {
         let spawn = |shape| scope.spawn(move || draw_class(dir, shape, images_per_class));
-        let mut threads = Shape::ALL.map(spawn).into_iter();
-        threads.try_for_each(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
-    })?;
+        let threads = Shape::ALL.map(spawn).into_iter();
+        threads
+            .map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
+            .collect()
+    });
     let stamp = dir.join(STAMP);
-    fs::write(&stamp, VERSION).map_err(DataError::io("write", &stamp))
+    fs::write(&stamp, listing?).map_err(DataError::io("write", &stamp))?;
+    let version = dir.join(VERSION_FILE);
+    fs::write(&version, VERSION).map_err(DataError::io("write", &version))
 }
 
-fn draw_class(dir: &Path, shape: Shape, images: usize) -> Result<(), DataError> {
-    let folder = dir.join(CATEGORIES).join(shape.name());
+/// Writes the images of one class, and returns their lines of the [`STAMP`].
+fn draw_class(dir: &Path, shape: Shape, images: usize) -> Result<String, DataError> {
+    let class = format!("{CATEGORIES}/{}", shape.name());
+    let folder = dir.join(&class);
     fs::create_dir_all(&folder).map_err(DataError::io("create the folder", &folder))?;
+    let mut lines = String::new();
     for number in 1..=images as u64 {
-        let path = folder.join(format!("image_{number:04}.jpg"));
+        let name = format!("{class}/image_{number:04}.jpg");
+        let path = dir.join(&name);
         let jpeg = canvas::draw(shape, number).map_err(|error| DataError::Encode {
             path: path.clone(),
             reason: error.to_string(),
         })?;
+        lines += &format!("{:x} {} {name}\n", Sha256::digest(&jpeg), jpeg.len());
         fs::write(&path, jpeg).map_err(DataError::io("write", &path))?;
     }
-    Ok(())
+    Ok(lines)
 }
 
 fn is_current(dir: &Path) -> bool {
-    fs::read(dir.join(STAMP)).is_ok_and(|stamp| stamp == VERSION.as_bytes())
+    fs::read(dir.join(VERSION_FILE)).is_ok_and(|stamp| stamp == VERSION.as_bytes())
 }
 
 fn is_empty(dir: &Path) -> Result<bool, DataError> {
@@ -115,8 +128,6 @@ fn sibling(dir: &Path, suffix: &str) -> PathBuf {
 mod tests {
     use std::thread;
 
-    use sha2::{Digest, Sha256};
-
     use super::*;
     use crate::decode::decode_bytes;
     use crate::{Manifest, Transform};
@@ -135,7 +146,7 @@ mod tests {
         assert_eq!(drawn.files.len(), 20);
         assert_eq!(drawn.classes, Shape::ALL.map(Shape::name));
 
-        fs::write(dir.join(STAMP), "drawn shapes 0\n").unwrap();
+        fs::write(dir.join(VERSION_FILE), "drawn shapes 0\n").unwrap();
         fs::remove_file(drawn.location(3).unwrap()).unwrap();
         place(&dir, 2).unwrap();
         assert_eq!(Manifest::scan(&dir, None).unwrap(), drawn);

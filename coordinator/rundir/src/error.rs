@@ -59,6 +59,11 @@ pub enum StoreError {
         free: u64,
         needed: u64,
     },
+    #[error(
+        "the run in {path} cannot continue, because `coordinator cache clean --run` has removed its checkpoints; \
+         train it anew with its config.toml as --config"
+    )]
+    CheckpointsRemoved { path: PathBuf },
     /// A file could not be written. Its previous contents, if any, are intact.
     #[error("cannot write {path}: {source}")]
     Write { path: PathBuf, source: io::Error },

@@ -27,6 +27,7 @@ pub struct RunHistory {
 impl RunHistory {
     /// Reads the run directory of `store`, and verifies the newest checkpoint by reading it in full.
     pub fn read(store: &RunStore) -> Result<Self, StoreError> {
+        store.checkpoints().check_not_removed()?;
         let run = StoredRun::read(store.root())?;
         let split = run.split()?;
         let mut record = run.record.clone();

@@ -29,6 +29,7 @@ mod savepoint;
 pub mod space;
 mod stored;
 pub mod study;
+pub mod surplus;
 pub mod tensorboard;
 
 use std::collections::{HashMap, HashSet};

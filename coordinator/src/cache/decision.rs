@@ -7,9 +7,10 @@ pub(super) enum Action {
     /// Show the path and the size of each entry
     List,
     /// Remove uploaded working copies, converted parquet files, interrupted downloads, and the CUDA libraries of other
-    /// versions
+    /// versions; with --run, the checkpoints that no resume needs
     Prune,
-    /// Also remove downloads, cached exports of PyTorch models and the demo set
+    /// Also remove downloads, cached exports of PyTorch models and the demo set; with --run, the checkpoints of the
+    /// candidates that lost, which then cannot be resumed
     Clean,
 }
 
@@ -55,6 +56,9 @@ pub(super) enum Section {
     WorkingCopies,
     Fetched,
     Other,
+    OlderCheckpoints,
+    CopiedCheckpoints,
+    CheckpointsOfLosers,
 }
 
 impl Kind {
@@ -83,11 +87,15 @@ pub(super) enum Reason {
         file: PathBuf,
         url: String,
     },
-    /// The bucket lacks this file of a backup, which is never uploaded.
+    /// The entry is an outdated working copy that a resume has set aside, and the bucket lacks its version of this
+    /// file. Such a backup is never uploaded.
     OnlyInBackup(PathBuf),
-    /// The programs may not have written this file.
+    /// The entry holds this file or folder, which the user may have added or changed, so that a download would not
+    /// restore it.
     Foreign(PathBuf),
+    /// The file has the name of default weights, but not their published checksum.
     OtherChecksum,
+    /// The folder is named like a worker's download, but lies in `data`, where users keep their own images too.
     MaybeOwnImages,
     Fetched,
     Link,

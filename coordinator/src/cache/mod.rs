@@ -1,19 +1,23 @@
 //! `coordinator cache`: lists what the programs keep on disk between runs, and removes it.
 //!
 //! `inventory` finds the entries, `users` the processes that need them, and `examine` what would be lost with one.
-//! `decision` says what happens to each, and performs no I/O.
+//! `decision` says what happens to each, and performs no I/O. `job` treats the checkpoints of a finished study instead.
 
 mod decision;
 mod examine;
 mod inventory;
+mod job;
 mod stamp;
 mod text;
 mod users;
+
+use std::path::{Path, PathBuf};
 
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
 use decision::{Action, Reason, Verdict, decide};
 use inventory::{Entry, Form, Places};
+use rundir::surplus::JobSize;
 use text::Row;
 pub use users::{hold, hold_across_exec};
 
@@ -25,6 +29,11 @@ pub struct CacheArgs {
     #[arg(value_enum, default_value = "list")]
     action: Action,
 
+    /// Treat the candidates' checkpoints in this finished sweep or auto run instead of the cache; `latest` is the newest
+    /// run in runs/
+    #[arg(long, value_name = "RUN")]
+    run: Option<PathBuf>,
+
     /// Only show what `prune` or `clean` would remove
     #[arg(long)]
     dry_run: bool,
@@ -32,11 +41,15 @@ pub struct CacheArgs {
 
 impl CacheArgs {
     pub fn run(self) -> Result<(), Failure> {
+        if let Some(name) = &self.run {
+            return self.treat_job(&job::find(name)?);
+        }
         let places = Places::of_process();
         if self.action == Action::List {
             let rows = places.entries().into_iter();
             let rows = Vec::from_iter(rows.map(|entry| row(&entry, Verdict::Listed)));
-            return print(&text::listing(&places.caches(), &rows));
+            let jobs = text::jobs(&job::with_surplus());
+            return print(&(text::listing(&places.caches(), &rows) + &jobs));
         }
         let _exclusive = match users::exclude(&places) {
             // A dry run need not delay the commands that start meanwhile.
@@ -44,10 +57,24 @@ impl CacheArgs {
             Err(reason) => return print(&text::refusal(&reason)),
         };
         let rows = Vec::from_iter(places.entries().iter().map(|entry| self.treat(entry)));
-        print(&text::outcome(&rows, self.dry_run))?;
+        self.report(&rows, None)
+    }
+
+    fn treat_job(&self, root: &Path) -> Result<(), Failure> {
+        let rows = job::treat(root, self.action, self.dry_run)?;
+        match self.action {
+            Action::List => print(&text::job_listing(root, JobSize::of(root).total, &rows)),
+            _ => self.report(&rows, Some(root)),
+        }
+    }
+
+    /// Prints what has happened to the `rows` of the cache or of a `job`, and fails if a removal has.
+    fn report(&self, rows: &[Row], job: Option<&Path>) -> Result<(), Failure> {
+        print(&text::outcome(rows, self.dry_run, job))?;
         let has_failed = |row: &&Row| matches!(row.verdict, Verdict::Keep(Reason::Unremovable(_)));
         rows.iter().find(has_failed).map_or(Ok(()), |row| {
-            let message = format!("cannot remove {}; check its permissions", row.name);
+            let remedy = job.map_or("check its permissions", |_| "the list has the reason");
+            let message = format!("cannot remove {}; {remedy}", row.name);
             Err(Failure::new(ExitCode::Output, message))
         })
     }

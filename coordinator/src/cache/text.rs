@@ -1,10 +1,11 @@
 //! The output of `coordinator cache`.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use input::text::{printable, quoted};
 use report::words::bytes;
+use rundir::surplus::JobSize;
 
 use super::decision::{Reason, Section, Verdict};
 use crate::output::printable_path;
@@ -25,6 +26,13 @@ fn title(section: Section) -> &'static str {
         Section::WorkingCopies => "Working copies of runs in buckets",
         Section::Fetched => "Data directory",
         Section::Other => "Other files",
+        Section::OlderCheckpoints => "Older checkpoints, which no resume needs",
+        Section::CopiedCheckpoints => {
+            "Copies of the winner's checkpoint, which a hard link can replace"
+        }
+        Section::CheckpointsOfLosers => {
+            "Last checkpoints of the candidates that lost, which only their resume needs"
+        }
     }
 }
 
@@ -86,12 +94,52 @@ pub(super) fn listing(caches: &[PathBuf], rows: &[Row]) -> String {
     )
 }
 
+/// Lists the jobs that have surplus checkpoints.
+pub(super) fn jobs(jobs: &[(PathBuf, JobSize)]) -> String {
+    if jobs.is_empty() {
+        return String::new();
+    }
+    let line = |(root, size): &(PathBuf, JobSize)| {
+        let root = printable_path(root);
+        format!(
+            "  {:>8}  of {} in {root}\n",
+            bytes(size.surplus),
+            bytes(size.total)
+        )
+    };
+    format!(
+        "\nCheckpoints that finished studies can do without; see `coordinator cache --run RUN`\n{}",
+        String::from_iter(jobs.iter().map(line))
+    )
+}
+
+/// Lists the surplus of the job in `root`, which takes `size` bytes in all.
+pub(super) fn job_listing(root: &Path, size: u64, rows: &[Row]) -> String {
+    let takes = format!("{} takes {}", printable_path(root), bytes(size));
+    if rows.is_empty() {
+        return format!("{takes}, and has no checkpoints to spare.\n");
+    }
+    let text = sections(rows, |row| format!("  {}", size_and_name(row)));
+    let command = clean_job(root);
+    format!(
+        "{text}{takes}, of which `{command}` frees {}.\n",
+        total(rows)
+    )
+}
+
+fn clean_job(root: &Path) -> String {
+    format!(
+        "coordinator cache clean --run {}",
+        quoted(&printable_path(root))
+    )
+}
+
 pub(super) fn refusal(reason: &Reason) -> String {
     format!("Nothing is removed, because {}.\n", because(reason))
 }
 
-/// Shows what `prune` or `clean` has done.
-pub(super) fn outcome(rows: &[Row], is_dry_run: bool) -> String {
+/// Shows what `prune` or `clean` has done to the cache, or to the `job` in that directory.
+pub(super) fn outcome(rows: &[Row], is_dry_run: bool, job: Option<&Path>) -> String {
     let (removed, kept, summary) = match is_dry_run {
         true => ("remove", "keep", "This would free"),
         false => ("removed", "kept", "This has freed"),
@@ -109,9 +157,14 @@ pub(super) fn outcome(rows: &[Row], is_dry_run: bool) -> String {
     text += &format!("{summary} {freed}.");
     if !listed.is_empty() {
         let rest = total(listed);
-        text += &format!(
-            " Downloads and other files take {rest}; see `coordinator cache clean --dry-run`."
-        );
+        text += &match job.map(clean_job) {
+            Some(command) => format!(
+                " The candidates that lost keep {rest} of checkpoints; see `{command} --dry-run`."
+            ),
+            None => format!(
+                " Downloads and other files take {rest}; see `coordinator cache clean --dry-run`."
+            ),
+        };
     }
     text + "\n"
 }

@@ -27,7 +27,7 @@ pub(crate) fn kept(newest_first: Vec<Position>) -> Vec<Position> {
 
 impl Checkpoints {
     /// Returns the positions of all checkpoints, valid or corrupt, newest first.
-    pub(super) fn positions(&self) -> Result<Vec<Position>, StoreError> {
+    pub(crate) fn positions(&self) -> Result<Vec<Position>, StoreError> {
         let mut positions = Vec::from_iter(self.names("")?.iter().filter_map(|name| parse(name)));
         positions.sort_unstable_by(|a, b| b.cmp(a));
         Ok(positions)

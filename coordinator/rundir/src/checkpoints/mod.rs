@@ -10,6 +10,7 @@ mod commit;
 mod folder;
 mod manifest;
 mod newest;
+mod reclaim;
 mod sound;
 
 use std::path::{Path, PathBuf};
@@ -62,8 +63,11 @@ impl Checkpoints {
 
     pub fn bytes(&self) -> u64 {
         let positions = self.positions().unwrap_or_default().into_iter();
-        let bytes = |at| std::fs::metadata(self.state_path(at)).map_or(0, |file| file.len());
-        positions.map(bytes).sum()
+        positions.map(|at| self.bytes_at(at)).sum()
+    }
+
+    pub(crate) fn bytes_at(&self, position: Position) -> u64 {
+        std::fs::metadata(self.state_path(position)).map_or(0, |file| file.len())
     }
 
     pub fn state_path(&self, position: Position) -> PathBuf {

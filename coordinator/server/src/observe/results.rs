@@ -10,6 +10,7 @@ use report::plots::{curves, grid};
 use report::timing::{SpeedUp, StepTime};
 use report::wording::Wording;
 use report::words;
+use rundir::surplus::JobSize;
 use rundir::tensorboard::{Axis, EntryValue};
 use rundir::{
     CURVES, HUB_CONFIG, INPUTS, Job, LR_FINDER, LargeFile, MISTAKES, MODEL_CARD, PREDICTIONS,
@@ -184,6 +185,7 @@ impl Observers {
                 false => self.setup.run_dir.clone(),
             },
             files,
+            size: JobSize::of(&self.setup.run_dir),
         });
     }
 

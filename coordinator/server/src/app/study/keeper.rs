@@ -161,6 +161,8 @@ impl Keeper {
         self.show(winner).await?;
         let warnings = StoredRun::read(&source)?.record.warnings();
         self.journal.add_warnings(warnings.into_values())?;
-        Ok(block_in_place(|| self.store.copy_checkpoint(&source))?)
+        block_in_place(|| self.store.copy_checkpoint(&source))?;
+        block_in_place(|| self.store.compact(winner));
+        Ok(())
     }
 }

@@ -14,8 +14,9 @@ use report::scores::{LISTED, format_estimate, format_number, format_score, outpu
 use report::timing::{SpeedUp, StepTime};
 use report::trials;
 use report::wording::Wording;
-use report::words::{DASH, duration, retry};
+use report::words::{DASH, bytes, duration, retry};
 use rundir::record::CandidateScore;
+use rundir::surplus::JobSize;
 use rundir::tensorboard::TENSORBOARD;
 use rundir::{BAD_FILES, BEST_WEIGHTS, CONFIG, LOGS, METRICS, MISTAKES, PREDICTIONS, REPORT};
 use scoring::{Metric, Objective, Scores};
@@ -23,6 +24,8 @@ use scoring::{Metric, Objective, Scores};
 use crate::observe::epoch_progress::CompletedStep;
 
 const BAR: usize = 8;
+/// The size in bytes from which the summary says how to remove a study's surplus checkpoints.
+const LARGE_SURPLUS: u64 = 100_000_000;
 
 /// Formats the message for an interrupted run. The Ctrl-C hint is omitted if the output is a `log`.
 pub(super) fn stopping(log: bool) -> &'static str {
@@ -59,6 +62,7 @@ pub struct Summary {
     pub unused_gpus: Option<String>,
     pub run_dir: PathBuf,
     pub files: Vec<String>,
+    pub size: JobSize,
 }
 
 /// Estimates the remaining seconds of the current epoch's training, and of the whole run without early
@@ -280,6 +284,7 @@ pub(super) fn summary(summary: &Summary) -> String {
             .clone()
             .map(|gpus| ("unused".to_owned(), gpus)),
     );
+    lines.extend(disk_space(summary).map(|line| ("disk space".to_owned(), line)));
     for (name, value) in lines {
         text.push_str(&format!("  {name:<16} {value}\n"));
     }
@@ -295,6 +300,18 @@ pub(super) fn summary(summary: &Summary) -> String {
         text.push_str(&format!("\n{meaning}:\n  {program} {arguments}"));
     }
     text
+}
+
+fn disk_space(summary: &Summary) -> Option<String> {
+    let JobSize { total, surplus } = summary.size;
+    (surplus >= LARGE_SURPLUS).then(|| {
+        format!(
+            "{}; `coordinator cache clean --run {}` frees {}, after which the candidates that lost cannot be resumed",
+            bytes(total),
+            quoted(&summary.run_dir.to_string_lossy()),
+            bytes(surplus)
+        )
+    })
 }
 
 /// Returns suggested next commands, each as the coordinator's arguments and their purpose. For an interrupted

@@ -172,6 +172,10 @@ fn ended() -> Summary {
         unused_gpus: None,
         run_dir: "runs/one".into(),
         files: vec!["best.safetensors".to_owned()],
+        size: rundir::surplus::JobSize {
+            total: 2_000_000_000,
+            surplus: 50_000_000,
+        },
     }
 }
 
@@ -211,6 +215,9 @@ fn the_summary_says_why_how_good_and_where() {
     says(&end, line);
     end.unused_gpus = Some("6 of 8 visible GPUs".to_owned());
     says(&end, "\n  unused           6 of 8 visible GPUs\n  results");
+    end.size.surplus *= 10;
+    let line = "disk space       2.0 GB; `coordinator cache clean --run runs/one` frees 500.0 MB";
+    says(&end, line);
     end.reason = StopReason::MaxEpochs;
     says(&end, "coordinator --resume runs/one --epochs 16\n");
     end.diverged = true;

@@ -1,4 +1,5 @@
-//! Every relative link in the repository's Markdown files leads to an existing file and heading.
+//! Every relative link in the repository's Markdown files leads to an existing file and heading, and a user's page
+//! states its rules instead of linking to source code.
 
 use std::fs;
 use std::path::Path;
@@ -82,6 +83,33 @@ fn relative_links_and_anchors_resolve() {
         }
     }
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn pages_for_users_do_not_link_to_source_code() {
+    let docs = root().join("docs");
+    let mut pages = files_ending_in("md");
+    pages.retain(|page| page.starts_with(&docs) && !page.starts_with(docs.join("development")));
+    // This page names the programs that have measured its figures.
+    pages.retain(|page| !page.ends_with("benchmarks.md"));
+    assert!(!pages.is_empty());
+    pages.push(root().join("README.md"));
+    let sources = ["coordinator/", "crates/", "proto/", "python/", "worker/"];
+    let mut found = Vec::new();
+    for page in &pages {
+        for link in links(&fs::read_to_string(page).expect("a readable page")) {
+            let target = link.trim_start_matches("../");
+            let is_source = sources.iter().any(|folder| target.starts_with(folder));
+            if is_source && !target.ends_with(".ipynb") {
+                found.push(format!("{}: {link}", page.display()));
+            }
+        }
+    }
+    assert!(
+        found.is_empty(),
+        "state the rule instead:\n{}",
+        found.join("\n")
+    );
 }
 
 #[test]

@@ -5,8 +5,8 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use coordinator_core::run::DivisionSetting;
 use coordinator_core::schedule::GroupLrs;
+use coordinator_core::split::DivisionSetting;
 use models::Model;
 use settings::training::{Head, Optimizer, Training};
 

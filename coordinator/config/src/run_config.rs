@@ -15,9 +15,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
-use coordinator_core::run::{Cadence, DivisionSetting, Quarantine};
+use coordinator_core::run::{Cadence, Quarantine};
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::search::MAX_CANDIDATES;
+use coordinator_core::split::DivisionSetting;
 use settings::layout::Layout;
 use settings::preprocessing::Preprocessing;
 use settings::training::Training;

@@ -1,6 +1,6 @@
 //! `--workers auto`: one worker for each GPU of this machine that the job keeps busy.
 
-use coordinator_core::study::BATCH_PER_GPU;
+use coordinator_core::scaling::BATCH_PER_GPU;
 use coordinator_core::words::count;
 
 use super::{BrokenRule, ConfigError, Given, RunConfig, Sources};

@@ -1,8 +1,7 @@
 //! Temperature scaling, fitted to the statistics that the ranks accumulate over the validation set.
 
+use protocol::ValidationSum;
 use protocol::calibration::{BINS, OF_TEMPERATURE, SUMS, TEMPERATURE_PENALTY, TEMPERATURES};
-
-use crate::event::ValidationSum;
 
 /// The minimum number of validation images for fitting a temperature.
 const MIN_IMAGES: f64 = 20.0;

@@ -18,6 +18,16 @@ const WORTHWHILE_CHANGE: f64 = 1.05;
 /// The epochs on a large data set that the usual batch needs for a validation loss, divided by those that twice the
 /// batch needs. `make bench-exchanges` measures it.
 const DOUBLED_EFFICIENCY: f64 = 0.9;
+/// The number of samples per step below which a GPU is assumed to spend more time on launches and the all-reduce than
+/// another GPU saves. It is an estimate, not a measurement.
+pub const BATCH_PER_GPU: usize = 32;
+/// The same for a worker on CPUs, which is one group of ghost BatchNorm.
+const BATCH_PER_CPU: usize = 16;
+
+/// Returns the most workers that a batch of this size keeps busy.
+pub fn max_group(batch_size: usize, on_gpu: bool) -> usize {
+    (batch_size / if on_gpu { BATCH_PER_GPU } else { BATCH_PER_CPU }).max(1)
+}
 
 /// How the ranks of one model exchange their gradients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -10,7 +10,7 @@ use protocol::SplitMix64;
 pub use protocol::groups::Duplicates;
 pub use protocol::groups::{Groups, Pair};
 pub use protocol::signature::{Flip, MirroredClasses, Signature};
-pub use used::{Set, Usage, UsedImages};
+pub use used::{ListedFile, Set, Usage, UsedImages};
 
 const SPLIT_STREAM: u64 = 0x0073_706c_6974;
 
@@ -50,6 +50,27 @@ pub enum Method {
     Stratified,
     /// A uniformly random split that ignores the classes.
     Random,
+}
+
+/// A setting that determines a part of the [`Division`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DivisionSetting {
+    Split,
+    ValidationFraction,
+    TestFraction,
+}
+
+impl DivisionSetting {
+    pub const ALL: [Self; 3] = [Self::Split, Self::ValidationFraction, Self::TestFraction];
+
+    /// Returns the setting's flag, without the leading dashes.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Split => "split",
+            Self::ValidationFraction => "validation-fraction",
+            Self::TestFraction => "test-fraction",
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]

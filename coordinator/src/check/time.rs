@@ -5,7 +5,8 @@ use std::path::Path;
 
 use coordinator_config::{Given, RunConfig};
 use coordinator_core::event::FinishedEpoch;
-use coordinator_core::run::{Limits, Work};
+use coordinator_core::event::Work;
+use coordinator_core::run::Limits;
 use rundir::{StoredRun, run_directories};
 use serde::Serialize;
 

@@ -1,5 +1,5 @@
-//! Tests that the imports between components match the map in docs/development/architecture.md and have no cycle, and
-//! that files and functions stay within their length limits.
+//! Tests that the imports between components, and between the modules of the core, match the maps in
+//! docs/development/architecture.md and have no cycle, and that files and functions stay within their length limits.
 
 mod map;
 pub(crate) mod source;
@@ -32,9 +32,10 @@ fn is_test(file: &File) -> bool {
     parts.any(|part| matches!(part, "tests" | "tests.rs"))
 }
 
-#[test]
-fn the_map_in_the_docs_is_the_map_of_the_imports() {
-    let ((sources, _), docs) = (map::in_sources(), map::in_docs());
+/// Fails if the imports in `sources` have a cycle, or differ from the documented map that begins with `title`.
+fn compare_with_the_docs(sources: &map::Graph, title: &str) {
+    judge("parts that import each other", map::in_cycles(sources));
+    let docs = map::in_docs(title);
     let mut found = BTreeSet::new();
     for name in sources.keys().chain(docs.keys()) {
         let (imported, documented) = (sources.get(name), docs.get(name));
@@ -43,13 +44,22 @@ fn the_map_in_the_docs_is_the_map_of_the_imports() {
         }
     }
     judge("the map in docs/development/architecture.md", found);
-    judge("components that import each other", map::in_cycles(&docs));
+}
+
+#[test]
+fn the_map_in_the_docs_is_the_map_of_the_imports() {
+    compare_with_the_docs(&map::in_sources().0, map::COMPONENTS);
+}
+
+#[test]
+fn the_modules_of_the_core_follow_their_map() {
+    compare_with_the_docs(&map::of_the_core(), map::CORE_MODULES);
 }
 
 /// The image loader must build without the gRPC, TLS and tracing libraries, which `proto` and `common` bring in.
 #[test]
 fn the_image_loader_does_not_depend_on_the_network() {
-    let components = map::in_docs();
+    let components = map::in_docs(map::COMPONENTS);
     let reached = map::reached(&components, "worker/data");
     assert!(reached.contains("input"), "{reached:?}");
     assert!(

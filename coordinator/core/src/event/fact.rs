@@ -5,18 +5,17 @@ use std::time::Duration;
 use scoring::{Breakdown, Evaluation, Scores, Targets};
 
 use super::{
-    Backend, Checksum, LaunchError, Location, Loss, LossCause, MemberInfo, OutageCause, Phases,
+    AllLimits, Backend, LaunchError, Location, Loss, LossCause, MemberInfo, OutageCause, Phases,
     Position, Precision, ProcessStatus, RefusalReason, SplitNote, StallReport, StepReport,
     StopReason, Untrained, WaitReason, WorkerId,
 };
 use crate::balance::Rebalanced;
 use crate::calibration::Calibration;
 use crate::early_stopping::EarlyStoppingState;
-use crate::run::AllLimits;
 use crate::scaling::Verdict;
 use crate::schedule::GroupLrs;
 use crate::search::{Decision, Overview, Trial, TrialResult};
-use crate::split::{MirroredClasses, Pair, Split};
+use crate::split::{ListedFile, MirroredClasses, Pair, Split};
 
 /// An image file that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,17 +24,6 @@ pub struct BadFile {
     pub path: String,
     /// The decoder's error message.
     pub error: String,
-}
-
-/// An entry of the data set's file list, as stored in the run directory.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ListedFile {
-    /// The file's path, relative to the data directory.
-    pub path: String,
-    /// The file's size in bytes.
-    pub size: u64,
-    /// The checksum of the file's contents, or `None` until a worker has read the file.
-    pub checksum: Option<Checksum>,
 }
 
 /// A range of an epoch's steps that one generation executed. It is a row of the epoch's ledger.

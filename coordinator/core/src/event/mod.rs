@@ -1,19 +1,19 @@
 //! The inputs and outputs of the state machine: events, actions, facts, reports and commands. Data only.
 
 mod difference;
+mod display;
 mod fact;
 mod member;
 mod reason;
 mod run_error;
 mod split_note;
 mod warnings;
+mod work;
 
 use std::time::Duration;
 
 pub use difference::Difference;
-pub use fact::{
-    BadFile, Fact, FinishedEpoch, ListedFile, Obstacle, P2pCause, Ranked, Span, TestFigures,
-};
+pub use fact::{BadFile, Fact, FinishedEpoch, Obstacle, P2pCause, Ranked, Span, TestFigures};
 pub use member::{
     LaunchError, Location, Loss, LossCause, MemberInfo, OutageCause, ProcessStatus, StallReport,
     WaitingRanks,
@@ -30,6 +30,12 @@ pub use reason::{
 };
 pub use run_error::{Outcome, P2pUse, RunError, is_retryable};
 pub use split_note::{Crossing, SplitNote, SplitOrigin};
+pub use work::{AllLimits, Work};
+
+pub use crate::split::ListedFile;
+
+/// The time since the coordinator started, excluding periods in which its process was suspended.
+pub type Now = Duration;
 
 /// The id of a worker's session, unique within a run and assigned when the worker registers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Difference, LossCause, MemberInfo, RunError, WorkerId};
-use crate::run::DivisionSetting;
+use crate::split::DivisionSetting;
 use crate::words::{count, few};
 
 /// The reason why a run that has no process group is waiting. Its text follows "waiting for".

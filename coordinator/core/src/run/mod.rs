@@ -49,27 +49,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use durability::MAX_UNSAVED_EPOCHS;
-pub use parts::{AllLimits, Files, Limits, Sets, SplitPaths, Work};
 use parts::{
     BestWeights, Checkpoints, Dataset, Failures, History, Hosts, Ledger, LocalWorkers, Members,
     Outage, PeerToPeer,
 };
+pub use parts::{Files, Limits, Sets, SplitPaths};
 use phase::{Pause, Phase};
 pub use resume::{Former, Resumed, early_stopping_after};
-pub use spec::{Cadence, DivisionSetting, Quarantine, RunSpec, Scope};
+pub use spec::{Cadence, Quarantine, RunSpec, Scope};
 use timing::Timer;
 
 use crate::balance::Balance;
 use crate::early_stopping::EarlyStoppingState;
 use crate::event::{
-    Action, Command, Event, Fact, LossCause, Obstacle, Position, Report, RunError, ShutdownReason,
-    WorkerId,
+    Action, Command, Event, Fact, LossCause, Now, Obstacle, Position, Report, RunError,
+    ShutdownReason, Work, WorkerId,
 };
 use crate::schedule::{Decay, SWEEP_STEPS};
 use crate::search::SearchState;
-
-/// The time since the coordinator started, excluding periods in which its process was suspended.
-pub type Now = Duration;
 
 /// The coordinator's state machine, and the single source of truth about a run.
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 
 use super::Run;
 use super::phase::{Pause, Phase};
-use crate::event::{Action, Fact, ShutdownReason, StopReason, WorkerId};
+use crate::event::{Action, Command, Fact, ShutdownReason, StopReason, WorkerId};
 use crate::search::{self, Job, Step, TimeLimit, Trial, TrialResult, TrialScore};
 
 impl Run {
@@ -88,8 +88,8 @@ impl Run {
             return;
         };
         *running = Some(trial.clone());
-        let command = space.command(&trial, sample, &self.balanced_sample, self.generation);
-        self.send_ranks(&command);
+        let plan = space.probe_plan(&trial, sample, &self.balanced_sample, self.generation);
+        self.send_ranks(&Command::Probe(plan));
         self.notify(Fact::TrialStarted(trial));
     }
 

@@ -8,7 +8,7 @@ use crate::event::{Objective, Precision};
 use crate::scaling::Exchange;
 use crate::schedule::Schedule;
 use crate::search::Space;
-use crate::split::{Division, MAX_SEARCHED, Method, UsedImages};
+use crate::split::{Division, DivisionSetting, MAX_SEARCHED, Method, UsedImages};
 
 /// The interval between checkpoints, in addition to the checkpoint after each epoch.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -27,26 +27,6 @@ pub struct Quarantine {
     pub losses: u32,
     /// The time window in which the losses must occur. Each loss counts for this long.
     pub within: Duration,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DivisionSetting {
-    Split,
-    ValidationFraction,
-    TestFraction,
-}
-
-impl DivisionSetting {
-    pub const ALL: [Self; 3] = [Self::Split, Self::ValidationFraction, Self::TestFraction];
-
-    /// Returns the setting's flag, without the leading dashes.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Split => "split",
-            Self::ValidationFraction => "validation-fraction",
-            Self::TestFraction => "test-fraction",
-        }
-    }
 }
 
 /// The part of a job that a run performs.

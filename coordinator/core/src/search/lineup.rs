@@ -1,7 +1,7 @@
 //! How many candidates `--recipe auto` trains, and how many workers each gets.
 
 use super::{Backbone, Constraints, Effort, Job};
-use crate::study::{BATCH_PER_GPU, max_group};
+use crate::scaling::{BATCH_PER_GPU, max_group};
 
 /// How the workers of a job can be divided among its candidates.
 #[derive(Debug, Clone, Copy)]

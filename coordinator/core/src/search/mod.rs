@@ -5,7 +5,7 @@
 //!
 //! `recipe` and `model` are the two strategies. `budget` says how much work the recipe may plan, and `plan` fits
 //! image sizes and epochs to that. `framing` has the shapes of the input, `portfolio` lists the ways to fine-tune, and `lineup` says how many of them a job
-//! trains. `sample` draws the images of the trials, and `trial` turns a trial into a command for the workers.
+//! trains. `sample` draws the images of the trials, and `trial` turns a trial into a plan for the workers.
 
 mod budget;
 mod decision;

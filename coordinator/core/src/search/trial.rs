@@ -1,9 +1,8 @@
-//! The kinds of trials, and the commands with which the workers run them.
+//! The kinds of trials, and the plans with which the workers run them.
 
 use protocol::{ProbePlan, TrialScore, TrialSetup};
 
 use super::{Choice, Space, Strategy};
-use crate::event::Command;
 use crate::split::Split;
 
 /// A measurement of how good a choice is.
@@ -40,14 +39,14 @@ pub struct TrialResult {
 }
 
 impl Space {
-    /// Returns the command that runs `trial` on the images of `sample`, or on those of the `balanced` sample.
-    pub(crate) fn command(
+    /// Returns the plan that runs `trial` on the images of `sample`, or on those of the `balanced` sample.
+    pub(crate) fn probe_plan(
         &self,
         trial: &Trial,
         sample: &Split,
         balanced: &[u32],
         generation: u64,
-    ) -> Command {
+    ) -> ProbePlan {
         let (backbone, [train, validation]) = (self.backbone(&trial.choice), trial.images);
         // A measured speed must not include features from the cache.
         let is_timed =
@@ -57,7 +56,7 @@ impl Space {
             true => balanced[..train].to_vec(),
             false => [&sample.train[..train], &sample.validation[..validation]].concat(),
         };
-        Command::Probe(ProbePlan {
+        ProbePlan {
             generation,
             setup: TrialSetup {
                 training: backbone.training.clone(),
@@ -69,6 +68,6 @@ impl Space {
             all_stages: trial.kind == TrialKind::AllStages,
             symmetries,
             caches: !is_timed,
-        })
+        }
     }
 }

@@ -2,7 +2,18 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::event::{Checksum, ListedFile};
+use protocol::Checksum;
+
+/// An entry of the data set's file list, as stored in the run directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedFile {
+    /// The file's path, relative to the data directory.
+    pub path: String,
+    /// The file's size in bytes.
+    pub size: u64,
+    /// The checksum of the file's contents, or `None` until a worker has read the file.
+    pub checksum: Option<Checksum>,
+}
 
 /// The training, validation or test set. They are ordered by precedence, for an image that has been in several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -27,23 +27,12 @@ use pool::Pool;
 pub use pool::Worker;
 pub use ranking::{Score, Standing, rank};
 
-use crate::event::Position;
-use crate::run::Now;
+use crate::event::{Now, Position};
 
-/// The number of samples per step below which a GPU is assumed to spend more time on launches and the all-reduce than
-/// another GPU saves. It is an estimate, not a measurement.
-pub const BATCH_PER_GPU: usize = 32;
-/// The same for a worker on CPUs, which is one group of ghost BatchNorm.
-const BATCH_PER_CPU: usize = 16;
 /// The number of runs in a row that may lose their workers without progress before their candidate is given up.
 const MAX_ATTEMPTS: u32 = 3;
 /// The time for which a remote worker without a session counts as being between two candidates.
 pub const RETURN_TIME: Duration = Duration::from_secs(5);
-
-/// Returns the most workers that a batch of this size keeps busy.
-pub fn max_group(batch_size: usize, on_gpu: bool) -> usize {
-    (batch_size / if on_gpu { BATCH_PER_GPU } else { BATCH_PER_CPU }).max(1)
-}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StudySpec {

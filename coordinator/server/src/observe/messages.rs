@@ -1,10 +1,9 @@
 //! Messages for the user about the facts of a run, such as warnings and the size of the data set.
 
 use coordinator_core::Fact;
-use coordinator_core::event::{Backend, Obstacle, Precision, TestFigures, WaitReason};
-use coordinator_core::run::AllLimits;
+use coordinator_core::event::{AllLimits, Backend, Obstacle, Precision, TestFigures, WaitReason};
+use coordinator_core::scaling::BATCH_PER_GPU;
 use coordinator_core::split::Split;
-use coordinator_core::study::BATCH_PER_GPU;
 use coordinator_core::words::{count, few};
 use input::text::printable;
 use report::timing::SpeedUp;

@@ -1,4 +1,4 @@
-//! Reads the components and their imports from the source code, and from the map in docs/development/architecture.md.
+//! Reads the components and their imports from the source code, and from the maps in docs/development/architecture.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,10 @@ const OF_THE_WORKER: [&str; 6] = [
     "trainer",
 ];
 
-/// An import graph, which maps each component or source file to those that it imports.
+/// The name of the crate in `coordinator/core`.
+const CORE: &str = "coordinator_core";
+
+/// An import graph, which maps each component, module or source file to those that it imports.
 pub(crate) type Graph = BTreeMap<String, BTreeSet<String>>;
 
 /// Returns the name of the component that a module belongs to, which follows from its folder.
@@ -64,6 +67,39 @@ pub(crate) fn in_sources() -> (Graph, Graph) {
     (components, files)
 }
 
+/// Returns the imports between the top-level modules of `coordinator/core`. A name that the root of the crate re-exports
+/// counts as an import of the module that it comes from.
+pub(crate) fn of_the_core() -> Graph {
+    let mut modules = source::modules();
+    modules.retain(|module| module.name[0] == CORE);
+    let root = modules.iter().find(|module| module.name.len() == 1);
+    let root = root.expect("the core has a root");
+    let mut owners = BTreeMap::from_iter(root.children.iter().map(|name| (name, name)));
+    let exports = source::names(&root.tokens);
+    for path in &exports {
+        if root.children.contains(&path[0]) {
+            owners.insert(&path[path.len() - 1], &path[0]);
+        }
+    }
+    let mut graph = Graph::new();
+    for module in &modules {
+        let Some(from) = module.name.get(1) else {
+            continue;
+        };
+        let imports = graph.entry(from.clone()).or_default();
+        for name in source::names(&module.tokens) {
+            if let [library, item, ..] = &resolve(module, &name)[..]
+                && library == CORE
+                && let Some(&to) = owners.get(item)
+                && to != from
+            {
+                imports.insert(to.clone());
+            }
+        }
+    }
+    graph
+}
+
 /// Resolves a path to an absolute one, which starts with a crate name.
 fn resolve(module: &Module, path: &[String]) -> Vec<String> {
     let base = &module.name[..];
@@ -81,16 +117,17 @@ fn resolve(module: &Module, path: &[String]) -> Vec<String> {
     }
 }
 
-/// The first line of the map in docs/development/architecture.md.
-const TITLE: &str = "# component -> the components that it imports";
+/// The first lines of the two maps in docs/development/architecture.md.
+pub(crate) const COMPONENTS: &str = "# component -> the components that it imports";
+pub(crate) const CORE_MODULES: &str = "# module of the core -> the modules that it imports";
 
-/// Parses the map in docs/development/architecture.md. A line is `component -> component, component`, or only the name of
-/// a component without imports. Lines that begin with `#` are comments.
-pub(crate) fn in_docs() -> Graph {
+/// Parses the map in docs/development/architecture.md that begins with `title`. A line is `name -> name, name`, or only a
+/// name if that has no imports. Lines that begin with `#` are comments.
+pub(crate) fn in_docs(title: &str) -> Graph {
     let page = std::fs::read_to_string(source::root().join("docs/development/architecture.md"))
         .expect("the page");
     let (_, block) = page
-        .split_once(TITLE)
+        .split_once(title)
         .expect("docs/development/architecture.md has a map");
     let (block, _) = block.split_once("```").expect("the block ends");
     let mut graph = Graph::new();

@@ -261,7 +261,7 @@ mod tests {
         inherit(&mut spec, 9..=10, Set::Validation);
         inherit(&mut spec, 11..=12, Set::Test);
         assert_eq!(divide(&contents, &spec, false).split.test, [10, 11]);
-        spec.division_asked = vec![crate::run::DivisionSetting::TestFraction];
+        spec.division_asked = vec![crate::split::DivisionSetting::TestFraction];
         let split = divide(&contents, &spec, false).split;
         assert_eq!((split.train.len(), split.test.len()), (10, 0));
     }

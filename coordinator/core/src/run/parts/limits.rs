@@ -3,8 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::event::Activity;
-use crate::run::Now;
+use crate::event::{AllLimits, Now, Work};
 
 /// The seconds of work granted ahead of the slowest rank: enough that no rank waits for the coordinator, and
 /// little enough that a stop takes effect soon.
@@ -19,52 +18,6 @@ const UNREPORTED: u32 = 10;
 /// The minimum timeout for a surviving member to leave an aborted generation.
 const ABORT_TIMEOUT: Now = Now::from_secs(15);
 
-/// A kind of work that the run waits for, each with its own timeout.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Work {
-    /// The worker starts, joins the run, and lists its files.
-    Start,
-    /// The worker decodes images. The timeout applies between two progress reports.
-    Decoding,
-    /// The worker joins a process group, and receives the training state.
-    Rendezvous,
-    Step,
-    /// The worker evaluates one chunk of the validation or test set.
-    Validation,
-    /// The worker finishes its step, and leaves an aborted generation.
-    Abort,
-    Upload,
-}
-
-impl Work {
-    /// All kinds of work, in the order in which they occur in a run.
-    pub const ALL: [Self; 7] = [
-        Self::Start,
-        Self::Decoding,
-        Self::Rendezvous,
-        Self::Step,
-        Self::Validation,
-        Self::Abort,
-        Self::Upload,
-    ];
-
-    /// Returns the kind of work whose timeout applies to `activity`.
-    pub(crate) fn of(activity: Activity) -> Self {
-        match activity {
-            Activity::Starting => Self::Start,
-            Activity::Preparing => Self::Decoding,
-            Activity::Forming => Self::Rendezvous,
-            Activity::Validation => Self::Validation,
-            Activity::Uploading => Self::Upload,
-            Activity::Idle
-            | Activity::DataWait
-            | Activity::Forward
-            | Activity::Backward
-            | Activity::Optimizer => Self::Step,
-        }
-    }
-}
-
 /// The workers' timeouts, and the measured durations from which they are derived.
 #[derive(Debug)]
 pub struct Limits {
@@ -77,8 +30,6 @@ pub struct Limits {
     /// The timeouts that were last reported to the observers.
     reported: Option<AllLimits>,
 }
-
-pub type AllLimits = [(Work, Now); Work::ALL.len()];
 
 impl Limits {
     pub fn new(stall_timeout: Now, grace: Now) -> Self {

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::event::RefusalReason;
-use crate::run::Now;
+use crate::event::{Now, RefusalReason};
 
 /// The time that a worker gets to reconnect before it is replaced. It applies to the previous coordinator's
 /// workers after a resume, and to the last worker that retained a state.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::event::{Fact, Loss, OutageCause, Position};
-use crate::run::{Now, Quarantine};
+use crate::event::{Fact, Loss, Now, OutageCause, Position};
+use crate::run::Quarantine;
 
 /// The number of consecutive process group failures that the run tolerates, if no member is lost and no step
 /// is completed in between.

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::WorkerId;
-use crate::event::{EpochReport, Heartbeat, MemberInfo, Position, Scan};
-use crate::run::Now;
+use crate::event::{EpochReport, Heartbeat, MemberInfo, Now, Position, Scan};
 
 /// A member's progress from joining to being ready to train.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Default)]

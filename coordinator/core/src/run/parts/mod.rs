@@ -18,7 +18,7 @@ mod uploads;
 
 pub(super) use dataset::Dataset;
 pub use dataset::SplitPaths;
-pub use limits::{AllLimits, Limits, Work};
+pub use limits::Limits;
 pub(super) use local_workers::{Exit, LocalWorkers, Lost, REJOIN_GRACE};
 pub(super) use losses::{Failures, Hosts, Outage};
 pub(super) use members::{Assignment, Decoding, Member, Members, Share, Stage};

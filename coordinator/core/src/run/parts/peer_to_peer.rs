@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Member;
 use crate::WorkerId;
-use crate::event::{P2pUse, Scan};
-use crate::run::Now;
+use crate::event::{Now, P2pUse, Scan};
 
 /// The number of consecutive broken groups after which P2P is blamed in a group that spans machines. There, the network
 /// is the more likely cause.

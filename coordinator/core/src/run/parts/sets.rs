@@ -7,8 +7,7 @@ use super::inherited::EarlierSets;
 use super::related::RelatedImages;
 use crate::RunSpec;
 use crate::event::{Checksum, DataError, DataFile, Part, SplitNote, SplitOrigin, Untrained};
-use crate::run::DivisionSetting;
-use crate::split::{Division, Duplicates, Labelled, Method, Split};
+use crate::split::{Division, DivisionSetting, Duplicates, Labelled, Method, Split};
 
 /// A run's split, and the classes that it leaves without training images.
 #[derive(Debug)]

@@ -2,8 +2,8 @@
 
 use crate::WorkerId;
 use crate::early_stopping::Best;
-use crate::event::Position;
-use crate::run::{Cadence, Now};
+use crate::event::{Now, Position};
+use crate::run::Cadence;
 
 /// The share of an epoch from which on [`Cadence::Adaptive`] counts the time of saving as costly.
 const COSTLY_SHARE: f64 = 0.05;

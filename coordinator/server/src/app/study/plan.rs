@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use bucket::Url;
 use coordinator_config::RunConfig;
-use coordinator_core::study::BATCH_PER_GPU;
+use coordinator_core::scaling::BATCH_PER_GPU;
 use rundir::study::StudyRecord;
 use rundir::{CANDIDATES, Split};
 use settings::preprocessing::Preprocessing;

@@ -3,7 +3,7 @@
 use coordinator_config::{
     AutoWeights, Point, RunConfig, Sources, Sweep, TrainArgs, divide_settings, fetch_command,
 };
-use coordinator_core::study::BATCH_PER_GPU;
+use coordinator_core::scaling::BATCH_PER_GPU;
 use coordinator_core::warning::Warning;
 use rundir::StoreError;
 use rundir::space::{Footprint, free_at};

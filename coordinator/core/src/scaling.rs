@@ -86,9 +86,9 @@ impl Network {
     }
 
     /// Chooses the gradient compression, the machines and the batch size that should train fastest, within the constraints.
-    pub fn choose(self, open: Open) -> Verdict {
+    pub fn choose(self, constraints: ExchangeConstraints) -> NetworkChoice {
         let doubles = |compresses| {
-            open.may_double_batch
+            constraints.may_double_batch
                 && self.doubled_speed_up(compresses)
                     >= WORTHWHILE_CHANGE * self.speed_up(compresses)
         };
@@ -96,16 +96,16 @@ impl Network {
             true => self.doubled_speed_up(compresses),
             false => self.speed_up(compresses),
         };
-        let compresses = open
+        let compresses = constraints
             .compresses
             .unwrap_or(best(true) >= WORTHWHILE_CHANGE * best(false));
-        let stays_on_one_machine = open
+        let stays_on_one_machine = constraints
             .stays_on_one_machine
             .unwrap_or(best(compresses) < WORTHWHILE_SPEED_UP);
-        Verdict {
+        NetworkChoice {
             network: self,
             exchange: Exchange {
-                compresses: open
+                compresses: constraints
                     .compresses
                     .unwrap_or(compresses && !stays_on_one_machine),
                 stays_on_one_machine,
@@ -118,7 +118,7 @@ impl Network {
 
 /// The constraints on [`Network::choose`]: the settings that the user has fixed, and whether the batch size may grow.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Open {
+pub struct ExchangeConstraints {
     /// The values of `--gradient-compression` and `--data-parallel`, or `None` where the user has set none.
     pub compresses: Option<bool>,
     pub stays_on_one_machine: Option<bool>,
@@ -127,7 +127,7 @@ pub struct Open {
 
 /// What a run does about its network.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Verdict {
+pub struct NetworkChoice {
     pub network: Network,
     pub exchange: Exchange,
     /// Whether a model that trains on several machines gets twice the batch, and so exchanges half as often.
@@ -137,7 +137,7 @@ pub struct Verdict {
 }
 
 /// Formats the measurement, and the choice or else the flag that would be faster.
-impl fmt::Display for Verdict {
+impl fmt::Display for NetworkChoice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (network, exchange) = (&self.network, self.exchange);
         write!(
@@ -152,7 +152,7 @@ impl fmt::Display for Verdict {
         let best = if self.is_chosen {
             exchange
         } else {
-            network.choose(Open::default()).exchange
+            network.choose(ExchangeConstraints::default()).exchange
         };
         f.write_str(
             match (self.is_chosen, best.stays_on_one_machine, best.compresses) {
@@ -201,7 +201,7 @@ pub(crate) mod tests {
     }
 
     fn choice(network: Network) -> [bool; 2] {
-        let exchange = network.choose(Open::default()).exchange;
+        let exchange = network.choose(ExchangeConstraints::default()).exchange;
         [exchange.compresses, exchange.stays_on_one_machine]
     }
 
@@ -246,9 +246,9 @@ pub(crate) mod tests {
 
     #[test]
     fn a_setting_of_the_user_decides_the_other() {
-        let uncompressed = Open {
+        let uncompressed = ExchangeConstraints {
             compresses: Some(false),
-            ..Open::default()
+            ..ExchangeConstraints::default()
         };
         assert!(
             network(1e3)
@@ -256,26 +256,26 @@ pub(crate) mod tests {
                 .exchange
                 .stays_on_one_machine
         );
-        let shared = Open {
+        let shared = ExchangeConstraints {
             stays_on_one_machine: Some(false),
-            ..Open::default()
+            ..ExchangeConstraints::default()
         };
         assert!(network(1e2).choose(shared).exchange.compresses);
     }
 
     #[test]
     fn twice_the_batch_is_for_links_that_compression_alone_cannot_mend() {
-        let open = Open {
+        let constraints = ExchangeConstraints {
             may_double_batch: true,
-            ..Open::default()
+            ..ExchangeConstraints::default()
         };
-        let verdicts = [1e4, 5e2, 1e2].map(|megabits| network(megabits).choose(open));
+        let choices = [1e4, 5e2, 1e2].map(|megabits| network(megabits).choose(constraints));
         assert_eq!(
-            verdicts.map(|verdict| verdict.doubles_batch),
+            choices.map(|choice| choice.doubles_batch),
             [false, true, false]
         );
         assert!(
-            verdicts[1]
+            choices[1]
                 .to_string()
                 .ends_with("compressed, and a shared model gets twice the batch")
         );
@@ -289,7 +289,7 @@ pub(crate) mod tests {
                 compresses,
                 ..Exchange::default()
             };
-            Verdict {
+            NetworkChoice {
                 network: network(megabits),
                 exchange,
                 doubles_batch: false,

@@ -12,7 +12,7 @@ use super::{
 use crate::balance::Rebalanced;
 use crate::calibration::Calibration;
 use crate::early_stopping::EarlyStoppingState;
-use crate::scaling::Verdict;
+use crate::scaling::NetworkChoice;
 use crate::schedule::GroupLrs;
 use crate::search::{Decision, Overview, Trial, TrialResult};
 use crate::split::{ListedFile, MirroredClasses, Pair, Split};
@@ -320,7 +320,7 @@ pub enum Fact {
     Timed {
         one_worker_images_per_second: f64,
         /// `None` unless the ranks are on several machines.
-        verdict: Option<Verdict>,
+        network_choice: Option<NetworkChoice>,
         /// The IP address of the fastest machine. It is empty if the coordinator runs there.
         fastest_machine: String,
     },

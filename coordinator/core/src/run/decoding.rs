@@ -5,21 +5,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::parts::{Decoding, Member, Stage};
+use super::parts::{Decoding, Member, Readiness};
 use super::{Phase, Run, Scope, Work};
 use crate::event::{Action, Command, Fact, Prepared, RefusalReason, RunError, WorkerId};
 use crate::shard::Shares;
 
 impl Run {
-    /// Returns whether all expected workers have reached `stage`. A resumed run waits for the full number of
+    /// Returns whether all expected workers have reached `level`. A resumed run waits for the full number of
     /// workers only until the rejoin timeout.
-    fn all_reached(&self, stage: Stage) -> bool {
+    fn all_reached(&self, level: Readiness) -> bool {
         let staying = || self.members.values().filter(|member| !member.draining);
-        let reached = staying().filter(|member| member.stage >= stage).count();
-        let behind = |member: &Member| member.stage > Stage::Joined && member.stage < stage;
+        let reached = staying().filter(|member| member.readiness >= level).count();
+        let behind =
+            |member: &Member| member.readiness > Readiness::Joined && member.readiness < level;
         let all = if self.local_workers.are_launched() {
             let mut ours = staying().filter(|member| member.local_rank.is_some());
-            self.vacant_local_ranks() == 0 && ours.all(|member| member.stage >= stage)
+            self.vacant_local_ranks() == 0 && ours.all(|member| member.readiness >= level)
         } else {
             // A resumed run also waits for the spares: the workers that hold the state may be the last to
             // rejoin.
@@ -40,8 +41,8 @@ impl Run {
     /// Returns whether training has not started yet because more workers are needed.
     pub(super) fn waits_for_workers(&self) -> bool {
         let waits = match self.phase {
-            Phase::Gathering => !self.all_reached(Stage::Scanned),
-            Phase::Preparing => !self.all_reached(Stage::Ready),
+            Phase::Gathering => !self.all_reached(Readiness::Scanned),
+            Phase::Preparing => !self.all_reached(Readiness::Ready),
             _ => false,
         };
         waits && !self.can_never_have_enough()
@@ -82,7 +83,7 @@ impl Run {
     pub(super) fn gather(&mut self) {
         if self.can_never_have_enough() {
             self.too_few();
-        } else if self.all_reached(Stage::Scanned) {
+        } else if self.all_reached(Readiness::Scanned) {
             self.become_preparing();
         }
     }
@@ -96,7 +97,7 @@ impl Run {
         }
         let mut caches: BTreeMap<u64, Vec<WorkerId>> = BTreeMap::new();
         for (worker, member) in self.members.iter() {
-            if let (Stage::Scanned, Some(cache)) = (member.stage, member.cache()) {
+            if let (Readiness::Scanned, Some(cache)) = (member.readiness, member.cache()) {
                 caches.entry(cache).or_default().push(worker);
             }
         }
@@ -125,7 +126,9 @@ impl Run {
         if matches!(self.phase, Phase::Preparing) {
             let others = self.members.iter().filter(|(id, _)| *id != worker);
             let busy: BTreeSet<u32> = others
-                .filter(|(_, member)| member.cache() == cache && member.stage == Stage::Preparing)
+                .filter(|(_, member)| {
+                    member.cache() == cache && member.readiness == Readiness::Preparing
+                })
                 .filter_map(|(_, member)| member.decoding.as_ref())
                 .flat_map(|decoding| decoding.samples.iter().copied())
                 .collect();
@@ -140,7 +143,7 @@ impl Run {
         let Some(member) = self.members.get_mut(worker) else {
             return;
         };
-        member.stage = Stage::Preparing;
+        member.readiness = Readiness::Preparing;
         member.decoding = Some(Decoding {
             samples: samples.clone(),
             done: 0,
@@ -182,7 +185,7 @@ impl Run {
     pub(super) fn on_prepared(&mut self, worker: WorkerId, prepared: Prepared) {
         self.limits.expect_step(prepared.step);
         let member = self.members.get(worker);
-        let Some(member) = member.filter(|member| member.stage == Stage::Preparing) else {
+        let Some(member) = member.filter(|member| member.readiness == Readiness::Preparing) else {
             return;
         };
         let decoding = member.decoding.as_ref();
@@ -203,7 +206,7 @@ impl Run {
             self.notify(Fact::OriginalSize(prepared.original_size));
         }
         if let Some(member) = self.members.get_mut(worker) {
-            member.stage = Stage::Ready;
+            member.readiness = Readiness::Ready;
             if let (Some(cache), Some(decoding)) = (member.cache(), &member.decoding) {
                 self.dataset.decoded(cache, &decoding.samples);
             }
@@ -228,7 +231,7 @@ impl Run {
             return;
         };
         let (host, is_local) = (member.host.clone(), member.local_rank.is_some());
-        member.stage = Stage::Ready;
+        member.readiness = Readiness::Ready;
         let retained = self.members.find(|member| member.retained.is_some());
         let begins = matches!(self.phase, Phase::Preparing) && retained.is_none();
         if begins && (!self.resumed || is_local) {
@@ -242,7 +245,7 @@ impl Run {
     /// decoding.
     pub(super) fn prepare(&mut self) {
         if let Some(error) = self.dataset.noted_changes() {
-            let reads = |member: &Member| member.stage == Stage::Preparing;
+            let reads = |member: &Member| member.readiness == Readiness::Preparing;
             if self.members.find(reads).is_none() {
                 self.fail(RunError::Data(error));
             }
@@ -251,13 +254,13 @@ impl Run {
         if self.can_never_have_enough() {
             return self.too_few();
         }
-        if !self.all_reached(Stage::Ready) {
+        if !self.all_reached(Readiness::Ready) {
             return;
         }
         // A worker may have died before it decoded its part of a shared cache.
         let unfinished = self.members.iter().find_map(|(worker, member)| {
             let decodes = member.decoding.is_some() && !member.draining;
-            let is_done = decodes && member.stage == Stage::Ready;
+            let is_done = decodes && member.readiness == Readiness::Ready;
             let left = self.not_decoded(member.cache().filter(|_| is_done)?);
             (!left.is_empty()).then_some((worker, left))
         });

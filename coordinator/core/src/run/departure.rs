@@ -1,6 +1,6 @@
 //! Handles members that leave the run: lost, failed, evicted or drained.
 
-use super::parts::{Exit, Member, REJOIN_GRACE, Stage};
+use super::parts::{Exit, Member, REJOIN_GRACE, Readiness};
 use super::{Phase, Quarantine, Run, Scope};
 use crate::event::{
     DataError, EnvironmentError, Fact, FailureKind, Location, Loss, LossCause, MemberInfo,
@@ -225,7 +225,7 @@ impl Run {
         member.restarts = false;
         // A client that claims a local rank of the previous coordinator, and leaves before it has reported
         // its data, must not block that local rank.
-        if !(member.from_before && member.stage == Stage::Joined) {
+        if !(member.from_before && member.readiness == Readiness::Joined) {
             self.local_workers.close(member.local_rank);
         }
     }

@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::parts::{Member, Stage, TestSet};
+use super::parts::{Member, Readiness, TestSet};
 use super::phase::{CheckpointLookup, Finishing, Pause, Phase};
 use super::{Run, Scope};
 use crate::event::{
@@ -119,7 +119,7 @@ impl Run {
 
     /// Returns whether a worker is on its way that can evaluate the rest of the test set.
     fn expects_a_tester(&self, finishing: &Finishing) -> bool {
-        let is_starting = |member: &Member| member.stage < Stage::Ready;
+        let is_starting = |member: &Member| member.readiness < Readiness::Ready;
         let is_coming = self.vacant_local_ranks() > 0 || self.members.find(is_starting).is_some();
         self.needs_workers() && (is_coming || self.now < finishing.rejoin_by)
     }
@@ -276,7 +276,7 @@ impl Run {
     /// worker that retains a model or, if there is a test set, any worker that can read the images.
     fn prediction_worker(&self) -> Option<WorkerId> {
         let tests = matches!(&self.phase, Phase::Finishing(finishing) if finishing.test.is_some());
-        let ready = |member: &Member| member.stage == Stage::Ready;
+        let ready = |member: &Member| member.readiness == Readiness::Ready;
         let holds = |member: &Member| ready(member) && member.retained.is_some();
         let reader = || self.members.find(ready).filter(|_| tests);
         let holder = || self.members.find(holds).or_else(reader);
@@ -294,7 +294,9 @@ impl Run {
         let is_able = |worker: &WorkerId| !test.has_failed(*worker);
         let mut testers = BTreeSet::from_iter(self.members.assigned_ids().filter(is_able));
         if testers.is_empty() {
-            let ready = self.members.filter(|member| member.stage == Stage::Ready);
+            let ready = self
+                .members
+                .filter(|member| member.readiness == Readiness::Ready);
             let mut others = self.prediction_worker().into_iter().chain(ready);
             testers.extend(others.find(is_able));
         }

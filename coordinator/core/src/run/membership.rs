@@ -1,6 +1,6 @@
 //! Admits or refuses joining workers, and checks that their data and devices match the run.
 
-use super::parts::{Exit, Member, Stage};
+use super::parts::{Exit, Member, Readiness};
 use super::{Phase, Quarantine, Run, Work};
 use crate::event::{
     Command, DataError, DataFolder, EnvironmentError, Fact, Loss, LossCause, MemberInfo, Precision,
@@ -87,7 +87,7 @@ impl Run {
 
     pub(super) fn on_scanned(&mut self, worker: WorkerId, mut scan: Scan) {
         let member = self.members.get(worker);
-        let Some(member) = member.filter(|member| member.stage == Stage::Joined) else {
+        let Some(member) = member.filter(|member| member.readiness == Readiness::Joined) else {
             return;
         };
         let (host, is_local) = (member.host.clone(), member.local_rank.is_some());
@@ -131,10 +131,10 @@ impl Run {
             // Only a worker that was in a process group is known to have all images decoded.
             let split_known = self.dataset.split().is_some();
             let prepared = state.prepared && state.retained.is_some() && split_known;
-            member.stage = if prepared {
-                Stage::Ready
+            member.readiness = if prepared {
+                Readiness::Ready
             } else {
-                Stage::Scanned
+                Readiness::Scanned
             };
             member.retained = state.retained;
             member.best = state.best;

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::parts::{Member, Outage, Stage};
+use super::parts::{Member, Outage, Readiness};
 use super::phase::{Assembling, CheckpointLookup, Pause, Phase};
 use super::{Run, Work};
 use crate::event::{
@@ -110,9 +110,9 @@ impl Run {
         // Do not wait indefinitely for an external client that never reports its data.
         let patience = self.spec.stall_timeout;
         let behind = |member: &&Member| {
-            let reports = member.stage > Stage::Joined || member.local_rank.is_some();
+            let reports = member.readiness > Readiness::Joined || member.local_rank.is_some();
             let new = self.now.saturating_sub(member.joined) < patience;
-            member.stage < Stage::Ready && (reports || new)
+            member.readiness < Readiness::Ready && (reports || new)
         };
         let starting = self.vacant_local_ranks() + restarting;
         let coming = starting + self.members.values().filter(behind).count();
@@ -136,7 +136,7 @@ impl Run {
         let mut ready = Vec::from_iter(
             self.members
                 .iter()
-                .filter(|(_, member)| member.stage == Stage::Ready),
+                .filter(|(_, member)| member.readiness == Readiness::Ready),
         );
         ready.sort_unstable_by_key(|(id, member)| {
             let state = member.retained.and_then(|at| self.restart_of(at));
@@ -165,7 +165,9 @@ impl Run {
     fn awaits_newer_state(&self, ready: &[WorkerId]) -> bool {
         let furthest = self.furthest_retained(ready).map(|start| start.position);
         self.members.values().any(|member| {
-            let retained = member.retained.filter(|_| member.stage == Stage::Preparing);
+            let retained = member
+                .retained
+                .filter(|_| member.readiness == Readiness::Preparing);
             retained.and_then(|at| self.restart_of(at)) > furthest
         })
     }

@@ -1,7 +1,7 @@
 //! Stall detection: in any phase, a worker that exceeds its timeout is reported, evicted and replaced. Among
 //! ranks that wait for each other, the straggler is the rank that is furthest behind.
 
-use super::parts::{Assignment, Member, Stage};
+use super::parts::{Assignment, Member, Readiness};
 use super::{Now, Phase, Run, Work};
 use crate::event::{
     Activity, Fact, Heartbeat, LaunchError, LossCause, MemberInfo, Position, StallReport,
@@ -79,9 +79,9 @@ impl Run {
                 _ => Some((Activity::Uploading, since)),
             };
         }
-        let (order, since) = match (member.stage, &member.decoding) {
-            (Stage::Joined, _) => (Activity::Starting, member.joined),
-            (Stage::Preparing, Some(decoding)) => (Activity::Preparing, decoding.reported),
+        let (order, since) = match (member.readiness, &member.decoding) {
+            (Readiness::Joined, _) => (Activity::Starting, member.joined),
+            (Readiness::Preparing, Some(decoding)) => (Activity::Preparing, decoding.reported),
             _ => return None,
         };
         Some(match member.heartbeat {

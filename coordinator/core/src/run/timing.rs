@@ -7,7 +7,7 @@ use protocol::StepSeconds;
 use super::phase::{Pause, Phase};
 use super::{Run, Scope};
 use crate::event::{Command, Fact, Timing, TimingPlan, WorkerId};
-use crate::scaling::{Network, Verdict};
+use crate::scaling::{Network, NetworkChoice};
 
 /// On one machine, a run is timed only if its first epochs have this many steps per rank, so that the few timed steps
 /// are a small part of it.
@@ -149,7 +149,7 @@ impl Run {
         if let Some(one_worker_images_per_second) = self.timer.one_worker {
             self.notify(Fact::Timed {
                 one_worker_images_per_second,
-                verdict: network.map(|network| self.verdict(network)),
+                network_choice: network.map(|network| self.network_choice(network)),
                 fastest_machine: self.timer.fastest_machine.clone(),
             });
         }
@@ -210,10 +210,10 @@ impl Run {
         Some((address.to_owned(), network))
     }
 
-    fn verdict(&self, network: Network) -> Verdict {
+    fn network_choice(&self, network: Network) -> NetworkChoice {
         let search = self.spec.search.as_ref().zip(self.job());
-        let chosen = search.and_then(|(space, job)| space.verdict(&job));
-        chosen.unwrap_or(Verdict {
+        let chosen = search.and_then(|(space, job)| space.network_choice(&job));
+        chosen.unwrap_or(NetworkChoice {
             network,
             exchange: self.spec.exchange,
             doubles_batch: false,

@@ -24,9 +24,9 @@ impl Lineup {
             Effort::Normal => 2,
             Effort::Thorough => 4,
         };
-        let reach = match constraints.verdict(preferred, job) {
-            Some(verdict) if verdict.exchange.stays_on_one_machine => {
-                verdict.network.machine_workers
+        let reach = match constraints.network_choice(preferred, job) {
+            Some(network_choice) if network_choice.exchange.stays_on_one_machine => {
+                network_choice.network.machine_workers
             }
             None if constraints.stays_on_one_machine == Some(true) => job.ranks.max(1),
             _ => job.workers,

@@ -31,7 +31,7 @@ pub use portfolio::MAX_CANDIDATES;
 pub use protocol::{Ablation, AspectRatios, ImageSize, Reversals, TrialScore};
 pub use trial::{Trial, TrialKind, TrialResult};
 
-use crate::scaling::{Exchange, Network, Open, Verdict};
+use crate::scaling::{Exchange, ExchangeConstraints, Network, NetworkChoice};
 use crate::schedule::Schedule;
 use crate::split::Split;
 
@@ -202,9 +202,9 @@ pub fn next(space: &Space, job: &Job, results: &[TrialResult]) -> Step {
 
 impl Space {
     /// Returns what the search chooses for the network of `job`, or `None` if it chooses only the model.
-    pub(crate) fn verdict(&self, job: &Job) -> Option<Verdict> {
+    pub(crate) fn network_choice(&self, job: &Job) -> Option<NetworkChoice> {
         match self.strategy {
-            Strategy::Recipe(constraints) => constraints.verdict(&self.backbones[0], job),
+            Strategy::Recipe(constraints) => constraints.network_choice(&self.backbones[0], job),
             Strategy::Model { .. } => None,
         }
     }
@@ -217,10 +217,10 @@ impl Space {
 
 impl Constraints {
     /// Returns the choice for the network, if `job` has timed one.
-    fn verdict(self, preferred: &Backbone, job: &Job) -> Option<Verdict> {
+    fn network_choice(self, preferred: &Backbone, job: &Job) -> Option<NetworkChoice> {
         let is_large =
             job.train + job.validation >= MIN_IMAGES_PER_SAMPLE * 2 * preferred.batch_size;
-        Some(job.network?.choose(Open {
+        Some(job.network?.choose(ExchangeConstraints {
             compresses: self.compresses,
             stays_on_one_machine: self.stays_on_one_machine,
             may_double_batch: self.tunes_batch && is_large,

@@ -11,7 +11,7 @@ use super::{
     Augmentations, Backbone, Choice, Constraints, Effort, FineTuning, Job, MAX_CANDIDATES, Space,
     Strategy, Trial, TrialKind, TrialResult, TrialScore,
 };
-use crate::scaling::Verdict;
+use crate::scaling::NetworkChoice;
 
 /// The image sizes to choose from, in pixels.
 const SIZES: [u32; 8] = [64, 96, 128, 160, 192, 224, 320, 448];
@@ -94,7 +94,7 @@ pub(super) struct Plan<'a> {
     pub(super) budget: Budget,
     pub(super) lineup: Lineup,
     pub(super) framing: Framing,
-    verdict: Option<Verdict>,
+    network_choice: Option<NetworkChoice>,
     /// The share of the work that each way to fine-tune gets. Only a time limit has to be divided.
     share: f64,
     /// The largest image size that the effort allows, and for which the files have enough pixels.
@@ -114,7 +114,7 @@ impl<'a> Plan<'a> {
         let with = |lineup: Lineup| Self {
             lineup,
             framing: Framing::Square,
-            verdict: constraints.verdict(preferred, job),
+            network_choice: constraints.network_choice(preferred, job),
             share: job.time.map_or(1.0, |_| {
                 lineup.share(lineup.planned(constraints.candidates))
             }),
@@ -209,11 +209,12 @@ impl<'a> Plan<'a> {
     /// Doubles the batch of `fine_tunings` if the network calls for it, and their groups of `workers` span machines. The
     /// learning rate follows the square root rule.
     pub(super) fn fit_batches(&self, space: &Space, fine_tunings: &mut [Choice], workers: usize) {
-        let doubles =
-            |verdict: Verdict| verdict.doubles_batch && workers > verdict.network.machine_workers;
+        let doubles = |network_choice: NetworkChoice| {
+            network_choice.doubles_batch && workers > network_choice.network.machine_workers
+        };
         for choice in fine_tunings
             .iter_mut()
-            .filter(|_| self.verdict.is_some_and(doubles))
+            .filter(|_| self.network_choice.is_some_and(doubles))
         {
             let usual = space.backbone(choice).batch_size;
             if let Some(tuning) = &mut choice.fine_tuning {
@@ -297,8 +298,8 @@ impl<'a> Plan<'a> {
                 has_random_head: false,
                 has_whole_images: false,
                 exchange: self
-                    .verdict
-                    .map(|verdict| verdict.exchange)
+                    .network_choice
+                    .map(|choice| choice.exchange)
                     .unwrap_or_default(),
                 batch_size: None,
             }),

@@ -296,13 +296,13 @@ impl JournalEntry {
             },
             Fact::Timed {
                 one_worker_images_per_second,
-                verdict,
+                network_choice,
                 fastest_machine,
             } => Self::Timed {
                 fastest_machine: fastest_machine.clone(),
                 one_worker_images_per_second: *one_worker_images_per_second,
-                network: verdict
-                    .map(|verdict| verdict.to_string())
+                network: network_choice
+                    .map(|choice| choice.to_string())
                     .unwrap_or_default(),
             },
             Fact::TrialEnded(result) => Self::Trial(result.into()),

@@ -8,7 +8,7 @@ use crate::event::{EpochReport, Heartbeat, MemberInfo, Now, Position, Scan};
 
 /// A member's progress from joining to being ready to train.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Default)]
-pub(crate) enum Stage {
+pub(crate) enum Readiness {
     /// The member has not reported its data and device yet.
     #[default]
     Joined,
@@ -30,7 +30,7 @@ pub(crate) struct Member {
     /// Whether a previous coordinator's launcher started the member's process.
     pub(crate) from_before: bool,
     pub(crate) joined: Now,
-    pub(crate) stage: Stage,
+    pub(crate) readiness: Readiness,
     /// The member's report of its data and device, without the file list.
     pub(crate) scan: Option<Scan>,
     /// The samples that the member was told to decode, and its progress.
@@ -96,7 +96,7 @@ impl Member {
 
     /// Returns whether the member can be given a rank in the next generation.
     pub(crate) fn is_available(&self) -> bool {
-        self.stage == Stage::Ready && !self.draining
+        self.readiness == Readiness::Ready && !self.draining
     }
 
     /// Returns the address that stands for the member's machine. It is empty for that of the coordinator.

@@ -21,7 +21,7 @@ pub use dataset::SplitPaths;
 pub use limits::Limits;
 pub(super) use local_workers::{Exit, LocalWorkers, Lost, REJOIN_GRACE};
 pub(super) use losses::{Failures, Hosts, Outage};
-pub(super) use members::{Assignment, Decoding, Member, Members, Share, Stage};
+pub(super) use members::{Assignment, Decoding, Member, Members, Readiness, Share};
 pub(super) use peer_to_peer::PeerToPeer;
 pub(super) use progress::{History, Ledger};
 pub use sets::{Files, Sets};

@@ -92,7 +92,7 @@ fn across_machines_all_ranks_are_timed_and_the_slowest_counts() {
     let actions = answer(&mut bench, 0, 1.0);
     let Action::Notify(Fact::Timed {
         one_worker_images_per_second,
-        verdict: Some(verdict),
+        network_choice: Some(network_choice),
         ..
     }) = &actions[0]
     else {
@@ -101,7 +101,7 @@ fn across_machines_all_ranks_are_timed_and_the_slowest_counts() {
     assert_eq!(
         (
             *one_worker_images_per_second,
-            verdict.network.speed_up(false)
+            network_choice.network.speed_up(false)
         ),
         (4.0, 0.5)
     );
@@ -146,7 +146,7 @@ fn the_baseline_is_the_fastest_machine_and_a_resume_trains_there() {
     let actions = answer(&mut bench, 1, 0.125);
     let Action::Notify(Fact::Timed {
         one_worker_images_per_second,
-        verdict: Some(verdict),
+        network_choice: Some(network_choice),
         fastest_machine,
     }) = &actions[0]
     else {
@@ -156,7 +156,7 @@ fn the_baseline_is_the_fastest_machine_and_a_resume_trains_there() {
         (*one_worker_images_per_second, fastest_machine.as_str()),
         (8.0, "10.0.0.3")
     );
-    let exchange = verdict.network.choose(Default::default()).exchange;
+    let exchange = network_choice.network.choose(Default::default()).exchange;
     assert!(exchange.stays_on_one_machine);
 
     let past = Resumed {

@@ -11,7 +11,8 @@ use protocol::{Link, StepSeconds};
 /// The share of a CPU's forward and backward pass during which the all-reduce is under way. A GPU's step is assumed to
 /// hide nothing, as with CUDA graphs.
 const OVERLAP: f64 = 0.5;
-/// The factor by which several machines must be expected to beat one. It covers the error of the model.
+/// The factor by which several machines must be expected to beat one, so that a near tie goes to one machine. The error
+/// of the model can be larger than this margin: docs/reference/benchmarks.md compares its predictions with measured runs.
 const WORTHWHILE_SPEED_UP: f64 = 1.1;
 /// The factor by which compression or a larger batch must be expected to shorten training.
 const WORTHWHILE_CHANGE: f64 = 1.05;
@@ -44,7 +45,10 @@ pub struct Network {
     pub machines: usize,
     /// The number of workers on the fastest machine.
     pub machine_workers: usize,
-    /// The step of one of them on the whole batch.
+    /// How many times as fast as one of them they are together. It is their number for GPUs, and 1 for CPU workers
+    /// that divide the processors which one of them would use alone.
+    pub machine_speed_up: f64,
+    /// The step of one of them on the whole batch, with the threads that it would have alone.
     pub one_worker: StepSeconds,
     /// The step of the slowest rank on its slice.
     pub slowest: StepSeconds,
@@ -56,7 +60,7 @@ pub struct Network {
 impl Network {
     /// Returns the expected seconds of a step on the fastest machine, whose own links count as free.
     pub(crate) fn step_on_one_machine(&self) -> f64 {
-        self.one_worker.passes / self.machine_workers as f64 + self.one_worker.update
+        self.one_worker.passes / self.machine_speed_up + self.one_worker.update
     }
 
     /// Returns the expected seconds of a step on all machines.
@@ -183,6 +187,7 @@ pub(crate) mod tests {
         Network {
             machines: 2,
             machine_workers: 1,
+            machine_speed_up: 1.0,
             one_worker: StepSeconds {
                 passes: 1.0,
                 update: 0.1,

@@ -13,6 +13,26 @@ use crate::event::{Fact, Processors};
 /// with the fewest so far, among those that have it in their affinity and are below their thread limit and
 /// cgroup quota.
 pub fn shares(workers: &[&Processors]) -> Vec<u32> {
+    let shares = allot(workers).into_iter();
+    shares.map(|share| share.max(1)).collect()
+}
+
+/// Returns how many times as many processors the average of `workers` would use alone as it uses beside the others.
+/// That is 1 if each has processors of its own, and the number of workers if each could use them all.
+pub(crate) fn crowding(workers: &[&Processors], max_threads: u32) -> f64 {
+    let used = |workers: &[&Processors]| {
+        let shares = allot(workers).into_iter();
+        shares
+            .map(|share| share.min(max_threads))
+            .sum::<u32>()
+            .max(1)
+    };
+    let alone: u32 = workers.chunks(1).map(used).sum();
+    f64::from(alone.max(1)) / f64::from(used(workers))
+}
+
+/// Returns the number of processors that each of `workers` gets to itself, which is 0 if there are too few.
+fn allot(workers: &[&Processors]) -> Vec<u32> {
     let mut shares = vec![0; workers.len()];
     for places in machines(workers).into_values() {
         for id in scarcest_first(workers, &places) {
@@ -29,7 +49,7 @@ pub fn shares(workers: &[&Processors]) -> Vec<u32> {
             }
         }
     }
-    shares.into_iter().map(|share| share.max(1)).collect()
+    shares
 }
 
 /// Returns a warning for each machine on which `threads` exceed the processors or a cgroup's quota.

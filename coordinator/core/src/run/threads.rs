@@ -6,7 +6,7 @@ use super::parts::Member;
 use super::{Phase, Run};
 use crate::WorkerId;
 use crate::event::Processors;
-use crate::threads::{excess, shares};
+use crate::threads::{crowding, excess, shares};
 
 impl Run {
     /// Returns the number of CPU threads for each of `workers`, which divide the processors of their hosts.
@@ -25,6 +25,17 @@ impl Run {
             ),
         };
         ids.into_iter().zip(threads).collect()
+    }
+
+    /// Returns how many times as fast one of the `workers` of a machine computes once the others leave it their
+    /// processors. A GPU, or a worker with a fixed number of threads, gains nothing.
+    pub(super) fn crowding_of(&self, workers: &[WorkerId]) -> f64 {
+        if self.spec.threads_per_worker.is_some() || self.all_scans(|scan| scan.on_gpu) {
+            return 1.0;
+        }
+        let reported = |id: &WorkerId| processors(self.members.get(*id)?);
+        let processors = Vec::from_iter(workers.iter().filter_map(reported));
+        crowding(&processors, self.spec.max_threads)
     }
 
     /// Returns the number of threads that `worker` decodes with. It shares its host's processors with the

@@ -167,33 +167,37 @@ impl Run {
         timings: &BTreeMap<WorkerId, Timing>,
     ) -> Option<(String, Network)> {
         let own = timings.get(&first)?;
-        let mut machines = BTreeMap::<&str, Vec<StepSeconds>>::new();
-        for (worker, timing) in timings {
-            machines
-                .entry(self.members.get(*worker)?.address())
-                .or_default()
-                .push(timing.slice);
+        let mut machines = BTreeMap::<&str, Vec<WorkerId>>::new();
+        for worker in timings.keys() {
+            let address = self.members.get(*worker)?.address();
+            machines.entry(address).or_default().push(*worker);
         }
-        let mut steps = machines.values().flatten().chain([&own.batch]);
+        let slices = || timings.values().map(|timing| &timing.slice);
+        let mut steps = slices().chain([&own.batch]);
         if own.link.bytes_per_second <= 0.0 || steps.any(|step| step.passes <= 0.0) {
             return None;
         }
-        let against = |slices: &[StepSeconds]| {
-            let slice = slowest(slices);
+        let home = self.members.get(first)?.address();
+        let home_crowding = self.crowding_of(machines.get(home)?);
+        let against = |workers: &[WorkerId]| {
+            let slice = slowest(workers.iter().map(|worker| &timings[worker].slice));
+            // The workers of a machine shared its processors for the slices. For the batch, one worker has them all.
+            let crowding = self.crowding_of(workers);
+            let slowdown = (slice.passes / crowding) / (own.slice.passes / home_crowding);
             Network {
                 machines: machines.len(),
-                machine_workers: slices.len(),
+                machine_workers: workers.len(),
+                machine_speed_up: workers.len() as f64 / crowding,
                 one_worker: StepSeconds {
-                    passes: own.batch.passes * slice.passes / own.slice.passes,
+                    passes: own.batch.passes * slowdown,
                     ..slice
                 },
-                slowest: slowest(machines.values().flatten()),
+                slowest: slowest(slices()),
                 link: own.link,
                 gradient_bytes: own.gradient_bytes,
                 on_gpu: self.all_scans(|scan| scan.on_gpu),
             }
         };
-        let home = self.members.get(first)?.address();
         let seconds = |(address, network): &(&str, Network)| {
             network.step_on_one_machine()
                 * if *address == home {
@@ -204,7 +208,7 @@ impl Run {
         };
         let all = machines
             .iter()
-            .map(|(address, slices)| (*address, against(slices)));
+            .map(|(address, workers)| (*address, against(workers)));
         let (address, network) =
             all.min_by(|one, other| seconds(one).total_cmp(&seconds(other)))?;
         Some((address.to_owned(), network))

@@ -3,24 +3,33 @@
 use protocol::{Link, StepSeconds};
 
 use super::*;
-use crate::event::{Locality, Timing, TimingPlan};
-use crate::scaling::Exchange;
+use crate::event::{Locality, Processors, Timing, TimingPlan};
+use crate::scaling::{Exchange, Network};
 
 /// Lets a worker join from each of `addresses`, and forms their process group.
 fn start(spec: RunSpec, addresses: &[&str]) -> (Bench, Vec<Action>) {
     admit(Run::new(spec), addresses)
 }
 
+fn scan_at(address: &str) -> Scan {
+    let locality = Locality {
+        address: address.to_owned(),
+        ..Locality::default()
+    };
+    Scan { locality, ..scan() }
+}
+
 fn admit(run: Run, addresses: &[&str]) -> (Bench, Vec<Action>) {
+    admit_scans(run, addresses.iter().copied().map(scan_at).collect())
+}
+
+fn admit_scans(run: Run, scans: Vec<Scan>) -> (Bench, Vec<Action>) {
     let mut bench = Bench::new(run);
-    for (id, address) in (0..).zip(addresses) {
-        let locality = Locality {
-            address: (*address).to_owned(),
-            ..Locality::default()
-        };
-        bench.join_with(id, None, Scan { locality, ..scan() });
+    let workers = scans.len() as u64;
+    for (id, scan) in (0..).zip(scans) {
+        bench.join_with(id, None, scan);
     }
-    (0..addresses.len() as u64).for_each(|id| drop(bench.read(id, &[])));
+    (0..workers).for_each(|id| drop(bench.read(id, &[])));
     if bench.run.members.world_size() == 0 {
         bench.tell(Event::CheckpointFound { position: None });
     }
@@ -49,14 +58,14 @@ fn planned(actions: &[Action]) -> Vec<u64> {
     plans.map(|(id, _)| id).collect()
 }
 
-fn answer(bench: &mut Bench, id: u64, slice_seconds: f64) -> Vec<Action> {
-    let timing = Timing {
+fn timing(slice_seconds: f64, batch_seconds: f64) -> Timing {
+    Timing {
         slice: StepSeconds {
             passes: slice_seconds,
             update: 0.0,
         },
         batch: StepSeconds {
-            passes: 0.5,
+            passes: batch_seconds,
             update: 0.0,
         },
         link: Link {
@@ -64,7 +73,14 @@ fn answer(bench: &mut Bench, id: u64, slice_seconds: f64) -> Vec<Action> {
             bytes_per_second: 1e9,
         },
         gradient_bytes: 4,
-    };
+    }
+}
+
+fn answer(bench: &mut Bench, id: u64, slice_seconds: f64) -> Vec<Action> {
+    answer_with(bench, id, timing(slice_seconds, 0.5))
+}
+
+fn answer_with(bench: &mut Bench, id: u64, timing: Timing) -> Vec<Action> {
     bench.report(
         id,
         Report::Timed {
@@ -189,4 +205,87 @@ fn a_machine_that_only_fills_up_to_the_fewest_workers_causes_no_regrouping() {
     assert_eq!(planned(&actions), [0, 2, 3]);
     bench.tick_after(0);
     assert_eq!(bench.run.pause, None);
+}
+
+/// Times two machines of eight processors, with `workers` each. A thread or a GPU takes a second for the whole batch, and
+/// the network costs nothing. Returns what the run concludes.
+fn time_machines(spec: RunSpec, workers: [u32; 2], on_gpu: bool) -> Network {
+    let mut scans = Vec::new();
+    for (address, workers) in ["", "10.0.0.2"].into_iter().zip(workers) {
+        let processors = Processors {
+            machine: format!("machine {address}"),
+            ids: (0..8).collect(),
+            threads: 8,
+            ..Processors::default()
+        };
+        let scan = Scan {
+            on_gpu,
+            processors,
+            ..scan_at(address)
+        };
+        scans.extend(vec![scan; workers as usize]);
+    }
+    let ranks = scans.len();
+    let fixed = if on_gpu {
+        Some(1)
+    } else {
+        spec.threads_per_worker
+    };
+    let spec = RunSpec {
+        workers: ranks,
+        max_workers: ranks,
+        ..spec
+    };
+    let (mut bench, actions) = admit_scans(Run::new(spec), scans);
+    for (id, command) in sent(&actions) {
+        let Command::Time(plan) = command else {
+            continue;
+        };
+        let neighbours = workers[usize::from(id >= u64::from(workers[0]))];
+        let share = fixed.map_or(8.0 / f64::from(neighbours), f64::from);
+        let timing = timing(
+            1.0 / ranks as f64 / share,
+            1.0 / f64::from(fixed.unwrap_or(plan.threads)),
+        );
+        answer_with(&mut bench, id, timing);
+    }
+    bench.run.timer.network.unwrap()
+}
+
+fn assert_near(found: f64, expected: f64) {
+    assert!(
+        (found / expected - 1.0).abs() < 1e-3,
+        "{found}, not {expected}"
+    );
+}
+
+#[test]
+fn the_processors_that_workers_share_count_once() {
+    // Twelve workers get a thread each, which is more than the machine can run at once.
+    for workers in [1, 4, 12] {
+        let network = time_machines(spec(2, 0), [workers; 2], false);
+        assert_near(network.speed_up(false), 2.0);
+        let choice = network.choose(Default::default());
+        assert!(!choice.exchange.stays_on_one_machine);
+    }
+}
+
+#[test]
+fn equal_machines_are_equally_fast_however_many_workers_share_them() {
+    for workers in [[4, 1], [1, 4]] {
+        let network = time_machines(spec(2, 0), workers, false);
+        assert_near(network.one_worker.passes, 1.0 / 8.0);
+        assert_near(network.step_on_one_machine(), 1.0 / 8.0);
+    }
+}
+
+#[test]
+fn each_gpu_and_each_worker_with_fixed_threads_adds_to_its_machine() {
+    let fixed = RunSpec {
+        threads_per_worker: Some(2),
+        ..spec(2, 0)
+    };
+    for (spec, on_gpu) in [(spec(2, 0), true), (fixed, false)] {
+        assert_near(time_machines(spec, [4, 4], on_gpu).speed_up(false), 2.0);
+    }
 }

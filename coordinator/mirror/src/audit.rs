@@ -18,23 +18,23 @@ pub(crate) type Faults = BTreeMap<String, Fault>;
 
 /// What a listing tells about the object of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum ObjectState {
     Sound,
     Faulty(Fault),
     /// The size is right, but the ETag is another or was never recorded. Only the contents can tell.
     Unknown(Listed),
 }
 
-pub(crate) fn judge(name: &str, entry: &Entry, objects: &Listing) -> Verdict {
+pub(crate) fn judge(name: &str, entry: &Entry, objects: &Listing) -> ObjectState {
     let Some(object) = objects.get(entry.object(name)) else {
-        return Verdict::Faulty(Fault::Missing);
+        return ObjectState::Faulty(Fault::Missing);
     };
     // A staged object is written once, under a name that no other program uses.
     let is_same = entry.staged.is_some() || entry.etag.as_ref() == Some(&object.etag);
     match object.bytes == entry.content.bytes {
-        true if is_same || entry.content.checksum == object.etag => Verdict::Sound,
-        true if entry.content.hash().is_some() => Verdict::Unknown(object.clone()),
-        _ => Verdict::Faulty(Fault::Altered(object.clone())),
+        true if is_same || entry.content.checksum == object.etag => ObjectState::Sound,
+        true if entry.content.hash().is_some() => ObjectState::Unknown(object.clone()),
+        _ => ObjectState::Faulty(Fault::Altered(object.clone())),
     }
 }
 
@@ -45,9 +45,9 @@ pub(crate) async fn audit(bucket: &Bucket, lease: &Lease<'_, Bucket>) -> Result<
     let (mut faults, mut verified) = (Faults::new(), Listing::new());
     for (name, entry) in &files {
         let fault = match judge(name, entry, &objects) {
-            Verdict::Sound => continue,
-            Verdict::Faulty(fault) => fault,
-            Verdict::Unknown(object) => match bucket.read(name, None, None).await {
+            ObjectState::Sound => continue,
+            ObjectState::Faulty(fault) => fault,
+            ObjectState::Unknown(object) => match bucket.read(name, None, None).await {
                 Ok((bytes, _)) if Content::of(&bytes) == entry.content => {
                     verified.insert(name.clone(), object);
                     continue;

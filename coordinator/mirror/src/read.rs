@@ -10,7 +10,7 @@ use rundir::journal::EVENTS;
 use rundir::{BEST_WEIGHTS, CONFIG, METRICS, REPORT, Role};
 
 use crate::MirrorError;
-use crate::audit::{Fault, Verdict, judge};
+use crate::audit::{Fault, ObjectState, judge};
 use crate::protocol::Entry;
 use crate::store::{Found, as_it_is, committed, damaged};
 
@@ -136,9 +136,9 @@ fn wanted(found: &Found, name: &str, entry: &Entry) -> Wanted {
     let mut file = committed(name, entry);
     let verdict = (found.objects.as_ref()).map(|objects| judge(name, entry, objects));
     let etag = match verdict {
-        None | Some(Verdict::Sound) => return file,
-        Some(Verdict::Faulty(Fault::Missing)) => String::new(),
-        Some(Verdict::Faulty(Fault::Altered(object)) | Verdict::Unknown(object)) => {
+        None | Some(ObjectState::Sound) => return file,
+        Some(ObjectState::Faulty(Fault::Missing)) => String::new(),
+        Some(ObjectState::Faulty(Fault::Altered(object)) | ObjectState::Unknown(object)) => {
             match as_it_is(name, &object).filter(|_| entry.staged.is_none()) {
                 Some(edited) => return edited,
                 None => object.etag,

@@ -7,7 +7,7 @@ use bucket::{Bucket, Error, Kind, Url, Version};
 use rundir::journal::{EVENTS, is_well_formed};
 use rundir::{CHECKSUMS, CONFIG, LOCK, METRICS, Role, SPLIT, is_result};
 
-use crate::audit::{Verdict, judge};
+use crate::audit::{ObjectState, judge};
 use crate::plan::holds_a_run;
 use crate::protocol::{Content, Entry, Files, INDEX, Index, LEASE, Listed, Listing, STAGED, Store};
 
@@ -50,7 +50,7 @@ async fn is_replaced(bucket: &Bucket, index: &Index, objects: &Listing) -> Resul
             .files
             .get(name)
             .map(|entry| judge(name, entry, objects));
-        exists(name) && verdict != Some(Verdict::Sound)
+        exists(name) && verdict != Some(ObjectState::Sound)
     };
     if !may_differ(EVENTS) {
         return Ok(false);

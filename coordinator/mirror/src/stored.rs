@@ -9,7 +9,7 @@ use bucket::cache::{LocalCopy, checksum_of};
 use bucket::{Bucket, Error, Url, block_on};
 use rundir::LOCK;
 
-use crate::audit::{Verdict, judge};
+use crate::audit::{ObjectState, judge};
 use crate::protocol::Content;
 use crate::store::Found;
 use crate::working_copy::{ID, REPLACED, WORK};
@@ -108,7 +108,7 @@ impl StoredCopy {
         for &file in files {
             let uploaded = self.name_of(file).and_then(|name| {
                 let entry = found.index.files.get(name)?;
-                (judge(name, entry, &objects) == Verdict::Sound).then_some(&entry.content)
+                (judge(name, entry, &objects) == ObjectState::Sound).then_some(&entry.content)
             });
             match uploaded {
                 Some(content) if *content == content_of(file).map_err(Error::local(file))? => {}

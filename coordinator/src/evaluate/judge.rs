@@ -3,7 +3,7 @@
 
 use std::io;
 
-use common::inference::{Outcome, Prediction, Request, Response, Score};
+use common::inference::{InferenceRequest, Outcome, Prediction, Response, Score};
 use common::marks::{Mark, Tally};
 use coordinator::app::exit::Failure;
 use coordinator::observe::mistakes::image;
@@ -89,7 +89,7 @@ impl Evaluator<'_> {
         let requests = samples
             .files
             .iter()
-            .map(|(file, truth)| Request::WithTarget(file, *truth));
+            .map(|(file, truth)| InferenceRequest::WithTarget(file, *truth));
         let mut truths = (0..).zip(samples.files.iter().map(|(_, truth)| *truth));
         let (mut evaluated, mut top5_correct) = (Vec::new(), 0);
         let mut advance = progress("evaluated", samples.files.len());
@@ -161,8 +161,8 @@ impl Evaluator<'_> {
         let questions = mistakes.map(|mistake| {
             let (file, _) = &self.samples.files[mistake.sample as usize];
             match mistake.confused_with {
-                Some(_) => Request::Image(file),
-                None => Request::WithTarget(file, mistake.output),
+                Some(_) => InferenceRequest::Image(file),
+                None => InferenceRequest::WithTarget(file, mistake.output),
             }
         });
         let thumbnails = self.thumbnails(&Vec::from_iter(questions))?;
@@ -176,7 +176,7 @@ impl Evaluator<'_> {
     /// class has a probability.
     fn thumbnails(
         self,
-        questions: &[Request<&ImageFile>],
+        questions: &[InferenceRequest<&ImageFile>],
     ) -> Result<Vec<Option<MistakeImage>>, Failure> {
         let size = format!("--thumbnails={SIZE}");
         let arguments = self.weights.arguments(&["--top=1", &size]);

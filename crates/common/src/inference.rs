@@ -1,6 +1,6 @@
 //! The JSON lines that the coordinator and the Python package exchange with the worker's inference commands.
 //!
-//! `worker predict` and `worker embed` answer each [`Request`] with one [`Response`], in the same order:
+//! `worker predict` and `worker embed` answer each [`InferenceRequest`] with one [`Response`], in the same order:
 //!
 //! ```text
 //! "a.jpg"        {"path": "a.jpg", "classes": ["daisy", "rose"], "probabilities": [0.93, 0.04], "unknown": false}
@@ -42,14 +42,14 @@ impl From<Bytes> for String {
 /// An image to apply the model to. `Image` is a path, or an object for an image in an archive.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum Request<Image> {
+pub enum InferenceRequest<Image> {
     Image(Image),
     /// An image with the index of one of the model's outputs. A single-label model returns its [`Score`] with that as
     /// the true class, and other models explain that output in the heat map.
     WithTarget(Image, u32),
 }
 
-impl<Image> Request<Image> {
+impl<Image> InferenceRequest<Image> {
     pub fn image(&self) -> &Image {
         match self {
             Self::Image(image) | Self::WithTarget(image, _) => image,

@@ -42,7 +42,7 @@ impl From<u32> for InputShape {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Architecture {
     /// The backbone, from the input on.
-    pub stages: Vec<Stage>,
+    pub stages: Vec<BackboneStage>,
     pub pool: Pool,
     /// The layers between pooling and the classifier. Their parameters belong to the last stage.
     pub pre_logits: Vec<Layer>,
@@ -55,12 +55,12 @@ pub struct Architecture {
 /// A part of the backbone. It is a parameter group, the unit of freezing, and a possible boundary of the feature
 /// cache.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Stage {
+pub struct BackboneStage {
     pub name: String,
     pub layers: Vec<Layer>,
 }
 
-impl Stage {
+impl BackboneStage {
     pub(crate) fn new(name: impl Into<String>, layers: Vec<Layer>) -> Self {
         Self {
             name: name.into(),
@@ -81,8 +81,9 @@ pub enum Pool {
 impl Architecture {
     pub(crate) fn from_graph(graph: &'static Graph) -> Self {
         let stages = graph.stages.iter().enumerate();
-        let stages = stages
-            .map(|(index, stage)| Stage::new(&stage.name, vec![Layer::Exported(graph, index)]));
+        let stages = stages.map(|(index, stage)| {
+            BackboneStage::new(&stage.name, vec![Layer::Exported(graph, index)])
+        });
         Self {
             stages: stages.collect(),
             pool: Pool::Mean,

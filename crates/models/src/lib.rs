@@ -21,7 +21,7 @@ mod role;
 pub mod state_dict;
 mod tensors;
 
-pub use architecture::{Architecture, InputShape, Pool, Stage};
+pub use architecture::{Architecture, BackboneStage, InputShape, Pool};
 pub use layer::Layer;
 pub use model::{FineTuning, Model, Pretrained};
 pub use protocol::ImageSize;

@@ -49,7 +49,7 @@ pub enum PredictError {
     Io(#[from] io::Error),
 }
 
-type Request = inference::Request<ImageFile>;
+type FileRequest = inference::InferenceRequest<ImageFile>;
 /// The result for a readable image, and its thumbnail.
 type Answer = (Outcome<Value>, Option<Bytes>);
 
@@ -124,13 +124,13 @@ fn serve(
     readers: &[Reader<'_>],
     device: Device,
     threads: u32,
-    answer: impl Fn(&[&Request], &[Tensor]) -> Result<Vec<Answer>, Failed>,
+    answer: impl Fn(&[&FileRequest], &[Tensor]) -> Result<Vec<Answer>, Failed>,
 ) -> Result<(), PredictError> {
     let mut output = io::stdout().lock();
     let mut lines = io::stdin().lock().lines().peekable();
     while lines.peek().is_some() {
         let requests = next_batch(&mut lines)?;
-        let files = Vec::from_iter(requests.iter().map(Request::image));
+        let files = Vec::from_iter(requests.iter().map(FileRequest::image));
         let decoded = decode_all(&files, readers, threads)?;
         let (readable, inputs): (Vec<_>, Vec<_>) = (requests.iter().zip(&decoded))
             .filter_map(|(request, decoded)| Some((request, decoded.as_ref().ok()?)))
@@ -172,7 +172,7 @@ fn serve(
     Ok(())
 }
 
-fn next_batch(lines: impl Iterator<Item = io::Result<String>>) -> io::Result<Vec<Request>> {
+fn next_batch(lines: impl Iterator<Item = io::Result<String>>) -> io::Result<Vec<FileRequest>> {
     let request = |line: io::Result<String>| serde_json::from_str(&line?).map_err(io::Error::from);
     let lines = lines.take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
     lines.take(BATCH_SIZE).map(request).collect()
@@ -204,9 +204,9 @@ fn rows(matrix: &Tensor) -> Result<Vec<Answer>, Failed> {
 }
 
 /// Returns the output index of each image's heat map.
-fn shown_outputs(trained: &Trained, requests: &[&Request], logits: &Tensor) -> Tensor {
-    let shown = |(request, logits): (&&Request, Tensor)| match request {
-        Request::WithTarget(_, output) if (*output as usize) < trained.outputs.len() => {
+fn shown_outputs(trained: &Trained, requests: &[&FileRequest], logits: &Tensor) -> Tensor {
+    let shown = |(request, logits): (&&FileRequest, Tensor)| match request {
+        FileRequest::WithTarget(_, output) if (*output as usize) < trained.outputs.len() => {
             i64::from(*output)
         }
         _ => (Vec::<f64>::try_from(&logits).ok())
@@ -221,7 +221,7 @@ fn shown_outputs(trained: &Trained, requests: &[&Request], logits: &Tensor) -> T
 /// Returns the answer for the image at index `at` of a batch's outputs.
 fn answer_one(
     trained: &Trained,
-    request: &Request,
+    request: &FileRequest,
     (explained, at): (&Explained, i64),
     arguments: &PredictArgs,
 ) -> Result<Answer, Failed> {
@@ -242,7 +242,7 @@ fn answer_one(
                 },
             }
         }
-        Request::WithTarget(_, truth) => {
+        FileRequest::WithTarget(_, truth) => {
             let sum = evaluate_sample(logits, *truth)?;
             Outcome::Done(json!(Score {
                 loss: sum.losses.first().copied(),
@@ -250,7 +250,7 @@ fn answer_one(
                 among_five: sum.top5_correct > 0,
             }))
         }
-        Request::Image(_) => {
+        FileRequest::Image(_) => {
             let kept = arguments.top.clamp(1, trained.classes.len()) as i64;
             let (temperature, centroids) = match arguments.uncalibrated {
                 true => (1.0, None),

@@ -117,12 +117,13 @@ impl Reply {
     }
 }
 
-type Request = (String, Option<usize>);
+/// The head of a request, and the offset at which its range starts.
+type RecordedRequest = (String, Option<usize>);
 
 /// An HTTP server that records every request and runs until the process exits.
 struct Server {
     url: String,
-    requests: Arc<Mutex<Vec<Request>>>,
+    requests: Arc<Mutex<Vec<RecordedRequest>>>,
 }
 
 impl Server {

@@ -21,7 +21,7 @@ use crate::{Blob, StoreError};
 
 /// The stages of a checkpoint commit, in the order of the table in the module documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum CommitStage {
     State,
     Manifest,
     SetAside,
@@ -52,7 +52,7 @@ impl Checkpoints {
         &self,
         position: Position,
         state: &Blob,
-        reached: impl Fn(Stage, &mut TempDir) -> io::Result<()>,
+        reached: impl Fn(CommitStage, &mut TempDir) -> io::Result<()>,
     ) -> Result<Option<StoreError>, StoreError> {
         let mut directory = std::fs::create_dir_all(&self.folder)
             .and_then(|()| atomic_file::temporary_directory(&self.folder))
@@ -63,25 +63,25 @@ impl Checkpoints {
 
         atomic_file::write(&partial.join(STATE), state.bytes())
             .map_err(StoreError::write(&self.state_path(position)))?;
-        reached(Stage::State).map_err(failed)?;
+        reached(CommitStage::State).map_err(failed)?;
         let manifest = manifest::encode(position, state).map_err(failed)?;
         atomic_file::write(&partial.join(MANIFEST), &manifest).map_err(failed)?;
-        reached(Stage::Manifest).map_err(failed)?;
+        reached(CommitStage::Manifest).map_err(failed)?;
         let [state_name, manifest_name] = [STATE, MANIFEST].map(|file| file_name(position, file));
         let files = [(&*state_name, state.bytes()), (&*manifest_name, &manifest)];
         let rename = || {
             if self.set_aside(position)? {
-                reached(Stage::SetAside)?;
+                reached(CommitStage::SetAside)?;
             }
             // If this fails too, the next search for a checkpoint repeats it.
             std::fs::rename(&partial, &path).inspect_err(|_| drop(self.put_back()))?;
-            reached(Stage::Renamed)?;
+            reached(CommitStage::Renamed)?;
             atomic_file::sync(&self.folder)
         };
         declare::writing(&self.root, &files, rename).map_err(failed)?;
-        reached(Stage::Durable).map_err(failed)?;
+        reached(CommitStage::Durable).map_err(failed)?;
         self.point_to(Some(position))?;
-        reached(Stage::Pointer).map_err(failed)?;
+        reached(CommitStage::Pointer).map_err(failed)?;
         let pruned = self.put_back().and_then(|()| self.prune());
         Ok(pruned.err())
     }

@@ -1,5 +1,5 @@
 //! The lobby of a study, in which remote workers wait until a candidate needs them. It decides nothing: it reports each
-//! session to the [`Desk`], and carries out the [`Order`] that it gets back.
+//! session to the [`LobbyControl`], and carries out the [`Order`] that it gets back.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -33,7 +33,7 @@ pub struct Lobby {
 
 /// The study's end of a [`Lobby`].
 #[derive(Debug)]
-pub struct Desk {
+pub struct LobbyControl {
     pub visits: mpsc::UnboundedReceiver<Visit>,
     pub runs: watch::Sender<Runs>,
 }
@@ -84,7 +84,7 @@ impl Drop for Presence {
 }
 
 impl Lobby {
-    pub fn new() -> (Self, Desk) {
+    pub fn new() -> (Self, LobbyControl) {
         let (sender, visits) = mpsc::unbounded_channel();
         let (runs, known_runs) = watch::channel(Runs::new());
         let lobby = Self {
@@ -93,7 +93,7 @@ impl Lobby {
             visits: sender,
             runs: known_runs,
         };
-        (lobby, Desk { visits, runs })
+        (lobby, LobbyControl { visits, runs })
     }
 
     pub(super) fn run(&self, id: &str) -> Result<RunService, Status> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use rustls::pki_types::PrivateKeyDer;
-use server::{Request, Server, reply};
+use server::{RecordedRequest, Server, reply};
 use tokio::time::Instant;
 
 use crate::pace::GAP;
@@ -51,11 +51,11 @@ fn page(name: &str, next: &str) -> String {
 }
 
 fn methods(server: &Server) -> String {
-    Vec::from_iter(server.requests().iter().map(Request::method)).join(" ")
+    Vec::from_iter(server.requests().iter().map(RecordedRequest::method)).join(" ")
 }
 
 /// Returns whether `request` has come within a minute of the first of `earlier`.
-fn is_early(request: &Request, earlier: &[Request]) -> bool {
+fn is_early(request: &RecordedRequest, earlier: &[RecordedRequest]) -> bool {
     request.time < earlier.first().unwrap_or(request).time + Duration::from_secs(60)
 }
 

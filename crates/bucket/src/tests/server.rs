@@ -8,14 +8,14 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use tokio::time::Instant;
 
 #[derive(Debug, Clone)]
-pub(super) struct Request {
+pub(super) struct RecordedRequest {
     /// The request line and the headers.
     pub(super) head: String,
     /// The time of its arrival on the test's clock, which may be paused.
     pub(super) time: Instant,
 }
 
-impl Request {
+impl RecordedRequest {
     pub(super) fn has(&self, text: &str) -> bool {
         self.head.contains(text)
     }
@@ -36,29 +36,31 @@ pub(super) fn reply(status: u16, headers: &str, body: &str) -> String {
 
 pub(super) struct Server {
     pub(super) url: String,
-    requests: Arc<Mutex<Vec<Request>>>,
+    requests: Arc<Mutex<Vec<RecordedRequest>>>,
 }
 
 impl Server {
     /// `answer` gets a request and those before it. An empty answer drops the connection.
-    pub(super) fn start(answer: impl Fn(&Request, &[Request]) -> String + Send + 'static) -> Self {
+    pub(super) fn start(
+        answer: impl Fn(&RecordedRequest, &[RecordedRequest]) -> String + Send + 'static,
+    ) -> Self {
         Self::with_tls(None, answer)
     }
 
     pub(super) fn with_tls(
         tls: Option<Arc<ServerConfig>>,
-        answer: impl Fn(&Request, &[Request]) -> String + Send + 'static,
+        answer: impl Fn(&RecordedRequest, &[RecordedRequest]) -> String + Send + 'static,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let scheme = if tls.is_some() { "https" } else { "http" };
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
-        let requests = Arc::<Mutex<Vec<Request>>>::default();
+        let requests = Arc::<Mutex<Vec<RecordedRequest>>>::default();
         let (log, runtime) = (Arc::clone(&requests), tokio::runtime::Handle::current());
         std::thread::spawn(move || {
             let _clock = runtime.enter();
             let record = |head| {
                 let (mut log, time) = (log.lock().unwrap(), Instant::now());
-                log.push(Request { head, time });
+                log.push(RecordedRequest { head, time });
                 let (request, earlier) = log.split_last().unwrap();
                 answer(request, earlier)
             };
@@ -76,7 +78,7 @@ impl Server {
         Self { url, requests }
     }
 
-    pub(super) fn requests(&self) -> Vec<Request> {
+    pub(super) fn requests(&self) -> Vec<RecordedRequest> {
         self.requests.lock().unwrap().clone()
     }
 }

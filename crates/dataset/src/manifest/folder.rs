@@ -14,13 +14,13 @@ use super::layout::{self, DATA, SplitDirectory, VALIDATION, part};
 use super::names::{are_storage, folder_and_name, is_for_masks, is_storage, split_in};
 use super::tree::Tree;
 use super::walk::{Class, SkippedFiles, is_system_folder};
-use super::{DataFile, Manifest, Part, Purpose, Request, Source, detection, suspects};
+use super::{DataFile, ListingRequest, Manifest, Part, Purpose, Source, detection, suspects};
 
 /// Lists the class folders. Unless they are `trusted` to be the classes, their names and levels are checked.
 pub(super) fn read(
     tree: &Tree,
     source: &Source,
-    request: &Request,
+    request: &ListingRequest,
     trusted: bool,
 ) -> Result<Manifest> {
     let purpose = request.purpose;

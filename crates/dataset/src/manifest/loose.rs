@@ -12,7 +12,7 @@ use super::shards::{self, Shard, Shards};
 use super::table::sidecars;
 use super::tree::Tree;
 use super::walk::SkippedFiles;
-use super::{Archived, Manifest, Request, Source, unpacked};
+use super::{Archived, ListingRequest, Manifest, Source, unpacked};
 use crate::archive::{Entry, Listing};
 use crate::extension::{extension, is_image};
 use crate::image_file::{Archive, Extent, Packing};
@@ -22,7 +22,7 @@ use crate::storage;
 /// the images have the labels.
 pub(super) fn read(
     tree: &Tree,
-    request: &Request,
+    request: &ListingRequest,
     inner: &Source,
     other: Result<Manifest>,
 ) -> Result<Manifest> {
@@ -55,7 +55,7 @@ pub(super) fn read(
 /// the bytes of the images, so the extents are empty.
 fn as_shard(
     tree: &Tree,
-    request: &Request,
+    request: &ListingRequest,
     folder: &Path,
     beside: Option<&Path>,
 ) -> Option<Shards> {

@@ -55,7 +55,7 @@ pub use list::is_list;
 use protocol::warning::Warning;
 pub use protocol::{DataFile, Part};
 pub use reading::{ListReading, Reading};
-use request::{Request, Rules};
+use request::{ListingRequest, Rules};
 pub use settings::layout::Layout;
 use sha2::{Digest, Sha256};
 pub use targets::cells::Cells;
@@ -185,7 +185,7 @@ impl Source {
         known: &[String],
         is_checked: bool,
     ) -> Result<Manifest> {
-        let manifest = self.checked(open::read(&Request {
+        let manifest = self.checked(open::read(&ListingRequest {
             source: self,
             purpose,
             rules,

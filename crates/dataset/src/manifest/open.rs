@@ -15,8 +15,8 @@ use super::table::{parquet, sidecars};
 use super::tree::Tree;
 use super::walk::SkippedFiles;
 use super::{
-    Archived, MAX_FILES, Manifest, Request, Rules, Source, arrays, channels, detection, folder,
-    leaves, list, loose, selection, suspects, unpacked, walk,
+    Archived, ListingRequest, MAX_FILES, Manifest, Rules, Source, arrays, channels, detection,
+    folder, leaves, list, loose, selection, suspects, unpacked, walk,
 };
 use crate::archive::convert::Conversion;
 use crate::archive::parquet::Parquet;
@@ -37,7 +37,7 @@ enum Opened {
     Shards(Shards),
 }
 
-pub(super) fn read(request: &Request) -> Result<Manifest> {
+pub(super) fn read(request: &ListingRequest) -> Result<Manifest> {
     let source = request.source;
     let mut tree = Tree::without(Exclusion::of(source)?);
     tree.companions = source.companions;
@@ -82,7 +82,7 @@ pub(super) fn mount_holder(tree: &mut Tree, file: &Path, names: Names) -> Result
 }
 
 /// Lists a source that is not itself a list.
-fn unlisted(tree: &mut Tree, request: &Request) -> Result<Manifest> {
+fn unlisted(tree: &mut Tree, request: &ListingRequest) -> Result<Manifest> {
     let source = request.source;
     let mut open = |path: &Path, flag| open(path, flag, request, tree);
     let data = open(&source.data, DATA)?;
@@ -155,7 +155,7 @@ fn mount(tree: &mut Tree, opened: Opened, path: &Path) -> Result<PathBuf> {
 }
 
 /// Lists the directories of `inner`, by their class folders or by the lists that they hold.
-fn of_folders(tree: &Tree, request: &Request, inner: &Source) -> Result<Manifest> {
+fn of_folders(tree: &Tree, request: &ListingRequest, inner: &Source) -> Result<Manifest> {
     let (classes_from, purpose) = (inner.layout.classes_from, request.purpose);
     let trusted = request.as_before() || classes_from == Some(ClassesFrom::Folders);
     let by_leaves = matches!(
@@ -177,7 +177,12 @@ fn of_folders(tree: &Tree, request: &Request, inner: &Source) -> Result<Manifest
     list::discover::read(tree, request, by_folders)
 }
 
-fn open(path: &Path, flag: &'static str, request: &Request, tree: &mut Tree) -> Result<Opened> {
+fn open(
+    path: &Path,
+    flag: &'static str,
+    request: &ListingRequest,
+    tree: &mut Tree,
+) -> Result<Opened> {
     match form::of(path)? {
         Form::Folder => {
             tree.require_directory(path, flag)?;
@@ -193,7 +198,7 @@ fn open(path: &Path, flag: &'static str, request: &Request, tree: &mut Tree) -> 
     }
 }
 
-fn names(request: &Request) -> Names {
+fn names(request: &ListingRequest) -> Names {
     match request.reads_containers_alike() {
         true => Names::Careful,
         false => Names::Cp437,
@@ -209,7 +214,7 @@ pub(super) fn list(file: &Path, format: Format, most: usize, names: Names) -> Re
     .map_err(in_archive(file))
 }
 
-fn index(files: ShardFiles, request: &Request) -> Result<Shards> {
+fn index(files: ShardFiles, request: &ListingRequest) -> Result<Shards> {
     let (paths, source) = (files.paths(), request.source);
     let conversion = convert(&files, source)?;
     let for_columns = request.reads_containers_alike().then_some(request);
@@ -239,7 +244,10 @@ fn index(files: ShardFiles, request: &Request) -> Result<Shards> {
     })
 }
 
-pub(super) fn tar_shard(path: &Path, request: Option<&Request>) -> Result<Shard, ArchiveError> {
+pub(super) fn tar_shard(
+    path: &Path,
+    request: Option<&ListingRequest>,
+) -> Result<Shard, ArchiveError> {
     let file = File::open(path)?;
     let mut listing = tar::list(path, usize::MAX)?;
     let table = sidecars::read(&listing.entries, request, |entry: &Entry, most| {

@@ -6,7 +6,7 @@ use super::task::Task;
 use super::{Purpose, Source};
 
 /// A source, and how it is read.
-pub(super) struct Request<'a> {
+pub(super) struct ListingRequest<'a> {
     pub(super) source: &'a Source,
     pub(super) purpose: Purpose,
     pub(super) rules: Rules,
@@ -44,7 +44,7 @@ impl Rules {
     ];
 }
 
-impl Request<'_> {
+impl ListingRequest<'_> {
     pub(super) fn objective(&self) -> Objective {
         self.source.layout.objective()
     }

@@ -5,12 +5,12 @@ use std::collections::HashMap;
 use super::error::{ManifestError, Result};
 use super::exclusion::Exclusion;
 use super::table::headings::column_flags;
-use super::{Manifest, Part, Purpose, Request, groups, suspects, versions};
+use super::{ListingRequest, Manifest, Part, Purpose, groups, suspects, versions};
 
 pub(super) fn apply(
     manifest: &mut Manifest,
     exclusion: &Exclusion,
-    request: &Request,
+    request: &ListingRequest,
 ) -> Result<()> {
     let layout = &request.source.layout;
     let missing = suspects::missing_values(&manifest.classes, request.objective(), exclusion);
@@ -42,7 +42,7 @@ pub(super) fn apply(
 }
 
 /// Refuses to train with a flag that names a column, because no list is read for the given `reason`.
-pub(super) fn refuse_columns(request: &Request, reason: &str) -> Result<()> {
+pub(super) fn refuse_columns(request: &ListingRequest, reason: &str) -> Result<()> {
     match column_flags(&request.source.layout).next() {
         Some((flag, _)) if request.purpose == Purpose::Training => Err(ManifestError::Setting(
             format!("{flag} names a column of a list, but {reason}: leave it out"),

@@ -10,7 +10,7 @@ use super::exclusion::Exclusion;
 use super::notes::Notes;
 use super::table::rows::Row;
 use super::table::{Labels, LineError, Table, columns, headings, target_columns};
-use super::{Manifest, Request, Rules, list, shards, targets};
+use super::{ListingRequest, Manifest, Rules, list, shards, targets};
 
 /// The names of the classes, labels or targets, in the order of the model's outputs.
 type Outputs = Result<Vec<String>>;
@@ -30,20 +30,21 @@ pub(super) struct Task {
     /// Returns the column that has the labels whatever the others hold.
     pub(super) usual_column: fn(&Table) -> Option<Labels>,
     /// Returns how the columns of `--label-column` are read.
-    pub(super) asked_columns: fn(&Table, Vec<usize>, &Request) -> Labels,
+    pub(super) asked_columns: fn(&Table, Vec<usize>, &ListingRequest) -> Labels,
     /// Finds the labels among the columns that have no other use.
-    pub(super) detect_columns: fn(&Table, &[usize], &Request) -> Labels,
+    pub(super) detect_columns: fn(&Table, &[usize], &ListingRequest) -> Labels,
 
     /// Cleans the rows so far, after each list.
-    pub(super) clean_list: fn(&mut Vec<Row>, &Request) -> Result<Notes, LineError>,
+    pub(super) clean_list: fn(&mut Vec<Row>, &ListingRequest) -> Result<Notes, LineError>,
     /// Names the outputs of the rows of all lists, of which the first has this path.
-    pub(super) list_outputs: fn(&Path, &mut Vec<Row>, &Request, &Exclusion, &mut Notes) -> Outputs,
+    pub(super) list_outputs:
+        fn(&Path, &mut Vec<Row>, &ListingRequest, &Exclusion, &mut Notes) -> Outputs,
     /// Cleans the rows of one set of shards, given the numbers of the classes that their metadata names.
-    pub(super) clean_shards: fn(&mut [Row], &HashMap<String, i64>, &Request),
+    pub(super) clean_shards: fn(&mut [Row], &HashMap<String, i64>, &ListingRequest),
     /// Names the outputs of the rows of all shards.
-    pub(super) shard_outputs: fn(&mut shards::Found, &Request, &Exclusion) -> Outputs,
+    pub(super) shard_outputs: fn(&mut shards::Found, &ListingRequest, &Exclusion) -> Outputs,
     /// Completes and checks the manifest of any layout.
-    pub(super) finish: fn(&mut Manifest, &Request) -> Result<()>,
+    pub(super) finish: fn(&mut Manifest, &ListingRequest) -> Result<()>,
 }
 
 const CLASSES: Task = Task {

@@ -10,7 +10,7 @@ use super::exclusion::Exclusion;
 use super::form::{self, Form};
 use super::tree::Tree;
 use super::walk::{self, SkippedFiles, is_system_folder};
-use super::{Purpose, Request, Rules, Source, list, open};
+use super::{ListingRequest, Purpose, Rules, Source, list, open};
 use crate::archive::zip::Names;
 use crate::archive::{Entry, Listing, tar};
 use crate::extension::{is_image, is_photograph};
@@ -47,7 +47,7 @@ fn images_of(source: &Source, notes: &mut Vec<String>) -> Result<Vec<ImageFile>>
     tree.companions = source.companions;
     if list::is_list(data) {
         open::mount_holder(&mut tree, data, Names::Careful)?;
-        let request = Request {
+        let request = ListingRequest {
             source,
             purpose: Purpose::Evaluation,
             rules: Rules::Current,

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use input::text::excerpt;
 use settings::layout::ClassesFrom;
 
-use super::Request;
+use super::ListingRequest;
 use super::form::split_of;
 use super::names::{are_storage, folder_and_name, is_storage, words};
 use super::shards::{Shard, Shards};
@@ -18,7 +18,7 @@ use crate::extension::is_image;
 pub(super) const STATISTICS: &str = "_stats.json";
 
 /// Whether the shards are read like the folder that unpacking them would give.
-pub(super) fn are_folders(shards: &Shards, request: &Request) -> bool {
+pub(super) fn are_folders(shards: &Shards, request: &ListingRequest) -> bool {
     let (names, all, layout) = (&shards.files.names, &shards.shards, &request.source.layout);
     let entries = || all.iter().flat_map(|shard| &shard.listing.entries);
     let has_folders = entries().any(|entry| entry.name.contains('/'));

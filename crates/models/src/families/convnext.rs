@@ -1,7 +1,7 @@
 //! ConvNeXt (Liu et al.: "A ConvNet for the 2020s", 2022).
 //! The weights are Meta's, pretrained on ImageNet-22k.
 
-use crate::architecture::{Architecture, Pool, Stage};
+use crate::architecture::{Architecture, BackboneStage, Pool};
 use crate::layer::{Activation, Conv, Layer, LayerScale, Linear};
 use crate::model::{Definition, FineTuning, Model, Pretrained, Spec};
 
@@ -55,7 +55,7 @@ pub(crate) const BASE: Model = Model(&Spec {
 fn convnext(depths: [usize; 4], width: usize) -> Architecture {
     let patches = Layer::Conv(Conv::patches("stem.0".into(), 3, width, 4));
     let stem = vec![patches, Layer::norm("stem.1".into(), width)];
-    let mut stages = vec![Stage::new("stem", stem)];
+    let mut stages = vec![BackboneStage::new("stem", stem)];
     for (stage, depth) in depths.into_iter().enumerate() {
         let (name, channels) = (format!("stages.{stage}"), width << stage);
         let mut layers = Vec::new();
@@ -65,7 +65,7 @@ fn convnext(depths: [usize; 4], width: usize) -> Architecture {
             layers.push(Layer::Conv(conv));
         }
         layers.extend((0..depth).map(|index| block(format!("{name}.blocks.{index}"), channels)));
-        stages.push(Stage::new(name, layers));
+        stages.push(BackboneStage::new(name, layers));
     }
     let features = width << 3;
     Architecture {

@@ -2,7 +2,7 @@
 //! EfficientNet (Tan, Le: "EfficientNet: Rethinking model scaling for convolutional neural networks", 2019).
 //! The weights are timm's, pretrained on ImageNet-1k with its RandAugment recipe.
 
-use crate::architecture::{Architecture, Pool, Stage};
+use crate::architecture::{Architecture, BackboneStage, Pool};
 use crate::layer::Activation::{Hardsigmoid, Hardswish, Relu, Sigmoid, Silu};
 use crate::layer::{Activation, Conv, ConvBn, Layer, SqueezeExcite};
 use crate::model::{Definition, FineTuning, Model, Pretrained, Spec};
@@ -86,7 +86,7 @@ fn mobilenet_v3() -> Architecture {
     }
     let conv = Conv::pointwise("blocks.6.0.conv".into(), channels, 960);
     let last = ConvBn::new(conv, "blocks.6.0.bn1".into(), Some(Hardswish));
-    stages.push(Stage::new("blocks.6", vec![Layer::ConvBn(last)]));
+    stages.push(BackboneStage::new("blocks.6", vec![Layer::ConvBn(last)]));
     Architecture {
         stages,
         pool: Pool::Mean,
@@ -141,17 +141,17 @@ fn efficientnet_b0() -> Architecture {
     }
 }
 
-fn stem(channels: usize, activation: Activation) -> Stage {
+fn stem(channels: usize, activation: Activation) -> BackboneStage {
     let conv = Conv::new("conv_stem".into(), 3, channels, 3, 2);
     let layer = ConvBn::new(conv, "bn1".into(), Some(activation));
-    Stage::new("stem", vec![Layer::ConvBn(layer)])
+    BackboneStage::new("stem", vec![Layer::ConvBn(layer)])
 }
 
-fn stage(index: usize, blocks: impl Iterator<Item = Block>) -> Stage {
+fn stage(index: usize, blocks: impl Iterator<Item = Block>) -> BackboneStage {
     let name = format!("blocks.{index}");
     let blocks = blocks.enumerate();
     let layers = blocks.flat_map(|(position, block)| block.layers(&format!("{name}.{position}")));
-    Stage::new(&name, layers.collect())
+    BackboneStage::new(&name, layers.collect())
 }
 
 impl Block {

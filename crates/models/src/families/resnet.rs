@@ -1,6 +1,6 @@
 //! ResNet (He et al.: "Deep residual learning for image recognition", 2016), as torchvision and timm define it.
 
-use crate::architecture::{Architecture, Pool, Stage};
+use crate::architecture::{Architecture, BackboneStage, Pool};
 use crate::layer::{Activation, Conv, ConvBn, Layer, ResNetBlock};
 use crate::model::{Definition, FineTuning, Model, Pretrained, Spec};
 
@@ -87,7 +87,7 @@ fn resnet(depths: [usize; 4], width: usize, kind: Block) -> Architecture {
         max_pool: true,
         ..ConvBn::new(conv, "bn1".into(), Some(Activation::Relu))
     };
-    let mut stages = vec![Stage::new("stem", vec![Layer::ConvBn(stem)])];
+    let mut stages = vec![BackboneStage::new("stem", vec![Layer::ConvBn(stem)])];
     let mut channels = width;
     for (stage, depth) in depths.into_iter().enumerate() {
         let name = format!("layer{}", stage + 1);
@@ -98,7 +98,7 @@ fn resnet(depths: [usize; 4], width: usize, kind: Block) -> Architecture {
             channels = block.last.conv.output;
             Layer::ResNetBlock(block)
         });
-        stages.push(Stage::new(&name, blocks.collect()));
+        stages.push(BackboneStage::new(&name, blocks.collect()));
     }
     Architecture {
         stages,

@@ -4,7 +4,7 @@
 
 use protocol::ImageSize;
 
-use crate::architecture::{Architecture, Pool, Stage};
+use crate::architecture::{Architecture, BackboneStage, Pool};
 use crate::layer::{Activation, Attention, Conv, Layer, LayerScale, Linear, Tokens};
 use crate::model::{Definition, FineTuning, Model, Pretrained, Spec};
 
@@ -52,7 +52,7 @@ fn vit(channels: usize, image_size: ImageSize) -> Architecture {
     let patches = Conv::patches("patch_embed.proj".into(), 3, channels, PATCH);
     let grid = image_size.map(|side| side / PATCH as u32);
     let tokens = Layer::Tokens(Tokens { channels, grid });
-    let stem = Stage::new("stem", vec![Layer::Conv(patches), tokens]);
+    let stem = BackboneStage::new("stem", vec![Layer::Conv(patches), tokens]);
     let blocks = (0..BLOCKS).map(|index| block(&format!("blocks.{index}"), channels));
     Architecture {
         stages: std::iter::once(stem).chain(blocks).collect(),
@@ -63,7 +63,7 @@ fn vit(channels: usize, image_size: ImageSize) -> Architecture {
     }
 }
 
-fn block(name: &str, channels: usize) -> Stage {
+fn block(name: &str, channels: usize) -> BackboneStage {
     let named = |part: &str| format!("{name}.{part}");
     let norm = |part| Layer::norm(named(part), channels);
     let scale = |part| {
@@ -86,5 +86,5 @@ fn block(name: &str, channels: usize) -> Stage {
         scale("ls2"),
     ];
     let attention = vec![norm("norm1"), attention, scale("ls1")];
-    Stage::new(name, vec![Layer::Residual(attention), Layer::Residual(mlp)])
+    BackboneStage::new(name, vec![Layer::Residual(attention), Layer::Residual(mlp)])
 }

@@ -42,7 +42,7 @@ pub struct Graph {
     /// Why the model fails under autocast, if it did so in the exporter's trial.
     pub autocast_error: Option<String>,
     pub constants: Vec<Constant>,
-    pub stages: Vec<Stage>,
+    pub stages: Vec<TracedStage>,
     /// The JSON that this was parsed from.
     #[serde(skip)]
     pub json: String,
@@ -61,7 +61,7 @@ pub struct Constant {
 
 /// A function from one tensor to another, both with the batch as their first dimension.
 #[derive(Debug, PartialEq, Deserialize)]
-pub struct Stage {
+pub struct TracedStage {
     pub name: String,
     /// The entries of the state dict that belong to this parameter group.
     pub tensors: Vec<Entry>,

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
 
 use super::program::{Argument, BATCH_NORM, Node, Reference};
-use super::{Graph, Stage};
+use super::{Graph, TracedStage};
 use crate::role::Role;
 
 /// The allowed overloads. None takes strides, changes an argument other than BatchNorm's statistics, or does IO.
@@ -57,7 +57,7 @@ pub(super) fn graph(graph: &Graph) -> Result<(), String> {
     }
     within("features", graph.features, MAX_FEATURES)?;
     within("stages", graph.stages.len(), MAX_STAGES)?;
-    let nodes = |stage: &Stage| stage.train.len() + stage.eval.len();
+    let nodes = |stage: &TracedStage| stage.train.len() + stage.eval.len();
     within("nodes", graph.stages.iter().map(nodes).sum(), MAX_NODES)?;
     for constant in &graph.constants {
         let shape = &constant.shape;
@@ -90,7 +90,7 @@ pub(super) fn graph(graph: &Graph) -> Result<(), String> {
     Ok(())
 }
 
-fn programs(stage: &Stage, declared: &Declared<'_>, constants: usize) -> Result<(), String> {
+fn programs(stage: &TracedStage, declared: &Declared<'_>, constants: usize) -> Result<(), String> {
     for (nodes, is_training) in [(&stage.train, true), (&stage.eval, false)] {
         for (index, node) in nodes.iter().enumerate() {
             let exists = |reference: &Reference| match reference {

@@ -26,13 +26,13 @@ impl Seen {
 
 /// The verdict of a check: passed, failed, or waiting for something that this machine lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum CheckOutcome {
     Passed,
     Failed(String),
     Waits(String),
 }
 
-impl Verdict {
+impl CheckOutcome {
     fn text(&self) -> String {
         match self {
             Self::Passed => "passed".to_owned(),
@@ -49,7 +49,7 @@ pub(crate) struct Outcome {
     pub(crate) run: &'static str,
     pub(crate) must: &'static str,
     pub(crate) seen: Seen,
-    pub(crate) verdict: Verdict,
+    pub(crate) verdict: CheckOutcome,
     pub(crate) seconds: f64,
 }
 
@@ -61,9 +61,9 @@ impl Outcome {
 
     fn json(&self) -> Value {
         let word = match self.verdict {
-            Verdict::Passed => "passed",
-            Verdict::Failed(_) => "failed",
-            Verdict::Waits(_) => "waits",
+            CheckOutcome::Passed => "passed",
+            CheckOutcome::Failed(_) => "failed",
+            CheckOutcome::Waits(_) => "waits",
         };
         let seen: Vec<Value> = self.seen.0.iter().map(|(n, v)| json!([n, v])).collect();
         json!({

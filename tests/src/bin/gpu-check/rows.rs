@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use integration_tests::caught;
 
-use crate::report::{Outcome, Seen, Verdict};
+use crate::report::{CheckOutcome, Outcome, Seen};
 use crate::setting::{Setting, Waits};
 use crate::{faults, machine, numerics, recipe, runs, speed, transport};
 
@@ -184,12 +184,12 @@ impl Row {
         let began = Instant::now();
         let mut seen = Seen::default();
         let verdict = match setting.gpus {
-            0 => Verdict::Waits("a GPU".to_owned()),
+            0 => CheckOutcome::Waits("a GPU".to_owned()),
             _ => match caught(|| (self.check)(setting, &mut seen)) {
-                Err(panic) => Verdict::Failed(panic),
-                Ok(Err(Waits(what))) => Verdict::Waits(what),
-                Ok(Ok(())) if setting.dry => Verdict::Waits("a GPU".to_owned()),
-                Ok(Ok(())) => Verdict::Passed,
+                Err(panic) => CheckOutcome::Failed(panic),
+                Ok(Err(Waits(what))) => CheckOutcome::Waits(what),
+                Ok(Ok(())) if setting.dry => CheckOutcome::Waits("a GPU".to_owned()),
+                Ok(Ok(())) => CheckOutcome::Passed,
             },
         };
         Outcome {

@@ -12,7 +12,7 @@ use super::*;
 enum Event {
     Commit(Position, Vec<u8>),
     /// A commit that stops at a stage, because the process is killed (`true`) or a write fails.
-    Interrupted(Position, Vec<u8>, Stage, bool),
+    Interrupted(Position, Vec<u8>, CommitStage, bool),
     /// Corrupts the checkpoint with this index among those on disk.
     Damage(usize, Harm),
     Pointer(&'static str),
@@ -74,7 +74,11 @@ impl World {
             }
             Event::Interrupted(position, state, stage, killed) => {
                 let reached = commit_until(stage, killed, (checkpoints, position, &state));
-                let before = [Stage::State, Stage::Manifest, Stage::SetAside];
+                let before = [
+                    CommitStage::State,
+                    CommitStage::Manifest,
+                    CommitStage::SetAside,
+                ];
                 if reached.is_none_or(|stage| !before.contains(&stage)) {
                     self.counts(position, state);
                 }

@@ -5,14 +5,14 @@ mod any_history;
 use std::io;
 use std::path::Path;
 
-use super::commit::Stage::{self, Durable, Manifest, Pointer, Renamed, SetAside, State};
+use super::commit::CommitStage::{self, Durable, Manifest, Pointer, Renamed, SetAside, State};
 use super::sound::tests::state;
 use super::*;
 use crate::tests::{at, blob, names};
 
 /// A number of recorded epochs so large that no test checkpoint is ahead of it.
 const EPOCHS: u32 = 20_000;
-const STAGES: [Stage; 6] = [State, Manifest, SetAside, Renamed, Durable, Pointer];
+const STAGES: [CommitStage; 6] = [State, Manifest, SetAside, Renamed, Durable, Pointer];
 
 fn new_checkpoints() -> (tempfile::TempDir, Checkpoints) {
     let run = tempfile::tempdir().unwrap();
@@ -28,10 +28,10 @@ fn commit(checkpoints: &Checkpoints, position: Position, state: &[u8]) {
 /// Commits up to the stage `last`, then simulates a kill (no cleanup) or a write error. Returns `last`, or
 /// `None` if the commit never passed through that stage.
 fn commit_until(
-    last: Stage,
+    last: CommitStage,
     killed: bool,
     (checkpoints, position, state): (&Checkpoints, Position, &[u8]),
-) -> Option<Stage> {
+) -> Option<CommitStage> {
     let committed = checkpoints.commit_by_stages(position, &blob(state), |stage, directory| {
         directory.disable_cleanup(killed);
         let full = (stage == last).then(|| io::ErrorKind::StorageFull.into());

@@ -19,7 +19,7 @@ use super::attempt::{Attempt, Report, Shared, Verdict};
 use super::keeper::Update;
 use super::remote_workers::RemoteWorkers;
 use crate::observe::study::{CandidateView, StudyObservers};
-use crate::rpc::lobby::{Desk, Order, Visit};
+use crate::rpc::lobby::{LobbyControl, Order, Visit};
 use crate::rpc::run_service::RunService;
 
 const TICK: Duration = Duration::from_millis(200);
@@ -32,7 +32,7 @@ pub(super) struct Conductor {
     study: Study,
     shared: Arc<Shared>,
     began: Instant,
-    desk: Desk,
+    desk: LobbyControl,
     workers: RemoteWorkers,
     running: BTreeMap<usize, Handle>,
     views: BTreeMap<usize, CandidateView>,
@@ -56,7 +56,7 @@ impl Conductor {
     pub(super) fn new(
         record: StudyRecord,
         shared: Shared,
-        desk: Desk,
+        desk: LobbyControl,
         observers: StudyObservers,
     ) -> Self {
         let (plan, config) = (&shared.plan, &shared.plan.config);

@@ -19,7 +19,7 @@ use crate::manifest::table::headings::column_flags;
 use crate::manifest::table::{Labels, folders};
 use crate::manifest::tree::{Kind, Tree};
 use crate::manifest::walk::is_system_folder;
-use crate::manifest::{Manifest, Part, Purpose, Request};
+use crate::manifest::{ListingRequest, Manifest, Part, Purpose};
 
 /// The lists that Hugging Face's `imagefolder` and Roboflow write. Beside them, no other list counts.
 const CONVENTIONAL: [&str; 3] = ["metadata.csv", "metadata.jsonl", "_classes.csv"];
@@ -43,7 +43,7 @@ struct Candidates {
 /// Returns `by_folders`, the result of reading the class folders, unless the lists in the folder have the labels.
 pub(in crate::manifest) fn read(
     tree: &Tree,
-    request: &Request,
+    request: &ListingRequest,
     by_folders: Result<Manifest>,
 ) -> Result<Manifest> {
     let source = request.source;
@@ -141,7 +141,7 @@ fn is_held_out(list: &str) -> bool {
 }
 
 impl Candidates {
-    fn of(finder: &mut Finder, folder: &Path, role: Role, request: &Request) -> Self {
+    fn of(finder: &mut Finder, folder: &Path, role: Role, request: &ListingRequest) -> Self {
         let mut names = Vec::new();
         list_files(finder.tree, folder, "", &mut names);
         let is_conventional = |name: &String| CONVENTIONAL.contains(&folder_and_name(name).1);
@@ -173,7 +173,7 @@ impl Candidates {
 
     /// Leaves out the tables that `predict --output` wrote, if the labels are in another list or `are_elsewhere`.
     /// Alone, or with the name of a split, such a table may have been corrected to serve as the labels.
-    fn leave_out_predictions(&mut self, are_elsewhere: bool, request: &Request) {
+    fn leave_out_predictions(&mut self, are_elsewhere: bool, request: &ListingRequest) {
         let has_others = self.labelled.iter().any(|(_, list)| !list.is_predicted);
         if (are_elsewhere || has_others) && !request.accepts_namesakes() {
             (self.labelled).retain(|(name, list)| !list.is_predicted || split_in(name).is_some());
@@ -201,7 +201,7 @@ impl Candidates {
     }
 
     /// Returns the lists of `--data`. A single list is split by the folders of its files, if they are splits.
-    fn choose_data(self, request: &Request) -> Result<Lists> {
+    fn choose_data(self, request: &ListingRequest) -> Result<Lists> {
         let are_held_out = self.labelled.iter().all(|(name, _)| is_held_out(name));
         let mut found = self.choose(&request.source.data)?;
         let [(Part::Any, list)] = &mut found.lists[..] else {

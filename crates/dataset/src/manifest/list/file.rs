@@ -18,7 +18,7 @@ use crate::manifest::table::columns::{self, Columns};
 use crate::manifest::table::rows::{self, Format, Row};
 use crate::manifest::table::{Labels, Table, folders, json, labels, parquet, text};
 use crate::manifest::tree::Tree;
-use crate::manifest::{ListReading, Purpose, Request};
+use crate::manifest::{ListReading, ListingRequest, Purpose};
 use crate::storage::File;
 
 pub(super) struct List {
@@ -39,7 +39,7 @@ impl List {
         finder: &mut Finder,
         file: &Path,
         role: Role,
-        request: &Request,
+        request: &ListingRequest,
     ) -> Result<Self> {
         let table = table(finder.tree, file, request, true)?;
         let mut layout = request.source.layout.clone();
@@ -97,7 +97,7 @@ impl List {
         table: &Table,
         columns: Columns,
         role: Role,
-        request: &Request,
+        request: &ListingRequest,
     ) -> Result<Self> {
         let format = Format::of(table, &columns, &request.source.layout);
         let mut rows = rows::read(table, &columns, &format).map_err(|flaw| flawed(file, flaw))?;
@@ -153,7 +153,7 @@ fn is_predicted(headings: &[String]) -> bool {
 /// else to the working directory, as `find` prints them.
 pub(in crate::manifest) fn images_in(
     tree: &Tree,
-    request: &Request,
+    request: &ListingRequest,
     notes: &mut Vec<String>,
 ) -> Result<Vec<PathBuf>> {
     let (list, layout) = (&request.source.data, &request.source.layout);
@@ -205,7 +205,7 @@ fn find(
     list: &Path,
     rows: &mut [Row],
     role: Role,
-    request: &Request,
+    request: &ListingRequest,
 ) -> Result<Located> {
     let folder = folder_of(list);
     let root =
@@ -223,7 +223,11 @@ fn find(
         .map_err(|flaw| flawed(list, flaw))
 }
 
-fn parquet_table(tree: &Tree, list: &Path, request: &Request) -> Result<Table, ArchiveError> {
+fn parquet_table(
+    tree: &Tree,
+    list: &Path,
+    request: &ListingRequest,
+) -> Result<Table, ArchiveError> {
     let file = match tree.file(list) {
         ImageFile::Plain(_) => Parquet::open(list)?,
         archived => {
@@ -240,7 +244,7 @@ fn parquet_table(tree: &Tree, list: &Path, request: &Request) -> Result<Table, A
     parquet::read(&file, Some(request), None)
 }
 
-fn table(tree: &Tree, list: &Path, request: &Request, labelled: bool) -> Result<Table> {
+fn table(tree: &Tree, list: &Path, request: &ListingRequest, labelled: bool) -> Result<Table> {
     if extension(list) == "parquet" {
         return parquet_table(tree, list, request).map_err(in_archive(list));
     }

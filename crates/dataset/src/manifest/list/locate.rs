@@ -21,7 +21,7 @@ use crate::manifest::suspects::escaped;
 use crate::manifest::table::LineError;
 use crate::manifest::table::rows::Row;
 use crate::manifest::tree::Tree;
-use crate::manifest::{Part, Request};
+use crate::manifest::{ListingRequest, Part};
 use crate::storage;
 
 /// What a list is used for.
@@ -44,7 +44,7 @@ pub(super) type Located = (PathBuf, Option<String>);
 
 pub(in crate::manifest) struct Finder<'a> {
     pub(super) tree: &'a Tree,
-    request: &'a Request<'a>,
+    request: &'a ListingRequest<'a>,
     indices: HashMap<PathBuf, (usize, Index)>,
 }
 
@@ -81,7 +81,7 @@ struct Base {
 }
 
 impl<'a> Finder<'a> {
-    pub(in crate::manifest) fn new(tree: &'a Tree, request: &'a Request) -> Self {
+    pub(in crate::manifest) fn new(tree: &'a Tree, request: &'a ListingRequest) -> Self {
         Self {
             tree,
             request,

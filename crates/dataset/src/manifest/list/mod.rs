@@ -25,7 +25,7 @@ use super::table::labels::ONE_LABEL;
 use super::table::rows::{Row, to_file};
 use super::table::{LineError, columns, folders, labels};
 use super::tree::Tree;
-use super::{ListReading, Manifest, Part, Purpose, Reading, Request, targets};
+use super::{ListReading, ListingRequest, Manifest, Part, Purpose, Reading, targets};
 use crate::archive::parquet::Parquet;
 use crate::extension::{LISTS, extension};
 use crate::manifest::notes::Notes;
@@ -79,7 +79,7 @@ struct Merged {
 }
 
 /// Builds the manifest from the lists that `--data` and `--validation` name.
-pub(super) fn read(tree: &Tree, request: &Request) -> Result<Manifest> {
+pub(super) fn read(tree: &Tree, request: &ListingRequest) -> Result<Manifest> {
     let mut finder = Finder::new(tree, request);
     let mut named = |file: &Path, role| -> Result<Lists> {
         let list = List::read(&mut finder, file, role, request)?;
@@ -131,7 +131,7 @@ fn has_rivals(tree: &Tree, list: &Path) -> bool {
 /// With a separate validation set, the paths get the prefixes `train/` and `validation/`, as for two directories.
 fn manifest(
     tree: &Tree,
-    request: &Request,
+    request: &ListingRequest,
     data: Lists,
     validation: Option<Lists>,
 ) -> Result<Manifest> {
@@ -161,7 +161,7 @@ fn manifest(
 pub(super) fn targets(
     file: &Path,
     rows: &mut Vec<Row>,
-    request: &Request,
+    request: &ListingRequest,
     exclusion: &Exclusion,
     notes: &mut Notes,
 ) -> Result<Vec<String>> {
@@ -174,7 +174,10 @@ pub(super) fn targets(
 }
 
 /// Removes the rows without a class and those that repeat another. Returns the notes about them.
-pub(super) fn clean_classes(rows: &mut Vec<Row>, request: &Request) -> Result<Notes, LineError> {
+pub(super) fn clean_classes(
+    rows: &mut Vec<Row>,
+    request: &ListingRequest,
+) -> Result<Notes, LineError> {
     let unlabelled = labels::leave_out_unlabelled(rows, request.is_verbatim());
     let had_gaps = unlabelled.is_some();
     let mut notes = Notes::default();
@@ -194,7 +197,7 @@ pub(super) fn clean_classes(rows: &mut Vec<Row>, request: &Request) -> Result<No
 pub(super) fn classes(
     file: &Path,
     rows: &mut Vec<Row>,
-    request: &Request,
+    request: &ListingRequest,
     _: &Exclusion,
     notes: &mut Notes,
 ) -> Result<Vec<String>> {
@@ -214,7 +217,7 @@ impl Merged {
     fn add(
         &mut self,
         tree: &Tree,
-        request: &Request,
+        request: &ListingRequest,
         lists: Lists,
         prefix: &str,
         part: Part,

@@ -12,7 +12,7 @@ use input::text::{printable, quoted, utf8};
 use super::foreign::percent_decoded;
 use super::locate::{Finder, Located};
 use crate::extension::extension;
-use crate::manifest::Request;
+use crate::manifest::ListingRequest;
 use crate::manifest::error::{ManifestError, Result};
 use crate::manifest::table::rows::Row;
 use crate::manifest::tree::Tree;
@@ -63,7 +63,7 @@ pub(super) fn find(
     finder: &mut Finder,
     list: &Path,
     rows: &mut Vec<Row>,
-    request: &Request,
+    request: &ListingRequest,
     find_others: impl FnOnce(&mut Finder, &mut [Row]) -> Result<Located>,
 ) -> Result<Located> {
     if request.accepts_namesakes() {

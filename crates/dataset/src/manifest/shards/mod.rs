@@ -16,7 +16,8 @@ use super::form::{ShardFiles, split_of};
 use super::table::rows::{Row, to_file};
 use super::table::{Table, labels};
 use super::{
-    Archived, DataFile, ListReading, Manifest, Part, Purpose, Reading, Request, targets, trains,
+    Archived, DataFile, ListReading, ListingRequest, Manifest, Part, Purpose, Reading, targets,
+    trains,
 };
 use crate::archive::{ArchiveError, Listing};
 use crate::image_file::{Archive, Extent};
@@ -119,7 +120,7 @@ fn refused(data: &Path, what: String) -> ManifestError {
 }
 
 pub(super) fn read(
-    request: &Request,
+    request: &ListingRequest,
     exclusion: &Exclusion,
     data: Shards,
     validation: Option<Shards>,
@@ -176,7 +177,7 @@ pub(super) fn read(
 /// Leaves out the rows of which nothing is known, and returns the names of the labels or targets of the others.
 pub(super) fn targets(
     found: &mut Found,
-    request: &Request,
+    request: &ListingRequest,
     exclusion: &Exclusion,
 ) -> Result<Vec<String>> {
     let Found { rows, notes, .. } = found;
@@ -190,7 +191,7 @@ pub(super) fn targets(
 /// Leaves out the rows without a class, and returns the classes of the others.
 pub(super) fn clean_classes(
     found: &mut Found,
-    request: &Request,
+    request: &ListingRequest,
     exclusion: &Exclusion,
 ) -> Result<Vec<String>> {
     let source = request.source;

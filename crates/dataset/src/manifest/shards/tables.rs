@@ -13,12 +13,12 @@ use crate::manifest::notes::Notes;
 use crate::manifest::table::columns::{Columns, drop_split_hint, part};
 use crate::manifest::table::rows::{self, Row};
 use crate::manifest::table::{Labels, Table, folders, labels};
-use crate::manifest::{Part, Request};
+use crate::manifest::{ListingRequest, Part};
 
 /// Adds the rows of the shards that `data` names.
 pub(super) fn add(
     found: &mut Found,
-    request: &Request,
+    request: &ListingRequest,
     data: &Path,
     mut used: Vec<Used>,
 ) -> Result<()> {
@@ -77,7 +77,12 @@ pub(super) fn add(
 }
 
 /// Returns the settings that apply to the table.
-fn layout(request: &Request, table: &Table, is_validation: bool, notes: &mut Notes) -> Layout {
+fn layout(
+    request: &ListingRequest,
+    table: &Table,
+    is_validation: bool,
+    notes: &mut Notes,
+) -> Layout {
     let mut layout = match request.reads_containers_alike() {
         true => request.source.layout.clone(),
         false => Layout::default(),
@@ -97,7 +102,7 @@ fn layout(request: &Request, table: &Table, is_validation: bool, notes: &mut Not
 pub(in crate::manifest) fn clear_negative(
     rows: &mut [Row],
     names: &HashMap<String, i64>,
-    request: &Request,
+    request: &ListingRequest,
 ) {
     let labels: HashSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
     if request.reads_containers_alike() && labels == HashSet::from(["-1", "1"]) {

@@ -15,7 +15,7 @@ use crate::extension::is_image;
 use crate::manifest::error::counted;
 use crate::manifest::names::{is_for_masks, plain, stem, words};
 use crate::manifest::notes::Notes;
-use crate::manifest::{ListReading, Part, Request};
+use crate::manifest::{ListReading, ListingRequest, Part};
 
 const SPLIT_HINT: &str = "; a column named split, with train, val and test, would define the split";
 
@@ -136,7 +136,12 @@ impl Columns {
     }
 
     /// Chooses the other columns, given that of the paths.
-    pub(crate) fn of(table: &Table, path: usize, layout: &Layout, request: &Request) -> Self {
+    pub(crate) fn of(
+        table: &Table,
+        path: usize,
+        layout: &Layout,
+        request: &ListingRequest,
+    ) -> Self {
         let mut columns = Self::only_paths(path);
         columns.is_verbatim = request.is_verbatim();
         let chosen = columns.choose(table, layout, request);
@@ -146,7 +151,12 @@ impl Columns {
         columns
     }
 
-    fn choose(&mut self, table: &Table, layout: &Layout, request: &Request) -> Result<(), String> {
+    fn choose(
+        &mut self,
+        table: &Table,
+        layout: &Layout,
+        request: &ListingRequest,
+    ) -> Result<(), String> {
         let (as_before, task) = (request.as_before(), request.task());
         let by_folders = layout
             .classes_from
@@ -244,7 +254,7 @@ impl Columns {
     }
 
     /// Returns notes about ignored columns, and about a label column that may hold something else.
-    pub(crate) fn notes(&self, table: &Table, layout: &Layout, request: &Request) -> Notes {
+    pub(crate) fn notes(&self, table: &Table, layout: &Layout, request: &ListingRequest) -> Notes {
         let mut notes = Notes::default();
         notes.extend(self.presence.map(|presence| presence.note(table)));
         notes.extend(self.doubt.clone());
@@ -337,7 +347,7 @@ fn differ_by_suffix<'a>(ids: impl Iterator<Item = &'a str>) -> Option<[&'a str; 
     pair.filter(|_| firsts.len() > 1)
 }
 
-fn asked_labels(table: &Table, names: &str, request: &Request) -> Result<Labels, String> {
+fn asked_labels(table: &Table, names: &str, request: &ListingRequest) -> Result<Labels, String> {
     let is_one = !names.contains(',') || table.names.iter().any(|name| name == names);
     let column = |name| table.require("--label-column", name);
     let names = names.split(|character| character == ',' && !is_one);
@@ -357,7 +367,7 @@ pub(in crate::manifest) fn usual_classes(table: &Table) -> Option<Labels> {
 pub(in crate::manifest) fn asked_classes(
     table: &Table,
     columns: Vec<usize>,
-    _: &Request,
+    _: &ListingRequest,
 ) -> Labels {
     if let [only] = columns[..] {
         return Labels::Column(only);
@@ -386,7 +396,11 @@ fn is_flawed(cell: &str) -> bool {
 }
 
 /// Finds the labels among the `free` columns, none of which has a preferred name.
-pub(in crate::manifest) fn detect_classes(table: &Table, free: &[usize], _: &Request) -> Labels {
+pub(in crate::manifest) fn detect_classes(
+    table: &Table,
+    free: &[usize],
+    _: &ListingRequest,
+) -> Labels {
     let is_named = |at: usize| has_other_name(table, at);
     let free = having(free, |at| !table.has_images(at));
     if free.is_empty() {

@@ -2,7 +2,7 @@
 
 use settings::layout::Layout;
 
-use crate::manifest::Request;
+use crate::manifest::ListingRequest;
 use crate::manifest::names::{plain, words};
 
 /// The names of the path column, as [`plain`] normalises them, in order of preference.
@@ -95,7 +95,7 @@ pub(crate) fn names_groups(name: &str) -> bool {
 }
 
 /// Whether a flag names a column, or its name gives it a meaning.
-pub(crate) fn matters(name: &str, request: &Request) -> bool {
+pub(crate) fn matters(name: &str, request: &ListingRequest) -> bool {
     let names_labels = (request.task().names_labels)(name);
     let name = plain(name);
     let mut asked = column_flags(&request.source.layout).flat_map(|(_, names)| names.split(','));

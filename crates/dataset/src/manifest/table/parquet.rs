@@ -7,7 +7,7 @@ use super::headings::{is_known, matters};
 use super::{Table, json};
 use crate::archive::parquet::{Column, Parquet};
 use crate::archive::{ArchiveError, Entry};
-use crate::manifest::Request;
+use crate::manifest::ListingRequest;
 
 /// A column with more bytes per row holds documents or embeddings, and is read only if its name matters.
 const WIDEST: usize = 200;
@@ -16,7 +16,7 @@ const WIDEST: usize = 200;
 /// names of these entries.
 pub(crate) fn read(
     file: &Parquet,
-    request: Option<&Request>,
+    request: Option<&ListingRequest>,
     images: Option<(usize, &[Entry])>,
 ) -> Result<Table, ArchiveError> {
     let labels = file.labels();
@@ -33,7 +33,7 @@ pub(crate) fn read(
             _ if is_read => file.cells(at, &|mut values| {
                 // Older versions did not see the nulls in a list.
                 values.retain(|value| {
-                    !value.is_empty() || !request.is_some_and(Request::is_verbatim)
+                    !value.is_empty() || !request.is_some_and(ListingRequest::is_verbatim)
                 });
                 cell(column, values)
             })?,

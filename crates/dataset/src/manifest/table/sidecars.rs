@@ -12,7 +12,7 @@ use super::{Table, json};
 use crate::archive::{ArchiveError, Entry};
 use crate::extension::is_image;
 use crate::manifest::names::{folder_and_name, is_for_masks, stem};
-use crate::manifest::{MAX_NAME, Request};
+use crate::manifest::{ListingRequest, MAX_NAME};
 
 /// The fields of `KEY.json` that may hold the label, in order of preference.
 const FIELDS: [&str; 3] = ["label", "cls", "class"];
@@ -29,7 +29,7 @@ pub(crate) const ABSENT: &str = "<NA>";
 /// read. `content` returns at most so many bytes of an entry.
 pub(crate) fn read(
     entries: &[Entry],
-    request: Option<&Request>,
+    request: Option<&ListingRequest>,
     content: impl Fn(&Entry, usize) -> io::Result<Vec<u8>>,
 ) -> Result<Table, ArchiveError> {
     let layout = request.map(|request| &request.source.layout);
@@ -112,7 +112,7 @@ fn label_field(document: &Value, any_type: bool) -> Option<&Value> {
 }
 
 /// Whether the table of a shard has the fields that `--label-column` names, or else any that may hold targets.
-pub(crate) fn has_targets(table: &Table, request: &Request) -> bool {
+pub(crate) fn has_targets(table: &Table, request: &ListingRequest) -> bool {
     let layout = &request.source.layout;
     match &layout.label_column {
         _ if !request.task().examines_all_columns => false,

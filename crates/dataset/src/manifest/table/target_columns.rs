@@ -7,7 +7,7 @@ use super::marks::{Mark, Marks, is_padding};
 use super::numbers::{is_unknown, number};
 use super::presence::names_presence;
 use super::{Labels, Table, having};
-use crate::manifest::Request;
+use crate::manifest::ListingRequest;
 use crate::manifest::names::{plain, words};
 
 /// The number of cells of a table that decide the types of its columns.
@@ -40,14 +40,14 @@ fn is_binary(table: &Table, at: usize) -> bool {
 }
 
 /// Whether a column says which images have one label. In a column of lists such as `labels`, 0 and 1 are ids.
-fn is_indicator(table: &Table, at: usize, request: &Request) -> bool {
+fn is_indicator(table: &Table, at: usize, request: &ListingRequest) -> bool {
     let name = &table.names[at];
     let holds_ids = names_labels(name) && table.lists.contains(name) && !request.is_verbatim();
     !holds_ids && is_binary(table, at)
 }
 
 /// Like [`is_indicator`], for ticks and words such as `y` and `n`, which may also be names.
-fn is_marked(table: &Table, at: usize, request: &Request) -> bool {
+fn is_marked(table: &Table, at: usize, request: &ListingRequest) -> bool {
     if request.is_verbatim() || names_labels(&table.names[at]) {
         return false;
     }
@@ -58,7 +58,12 @@ fn is_marked(table: &Table, at: usize, request: &Request) -> bool {
 }
 
 /// Whether the `columns` hold the names or ids of labels, one in each cell. Unlike grades, those seldom repeat in a row.
-fn hold_names(table: &Table, columns: &[usize], may_be_ids: bool, request: &Request) -> bool {
+fn hold_names(
+    table: &Table,
+    columns: &[usize],
+    may_be_ids: bool,
+    request: &ListingRequest,
+) -> bool {
     let is_name = |cell: &str| {
         is_padding(cell) || number(cell).is_none_or(|id| may_be_ids && id.fract() == 0.0)
     };
@@ -93,7 +98,7 @@ fn is_label_stem(stem: &str) -> bool {
 }
 
 /// Finds columns such as `label1` and `label2` that hold names. Those such as `animal1` count if there are no others.
-fn numbered_names(table: &Table, free: &[usize], request: &Request) -> Option<Vec<usize>> {
+fn numbered_names(table: &Table, free: &[usize], request: &ListingRequest) -> Option<Vec<usize>> {
     let mut groups: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for at in free {
         groups.entry(stem(table, *at)).or_default().push(*at);
@@ -143,7 +148,7 @@ fn distinct(table: &Table, columns: Vec<usize>, labels: fn(Vec<usize>) -> Labels
 pub(in crate::manifest) fn asked_numbers(
     table: &Table,
     columns: Vec<usize>,
-    _: &Request,
+    _: &ListingRequest,
 ) -> Labels {
     distinct(table, columns, Labels::Numbers)
 }
@@ -152,7 +157,7 @@ pub(in crate::manifest) fn asked_numbers(
 pub(in crate::manifest) fn asked_labels(
     table: &Table,
     columns: Vec<usize>,
-    request: &Request,
+    request: &ListingRequest,
 ) -> Labels {
     let is_known = |at: usize| request.known.contains(&table.name(at));
     let has_marks = |at: usize| is_indicator(table, at, request) || is_marked(table, at, request);
@@ -178,7 +183,7 @@ pub(in crate::manifest) fn asked_labels(
 pub(in crate::manifest) fn detect_numbers(
     table: &Table,
     free: &[usize],
-    request: &Request,
+    request: &ListingRequest,
 ) -> Labels {
     let known = having(free, |at| request.known.contains(&table.name(at)));
     if !known.is_empty() {
@@ -198,7 +203,7 @@ pub(in crate::manifest) fn detect_numbers(
 pub(in crate::manifest) fn detect_labels(
     table: &Table,
     free: &[usize],
-    request: &Request,
+    request: &ListingRequest,
 ) -> Labels {
     let known = having(free, |at| request.known.contains(&table.name(at)));
     if !known.is_empty() {
@@ -243,7 +248,7 @@ fn conclude(
     free: &[usize],
     mut found: Vec<usize>,
     mut is_clear: bool,
-    request: &Request,
+    request: &ListingRequest,
 ) -> Labels {
     if found.is_empty() {
         found = having(free, |at| {

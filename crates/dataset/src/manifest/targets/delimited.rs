@@ -7,7 +7,7 @@ use input::text::excerpt;
 use settings::layout::EmptyCells;
 
 use super::{vectors, verbatim};
-use crate::manifest::Request;
+use crate::manifest::ListingRequest;
 use crate::manifest::table::marks::{Marks, Notation};
 use crate::manifest::table::printed::{self, Printed};
 
@@ -21,7 +21,7 @@ type Labels<'a> = HashMap<&'a str, Result<Option<Values>, String>>;
 pub(super) fn read<'a>(
     rows: &HashMap<&'a str, usize>,
     are_repeated: bool,
-    request: &Request,
+    request: &ListingRequest,
 ) -> (Labels<'a>, Vec<String>) {
     if request.is_verbatim() {
         let names = verbatim::split(&rows.keys().copied().collect(), are_repeated).into_iter();
@@ -55,7 +55,7 @@ struct Column<'a> {
 impl<'a> Column<'a> {
     /// Takes the number of `rows` that have each cell. If images `are_repeated` in several rows, a cell is more likely
     /// one name. The names that the `request` knows are never split.
-    fn of(rows: &HashMap<&'a str, usize>, are_repeated: bool, request: &Request) -> Self {
+    fn of(rows: &HashMap<&'a str, usize>, are_repeated: bool, request: &ListingRequest) -> Self {
         let layout = &request.source.layout;
         let known: HashSet<&str> = request.known.iter().map(String::as_str).collect();
         let parsed = Vec::from_iter(rows.keys().map(|cell| (*cell, printed::parse(cell))));

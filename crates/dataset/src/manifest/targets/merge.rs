@@ -17,13 +17,13 @@ use crate::manifest::notes::Notes;
 use crate::manifest::table::rows::{Origin, Row};
 use crate::manifest::table::sidecars::ABSENT;
 use crate::manifest::table::{LineError, labels};
-use crate::manifest::{Part, Request};
+use crate::manifest::{ListingRequest, Part};
 
 /// Sets the final `targets` of the rows, and returns the names of the outputs. Labels are sorted, so that they do not
 /// depend on the format, whereas numeric targets keep the order of `--label-column`. `place` says where a row is.
 pub(in crate::manifest) fn rows(
     rows: &mut Vec<Row>,
-    request: &Request,
+    request: &ListingRequest,
     exclusion: &Exclusion,
     place: fn(&Row) -> String,
     notes: &mut Notes,
@@ -127,7 +127,7 @@ fn mask_contradictions(rows: &mut [Row], place: fn(&Row) -> String) -> Option<St
 /// a number. Returns notes about how the cells were read.
 fn read_names(
     rows: &mut [Row],
-    request: &Request,
+    request: &ListingRequest,
     are_labels: bool,
 ) -> Result<Vec<String>, LineError> {
     let (mut cells, mut by_path, mut are_repeated) = (HashMap::new(), HashMap::new(), false);

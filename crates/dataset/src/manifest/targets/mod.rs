@@ -15,10 +15,10 @@ use protocol::Targets;
 use protocol::warning::{Warning, WarningKind};
 
 use super::error::{ManifestError, Result, few, flawed};
-use super::{Manifest, Purpose, Request, trains};
+use super::{ListingRequest, Manifest, Purpose, trains};
 
 /// Gives labels to the images in class folders, checks that there is something to learn, and sets the strata.
-pub(super) fn finish_labels(manifest: &mut Manifest, request: &Request) -> Result<()> {
+pub(super) fn finish_labels(manifest: &mut Manifest, request: &ListingRequest) -> Result<()> {
     let refused = |what| flawed(&request.source.data, (0, what));
     if manifest.reading.lists.is_empty() {
         folders::set_labels(manifest, request.known);
@@ -42,7 +42,7 @@ pub(super) fn finish_labels(manifest: &mut Manifest, request: &Request) -> Resul
 }
 
 /// Gives numbers to the images in folders, refuses a constant target, and sets the strata.
-pub(super) fn finish_numbers(manifest: &mut Manifest, request: &Request) -> Result<()> {
+pub(super) fn finish_numbers(manifest: &mut Manifest, request: &ListingRequest) -> Result<()> {
     refuse_label_flags(request)?;
     let refused = |what| flawed(&request.source.data, (0, what));
     if manifest.reading.lists.is_empty() {
@@ -66,7 +66,7 @@ pub(super) fn finish_numbers(manifest: &mut Manifest, request: &Request) -> Resu
 }
 
 /// Refuses the flags that say what the cells of labels mean, in a task that has no such cells.
-pub(super) fn refuse_label_flags(request: &Request) -> Result<()> {
+pub(super) fn refuse_label_flags(request: &ListingRequest) -> Result<()> {
     let layout = &request.source.layout;
     let flag =
         (layout.empty_cells.map(|_| "--empty-cells")).or(layout.minus_one.map(|_| "--minus-one"));
@@ -77,7 +77,7 @@ pub(super) fn refuse_label_flags(request: &Request) -> Result<()> {
     })
 }
 
-fn check_size(manifest: &Manifest, request: &Request) -> Result<(), String> {
+fn check_size(manifest: &Manifest, request: &ListingRequest) -> Result<(), String> {
     let (images, outputs) = (manifest.files.len(), manifest.classes.len());
     let [noun, nouns] = request.objective().output_nouns();
     if images == 0 || outputs == 0 {

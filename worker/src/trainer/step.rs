@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Instant;
 
+use c10d::HostCopy;
 use protocol::{Activity, EpochPlan, Phases};
 use settings::training::Head;
 use tch::{Device, Tensor};
@@ -141,7 +142,7 @@ impl Step<'_> {
         }
         let computing = Instant::now();
         replica.begin_step(kind.saves_statistics(rank.is_alone()));
-        let (ranks, group) = (rank.ranks(local > 0), rank.group().cloned());
+        let ranks = rank.ranks(local > 0);
         let reduction = rank.reduction(replica, global)?;
         let repeats = gpu.filter(|_| usual && reduction.is_repeatable());
         context.activity.enter(Activity::Forward);
@@ -159,22 +160,17 @@ impl Step<'_> {
         };
         let part = stepper.gradients(reduction, replica, kind, compute)?;
         context.activity.enter(Activity::Backward);
-        let mean_loss = reduction.reduce(&part)?;
-        if kind.is_ghost {
-            replica.update_ghost_statistics(group.as_ref(), kind.share_of_groups())?;
-        }
-        let backward_done = computing.elapsed().as_secs_f64();
+        let commit = decide_commit(rank, replica, kind, &part)?;
+        let backward_done = (commit.reduced_at - computing).as_secs_f64();
         // On a GPU the wait may be that of an earlier and longer step.
-        let waited = (reduction.waited()? + rank.waited_for_statistics()).min(backward_done);
-        let optimizing = Instant::now();
-        rank.broadcast_grad_norm(&mut replica.optimizer)?;
+        let waited = commit.waited.min(backward_done);
         context.activity.enter(Activity::Optimizer);
         stepper.graph.update(|| update(replica, rank.is_alone()))?;
         update_ema(replica, plan)?;
         replica.end_step(kind.updates_statistics);
         context.activity.at(plan.generation, replica.position());
         let begun = PendingStep {
-            mean_loss,
+            mean_loss: commit.mean_loss,
             kind,
             micro_batch: stepper.micro_batches.largest(local),
             seconds: started.elapsed().as_secs_f64(),
@@ -182,7 +178,7 @@ impl Step<'_> {
                 data_wait,
                 forward_backward: backward_done - waited,
                 allreduce_wait: waited,
-                optimizer: optimizing.elapsed().as_secs_f64(),
+                optimizer: commit.reduced_at.elapsed().as_secs_f64(),
                 validation: 0.0,
             },
         };
@@ -236,6 +232,48 @@ impl Stepper {
             replica.begin_step(kind.saves_statistics(reduction.is_alone()));
         }
     }
+}
+
+/// A step whose collectives have all succeeded, and which may therefore update the parameters.
+struct Commit {
+    /// The mean loss of the global batch.
+    mean_loss: HostCopy,
+    /// The time at which the gradients were reduced.
+    reduced_at: Instant,
+    /// The seconds that this rank has waited for the others.
+    waited: f64,
+}
+
+/// Decides whether a step commits, as `should_commit` does in torchft. It is called once between the backward pass and
+/// the update, with this rank's part of the loss.
+///
+/// It completes every collective that the step still needs: those of the gradients and the loss, of ghost BatchNorm's
+/// statistics, and of the gradient norm. If it succeeds, no peer can make the step fail any more, and the caller must
+/// update the parameters. If it fails, only BatchNorm's running statistics have changed, and
+/// [`undo_step`](worker_control::State::undo_step) restores them.
+///
+/// The ranks do not vote, so a failure may let some commit and others not. They then differ by one step, to which every
+/// rank has contributed, and the next generation continues from a rank that has committed.
+fn decide_commit(
+    rank: &mut RankHandle,
+    replica: &mut Replica,
+    kind: StepKind,
+    own_loss: &Tensor,
+) -> Result<Commit, TrainError> {
+    let group = rank.group().cloned();
+    let reduction = rank.reduction(replica, kind.global)?;
+    let mean_loss = reduction.reduce(own_loss)?;
+    if kind.is_ghost {
+        replica.update_ghost_statistics(group.as_ref(), kind.share_of_groups())?;
+    }
+    let reduced_at = Instant::now();
+    let waited = reduction.waited()? + rank.waited_for_statistics();
+    rank.broadcast_grad_norm(&mut replica.optimizer)?;
+    Ok(Commit {
+        mean_loss,
+        reduced_at,
+        waited,
+    })
 }
 
 /// Updates the parameters. A single rank computes the gradient norm here, inside the CUDA graph, because after an

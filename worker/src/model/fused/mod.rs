@@ -14,8 +14,9 @@ use tch::Tensor;
 use super::pass::Forward;
 use operation::Operation;
 
-/// The positions per thread that an operation waits for. One image of 56 × 56 fills the L2 cache. Smaller maps are
-/// batched, so that reading the weights takes little of the time.
+/// The number of feature map positions (images × height × width) that each thread processes in one call of an operation.
+/// One feature map of 56 × 56 fills a core's L2 cache, so larger calls would be slower. Smaller feature maps are collected
+/// from several images up to this number, because each call reads all weights of the operation.
 const POSITIONS: i64 = 56 * 56;
 
 /// The operations of each stage that has run, with copies of its weights.

@@ -58,10 +58,15 @@ pub(super) fn counts_note(names: &[String], labels: &[Cells]) -> String {
     })
 }
 
-/// Returns a note about the unknown cells, with the flag for empty ones unless the user `has_chosen`.
-pub(super) fn unknown_note(labels: &[Cells], images: usize, has_chosen: bool) -> Option<String> {
+/// Returns a note that counts the cells of a multi-label table whose label is unknown, or `None` if there are none. The
+/// note suggests `--empty-cells negative`, unless `has_empty_cells_flag` says that the user has given that setting.
+pub(super) fn unknown_note(
+    labels: &[Cells],
+    images: usize,
+    has_empty_cells_flag: bool,
+) -> Option<String> {
     let unknown: usize = labels.iter().map(|cells| cells.unknown).sum();
-    let advice = match has_chosen {
+    let advice = match has_empty_cells_flag {
         true => "",
         false => "; if an empty cell means that the label is absent, give --empty-cells negative",
     };

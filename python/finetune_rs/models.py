@@ -76,9 +76,3 @@ def load(weights: Path, module: Module | None) -> Module:
     model: Module = timm.create_model(f"local-dir:{weights.parent}")
     model.load_state_dict(load_file(weights))
     return model.eval()
-
-
-def image_size(text: str) -> tuple[int, int]:
-    """Returns the height and the width in a value of `--image-size`, as the coordinator writes it."""
-    height, _, width = text.partition("x")
-    return int(height), int(width or height)

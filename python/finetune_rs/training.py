@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from . import buckets, history, inputs, models, paths
 from .console import Console
 from .history import Callback
+from .image_sizes import parse_size
 from .keywords import TrainSettings
 from .programs import StrPath, flag_value
 from .run import INPUTS, Run
@@ -152,7 +153,7 @@ def _model_file(module: Module, is_pretrained: bool | None, given: Given, folder
     """Exports `module` below `folder`."""
     size, weights = given.get("image_size", ""), given.get("pretrained", "auto")
     options: dict[str, Any] = {key: _channels(given.get(key, "")) for key in ("mean", "std")}
-    options |= {"image_size": models.image_size(size) if size else None, "pretrained": is_pretrained}
+    options |= {"image_size": parse_size(size) if size else None, "pretrained": is_pretrained}
     if weights != "auto":
         # Other weights will fill all layers, so the module's own values must not decide which of them are kept.
         options |= {"pretrained": False, "classifier": _classifier_in(weights, module)}

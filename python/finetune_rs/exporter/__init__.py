@@ -22,6 +22,7 @@ from torch import nn
 from torch.utils.flop_counter import FlopCounterMode
 
 from ..errors import ExportError
+from ..image_sizes import stored_size
 from .backbone import Backbone, plain_copy
 from .calls import eagerly
 from .cut import Findings, examine
@@ -101,11 +102,6 @@ def observe(
     except Exception as error:
         cause = str(error).strip().partition("\n")[0]
         raise ExportError(f"the model fails on RGB images with image_size {stored_size(size)}: {cause}") from error
-
-
-def stored_size(size: tuple[int, int]) -> int | str:
-    """Returns a size as `--image-size` spells it."""
-    return size[0] if size[0] == size[1] else f"{size[0]}x{size[1]}"
 
 
 @contextlib.contextmanager

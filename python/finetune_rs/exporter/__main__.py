@@ -10,7 +10,7 @@ import argparse
 import sys
 from typing import Any
 
-from ..models import image_size
+from ..image_sizes import parse_size
 from . import save
 from .processor import follow_processor
 
@@ -62,7 +62,7 @@ def main() -> None:
     parser.add_argument("command", choices=["model", "onnx"])
     parser.add_argument("source")
     parser.add_argument("output")
-    parser.add_argument("--image-size", type=image_size)
+    parser.add_argument("--image-size", type=parse_size)
     parser.add_argument("--random", action="store_true", help="do not download pretrained weights")
     given = parser.parse_args()
     try:

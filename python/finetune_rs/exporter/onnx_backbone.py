@@ -6,7 +6,7 @@ import onnx
 import torch
 
 from ..errors import ExportError
-from ..models import image_size
+from ..image_sizes import parse_size
 from . import quiet
 from .interpreter import Rebuilt
 from .restore import read
@@ -25,7 +25,7 @@ def insert_backbone(weights: str, file: str) -> None:
         if call["op"] == "adaptive_max_pool2d.default" and call["args"][1] == [1, 1]:
             # torch.onnx has no translation of global max pooling.
             call.update(op="amax.default", args=[call["args"][0], [-2, -1], True])
-    module, size = FeatureMap(architecture, tensors).eval(), image_size(metadata["image_size"])
+    module, size = FeatureMap(architecture, tensors).eval(), parse_size(metadata["image_size"])
     try:
         with quiet():
             program = torch.onnx.export(

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor, nn
 
 from ..errors import ExportError
-from ..models import image_size
+from ..image_sizes import parse_size
 from .backbone import Backbone, pooled
 from .calls import eagerly
 from .cut import Cut
@@ -37,7 +37,7 @@ def read(path: str | os.PathLike[str]) -> tuple[dict[str, str], dict[str, Tensor
 def load(weights_path: str | os.PathLike[str], module: nn.Module | None = None) -> nn.Module:
     """Returns a run's best model in eval mode: as a copy of the exported `module`, or else rebuilt from the file."""
     metadata, tensors = read(weights_path)
-    architecture, size = json.loads(metadata["architecture"]), image_size(metadata["image_size"])
+    architecture, size = json.loads(metadata["architecture"]), parse_size(metadata["image_size"])
     if module is None:
         return Rebuilt(architecture, tensors).eval()
     name, cut = architecture["classifier"], Cut.stored(architecture, module)

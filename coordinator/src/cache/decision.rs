@@ -105,8 +105,9 @@ pub(super) enum Reason {
     Unremovable(String),
 }
 
+/// What an action does with an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Disposition {
     /// The action does not apply to entries of this kind.
     Listed,
     Keep(Reason),
@@ -119,13 +120,13 @@ pub(super) fn decide(
     action: Action,
     kind: Kind,
     check: impl FnOnce() -> Result<(), Reason>,
-) -> Verdict {
+) -> Disposition {
     let is_disposable = matches!(
         kind,
         Kind::Partial | Kind::Parquet | Kind::WorkingCopy | Kind::Cuda { is_current: false }
     );
     if action == Action::List || action == Action::Prune && !is_disposable {
-        return Verdict::Listed;
+        return Disposition::Listed;
     }
     let checked = match kind {
         Kind::Images {
@@ -136,7 +137,7 @@ pub(super) fn decide(
         Kind::Unknown => Err(Reason::Unknown),
         _ => check(),
     };
-    checked.map_or_else(Verdict::Keep, |()| Verdict::Remove)
+    checked.map_or_else(Disposition::Keep, |()| Disposition::Remove)
 }
 
 #[cfg(test)]
@@ -163,7 +164,7 @@ mod tests {
             (Kind::Unknown, &[]),
         ] {
             for action in [List, Prune, Clean] {
-                let removes = |checked| decide(action, kind, || checked) == Verdict::Remove;
+                let removes = |checked| decide(action, kind, || checked) == Disposition::Remove;
                 let expected = removing.contains(&action);
                 assert_eq!(removes(Ok(())), expected, "{action:?} {kind:?}");
                 assert!(!removes(Err(Reason::OtherChecksum)), "{action:?} {kind:?}");

@@ -9,7 +9,7 @@ use rundir::checkpoints::CHECKPOINTS;
 use rundir::surplus::{JobSize, Surplus, SurplusKind};
 use rundir::{RunStore, StoredRun, run_directories};
 
-use super::decision::{Action, Reason, Section, Verdict};
+use super::decision::{Action, Disposition, Reason, Section};
 use super::text::Row;
 
 /// Returns the directory of the run with this `name`.
@@ -34,13 +34,13 @@ pub(super) fn treat(root: &Path, action: Action, is_dry_run: bool) -> Result<Vec
             Action::Prune => surplus.kind.is_redundant(),
             Action::Clean => true,
         };
-        let verdict = match &store {
-            _ if !applies => Verdict::Listed,
+        let disposition = match &store {
+            _ if !applies => Disposition::Listed,
             Some(store) => match store.remove_surplus(&surplus) {
-                Ok(()) => Verdict::Remove,
-                Err(error) => Verdict::Keep(Reason::Unremovable(error.to_string())),
+                Ok(()) => Disposition::Remove,
+                Err(error) => Disposition::Keep(Reason::Unremovable(error.to_string())),
             },
-            None => Verdict::Remove,
+            None => Disposition::Remove,
         };
         Row {
             section: match surplus.kind {
@@ -50,7 +50,7 @@ pub(super) fn treat(root: &Path, action: Action, is_dry_run: bool) -> Result<Vec
             },
             name: surplus.candidate.join(CHECKPOINTS).display().to_string(),
             bytes: surplus.bytes,
-            verdict,
+            disposition,
         }
     };
     Ok(Surplus::of_job(root)?.into_iter().map(row).collect())

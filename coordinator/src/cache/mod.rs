@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
-use decision::{Action, Reason, Verdict, decide};
+use decision::{Action, Disposition, Reason, decide};
 use inventory::{Entry, Form, Places};
 use rundir::surplus::JobSize;
 use text::Row;
@@ -47,7 +47,7 @@ impl CacheArgs {
         let places = Places::of_process();
         if self.action == Action::List {
             let rows = places.entries().into_iter();
-            let rows = Vec::from_iter(rows.map(|entry| row(&entry, Verdict::Listed)));
+            let rows = Vec::from_iter(rows.map(|entry| row(&entry, Disposition::Listed)));
             let jobs = text::jobs(&job::with_surplus());
             return print(&(text::listing(&places.caches(), &rows) + &jobs));
         }
@@ -71,7 +71,8 @@ impl CacheArgs {
     /// Prints what has happened to the `rows` of the cache or of a `job`, and fails if a removal has.
     fn report(&self, rows: &[Row], job: Option<&Path>) -> Result<(), Failure> {
         print(&text::outcome(rows, self.dry_run, job))?;
-        let has_failed = |row: &&Row| matches!(row.verdict, Verdict::Keep(Reason::Unremovable(_)));
+        let has_failed =
+            |row: &&Row| matches!(row.disposition, Disposition::Keep(Reason::Unremovable(_)));
         rows.iter().find(has_failed).map_or(Ok(()), |row| {
             let remedy = job.map_or("check its permissions", |_| "the list has the reason");
             let message = format!("cannot remove {}; {remedy}", row.name);
@@ -82,30 +83,30 @@ impl CacheArgs {
     /// Decides about `entry`, and removes it under its lock.
     fn treat(&self, entry: &Entry) -> Row {
         let mut lock = None;
-        let verdict = decide(self.action, entry.kind, || {
+        let disposition = decide(self.action, entry.kind, || {
             // Commands of other users and of older versions take this lock too.
             if let Form::Copy(copy) = &entry.form {
                 lock = users::lock(&copy.lock_file())?;
             }
             examine::check(entry)
         });
-        let mut row = row(entry, verdict);
-        if row.verdict == Verdict::Remove
+        let mut row = row(entry, disposition);
+        if row.disposition == Disposition::Remove
             && !self.dry_run
             && let Err(error) = entry.remove()
         {
-            row.verdict = Verdict::Keep(Reason::Unremovable(error.to_string()));
+            row.disposition = Disposition::Keep(Reason::Unremovable(error.to_string()));
         }
         drop(lock);
         row
     }
 }
 
-fn row(entry: &Entry, verdict: Verdict) -> Row {
+fn row(entry: &Entry, disposition: Disposition) -> Row {
     Row {
         section: entry.kind.section(),
         name: entry.name(),
         bytes: examine::size(entry),
-        verdict,
+        disposition,
     }
 }

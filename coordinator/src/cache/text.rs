@@ -7,14 +7,14 @@ use input::text::{printable, quoted};
 use report::words::bytes;
 use rundir::surplus::JobSize;
 
-use super::decision::{Reason, Section, Verdict};
+use super::decision::{Disposition, Reason, Section};
 use crate::output::printable_path;
 
 pub(super) struct Row {
     pub(super) section: Section,
     pub(super) name: String,
     pub(super) bytes: u64,
-    pub(super) verdict: Verdict,
+    pub(super) disposition: Disposition,
 }
 
 fn title(section: Section) -> &'static str {
@@ -144,16 +144,20 @@ pub(super) fn outcome(rows: &[Row], is_dry_run: bool, job: Option<&Path>) -> Str
         true => ("remove", "keep", "This would free"),
         false => ("removed", "kept", "This has freed"),
     };
-    let (listed, treated): (Vec<_>, Vec<_>) =
-        rows.iter().partition(|row| row.verdict == Verdict::Listed);
-    let mut text = sections(treated, |row| match &row.verdict {
-        Verdict::Keep(reason) => {
+    let (listed, treated): (Vec<_>, Vec<_>) = rows
+        .iter()
+        .partition(|row| row.disposition == Disposition::Listed);
+    let mut text = sections(treated, |row| match &row.disposition {
+        Disposition::Keep(reason) => {
             let (line, reason) = (size_and_name(row), because(reason));
             format!("  {kept:<7}  {line}{:21}because {reason}\n", "")
         }
         _ => format!("  {removed:<7}  {}", size_and_name(row)),
     });
-    let freed = total(rows.iter().filter(|row| row.verdict == Verdict::Remove));
+    let freed = total(
+        rows.iter()
+            .filter(|row| row.disposition == Disposition::Remove),
+    );
     text += &format!("{summary} {freed}.");
     if !listed.is_empty() {
         let rest = total(listed);

@@ -168,6 +168,31 @@ fn a_file_of_the_user_stays_whatever_the_times_say() {
 }
 
 #[test]
+fn a_downloaded_repository_stays_once_its_weights_are_others_of_the_same_size() {
+    let machine = Machine::new();
+    let hub = "hub/models--timm--resnet18.a2_in1k";
+    machine.write(format!("{hub}/refs/main"));
+    for file in ["config.json", "model.safetensors"] {
+        machine.write(format!("{hub}/snapshots/contents/{file}"));
+    }
+    let mut check = coordinator();
+    check.args(["check", "--data=demo", "--model=resnet18.a2_in1k"]);
+    check.env("HF_HUB_CACHE", machine.path("hub"));
+    // The command copies the files before it finds that they hold no model.
+    let checked = machine.enter(check.env("HF_HUB_OFFLINE", "1")).output();
+    let folder = machine.path("finetune/weights/resnet18.a2_in1k");
+    let weights = folder.join("model.safetensors");
+    assert!(weights.exists(), "{checked:?}");
+
+    fs::write(&weights, "CONTENTS").unwrap();
+    renew_stamps(&folder);
+    assert_contains(&machine.run("cache clean"), &["model.safetensors"]);
+    fs::write(&weights, "contents").unwrap();
+    let cleaned = machine.run("cache clean");
+    assert!(!folder.exists(), "{cleaned}");
+}
+
+#[test]
 fn results_that_await_an_upload_and_files_added_to_a_download_stay() {
     let machine = Machine::new();
     let [a, b] = ["s3://pets/a", "s3://pets/b"].map(|url| machine.copies_of(url));

@@ -8,4 +8,5 @@ mod mirrors;
 pub(crate) mod own_models;
 mod sweep;
 mod tasks;
+mod trials;
 mod weights;

@@ -21,7 +21,7 @@ use super::images::ImageLink;
 use super::link::Link;
 use super::setup::{Images, Setup};
 use crate::objective::{Subset, Supervision};
-use crate::probe::folds::{in_whole_groups, stratified_folds};
+use crate::probe::folds::{in_whole_groups, scored_in_trial, stratified_folds, trial_folds};
 use crate::probe::logistic::Samples;
 
 pub(super) struct Data {
@@ -272,7 +272,8 @@ impl Data {
         Ok(inputs.with_unseen(&self.unseen(&samples)))
     }
 
-    /// Returns the linear probe's inputs for some `samples` of a subset.
+    /// Returns the linear probe's inputs for the `samples` of a trial. Their folds are drawn among them alone, because
+    /// those of the whole data set would be unbalanced in a small sample.
     pub(super) fn subset_samples(
         &self,
         subset: &Subset,
@@ -281,10 +282,12 @@ impl Data {
     ) -> Result<Samples, TrainError> {
         let (objective, weights) = (self.supervision.objective, &subset.weights);
         let strata = select(&subset.strata, samples);
-        let folds = stratified_folds(objective, &strata, &select(&self.groups(), samples));
+        let groups = select(&self.groups(), samples);
+        let folds = trial_folds(objective, &strata, &groups);
+        let scored = scored_in_trial(self.unseen(samples), &groups, &folds);
         let labels = subset.labels.batch(samples, |_| false).map_err(internal)?;
         let inputs = Samples::new(objective, features, &labels, &folds, weights);
-        Ok(inputs.with_unseen(&self.unseen(samples)))
+        Ok(inputs.with_unseen(&scored))
     }
 }
 

@@ -9,7 +9,7 @@ mod probe;
 mod symmetry;
 mod throughput;
 
-use models::preprocessing::Resize;
+use models::preprocessing::{Preprocessing, Resize};
 use protocol::{Activity, Precision, TrialSetup};
 use tch::Tensor;
 use worker_control::TrainError;
@@ -22,6 +22,11 @@ use super::replica::Replica;
 use super::setup::Settings;
 use crate::objective::Subset;
 use crate::probe::logistic::Samples;
+
+/// The number of image files whose area is measured.
+const MEASURED_FILES: usize = 7;
+/// The factor by which a file must be scaled down for that to hide the blur of having been enlarged first.
+const HIDES_BLUR: u32 = 2;
 
 pub(super) struct Trial<'a> {
     context: &'a Context<'a>,
@@ -45,16 +50,12 @@ impl<'a> Trial<'a> {
         context.activity.enter(Activity::Forward);
         let mut settings = context.settings.clone();
         settings.training = settings::read(setup.training.clone()).map_err(internal)?;
-        let (cached, own) = (
-            settings.transform.preprocessing,
-            &mut settings.transform.preprocessing,
-        );
+        let own = &mut settings.transform.preprocessing;
         own.image_size = setup.image_size;
         if setup.is_letterboxed {
             own.resize = Resize::Letterbox;
         }
-        let are_squares = own.image_size.is_square() && cached.image_size.is_square();
-        let images = match *own == cached || are_squares && own.resize == cached.resize {
+        let images = match can_use_cache(context, *own, &setup.train)? {
             true => context.data.cache.clone(),
             false => context
                 .data
@@ -118,6 +119,29 @@ impl<'a> Trial<'a> {
         let labelled = data.subset_samples(&self.subset, &sound, features)?;
         Ok((sound, labelled))
     }
+}
+
+/// Returns whether a trial on `samples` with its `own` preprocessing can read the run's image cache, which it scales down
+/// if necessary. That saves decoding large files in every pass. But the cache has enlarged small files, and scaling them
+/// back would blur details that a run at the trial's size keeps.
+fn can_use_cache(
+    context: &Context<'_>,
+    own: Preprocessing,
+    samples: &[u32],
+) -> Result<bool, TrainError> {
+    let cached = context.settings.transform.preprocessing;
+    if own == cached {
+        return Ok(true);
+    }
+    let are_squares = own.image_size.is_square() && cached.image_size.is_square();
+    if !are_squares || own.resize != cached.resize {
+        return Ok(false);
+    }
+    let measured = &samples[..samples.len().min(MEASURED_FILES)];
+    let file_size = context.data.cache.median_file_size(measured);
+    let file_side = file_size.map_err(loading)?.side();
+    let is_enlarged = file_side < cached.image_size.side();
+    Ok(!is_enlarged || file_side >= HIDES_BLUR * own.image_size.side())
 }
 
 /// Rounds to five significant digits. A short decimal is read back from the journal's JSON exactly, so a resumed

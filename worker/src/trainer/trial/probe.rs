@@ -9,15 +9,14 @@ use worker_control::TrainError;
 use worker_data::Augmentation;
 
 use super::throughput::Throughput;
-use super::{Trial, rounded};
+use super::{MEASURED_FILES, Trial, rounded};
 use crate::probe::logistic::LinearProbe;
 use crate::trainer::failure::{internal, loading};
 use crate::trainer::feature_cache::FeatureCache;
 use crate::trainer::frozen;
 use crate::trainer::group::RankHandle;
 
-/// The number of image files whose area is measured, and the number whose proportions are.
-const MEASURED_FILES: usize = 7;
+/// The number of image files whose proportions are measured.
 const PROPORTIONED_FILES: usize = 41;
 
 /// A function that returns the features of a batch, given its samples and its images.
@@ -80,8 +79,7 @@ impl Trial<'_> {
         caches: bool,
     ) -> Result<Option<TrialScore>, TrainError> {
         let (context, setup) = (self.context, self.setup);
-        // Smaller images are scaled down from the cached ones, so their pixels differ from those of a run at their
-        // size. A GPU's feature cache ends with the trial.
+        // The feature cache is for the run's own image size and resizing. A GPU's feature cache ends with the trial.
         let is_reusable = self.settings.transform == context.settings.transform
             && context.compute.gpu().is_none();
         let mut cache = FeatureCache::default();

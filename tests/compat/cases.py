@@ -1,7 +1,9 @@
 """The training runs that `make compat` compares."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import product
+
+from moments import MOMENTS
 
 
 @dataclass(frozen=True)
@@ -20,10 +22,16 @@ class Case:
     stored: bool = False
     # `photos`, or an extension of `measurements.FORMATS`.
     data: str = "photos"
+    # One of `MOMENTS`, at which a resumed run is killed instead. The result must be that of `AUTO`.
+    killed: str = field(default="", repr=False)
 
     @property
     def is_sweep(self) -> bool:
         return "--vary" in self.flags
+
+    @property
+    def is_auto_recipe(self) -> bool:
+        return "--recipe=auto" in self.flags.split()
 
     @property
     def lr_finder(self) -> bool:
@@ -48,6 +56,8 @@ TWO_STEPS = "--epochs=1 --limit-per-class=3 --validation-fraction=0.34 --global-
 SWEEP = "--vary=seed=1,2,3,4 --ensemble=3 --lr=3e-3 --batch-norm=per-rank --global-batch=6 --validation-fraction=0.5"
 # The estimate of a range may improve, so a new run gets one. A stored run must keep its own.
 GIVEN_RANGE = "--bands=all --intensity-range=1000:2400"
+# One worker trains three candidates in turn: two ways of fine-tuning, and a linear probe.
+AUTO = Case("auto-recipe", "--recipe=auto --epochs=3 --test-fraction=0.2")
 
 CASES = [
     *(
@@ -75,6 +85,8 @@ CASES = [
     Case("sweep", f"{SWEEP} --epochs=2"),
     Case("sweep-resume", f"{SWEEP} --epochs=8", resumed=True),
     Case("sweep-stored", f"{SWEEP} --epochs=2", stored=True),
+    AUTO,
+    *(Case(f"auto-recipe-{moment}", AUTO.flags, resumed=True, killed=moment) for moment in MOMENTS),
     Case("bands", f"{SHORT} {GIVEN_RANGE}", workers=2, data="npy"),
     Case("bands-resume", "--bands=all --epochs=12 --global-batch=16", resumed=True, data="tif"),
     Case("bands-stored", f"{SHORT} --bands=4,2,1,5", stored=True, data="tif"),

@@ -14,7 +14,8 @@ from pathlib import Path
 import digests
 import in_bucket
 import measurements
-from cases import CANDIDATES, CASES, Case
+import moments
+from cases import AUTO, CANDIDATES, CASES, Case
 from digests import Digests
 from tools import ROOT, Failed, run, say, stop_once, until
 from tools.coordinator import Run, arguments
@@ -146,25 +147,35 @@ class Comparison:
         flags = self.flags(case, cleared(directory))
         return Run(programs, directory, *flags, command="sweep" if case.is_sweep else "")
 
+    def killed_run(self, case: Case, directory: Path) -> Path:
+        with self.start(self.released, case, directory) as started:
+            moments.kill_at(case.killed, started.process, lambda: [directory])
+        return directory
+
     def released_run(self, case: Case) -> Path:
-        """Returns a run of the released binaries. For a case that resumes it, it was interrupted after its first epoch,
-        or that of a sweep's second candidate."""
+        """Returns a run of the released binaries. For a case that resumes it, it was killed, or else interrupted after
+        its first epoch, or that of a sweep's second candidate."""
         cached = self.cached(case, "-released")
-        if not cached.exists():
-            directory = self.runs / "released" / case.name
+        if cached.exists():
+            return cached
+        directory = self.runs / "released" / case.name
+        if case.killed:
+            moments.reach(case.killed, lambda: self.killed_run(case, directory))
+        else:
             with self.start(self.released, case, directory) as started:
                 if case.resumed:
                     epoch = directory / ("candidates/2" if case.is_sweep else "") / "epochs/001.json"
                     until(str(epoch), 300, lambda: epoch.exists() or started.process.poll() is not None, pause=0.005)
                     started.process.send_signal(signal.SIGINT)
                 started.ends(INTERRUPTED if case.resumed else 0)
-            directory.rename(cached)
+        directory.rename(cached)
         return cached
 
     def complete(self, programs: Path, case: Case, directory: Path) -> None:
         """Leaves the finished run of a case in `directory`."""
         if case.resumed or case.stored:
-            shutil.copytree(self.released_run(case), cleared(directory))
+            # Unlike shutil, cp also copies the sockets that a killed coordinator leaves.
+            run("cp", "-a", self.released_run(case), cleared(directory))
         if case.resumed:
             paths = [f"--data={self.cache / case.data}", f"--pretrained={self.weights}"]
             with Run(programs, directory, *paths, resume=True) as training:
@@ -182,10 +193,12 @@ class Comparison:
         found["best.safetensors"] = digests.of_safetensors(directory / "best.safetensors")
         if case.is_sweep:
             found |= digests.of_ensemble(directory / "ensemble.safetensors")
+        if case.is_auto_recipe:
+            found["study"] = digests.of_study(directory)
         for name, options in EXPORTS.items():
             run(programs / "coordinator", "export", directory, *options, "--output", directory / name)
             found[name] = digests.of_onnx(directory / name)
-        if case.stored or case.resumed:
+        if case.stored or case.resumed or case.is_auto_recipe:
             table = directory / "predicted.csv"
             run(programs / "coordinator", "predict", directory, self.cache / case.data, *PREDICT, "--output", table)
             found[table.name] = digests.of_table(table)
@@ -205,7 +218,8 @@ class Comparison:
         """Prints the verdict on a case. A run that differs is kept for inspection."""
         directory = self.runs / "new" / case.name
         try:
-            different = digests.differences(self.reference(case), self.train(programs, case, directory))
+            reference = self.reference(AUTO if case.killed else case)
+            different = digests.differences(reference, self.train(programs, case, directory))
         except (Failed, OSError, subprocess.TimeoutExpired) as error:
             say(f"{case.name:<38} FAILED: {error}")
             return False
@@ -226,9 +240,9 @@ def main() -> None:
     parser.add_argument("--only", default="", metavar="TEXT", help="run the cases whose names contain this")
     given = parser.parse_args()
     cases = [case for case in CASES if given.only in case.name]
-    bucket_cases = [name for name in in_bucket.CASES if given.only in name]
+    bucket_cases = [name for name in in_bucket.NAMES if given.only in name]
     if not cases and not bucket_cases:
-        names = [*(case.name for case in CASES), *in_bucket.CASES]
+        names = [*(case.name for case in CASES), *in_bucket.NAMES]
         parser.error(f"no case matches {given.only!r}; the cases are {', '.join(names)}")
     stop_once()
     state = given.state.resolve()
@@ -238,7 +252,8 @@ def main() -> None:
         sys.exit(str(error))
     identical = sum(comparison.check(given.programs, case) for case in cases)
     if bucket_cases:
-        for name, different in in_bucket.differences(comparison.released, given.programs, bucket_cases):
+        auto = comparison.flags(AUTO, comparison.runs)
+        for name, different in in_bucket.differences(comparison.released, given.programs, bucket_cases, auto):
             say(f"{name:<38} {'DIFFERS: ' + ', '.join(different) if different else 'identical'}")
             identical += not different
     total = len(cases) + len(bucket_cases)

@@ -111,6 +111,19 @@ def of_step_losses(run: Path) -> dict[str, str]:
     return {f"step {step}": loss.hex() for step, loss in enumerate(losses)}
 
 
+def of_study(run: Path) -> dict[str, str]:
+    """Covers the winner, its test loss, each candidate's loss, and how often each has finished."""
+    study = json.loads((run / "study.json").read_text())
+    test = json.loads((run / "test.json").read_text())
+    finished = [entry["number"] for entry in lines(run / "events.jsonl") if entry.get("state") == "finished"]
+    return {
+        "losses": repr([candidate["result"].get("loss") for candidate in study["candidates"]]),
+        "finished candidates": repr(sorted(finished)),
+        "winner": repr(study["winner"]),
+        "test loss": repr(test["test_loss"]),
+    }
+
+
 def differences(old: Digests, new: Digests) -> list[str]:
     """Names each artifact that differs, with the first part that does. New metadata and columns are no difference."""
     found = []

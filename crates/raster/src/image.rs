@@ -144,6 +144,7 @@ impl Raster {
     }
 
     /// Whether `value` is a measurement, as opposed to NaN or a marker of missing data.
+    #[inline]
     pub fn is_measured(&self, value: f32) -> bool {
         value.abs() < LARGEST_MEASUREMENT
             && Some(value) != self.no_data

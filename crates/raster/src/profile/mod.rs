@@ -12,6 +12,7 @@
 mod encoding;
 mod observation;
 mod order;
+mod scale;
 mod values;
 
 #[cfg(test)]
@@ -26,6 +27,7 @@ use serde::{Deserialize, Serialize};
 pub use self::encoding::{Container, Encoding};
 pub use self::observation::{Observation, Photograph};
 use self::order::Pair;
+use self::scale::Scale;
 use self::values::BandRanges;
 use crate::declared::{Presentation, canonical_units};
 
@@ -48,6 +50,9 @@ pub struct Profile {
     /// The value above which the darkest band of an image does not plausibly start, for several bands.
     highest_floor: Option<f32>,
     pairs: Vec<Pair>,
+    scale: Option<Scale>,
+    #[serde(default)]
+    has_whole_numbers: bool,
 }
 
 impl Profile {
@@ -84,6 +89,8 @@ impl Profile {
                 .collect(),
             highest_floor: values::highest_floor(images),
             pairs: order::pairs(images),
+            scale: Scale::of(images),
+            has_whole_numbers: images.iter().all(scale::has_whole_numbers),
         })
     }
 
@@ -176,6 +183,14 @@ impl Profile {
         Some(Warning::new(kind, cause, remedy))
     }
 
+    fn other_scale(&self, image: &Observation, preprocessing: &Preprocessing) -> Option<Warning> {
+        if !preprocessing.intensity_range.is_fixed() {
+            return None;
+        }
+        let fractions = self.has_whole_numbers.then(|| scale::fractions(image));
+        (fractions.flatten()).or_else(|| self.scale.as_ref()?.divided(image))
+    }
+
     /// Returns the first difference, because it explains those that follow: another type brings other values.
     fn difference(&self, image: &Observation, preprocessing: &Preprocessing) -> Option<Warning> {
         let has_right_names = !self.band_names.is_empty() && image.band_names == self.band_names;
@@ -190,6 +205,7 @@ impl Profile {
             .or_else(|| encoding::other_depth(self, image, preprocessing))
             .or_else(|| values::other_values(self, image, preprocessing))
             .or_else(|| values::raised_floor(self, image, preprocessing))
+            .or_else(|| self.other_scale(image, preprocessing))
     }
 }
 

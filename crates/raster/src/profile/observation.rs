@@ -3,6 +3,8 @@
 //! With a fixed intensity range, they describe the values of the file, because the range clips. Otherwise the file's
 //! scale does not reach the model, and they describe the 8-bit levels that do.
 
+use std::cmp::Ordering;
+
 use models::preprocessing::{FILL, Preprocessing, Resize, Transparency};
 
 use super::encoding::{Container, Encoding};
@@ -142,18 +144,26 @@ impl Observation {
 
 impl Band {
     fn of(values: Vec<f32>) -> Option<Self> {
-        let mut measured = Vec::from_iter(values.iter().copied().filter(|value| !value.is_nan()));
+        let mut measured = values.clone();
+        measured.retain(|value| !value.is_nan());
         let last = measured.len().checked_sub(1)?;
         let count = measured.len() as f64;
         let mean = measured.iter().copied().map(f64::from).sum::<f64>() / count;
         let square = |value: &f32| (f64::from(*value) - mean).powi(2);
         let variance = measured.iter().map(square).sum::<f64>() / count;
-        let quantiles = QUANTILES.map(|share| {
-            let at = (share * last as f32).round() as usize;
-            *measured.select_nth_unstable_by(at, f32::total_cmp).1
-        });
+        let [low, middle, high] = QUANTILES.map(|share| (share * last as f32).round() as usize);
+        // Without NaN, a plain comparison is a total order, and it is faster than `total_cmp`.
+        let compare = |one: &f32, other: &f32| one.partial_cmp(other).unwrap_or(Ordering::Equal);
+        let select = |values: &mut [f32], at: usize| *values.select_nth_unstable_by(at, compare).1;
+        // Selecting the median puts each end into its own half.
+        let median = select(&mut measured, middle);
+        let low = select(&mut measured[..=middle], low);
+        let high = match high > middle {
+            true => select(&mut measured[middle + 1..], high - middle - 1),
+            false => median,
+        };
         Some(Self {
-            quantiles,
+            quantiles: [low, median, high],
             mean: mean as f32,
             deviation: variance.sqrt() as f32,
             values,

@@ -16,14 +16,15 @@ const NEIGHBOURS: usize = 12;
 const MIN_DEVIATION: Relations = [0.01, 0.01, 0.05];
 /// The degrees of freedom of the Student's t-distribution that a relation is taken to follow.
 const FREEDOM: f32 = 4.0;
-/// An image is marked if another order of its bands raises the log-likelihood by this much, times the square root of the
-/// number of bands minus one.
-const MIN_GAIN: f32 = 7.0;
-/// The share of the negative log-likelihood that another order may leave.
-const MAX_REMAINDER: f32 = 0.6;
-/// The changes of the order that are tried in a row. A longer search fits some order to any unusual subject, such as water
-/// among fields, so it is kept for images whose relations have a mean negative log-likelihood above [`GROSS_MISFIT`].
-const CHANGES: usize = 1;
+/// An image is marked if another order of its bands raises the log-likelihood by this much, plus the logarithm of the
+/// number of pairs, any of which might be swapped.
+const MIN_GAIN: f32 = 8.0;
+/// The order must also remove this share of the negative log-likelihood of the pairs that it affects. The other pairs do
+/// not count, because they would hide a swap of two among many bands.
+const MIN_SHARE: f32 = 0.3;
+/// The most changes of the order that are tried in a row. More than one fit some order to any unusual subject, such as
+/// water among fields, so they are kept for images whose relations have a mean negative log-likelihood above
+/// [`GROSS_MISFIT`].
 const MAX_CHANGES: usize = 8;
 const GROSS_MISFIT: f32 = 2.0;
 /// With fewer training images, the standard deviations mean nothing.
@@ -64,46 +65,16 @@ pub(super) fn pairs(images: &[Observation]) -> Vec<Pair> {
 
 pub(super) fn other_order(pairs: &[Pair], images: usize, image: &Observation) -> Option<Warning> {
     let table = (!pairs.is_empty()).then(|| Table::of(image))??;
-    // The standard deviations of few images are uncertain themselves.
-    let widening = 1.0 + 4.0 / images as f32;
-    let precisions =
-        Vec::from_iter(pairs.iter().map(|pair| {
-            [0, 1, 2].map(|at| 1.0 / (widening * pair.std[at].hypot(MIN_DEVIATION[at])))
-        }));
-    // The sum stops once it exceeds `bound`, as it soon does for most orders.
-    let cost = |order: &[usize], bound: f32| {
-        let mut sum = 0.0;
-        for (pair, precision) in pairs.iter().zip(&precisions) {
-            let relations = table.get([order[pair.bands[0]], order[pair.bands[1]]]);
-            let mut product = 1.0_f32;
-            for at in 0..3 {
-                let score = (relations[at] - pair.mean[at]) * precision[at];
-                product *= 1.0 + score * score / FREEDOM;
-            }
-            sum += (FREEDOM + 1.0) / 2.0 * product.ln();
-            if sum > bound {
-                return f32::INFINITY;
-            }
-        }
-        sum
+    let fit = Fit::new(pairs, images, &table);
+    let hypotheses = table.bands * (table.bands - 1) / 2;
+    let least = MIN_GAIN + (hypotheses as f32).ln();
+    let needed = |before: f32| least.max(MIN_SHARE * before);
+    let given = Vec::from_iter(0..table.bands);
+    let order = match fit.total > GROSS_MISFIT * (3 * pairs.len()) as f32 {
+        true => Some(fit.search(given)).filter(|order| fit.gain(order, needed).is_some()),
+        false => fit.best_change(&given, needed).map(|(_, order)| order),
     };
-    let mut order = Vec::from_iter(0..table.bands);
-    let given = cost(&order, f32::INFINITY);
-    let needed = (given - MIN_GAIN * ((table.bands - 1) as f32).sqrt()).min(MAX_REMAINDER * given);
-    if needed <= 0.0 {
-        return None;
-    }
-    let mut least = given;
-    let is_gross = given > GROSS_MISFIT * (3 * pairs.len()) as f32;
-    for _ in 0..if is_gross { MAX_CHANGES } else { CHANGES } {
-        let bound = if is_gross { least } else { needed };
-        let costs = changes(&order).map(|order| (cost(&order, bound), order));
-        match costs.min_by(|one, other| one.0.total_cmp(&other.0)) {
-            Some(best) if best.0 < least => (least, order) = best,
-            _ => break,
-        }
-    }
-    (least < needed).then(|| {
+    order.map(|order| {
         let numbers = Vec::from_iter(order.iter().map(|band| (band + 1).to_string()));
         let cause = format!(
             "has bands that resemble those of the training images only in the order {}",
@@ -115,6 +86,102 @@ pub(super) fn other_order(pairs: &[Pair], images: usize, image: &Observation) ->
         };
         Warning::new(WarningKind::BandOrder, cause, remedy)
     })
+}
+
+/// How well the relations of an image fit those of training.
+struct Fit<'a> {
+    pairs: &'a [Pair],
+    table: &'a Table,
+    /// The inverse standard deviations of each pair.
+    precisions: Vec<Relations>,
+    /// The negative log-likelihood of each pair in the image's own order.
+    given: Vec<f32>,
+    /// Its sum over the pairs of each band, and over all pairs.
+    of_bands: Vec<f32>,
+    total: f32,
+}
+
+impl<'a> Fit<'a> {
+    fn new(pairs: &'a [Pair], images: usize, table: &'a Table) -> Self {
+        // The standard deviations of few images are uncertain themselves.
+        let widening = 1.0 + 4.0 / images as f32;
+        let precisions = |pair: &Pair| {
+            let variance = |at: usize| pair.std[at].powi(2) + MIN_DEVIATION[at].powi(2);
+            [0, 1, 2].map(|at| 1.0 / (widening * variance(at).sqrt()))
+        };
+        let mut fit = Self {
+            pairs,
+            table,
+            precisions: pairs.iter().map(precisions).collect(),
+            given: Vec::new(),
+            of_bands: vec![0.0; table.bands],
+            total: 0.0,
+        };
+        for (index, pair) in pairs.iter().enumerate() {
+            let cost = fit.cost(index, pair.bands);
+            fit.given.push(cost);
+            fit.total += cost;
+            for band in pair.bands {
+                fit.of_bands[band] += cost;
+            }
+        }
+        fit
+    }
+
+    /// Returns the negative log-likelihood of pair number `index`, if these `bands` of the image take its place.
+    fn cost(&self, index: usize, bands: [usize; 2]) -> f32 {
+        let relations = self.table.get(bands);
+        let factor = |at: usize| {
+            let score = (relations[at] - self.pairs[index].mean[at]) * self.precisions[index][at];
+            1.0 + score * score / FREEDOM
+        };
+        (FREEDOM + 1.0) / 2.0 * (factor(0) * factor(1) * factor(2)).ln()
+    }
+
+    /// Returns by how much `order` raises the log-likelihood, if that is more than `needed`. Its argument is the negative
+    /// log-likelihood of the affected pairs in the image's own order.
+    fn gain(&self, order: &[usize], needed: impl Fn(f32) -> f32) -> Option<f32> {
+        let moved = (0..order.len()).filter(|band| order[*band] != *band);
+        // This counts a pair of two moved bands twice, so it is only a bound. Most orders exceed it after a few pairs.
+        let most: f32 = moved.map(|band| self.of_bands[band]).sum();
+        let most = most.min(self.total);
+        let allowed = most - needed(most);
+        let mut before = 0.0;
+        let mut after = 0.0;
+        for (index, pair) in self.pairs.iter().enumerate() {
+            let [one, other] = pair.bands;
+            if order[one] != one || order[other] != other {
+                before += self.given[index];
+                after += self.cost(index, [order[one], order[other]]);
+            }
+            if after >= allowed {
+                return None;
+            }
+        }
+        Some(before - after).filter(|gain| *gain > needed(before))
+    }
+
+    /// Returns the best of the [`changes`] of `order` that gain what is `needed`, after its gain.
+    fn best_change(
+        &self,
+        order: &[usize],
+        needed: impl Fn(f32) -> f32,
+    ) -> Option<(f32, Vec<usize>)> {
+        let gains = changes(order).filter_map(|order| Some((self.gain(&order, &needed)?, order)));
+        gains.max_by(|one, other| one.0.total_cmp(&other.0))
+    }
+
+    /// Changes `order` for as long as that makes it more likely.
+    fn search(&self, mut order: Vec<usize>) -> Vec<usize> {
+        let mut gain = 0.0;
+        for _ in 0..MAX_CHANGES {
+            match self.best_change(&order, |_| gain) {
+                Some(best) => (gain, order) = best,
+                None => break,
+            }
+        }
+        order
+    }
 }
 
 /// Returns the orders that one mistake makes of `order`: its reverse, its rotations, two bands swapped, and a band moved
@@ -203,7 +270,9 @@ fn mean_product(one: &[f32], other: &[f32]) -> f32 {
     let mut sums = [0.0; 8];
     let ((ones, rest), (others, other_rest)) = (one.as_chunks::<8>(), other.as_chunks::<8>());
     for (one, other) in ones.iter().zip(others) {
-        sums = std::array::from_fn(|at| sums[at] + one[at] * other[at]);
+        for at in 0..8 {
+            sums[at] += one[at] * other[at];
+        }
     }
     let rest = rest.iter().zip(other_rest).map(|(one, other)| one * other);
     rest.chain(sums).sum::<f32>() / one.len() as f32

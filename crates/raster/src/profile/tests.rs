@@ -172,6 +172,60 @@ fn unnamed_bands_in_another_order_are_marked_with_the_order_that_fits() {
 }
 
 #[test]
+fn a_swap_of_two_similar_bands_among_many_is_marked() {
+    let scene = |seed: usize| {
+        let ends = (0..12).map(|band| {
+            let high = match band {
+                0..10 => 1000.0 + 100.0 * ((seed + 1) * (band + 3) * 7919 % 23) as f32,
+                _ => 3000.0 - 300.0 * (band - 10) as f32,
+            };
+            (high / 4.0, high)
+        });
+        image(seed, &Vec::from_iter(ends))
+    };
+    let model = Model::trained(settings("all:12", "0:4000"), NPY, scene);
+    for seed in 40..60 {
+        let mut scene = scene(seed);
+        model.accepts(NPY, &scene);
+        scene.bands.swap(10, 11);
+        model.marks(NPY, &scene, BandOrder, ",10,12,11");
+    }
+}
+
+#[test]
+fn a_division_is_told_from_a_dark_subject_by_the_background() {
+    let cells = |seed, signal: f32| changed(image(seed, &[(100.0, 100.0 + signal)]), f32::round);
+    let exposed = |seed: usize| {
+        let mut raster = cells(seed, 200.0 * 1.4_f32.powi(seed as i32 % 10));
+        raster.bands[0][..SIDE].fill(100.0);
+        raster
+    };
+    let model = Model::trained(settings("rgb", "100:4000"), NPY, exposed);
+    model.accepts(NPY, &cells(50, 100.0));
+    let divided = changed(exposed(58), |value| (value / 4.0).floor());
+    model.marks(NPY, &divided, InputValues, "multiplied by about 4");
+    // No factor suits both this background and this signal.
+    let mut brightest = exposed(59);
+    brightest.bands[0][..SIDE].fill(25.0);
+    model.accepts(NPY, &brightest);
+}
+
+#[test]
+fn one_blank_slice_in_a_hundred_admits_others_but_no_other_scale() {
+    let slice = |seed, high| changed(image(seed, &[(0.0, high)]), f32::round);
+    let settings = settings("rgb", "0:800");
+    let trained = (0..100).map(|seed| slice(seed, if seed == 0 { 2.0 } else { 800.0 }));
+    let images = Vec::from_iter(trained.map(|raster| observe(NPY, &raster, &settings)));
+    let model = Model(settings, Profile::of(&images));
+    for high in [0.0, 2.0, 6.0, 800.0] {
+        model.accepts(NPY, &slice(100, high));
+    }
+    model.marks(NPY, &slice(100, 200.0), InputValues, "multiplied by about");
+    let normalized = changed(slice(100, 800.0), |value| value / 800.0);
+    model.marks(NPY, &normalized, InputValues, "have whole numbers");
+}
+
+#[test]
 fn an_offset_is_marked_among_scenes_of_very_different_brightness() {
     let scene = |seed: usize| {
         let gain = 0.2 + (seed % 10) as f32;

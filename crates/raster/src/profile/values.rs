@@ -13,8 +13,8 @@ use super::observation::Band;
 use super::{Observation, Profile};
 
 /// The number of training images for which the margins are given. They narrow slowly with more, and widen with fewer.
-const REFERENCE_IMAGES: f32 = 40.0;
-const NARROWING: f32 = 0.3;
+pub(super) const REFERENCE_IMAGES: f32 = 40.0;
+pub(super) const NARROWING: f32 = 0.3;
 /// The margin of a quantile, whose constant part is a share of the band's extent.
 const QUANTILE: Margin = Margin(0.5, 0.08);
 /// The margin of the logarithm of the spread.
@@ -27,8 +27,9 @@ const BLANK: f32 = 0.125;
 const SINGLE_BAND: f32 = 3.0;
 /// The number of margins for 8-bit levels, which have no units that could be wrong.
 const BYTES: f32 = 2.0;
-/// One in this many training images may lie beyond each end of a range, so that an odd file does not widen it.
-const IMAGES_PER_OUTLIER: usize = 100;
+/// One in this many training images may lie beyond each end of a range, so that an odd file does not widen it. Leaving
+/// out more would put over 1 % of sound images beyond that end.
+const IMAGES_PER_OUTLIER: usize = 200;
 
 /// The floor of an image may exceed the third quartile of the training images' by this many interquartile ranges, and
 /// their highest by this share of a typical image's span.
@@ -81,14 +82,12 @@ impl BandRanges {
             values.sort_unstable_by(f32::total_cmp);
             values
         };
-        let outliers = quantiles.len() / IMAGES_PER_OUTLIER;
-        let range = |values: &[f32]| [values[outliers], values[last - outliers]];
         let highs = sorted(|[.., high]| *high);
         Some(Self {
-            low: range(&sorted(|[low, ..]| *low)),
-            median: range(&sorted(|[_, median, _]| *median)),
-            high: range(&highs),
-            spread: range(&sorted(|[low, _, high]| high - low)),
+            low: trimmed_range(&sorted(|[low, ..]| *low)),
+            median: trimmed_range(&sorted(|[_, median, _]| *median)),
+            high: trimmed_range(&highs),
+            spread: trimmed_range(&sorted(|[low, _, high]| high - low)),
             typical_high: highs[last / 2],
             may_be_empty: quantiles.len() < images.len(),
         })
@@ -135,6 +134,12 @@ impl BandRanges {
         let dark = [dark_median, darkness(high, self.high)];
         [linear.as_flattened(), &spread, &dark].concat()
     }
+}
+
+/// Returns the lowest and the highest of some `sorted` values, apart from outliers. There must be at least one.
+pub(super) fn trimmed_range(sorted: &[f32]) -> [f32; 2] {
+    let outliers = sorted.len() / IMAGES_PER_OUTLIER;
+    [sorted[outliers], sorted[sorted.len() - 1 - outliers]]
 }
 
 pub(super) fn other_values(
@@ -213,7 +218,7 @@ pub(super) fn highest_floor(images: &[Observation]) -> Option<f32> {
     floors.sort_unstable_by(f32::total_cmp);
     spans.sort_unstable_by(f32::total_cmp);
     let [first, third] = [1, 3].map(|quarters| floors[quarters * count / 4]);
-    let highest = floors[count - 1 - count / IMAGES_PER_OUTLIER];
+    let highest = trimmed_range(&floors)[1];
     Some((third + FLOOR.0 * (third - first)).max(highest + FLOOR.1 * spans[count / 2]))
 }
 
@@ -297,7 +302,7 @@ fn share_inside(band: &Band, window: Window, offset: f32) -> f32 {
     measured.clone().filter(is_inside).count() as f32 / measured.count() as f32
 }
 
-fn described(image: &Observation, index: usize, band: &Band) -> String {
+pub(super) fn described(image: &Observation, index: usize, band: &Band) -> String {
     let [low, _, high] = band.quantiles.map(short);
     match image.band_count {
         1 => format!("from {low} to {high}"),

@@ -159,6 +159,24 @@ fn a_shared_margin_of_missing_data_makes_no_duplicates_but_hides_none() {
 }
 
 #[test]
+fn black_corners_that_weigh_less_than_the_content_still_tell_images_apart() {
+    let size = (SIZE as u32).into();
+    let with_corner = |corner: usize| {
+        let pixel = |at: usize| {
+            let stripe = if at % SIZE / 8 % 2 == 0 { 60 } else { 250 };
+            [u8::from(at % SIZE + at / SIZE >= corner) * stripe; 3]
+        };
+        Vec::from_iter((0..SIZE * SIZE).flat_map(pixel))
+    };
+    for rgb in [12, 20].map(with_corner) {
+        assert_eq!(
+            Signature::of_measurements(&rgb, size),
+            Signature::of(&rgb, size)
+        );
+    }
+}
+
+#[test]
 fn measurements_without_missing_data_or_without_other_content_keep_their_signature() {
     assert_eq!(
         tile(1, 0, Signature::of_measurements),

@@ -47,8 +47,8 @@ impl Signature {
     }
 
     /// Like [`Self::of`], for measurements, whose missing data is black. Different images often share a margin of it,
-    /// whose edge would outweigh their content, so the content is continued into it. An image that has no other
-    /// content than that edge keeps it.
+    /// so its edge is faded until it weighs no more than the content. It is not removed, because what is left of two
+    /// images is sooner alike. An image that has no other content than that edge keeps it.
     pub fn of_measurements(rgb: &[u8], size: ImageSize) -> Self {
         let all = cells(rgb, size);
         let is_black = |pixel: &[u8]| [u8::from(pixel == [0; 3]); 3];
@@ -57,16 +57,17 @@ impl Signature {
         // Resizing has darkened the pixels next to missing data.
         let measured = from_fn(|cell| (!around(cell).any(is_missing)).then_some(all[cell]));
         let count = measured.iter().flatten().count();
-        let filled = (count >= MIN_MEASURED).then(|| Self::of_cells(&filled(measured), size));
-        let filled = filled.filter(|signature| !signature.is_blank());
-        filled.unwrap_or_else(|| Self::of_cells(&all, size))
+        let cells = (count >= MIN_MEASURED).then(|| faded(&all, &filled(measured), size));
+        let signature = cells.map(|cells| Self::of_cells(&cells, size));
+        let signature = signature.filter(|signature| !signature.is_blank());
+        signature.unwrap_or_else(|| Self::of_cells(&all, size))
     }
 
     fn of_cells(cells: &[Cell; PIXELS], size: ImageSize) -> Self {
-        let luma = cells.map(|[red, green, blue]| 77 * red + 150 * green + 29 * blue);
-        let least = luma.into_iter().min().unwrap_or(0);
-        let range = (luma.into_iter().max().unwrap_or(0) - least).max(1);
-        let grey = luma.map(|cell| (cell - least) * 255 / range);
+        let lumas = cells.map(luma);
+        let least = lumas.into_iter().min().unwrap_or(0);
+        let range = (lumas.into_iter().max().unwrap_or(0) - least).max(1);
+        let grey = lumas.map(|cell| (cell - least) * 255 / range);
         let mean = |weights: [u64; PIXELS]| {
             let total = weights.iter().sum::<u64>().max(1) * size.area().max(1) as u64;
             let cells = || cells.iter().zip(weights);
@@ -137,6 +138,36 @@ fn cells(rgb: &[u8], size: ImageSize) -> [Cell; PIXELS] {
         }
     }
     cells
+}
+
+fn luma([red, green, blue]: Cell) -> u64 {
+    77 * red + 150 * green + 29 * blue
+}
+
+/// Blends a thumbnail with its `content`, so that the gradients of their difference are at most those of the content.
+fn faded(all: &[Cell; PIXELS], content: &[Cell; PIXELS], size: ImageSize) -> [Cell; PIXELS] {
+    const WHOLE: u64 = 256;
+    let grey = |cell: Cell| (luma(cell) / size.area().max(1) as u64) as i64;
+    let of_content = gradient_energy(&content.map(grey));
+    let of_edge = gradient_energy(&from_fn(|at| grey(all[at]) - grey(content[at])));
+    let square = (WHOLE * WHOLE * of_content).checked_div(of_edge);
+    let kept = square.map_or(WHOLE, |square| square.isqrt().min(WHOLE));
+    let blend = |all: u64, content: u64| (kept * all + (WHOLE - kept) * content) / WHOLE;
+    from_fn(|at| from_fn(|channel| blend(all[at][channel], content[at][channel])))
+}
+
+/// Returns the sum of the squared gradients of a plane. It is blurred first, as it is for a comparison.
+fn gradient_energy(plane: &[i64; PIXELS]) -> u64 {
+    let blurred: [i64; PIXELS] = from_fn(|cell| {
+        around(cell).map(|other| plane[other]).sum::<i64>() / around(cell).count() as i64
+    });
+    let square = |at: usize, step: usize| blurred[at].abs_diff(blurred[at - step]).pow(2);
+    let across = (0..PIXELS)
+        .filter(|at| at % SIDE > 0)
+        .map(|at| square(at, 1));
+    across
+        .chain((SIDE..PIXELS).map(|at| square(at, SIDE)))
+        .sum()
 }
 
 /// Returns a pixel of a thumbnail and its neighbours.

@@ -14,7 +14,7 @@ use common::inference::{Outcome, Response, Row};
 use common::marks::{Tally, causes};
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
-use coordinator::app::open::Request;
+use coordinator::app::request::JobRequest;
 use coordinator::app::weight_check;
 use coordinator_config::{Device, Given, RunConfig};
 use coordinator_core::words::count;
@@ -179,10 +179,10 @@ impl EmbedArgs {
             value.iter().for_each(|value| given.set(key, value));
         }
         if self.sets_reading() {
-            let asked = Request::load(None, None, given.clone())?.config;
+            let asked = JobRequest::load(None, None, given.clone())?.config;
             reading::complete(&mut given, &asked.preprocessing, images)?;
         }
-        let config = Request::load(None, None, given)?.config;
+        let config = JobRequest::load(None, None, given)?.config;
         let (None, Some(weights)) = (&config.selection, backbone::weights(&config, json)?) else {
             let line = "embed needs one pretrained model: name it with --model, such as convnext_tiny, or its weights with --pretrained";
             return Err(Failure::usage(line.to_owned()));

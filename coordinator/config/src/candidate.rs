@@ -50,4 +50,23 @@ impl RunConfig {
             ..loaded.config
         })
     }
+
+    /// Returns this candidate with all the workers of its `job`.
+    #[must_use]
+    pub fn on_workers_of(&self, job: &Self) -> Self {
+        let mut config = Self {
+            workers: job.workers,
+            min_workers: job.min_workers,
+            max_workers: job.max_workers,
+            spares: job.spares,
+            ..self.clone()
+        };
+        for key in ["workers", "min-workers", "max-workers", "spares"] {
+            match job.saved.text(key) {
+                Some(value) => config.saved.set(key, &value),
+                None => config.saved.remove(key),
+            }
+        }
+        config
+    }
 }

@@ -2,7 +2,6 @@
 //! run continues.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::SystemTime;
 
 use coordinator_core::event::Position;
@@ -14,8 +13,6 @@ use crate::record::RunRecord;
 #[derive(Debug)]
 pub struct RunHistory {
     pub record: RunRecord,
-    /// The address of the previous coordinator, to which its workers try to reconnect.
-    pub address: Option<SocketAddr>,
     /// The state that the core needs to resume the run, or `None` if training has not started.
     pub resumed: Option<Resumed>,
     pub checkpoint: Option<Position>,
@@ -71,7 +68,6 @@ impl RunHistory {
         });
         Ok(Self {
             record,
-            address: store.read_address(),
             resumed,
             checkpoint: newest.checkpoint,
             corrupt: newest.corrupt,

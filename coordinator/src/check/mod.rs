@@ -13,8 +13,8 @@ use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
 use coordinator::app::find::{self, Needs};
 use coordinator::app::lineage;
-use coordinator::app::open::Request;
 use coordinator::app::remote;
+use coordinator::app::request::JobRequest;
 use coordinator::app::reserved::Reserved;
 use coordinator::app::spec;
 use coordinator::app::weight_check;
@@ -46,7 +46,7 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     let resume = resume.map(|name| find::run(name, Needs::Progress));
     let config = arguments.config.as_deref().map(remote::config_file);
     let (config, settings) = (config.transpose()?, arguments.settings.clone());
-    let mut request = Request::load(config, resume.transpose()?, settings)?;
+    let mut request = JobRequest::load(config, resume.transpose()?, settings)?;
     let resumed = request.resumed()?;
     let url = remote::url(&request.config.run_dir)?;
     if let Some(url) = &url {
@@ -62,7 +62,12 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
         notes.push(format!("{epochs} trained; a resume continues from there"));
     }
     // Dropping the reservation releases the addresses again.
-    drop(Reserved::take(&request, &mut |line| notes.push(line.to_owned())).await?);
+    drop(
+        Reserved::take(&request.config, None, &mut |line| {
+            notes.push(line.to_owned())
+        })
+        .await?,
+    );
     let config = &request.config;
     // A default run directory that already exists is no conflict, because the run would pick a free name.
     if resumed.is_none() && url.is_none() && (config.run_dir_asked || !config.run_dir.exists()) {

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use common::inference::Findings;
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
-use coordinator::app::open::Request;
 use coordinator::app::remote::config_file;
+use coordinator::app::request::JobRequest;
 use coordinator::app::{lineage, weight_check};
 use coordinator_config::{RunConfig, TrainArgs};
 use coordinator_core::event::SplitNote;
@@ -26,7 +26,7 @@ use crate::{backbone, error};
 
 pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<ExitCode, Failure> {
     let file = arguments.config.as_deref().map(config_file).transpose()?;
-    let config = Request::load(file, None, arguments.settings)?.config;
+    let config = JobRequest::load(file, None, arguments.settings)?.config;
     let (manifest, mut notes) = images(&config)?;
     let weights = weights(&config, json)?;
     let pass = Pass {

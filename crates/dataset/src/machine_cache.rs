@@ -8,7 +8,7 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
 
-use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, memfd_create};
+use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::memory::available_memory;
 
@@ -57,11 +57,11 @@ impl MachineCache {
         self.features.set_len(0)
     }
 
-    /// Frees the decoded images, and keeps the cached features.
+    /// Frees the decoded images, and keeps the cached features. No worker may be using the cache.
     pub fn clear_images(&self) -> io::Result<()> {
-        let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         let length = self.images.metadata()?.len();
-        Ok(fallocate(&self.images, hole, 0, length)?)
+        self.images.set_len(0)?;
+        self.images.set_len(length)
     }
 
     /// Returns the name and the value of the environment variable that leads a worker to this cache.

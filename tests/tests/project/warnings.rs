@@ -10,14 +10,15 @@ const OWNER: &str = "proto/protocol/src/warning.rs";
 
 /// The files that word a warning themselves, with the number of such texts. None of these bears on a result: they are
 /// about speed, storage, or a command that trains nothing.
-const CONSOLE_ONLY: [(&str, usize); 12] = [
+const CONSOLE_ONLY: [(&str, usize); 13] = [
     ("coordinator/mirror/src/uploads.rs", 3),
     ("coordinator/server/src/app/changed_data.rs", 2),
     ("coordinator/server/src/app/ending.rs", 2),
     ("coordinator/server/src/app/find.rs", 1),
     ("coordinator/server/src/app/foreign_rank.rs", 1),
-    ("coordinator/server/src/app/open.rs", 2),
-    ("coordinator/server/src/app/study/mod.rs", 1),
+    ("coordinator/server/src/app/open.rs", 1),
+    ("coordinator/server/src/app/request.rs", 1),
+    ("coordinator/server/src/app/study/comparison.rs", 1),
     ("coordinator/server/src/observe/messages.rs", 4),
     // This one repeats a run's stored warnings after its name.
     ("coordinator/src/compare.rs", 1),

@@ -7,7 +7,6 @@ pub(crate) mod page;
 mod stream;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,12 +16,13 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, middleware};
-use prometheus::{Registry, TEXT_FORMAT, TextEncoder};
+use prometheus::{TEXT_FORMAT, TextEncoder};
 use stream::MAX_STREAMS;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
+use crate::observe::Dashboard;
 use crate::observe::status::{Snapshot, Status};
 
 /// How long the server stays up after a run if `/metrics` was ever scraped. This is the usual scrape
@@ -44,9 +44,7 @@ pub struct AdminServer {
 
 #[derive(Debug, Clone)]
 struct Shared {
-    registry: Registry,
-    status: watch::Receiver<Arc<Status>>,
-    predictions: Arc<PathBuf>,
+    dashboard: watch::Receiver<Dashboard>,
     /// The permits of the status streams.
     places: Arc<Semaphore>,
     closed: watch::Receiver<bool>,
@@ -54,20 +52,15 @@ struct Shared {
 }
 
 impl AdminServer {
-    /// Serves on `listener` until [`AdminServer::stop`] is called. The live page shows the image file
-    /// `predictions` once it exists. Must be called within a tokio runtime.
+    /// Serves the latest `dashboard` on `listener` until [`AdminServer::stop`] is called. Must be called within a tokio runtime.
     pub fn start(
         listener: TcpListener,
-        registry: Registry,
-        status: watch::Receiver<Arc<Status>>,
-        predictions: PathBuf,
+        dashboard: watch::Receiver<Dashboard>,
     ) -> std::io::Result<Self> {
         let address = listener.local_addr()?;
         let (close, mut closed) = watch::channel(false);
         let shared = Shared {
-            registry,
-            status,
-            predictions: predictions.into(),
+            dashboard,
             places: Semaphore::new(MAX_STREAMS).into(),
             closed: closed.clone(),
             scraped: Arc::default(),
@@ -121,18 +114,17 @@ impl AdminServer {
         self.shared.places.available_permits() < MAX_STREAMS
     }
 
-    pub async fn stop(self) {
+    pub async fn stop(&mut self) {
         // The server may have failed already.
         let _ = self.close.send(true);
-        let mut task = self.task;
-        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut task).await;
-        task.abort();
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, &mut self.task).await;
+        self.task.abort();
     }
 }
 
 async fn metrics(State(shared): State<Shared>) -> Response {
     // With 1,000 workers the text has several MB, and encoding it would block the async runtime.
-    let registry = shared.registry.clone();
+    let registry = shared.dashboard.borrow().registry.clone();
     let encoded = tokio::task::spawn_blocking(move || {
         TextEncoder::new()
             .encode_to_string(&registry.gather())
@@ -149,7 +141,7 @@ async fn metrics(State(shared): State<Shared>) -> Response {
 
 /// Returns the latest status. The lock is held only to clone the `Arc`, so a slow reader blocks nobody.
 fn latest(shared: &Shared) -> Arc<Status> {
-    Arc::clone(&shared.status.borrow())
+    Arc::clone(&shared.dashboard.borrow().status.borrow())
 }
 
 async fn snapshot(State(shared): State<Shared>) -> Response {

@@ -13,7 +13,8 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::Shared;
-use crate::observe::status::{Snapshot, Status};
+use crate::observe::Dashboard;
+use crate::observe::status::Snapshot;
 
 /// The minimum interval between two status messages.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,7 +28,7 @@ pub(super) async fn stream(State(shared): State<Shared>) -> Response {
         return (StatusCode::SERVICE_UNAVAILABLE, "too many pages are open\n").into_response();
     };
     let (sender, messages) = mpsc::channel(1);
-    tokio::spawn(send(shared.status, shared.closed, sender, place));
+    tokio::spawn(send(shared.dashboard, shared.closed, sender, place));
     let unbuffered = HeaderName::from_static("x-accel-buffering");
     (
         [(unbuffered, "no"), (header::CACHE_CONTROL, "no-store")],
@@ -37,13 +38,14 @@ pub(super) async fn stream(State(shared): State<Shared>) -> Response {
 }
 
 async fn send(
-    mut status: watch::Receiver<Arc<Status>>,
+    dashboard: watch::Receiver<Dashboard>,
     mut closed: watch::Receiver<bool>,
     messages: mpsc::Sender<Result<Event, Infallible>>,
     _place: OwnedSemaphorePermit,
 ) {
     loop {
         let last = *closed.borrow();
+        let mut status = dashboard.borrow().status.clone();
         let newest = Arc::clone(&status.borrow_and_update());
         let text = serde_json::to_string(&Snapshot::of(&newest));
         let Ok(text) = text else { return };
@@ -53,7 +55,7 @@ async fn send(
         }
         let news = async {
             tokio::time::sleep(MIN_INTERVAL).await;
-            // The status is sent again after a change, a timeout or the end of the run.
+            // The status is sent again after a change, a timeout or the end of a run.
             let _ = tokio::time::timeout(KEEP_ALIVE, status.changed()).await;
         };
         tokio::select! {

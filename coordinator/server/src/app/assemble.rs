@@ -1,42 +1,42 @@
-//! Connects the state machine of one run to its launcher, its recorder and its observers. The run may be a whole job or
-//! a candidate of a study.
+//! Connects the state machine of a run to its launcher, its recorder and its observers. Every run of a job starts here.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use common::trace::Spans;
 use coordinator_config::{RunConfig, layer_lr};
+use coordinator_core::run::Scope;
 use mirror::Watch;
+use report::leaderboard::Leaderboard;
 use rundir::record::RunRecord;
-use rundir::{Recorder, space::Footprint};
-use tokio::sync::{mpsc, watch};
+use rundir::study::StudyRecord;
+use rundir::{LOGS, Recorder, space::Footprint};
+use tokio::sync::mpsc;
+use tokio::task::block_in_place;
 
 use crate::app::exit::Failure;
 use crate::app::job::Job;
 use crate::app::open::OpenedRun;
-use crate::app::spec;
-use crate::launcher::{LaunchSpec, Launcher};
+use crate::app::{spec, weights};
+use crate::launcher::{self, LaunchSpec, Launcher, Placement};
 use crate::observe::console::Progress;
-use crate::observe::metrics::{Metrics, run_name};
-use crate::observe::status::{About, Status};
-use crate::observe::{LrFinder, Observers, Setup};
-use crate::rpc::convert::MessageContext;
-use crate::rpc::dataset::Dataset;
+use crate::observe::status::{self, About};
+use crate::observe::{Dashboard, LrFinder, Observers, Setup};
+use crate::rpc::convert::{MessageContext, WorkerSharing};
 use crate::rpc::run_service::RunService;
 use crate::runtime::{Driver, Effects, Inputs, channels};
 
 /// The surroundings of a run.
-pub(super) struct Wiring {
-    pub(super) wire: MessageContext,
-    pub(super) dataset: Arc<Dataset>,
-    /// How to start the local workers, or `None` if the run has none.
-    pub(super) launch: Option<LaunchSpec>,
+pub(super) struct Wiring<'a> {
+    /// The candidates of the job, if it has several.
+    pub(super) study: Option<&'a StudyRecord>,
+    pub(super) sharing: WorkerSharing,
+    /// The socket to which the local workers connect, or `None` if the run has none.
+    pub(super) socket_url: Option<&'a str>,
+    pub(super) placement: Placement,
     pub(super) interrupts: mpsc::UnboundedReceiver<()>,
-    pub(super) about: About,
-    pub(super) metrics: Metrics,
-    pub(super) progress: Progress,
+    pub(super) console: Progress,
     pub(super) uploads: Option<Watch>,
-    pub(super) unused_gpus: Option<String>,
 }
 
 pub(super) struct Running {
@@ -45,26 +45,46 @@ pub(super) struct Running {
     pub(super) traces: Option<Spans>,
 }
 
-/// Returns the run, the service for its workers, and its status.
+/// Returns the run, the service for its workers, and what it publishes.
 pub(super) fn assemble(
+    job: &Job,
     config: &RunConfig,
     opened: OpenedRun,
-    wiring: Wiring,
-    job: &Job,
-) -> Result<(Running, RunService, watch::Receiver<Arc<Status>>), Failure> {
-    let (mailbox, inbox) = channels::mailbox();
-    let service = RunService::new(mailbox, wiring.wire, wiring.dataset, &config.run_dir);
-    let launch = |mut spec: LaunchSpec| {
-        if job.p2p_hangs.load(Ordering::Relaxed) {
-            let variable = (proto::P2P_DISABLE_VARIABLE.into(), "1".into());
-            spec.environment.push(variable);
-        }
-        Launcher::with_children(spec, job.children.clone())
+    mut wiring: Wiring<'_>,
+) -> Result<(Running, RunService, Dashboard), Failure> {
+    if wiring.uploads.is_some() && opened.history.is_some() {
+        block_in_place(|| weights::replace_missing(config, &mut wiring.console));
+    }
+    let launch = |spec| Launcher::with_children(spec, job.children.clone());
+    let (launcher, processes) = launch_spec(job, config, &wiring).map(launch).unzip();
+    let wire = MessageContext::new(config, opened.run_id.clone(), opened.known_files());
+    let wire = match opened.run.scope() {
+        Scope::Split => wire.without_model(),
+        _ => wire.sharing(wiring.sharing),
     };
-    let (launcher, processes) = wiring.launch.map(launch).unzip();
+    let (mailbox, inbox) = channels::mailbox();
+    let service = RunService::new(mailbox, wire, Arc::clone(&job.dataset), &config.run_dir);
 
-    let setup = setup(config, &opened, wiring.about, wiring.unused_gpus)?;
-    let (mut observers, status) = Observers::new(setup, wiring.metrics, wiring.progress);
+    let metrics = job.endpoint.metrics.of_run(config, wiring.study.is_some());
+    let (registry, metrics) = metrics.map_err(Failure::internal)?;
+    let mut about = job.endpoint.about(config);
+    if let Some(study) = wiring
+        .study
+        .filter(|_| opened.run.scope() != Scope::Candidate)
+    {
+        metrics.show_candidates(study, |_| None);
+        let board = Leaderboard::new(study, config.layout.objective(), |_| None);
+        let winner = study.winner.map(|number| number - 1);
+        about.candidates = Some(status::leaderboard(&board, winner));
+    }
+    let unused_gpus = Placement::unused_gpus(config.device, config.local_workers());
+    let setup = setup(
+        config,
+        &opened,
+        about,
+        unused_gpus.filter(|_| wiring.study.is_none()),
+    )?;
+    let (mut observers, status) = Observers::new(setup, metrics, wiring.console);
     observers.uploads = wiring.uploads;
     let endpoint = config.otlp_endpoint.as_deref();
     let traces = endpoint.and_then(|endpoint| observers.begin_traces(endpoint, job.trace));
@@ -93,19 +113,23 @@ pub(super) fn assemble(
         },
         traces,
     };
-    Ok((running, service, status))
+    Ok((running, service, Dashboard { status, registry }))
 }
 
-/// Describes the run of `config`, whose workers connect to `url`.
-pub(super) fn about(config: &RunConfig, url: String) -> About {
-    About {
-        run: run_name(config),
-        workers_expected: config.wanted_workers(),
-        patience: config.patience,
-        run_directory: bucket::cache::origin(&config.run_dir).display().to_string(),
-        coordinator_url: url,
-        candidates: None,
+fn launch_spec(job: &Job, config: &RunConfig, wiring: &Wiring<'_>) -> Option<LaunchSpec> {
+    let mut environment = Vec::from_iter(job.cache_variable.clone());
+    if job.p2p_hangs.load(Ordering::Relaxed) {
+        environment.push((proto::P2P_DISABLE_VARIABLE.into(), "1".into()));
     }
+    Some(LaunchSpec {
+        binary: job.worker_program.clone()?,
+        coordinator_url: wiring.socket_url?.to_owned(),
+        advertise: launcher::advertised(job.endpoint.address),
+        logs: config.run_dir.join(LOGS),
+        placement: wiring.placement.clone(),
+        log_format: config.log_format,
+        environment,
+    })
 }
 
 fn setup(

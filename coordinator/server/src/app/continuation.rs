@@ -7,7 +7,9 @@ use coordinator_core::event::StopReason;
 use coordinator_core::run::early_stopping_after;
 use coordinator_core::words::count;
 use report::words;
+use rundir::record::RunRecord;
 
+use crate::app::exit::Failure;
 use crate::app::spec;
 
 pub(super) struct Continuation<'a> {
@@ -73,6 +75,27 @@ impl Continuation<'_> {
         }
         notes
     }
+}
+
+/// Returns a line that says why the run cannot continue with the settings `now`, if it has ended.
+pub(super) fn ended(record: &RunRecord, now: &RunConfig, saved: &RunConfig) -> Option<String> {
+    let reason = record.end()?;
+    let epochs: Vec<_> = record.epochs.iter().map(Into::into).collect();
+    let missing = Continuation { now, saved }.missing(reason, &epochs)?;
+    let (directory, reason) = (bucket::cache::origin(&now.run_dir), reason.label());
+    let directory = directory.display();
+    Some(format!(
+        "the run in {directory} has ended ({reason}): {missing}"
+    ))
+}
+
+pub(super) fn refuse_ended(
+    record: &RunRecord,
+    now: &RunConfig,
+    saved: &RunConfig,
+) -> Result<(), Failure> {
+    let refuse = |line| Failure::usage(format!("there is nothing to resume: {line}"));
+    ended(record, now, saved).map_or(Ok(()), |line| Err(refuse(line)))
 }
 
 /// Returns the message that tells the user what a resume does with the `exports` in the run directory.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use coordinator_config::RunConfig;
+use coordinator_core::Run;
 use coordinator_core::event::{Outcome, RunError, StopReason, is_retryable};
 use input::text::printable;
 use mirror::{Ending, MirrorError, Session};
@@ -15,7 +16,7 @@ use tokio::time::timeout;
 use crate::app::assemble::Running;
 use crate::app::exit::{Failure, exit_status};
 use crate::app::exit_code::ExitCode;
-use crate::app::services::GRACE;
+use crate::app::servers::GRACE;
 use crate::app::spec;
 use crate::launcher::LauncherEvent;
 use crate::observe::{Course, Observers};
@@ -25,6 +26,23 @@ use crate::runtime::Inputs;
 const EXIT_WAIT: Duration = Duration::from_secs(2);
 
 impl Running {
+    /// Ends a run that has only prepared the job, by splitting the data or by choosing what to train. Returns its state
+    /// machine and its directory, which stays locked.
+    pub(super) async fn hand_over(mut self) -> Result<(Run, RunStore), Failure> {
+        self.stop_processes().await;
+        let outcome = Ok(StopReason::ModelSelected);
+        let flushed = self.driver.flush(&outcome, &mut self.inputs.recorded).await;
+        flushed.map_err(|message| Failure::new(ExitCode::RunDirectory, message))?;
+        let (run, store) = self.driver.into_parts();
+        if let Some(traces) = self.traces {
+            traces.finish().await;
+        }
+        Ok((
+            run,
+            store.ok_or_else(|| Failure::internal("the recorder has not ended"))?,
+        ))
+    }
+
     /// Tells the workers that still connect that the run is over, and waits for the local ones to exit.
     pub(super) async fn release_workers(&mut self, outcome: &Outcome) {
         self.inputs.inbox.close();
@@ -36,7 +54,7 @@ impl Running {
         self.stop_processes().await;
     }
 
-    pub(super) async fn stop_processes(&mut self) {
+    async fn stop_processes(&mut self) {
         if let Some(launcher) = self.driver.launcher() {
             launcher.shutdown(GRACE).await;
         }

@@ -1,11 +1,9 @@
-//! Assembles a run from its components and maps its outcome to an exit code. This is the only module that may
+//! Assembles a job from its components and maps its outcome to an exit code. This is the only module that may
 //! import every other.
 
 mod amend;
 mod assemble;
-mod build;
 mod changed_data;
-mod chosen;
 mod continuation;
 pub mod ending;
 pub mod exit;
@@ -19,13 +17,13 @@ pub mod lineage;
 mod load;
 mod measurements;
 mod model_source;
-pub mod open;
+mod open;
 pub mod remote;
+pub mod request;
 pub mod reserved;
 pub mod run;
-mod services;
+mod servers;
 pub mod spec;
 mod study;
 pub mod weight_check;
 mod weights;
-mod widen;

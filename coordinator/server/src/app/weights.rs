@@ -13,7 +13,7 @@ use rundir::Checkpoints;
 
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
-use crate::app::open::Request;
+use crate::app::request::JobRequest;
 use crate::app::weight_check::{self, FileHead};
 use crate::observe::console::Progress;
 
@@ -21,7 +21,7 @@ use crate::observe::console::Progress;
 /// download fails, a ResNet falls back to random initialisation, for which `request` is rebuilt from
 /// `arguments`. This call blocks, as nothing else is running yet. Returns the head of the initial weights.
 pub(super) fn prepare(
-    request: &mut Request,
+    request: &mut JobRequest,
     arguments: TrainArgs,
     progress: &mut Progress,
 ) -> Result<Option<FileHead>, Failure> {
@@ -47,7 +47,7 @@ pub(super) fn prepare(
         match download(config.training.model, file, json, progress) {
             Ok(fetched) if fetched == *file => request.config.auto_weights = AutoWeights::Settled,
             // The fallback has another file name, which `--pretrained auto` now finds.
-            Ok(_) => *request = Request::load(arguments.config, None, arguments.settings)?,
+            Ok(_) => *request = JobRequest::load(arguments.config, None, arguments.settings)?,
             // Only a ResNet trains well enough from random initialisation to be worth the run.
             Err(error) if !config.training.model.is_resnet() => return Err(Failure::fetch(error)),
             Err(error) => {
@@ -142,10 +142,10 @@ fn download(
 }
 
 /// Builds the request for `arguments` with random initialisation, because pretrained weights are unavailable.
-fn without(arguments: TrainArgs) -> Result<Request, Failure> {
+fn without(arguments: TrainArgs) -> Result<JobRequest, Failure> {
     let mut settings = arguments.settings;
     settings.set("pretrained", "none");
-    let mut request = Request::load(arguments.config, None, settings)?;
+    let mut request = JobRequest::load(arguments.config, None, settings)?;
     request.config.auto_weights = AutoWeights::Lacking;
     Ok(request)
 }

@@ -34,6 +34,7 @@ use input::text::printable;
 pub use lr_finder::LrFinder;
 use mirror::{Ending, MirrorError, Session, Watch};
 pub use model_card::{About, Course};
+use prometheus::Registry;
 pub use results::{Prediction, Predictions};
 use rundir::record::{JournalEntry, JournalLine, RunRecord};
 use rundir::tensorboard::{Entry, Settings};
@@ -50,6 +51,13 @@ use crate::net::clock::unix_seconds;
 use crate::observe::console::Progress;
 use crate::observe::metrics::{Metrics, WorkerState};
 use crate::observe::status::Status;
+
+/// What the observers of a run or of a study publish for the HTTP server.
+#[derive(Debug, Clone)]
+pub struct Dashboard {
+    pub status: watch::Receiver<Arc<Status>>,
+    pub registry: Registry,
+}
 
 pub struct Setup {
     pub run_dir: PathBuf,
@@ -139,7 +147,7 @@ impl Observers {
     }
 
     pub fn resuming(&mut self, history: &RunHistory) {
-        // Otherwise the same coordinator goes on with the next stage of the job.
+        // Otherwise the same coordinator goes on with the next run of the job.
         let last = self.view.record.events.last().map(|line| &line.entry);
         if matches!(last, Some(JournalEntry::Resumed { .. })) {
             let source = match history.checkpoint {
@@ -288,14 +296,8 @@ impl Observers {
         self.progress.say(line);
     }
 
-    /// Prints a line, unless an earlier stage of the run has printed it.
-    pub fn say_once(&mut self, line: String) {
-        self.progress.say_once(line);
-    }
-
-    /// Returns the console for the next stage of the job.
-    pub fn next_console(&self) -> std::io::Result<Progress> {
-        self.progress.successor()
+    pub fn console(&mut self) -> &mut Progress {
+        &mut self.progress
     }
 
     /// Prints the line of `note` once the classes are known.

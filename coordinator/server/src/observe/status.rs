@@ -2,6 +2,7 @@
 //! second, so readers never block it.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::schedule::GroupLrs;
@@ -11,8 +12,8 @@ use report::leaderboard::{Leaderboard, is_numeric};
 use report::scores::{self, LISTED, descriptor, epoch_metrics};
 use report::wording::Wording;
 use report::words::{self, EventDescription};
-use rundir::record::{JournalLine, TestRecord, prefixed};
-use scoring::{Metric, Scores};
+use rundir::record::{JournalLine, RunRecord, TestRecord, prefixed};
+use scoring::{Metric, Objective, Scores};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
@@ -30,6 +31,9 @@ pub struct About {
     /// The number of epochs without improvement after which early stopping ends the run.
     pub patience: u32,
     pub run_directory: String,
+    /// The directory on this machine, which differs for a run in a bucket.
+    #[serde(skip)]
+    pub local_directory: PathBuf,
     pub coordinator_url: String,
     /// The leaderboard, if the run is or was a study.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -193,6 +197,13 @@ fn outputs(view: &RunView) -> Option<Value> {
 }
 
 impl Status {
+    /// Returns the status of a job in which no run is under way.
+    pub fn idle(about: &About, objective: Objective) -> Self {
+        let mut view = RunView::new(0, about.workers_expected, RunRecord::default());
+        view.objective = objective;
+        Self::of(about, &view)
+    }
+
     pub(crate) fn of(about: &About, view: &RunView) -> Self {
         let (epoch, step, steps) = view.position();
         let record = &view.record;

@@ -5,39 +5,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinator_core::Fact;
-use coordinator_core::event::Position;
 use coordinator_core::warning::{Warning, WarningKind};
 use input::text::printable;
 use mirror::Watch;
 use prometheus::Registry;
 use report::leaderboard::Leaderboard;
 use report::words;
-use rundir::record::{JournalEntry, RunRecord};
+use rundir::record::JournalEntry;
 use rundir::study::StudyRecord;
 use scoring::Objective;
 use tokio::sync::watch;
 
+use super::Dashboard;
 use super::console::Progress;
 use super::metrics::{Metrics, RunState, StudyCollector, WorkerState};
 use super::status::{self, About, Status};
-use super::view::RunView;
-
-/// What the observers of a running candidate publish.
-#[derive(Debug, Clone)]
-pub struct CandidateView {
-    pub status: watch::Receiver<Arc<Status>>,
-    pub registry: Registry,
-}
-
-impl CandidateView {
-    pub fn position(&self) -> Position {
-        let status = self.status.borrow();
-        Position {
-            epoch: status.epoch,
-            completed: status.step as u32,
-        }
-    }
-}
 
 /// Returns what the console of a study should say about a fact of one of its candidates, if anything.
 pub(super) fn incident_of(fact: &Fact) -> Option<JournalEntry> {
@@ -87,9 +69,7 @@ impl StudyObservers {
         progress: Progress,
         uploads: Option<Watch>,
     ) -> Self {
-        let mut view = RunView::new(0, about.workers_expected, RunRecord::default());
-        view.objective = objective;
-        let idle = Status::of(&about, &view);
+        let idle = Status::idle(&about, objective);
         Self {
             status: watch::Sender::new(Arc::new(idle.clone())),
             shown_metrics: watch::Sender::new(None),
@@ -102,15 +82,13 @@ impl StudyObservers {
         }
     }
 
-    pub fn status(&self) -> watch::Receiver<Arc<Status>> {
-        self.status.subscribe()
-    }
-
-    /// Returns the registry to serve, given that of the `job`'s own metrics.
-    pub fn registry(&self, job: Registry) -> prometheus::Result<Registry> {
-        let (registry, candidate) = (Registry::new(), self.shown_metrics.subscribe());
+    /// Returns what to serve, given the registry of the `job`'s own metrics.
+    pub fn dashboard(&self, job: Registry) -> prometheus::Result<Dashboard> {
+        let registry = Registry::new();
+        let candidate = self.shown_metrics.subscribe();
         registry.register(Box::new(StudyCollector { job, candidate }))?;
-        Ok(registry)
+        let status = self.status.subscribe();
+        Ok(Dashboard { status, registry })
     }
 
     /// Prints an entry of the study's own journal.
@@ -133,7 +111,7 @@ impl StudyObservers {
     pub fn tick(
         &mut self,
         study: &StudyRecord,
-        running: &BTreeMap<usize, CandidateView>,
+        running: &BTreeMap<usize, Dashboard>,
         workers: usize,
     ) {
         let statuses = running

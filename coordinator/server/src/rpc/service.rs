@@ -1,9 +1,12 @@
 //! The methods of the gRPC service. They keep no run state, and delegate sessions to `session`, file
 //! transfers to `blobs` and images to `dataset`.
 
+use std::sync::Arc;
+
 use futures_util::StreamExt;
 use proto::v1::trainer_server::{Trainer, TrainerServer};
 use proto::{MAX_MESSAGE_BYTES, RUN_HEADER, v1};
+use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -11,22 +14,37 @@ use super::blobs::BlobStream;
 use super::lobby::{Lobby, Messages};
 use super::run_service::RunService;
 use super::session::Registering;
+use crate::runtime::channels::RunOver;
+
+/// Where the calls of workers go.
+#[derive(Debug, Clone)]
+pub enum Route {
+    Run(RunService),
+    /// Several candidates share the workers.
+    Lobby(Arc<Lobby>),
+}
 
 /// The implementation of the `Trainer` gRPC service.
 #[derive(Debug)]
-pub enum TrainerService {
-    Run(RunService),
-    /// The candidates of a study share the address.
-    Study(Lobby),
+pub struct TrainerService {
+    /// There is no route before the first run of a job, and between its runs.
+    pub route: watch::Receiver<Option<Route>>,
 }
 
 impl TrainerService {
     /// Returns the run to which `request` belongs.
     fn run<T>(&self, request: &Request<T>) -> Result<RunService, Status> {
-        match self {
-            Self::Run(run) => Ok(run.clone()),
-            Self::Study(lobby) => lobby.run(named_run(request).unwrap_or_default()),
+        match self.route.borrow().as_ref().ok_or(RunOver)? {
+            Route::Run(run) => Ok(run.clone()),
+            Route::Lobby(lobby) => lobby.run(named_run(request).unwrap_or_default()),
         }
+    }
+
+    /// Waits until there is a route.
+    async fn next_route(&self) -> Result<Route, RunOver> {
+        let mut route = self.route.clone();
+        let found = route.wait_for(Option::is_some).await;
+        found.ok().and_then(|route| route.clone()).ok_or(RunOver)
     }
 
     pub fn into_server(self) -> TrainerServer<Self> {
@@ -49,13 +67,13 @@ impl Trainer for TrainerService {
         &self,
         request: Request<Streaming<v1::WorkerMessage>>,
     ) -> Result<Response<Messages>, Status> {
-        Ok(Response::new(match self {
-            Self::Run(run) => {
+        Ok(Response::new(match self.next_route().await? {
+            Route::Run(run) => {
                 let starting = run.admission.session()?;
                 let registering = Registering::receive(request).await?;
                 run.sessions.open(registering, starting).await?.boxed()
             }
-            Self::Study(lobby) => {
+            Route::Lobby(lobby) => {
                 let former = named_run(&request).map(str::to_owned);
                 lobby.enter(request, former).await?
             }

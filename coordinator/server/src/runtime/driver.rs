@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use coordinator_core::event::{Event, Outcome};
 use coordinator_core::{Action, Fact, Run, WorkerId};
-use rundir::{Job, LargeFile, Recorded, RecorderError};
+use rundir::{Job, LargeFile, Recorded, RecorderError, RunStore};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
@@ -94,9 +94,9 @@ impl Driver {
         }
     }
 
-    /// Ends the sessions and unlocks the run directory.
-    pub fn into_run(self) -> Run {
-        self.run
+    /// Ends the sessions. Returns the state machine, and its directory if [`Self::flush`] has succeeded.
+    pub fn into_parts(self) -> (Run, Option<RunStore>) {
+        (self.run, self.effects.closed)
     }
 
     /// Returns the launcher of the local worker processes, which may outlive the run.

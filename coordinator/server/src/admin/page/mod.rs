@@ -10,9 +10,10 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use rundir::PREDICTIONS;
 use tokio::io::AsyncReadExt;
 
-use super::Shared;
+use super::{Shared, latest};
 
 /// The `Cache-Control` value that lets a browser cache a response, but makes it revalidate before each use.
 const REVALIDATE: &str = "no-cache";
@@ -42,7 +43,8 @@ pub(super) fn routes() -> Router<Shared> {
 }
 
 async fn predictions(State(shared): State<Shared>, asked: HeaderMap) -> Response {
-    let (image, written) = match read(&shared.predictions).await {
+    let path = latest(&shared).about.local_directory.join(PREDICTIONS);
+    let (image, written) = match read(&path).await {
         Ok(found) => found,
         Err(error) if error.kind() == ErrorKind::NotFound => {
             return (StatusCode::NOT_FOUND, "no predictions yet\n").into_response();

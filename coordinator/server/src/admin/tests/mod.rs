@@ -1,6 +1,8 @@
 //! Tests of the HTTP server over a real socket.
 
-use prometheus::IntCounter;
+use std::path::PathBuf;
+
+use prometheus::{IntCounter, Registry};
 use rundir::record::RunRecord;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -16,22 +18,26 @@ mod page;
 const ANY: &str = "127.0.0.1:0";
 
 async fn start() -> (AdminServer, watch::Sender<Arc<Status>>, IntCounter) {
-    start_with(PathBuf::from("/nowhere/predictions.png")).await
+    start_with(PathBuf::from("/nowhere")).await
 }
 
-async fn start_with(predictions: PathBuf) -> (AdminServer, watch::Sender<Arc<Status>>, IntCounter) {
+async fn start_with(
+    local_directory: PathBuf,
+) -> (AdminServer, watch::Sender<Arc<Status>>, IntCounter) {
     let registry = Registry::new();
     let counter = IntCounter::new("finetune_test_total", "A test.").unwrap();
     registry.register(Box::new(counter.clone())).unwrap();
     let about = About {
         run: "one".to_owned(),
         workers_expected: 2,
+        local_directory,
         ..About::default()
     };
     let view = RunView::new(15, 2, RunRecord::default());
     let (publish, status) = watch::channel(Arc::new(Status::of(&about, &view)));
     let listener = TcpListener::bind(ANY).await.unwrap();
-    let server = AdminServer::start(listener, registry, status, predictions).unwrap();
+    let (_, dashboard) = watch::channel(Dashboard { status, registry });
+    let server = AdminServer::start(listener, dashboard).unwrap();
     (server, publish, counter)
 }
 
@@ -58,7 +64,7 @@ async fn ask(address: SocketAddr, request: &str) -> (String, String) {
 
 #[tokio::test]
 async fn pages_show_what_was_published() {
-    let (server, publish, counter) = start().await;
+    let (mut server, publish, counter) = start().await;
     counter.inc_by(7);
     let (head, body) = get_page(server.address(), "/metrics").await;
     assert_contains(&head, &["200 OK", "text/plain; version=0.0.4"]);

@@ -62,7 +62,7 @@ fn the_page_asks_for_nothing_from_elsewhere_and_has_no_inline_code() {
 async fn nothing_can_be_changed_and_no_other_file_is_reached() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("config.toml"), "secret").unwrap();
-    let (server, _publish, _) = start_with(directory.path().join("predictions.png")).await;
+    let (server, _publish, _) = start_with(directory.path().to_owned()).await;
     let address = server.address();
     for method in ["POST", "PUT", "DELETE", "PATCH", "OPTIONS", "TRACE"] {
         for path in [
@@ -97,7 +97,7 @@ async fn nothing_can_be_changed_and_no_other_file_is_reached() {
 async fn the_image_is_there_once_it_is_drawn_and_is_sent_once() {
     let directory = tempfile::tempdir().unwrap();
     let image = directory.path().join("predictions.png");
-    let (server, _publish, _) = start_with(image.clone()).await;
+    let (server, _publish, _) = start_with(directory.path().to_owned()).await;
     let address = server.address();
     assert!(head_of(&server, "/predictions.png").await.contains("404"));
 
@@ -154,7 +154,7 @@ async fn the_status_has_epochs_and_events_as_the_page_takes_them() {
 
 #[tokio::test]
 async fn an_open_page_is_told_the_end_before_the_endpoint_closes() {
-    let (server, publish, _) = start().await;
+    let (mut server, publish, _) = start().await;
     let address = server.address();
     let stream = tokio::spawn(async move { get_page(address, "/status/stream").await });
     crate::wait_until("the stream", || server.has_viewers()).await;

@@ -1,7 +1,5 @@
 //! One run of a candidate, from its lease to its result, in a task of its own.
 
-use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,51 +8,29 @@ use coordinator_core::RunSpec;
 use coordinator_core::event::{EnvironmentError, ProcessStatus, RunError, StopReason};
 use coordinator_core::run::Scope;
 use coordinator_core::study::Ending;
-use dataset::machine_cache::MachineCache;
-use mirror::{Intent, Session};
-use prometheus::Registry;
+use mirror::Session;
 use rundir::LOGS;
 use rundir::record::JournalEntry;
 use rundir::study::{CandidateResult, StudyRecord};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::block_in_place;
 
 use super::candidate;
 use super::plan::Plan;
-use crate::app::assemble::{Running, Wiring, about, assemble};
+use crate::app::assemble::{Running, Wiring, assemble};
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
-use crate::app::job::Job;
 use crate::app::open::OpenedRun;
-use crate::app::services::Server;
-use crate::app::{remote, spec, weights};
-use crate::launcher::{LaunchSpec, Placement};
+use crate::app::servers::GrpcTask;
+use crate::app::{remote, spec};
+use crate::observe::Dashboard;
 use crate::observe::console::Progress;
-use crate::observe::metrics::Metrics;
-use crate::observe::study::CandidateView;
-use crate::rpc::access::Access;
-use crate::rpc::convert::MessageContext;
-use crate::rpc::dataset::Dataset;
+use crate::rpc::convert::WorkerSharing;
 use crate::rpc::run_service::RunService;
-use crate::rpc::service::TrainerService;
-use crate::rpc::transport::uds::WorkerSocket;
-
-/// What all candidates of a study use.
-pub(super) struct Shared {
-    pub(super) plan: Arc<Plan>,
-    pub(super) job: Job,
-    pub(super) access: Access,
-    pub(super) dataset: Arc<Dataset>,
-    /// The job's own metrics.
-    pub(super) metrics: Metrics,
-    pub(super) worker_program: Option<PathBuf>,
-    pub(super) placement: Placement,
-    pub(super) advertise: Option<IpAddr>,
-    pub(super) cache: Option<Arc<MachineCache>>,
-}
+use crate::rpc::service::Route;
 
 pub(super) struct Attempt {
-    pub(super) shared: Arc<Shared>,
+    pub(super) plan: Arc<Plan>,
     pub(super) study: StudyRecord,
     pub(super) index: usize,
     /// The local workers to start. There are none if the candidate trains on remote ones.
@@ -65,18 +41,18 @@ pub(super) struct Attempt {
 
 pub(super) enum Report {
     /// The run has its directory, and accepts workers.
-    Opened(RunService, CandidateView),
+    Opened(RunService, Dashboard),
     Incident(JournalEntry),
     /// The run needs its workers no longer.
     Released,
 }
 
 /// How an attempt has ended, and the candidate's result if that ending is final.
-pub(super) type Verdict = (Ending, CandidateResult);
+pub(super) type AttemptResult = (Ending, CandidateResult);
 
 impl Attempt {
     /// Trains until the run ends, or `interrupts` gets a message.
-    pub(super) async fn run(self, mut interrupts: mpsc::UnboundedReceiver<()>) -> Verdict {
+    pub(super) async fn run(self, mut interrupts: mpsc::UnboundedReceiver<()>) -> AttemptResult {
         let leased = tokio::select! {
             leased = self.lease() => leased,
             _ = interrupts.recv() => return interrupted(),
@@ -92,29 +68,27 @@ impl Attempt {
     }
 
     async fn lease(&self) -> Result<Option<Session>, Failure> {
-        let Shared { plan, job, .. } = &*self.shared;
-        let (Some(copy), Some(uploads)) = (plan.working_copy(self.index), &job.uploads) else {
+        let job = &self.plan.job;
+        let (Some(copy), Some(uploads)) = (self.plan.working_copy(self.index), &job.uploads) else {
             return Ok(None);
         };
         // A candidate is of no use without its study, and would keep a new run out of the folder.
         uploads.uploaded().await;
-        candidate::lease(copy, Intent::CreateOrResume, job.upload_timeout)
-            .await
-            .map(Some)
+        candidate::lease(copy, job.upload_timeout).await.map(Some)
     }
 
     /// Finishes the `mirror` of an attempt that has not trained.
     async fn close(
         &self,
         mirror: Option<Session>,
-        ended: Result<Verdict, Failure>,
-    ) -> Result<Verdict, Failure> {
+        ended: Result<AttemptResult, Failure>,
+    ) -> Result<AttemptResult, Failure> {
         if let Some(session) = mirror {
             let code = match &ended {
                 Ok((Ending::Finished | Ending::Failed, _)) => ExitCode::Success,
                 _ => ExitCode::Interrupted,
             };
-            remote::close(session, Ok(code), self.shared.job.upload_timeout, true).await?;
+            remote::close(session, Ok(code), self.plan.job.upload_timeout, true).await?;
         }
         ended
     }
@@ -123,8 +97,8 @@ impl Attempt {
         &self,
         interrupts: mpsc::UnboundedReceiver<()>,
         mirror: &mut Option<Session>,
-    ) -> Result<Verdict, Failure> {
-        let Shared { plan, job, .. } = &*self.shared;
+    ) -> Result<AttemptResult, Failure> {
+        let plan = &self.plan;
         let config = RunConfig {
             run_dir: plan.directory(self.index),
             max_workers: plan.max_group(),
@@ -140,30 +114,30 @@ impl Attempt {
             )
         });
         let Some(mut opened) = opened.map_err(candidate::with_remedy(&config.run_dir))? else {
-            return verdict_on_record(&config);
+            return result_on_record(&config);
         };
         let savepoint = opened.savepoint.take();
-        let (mut running, server) = self.start(&config, opened, interrupts, mirror.as_ref())?;
+        let (mut running, socket) = self.start(&config, opened, interrupts, mirror.as_ref())?;
         let outcome = running.driver.drive(&mut running.inputs).await;
         running.release_workers(&outcome).await;
-        if let Some(server) = server {
-            server.stop().await;
+        if let Some(mut socket) = socket {
+            socket.stop().await;
         }
         self.report(Report::Released);
         let stored = running
-            .store(&outcome, savepoint, mirror, job.upload_timeout)
+            .store(&outcome, savepoint, mirror, plan.job.upload_timeout)
             .await;
         drop(running);
         match (outcome, stored) {
             (Ok(_), Err(failure)) => Err(failure),
             (Ok(StopReason::Interrupted), Ok(_)) => Ok(interrupted()),
             (Err(error), Err(failure)) => Ok((blame(&error), candidate::failed(&failure))),
-            (_, Ok(_)) => verdict_on_record(&config),
+            (_, Ok(_)) => result_on_record(&config),
         }
     }
 
     fn run_spec(&self, config: &RunConfig) -> RunSpec {
-        let job = &self.shared.plan.config;
+        let job = &self.plan.config;
         let mut run_spec = RunSpec {
             scope: Scope::Candidate,
             local_ranks: self.local_workers.len() as u32,
@@ -180,17 +154,15 @@ impl Attempt {
         run_spec
     }
 
-    /// Assembles the run. Local workers reach it through a server of its own, and remote ones through the lobby.
+    /// Assembles the run. Local workers reach it through the socket in its directory, and remote ones through the lobby.
     fn start(
         &self,
         config: &RunConfig,
         opened: OpenedRun,
         interrupts: mpsc::UnboundedReceiver<()>,
         mirror: Option<&Session>,
-    ) -> Result<(Running, Option<Server>), Failure> {
-        let Shared {
-            plan, job, access, ..
-        } = &*self.shared;
+    ) -> Result<(Running, Option<GrpcTask>), Failure> {
+        let plan = &self.plan;
         let log = config.run_dir.join(LOGS).join("coordinator.log");
         let unwritable = |error| {
             Failure::new(
@@ -198,63 +170,34 @@ impl Attempt {
                 format!("cannot write {}: {error}", log.display()),
             )
         };
-        let mut progress = Progress::to_file(&log).map_err(unwritable)?;
-        if mirror.is_some() {
-            block_in_place(|| weights::replace_missing(config, &mut progress));
-        }
-        let socket = (!self.local_workers.is_empty())
-            .then(|| WorkerSocket::bind(&config.run_dir))
+        let route = watch::Sender::new(None);
+        let is_local = !self.local_workers.is_empty();
+        let socket = is_local
+            .then(|| plan.job.endpoint.serve_socket(config, route.subscribe()))
             .transpose()?;
-        let (planned, registry) = (&plan.candidates[self.index], Registry::new());
-        let wire = MessageContext::new(config, opened.run_id.clone(), opened.known_files());
-        let metrics = self.shared.metrics.of_candidate(&registry, config);
         let wiring = Wiring {
-            wire: wire
-                .in_region(planned.region.clone())
-                .in_study(plan.id.clone(), plan.busy_local_workers() as u32),
-            dataset: Arc::clone(&self.shared.dataset),
-            launch: socket
-                .as_ref()
-                .and_then(|(socket, _)| self.launch_spec(config, socket)),
+            study: Some(&self.study),
+            sharing: WorkerSharing {
+                region: plan.candidates[self.index].region.clone(),
+                study_id: plan.id.clone(),
+                local_workers: Some(plan.busy_local_workers() as u32),
+            },
+            socket_url: socket.as_ref().and_then(GrpcTask::socket_url),
+            placement: plan.placement.of_workers(&self.local_workers),
             interrupts,
-            about: about(config, String::new()),
-            metrics: metrics.map_err(Failure::internal)?,
-            progress,
+            console: Progress::to_file(&log).map_err(unwritable)?,
             uploads: mirror.map(Session::watch),
-            unused_gpus: None,
         };
-        let (mut running, service, status) = assemble(config, opened, wiring, job)?;
-        let (reports, index) = (self.reports.clone(), self.index);
+        let (mut running, service, dashboard) = assemble(&plan.job, config, opened, wiring)?;
+        let reports = self.reports.clone();
+        let index = self.index;
         running.driver.observers().incidents = Some(Box::new(move |entry| {
             // Sending fails if the study has been given up.
             let _ = reports.send((index, Report::Incident(entry)));
         }));
-        let server = socket.map(|(socket, unix)| {
-            let incoming = access.accept(None, Some(unix), config.grace);
-            let service = TrainerService::Run(service.clone());
-            Server::start(
-                service,
-                incoming,
-                Some(socket),
-                access,
-                self.shared.metrics.clone(),
-            )
-        });
-        self.report(Report::Opened(service, CandidateView { status, registry }));
-        Ok((running, server))
-    }
-
-    fn launch_spec(&self, config: &RunConfig, socket: &WorkerSocket) -> Option<LaunchSpec> {
-        let shared = &self.shared;
-        Some(LaunchSpec {
-            binary: shared.worker_program.clone()?,
-            coordinator_url: socket.url().to_owned(),
-            advertise: shared.advertise,
-            logs: config.run_dir.join(LOGS),
-            placement: shared.placement.of_workers(&self.local_workers),
-            log_format: config.log_format,
-            environment: shared.cache.iter().map(|cache| cache.variable()).collect(),
-        })
+        route.send_replace(Some(Route::Run(service.clone())));
+        self.report(Report::Opened(service, dashboard));
+        Ok((running, socket))
     }
 
     fn report(&self, report: Report) {
@@ -264,12 +207,12 @@ impl Attempt {
 }
 
 /// The result applies if the study has stopped the run in order to give the candidate up.
-fn interrupted() -> Verdict {
+fn interrupted() -> AttemptResult {
     let failure = Failure::new(ExitCode::WorkerLost, "it has lost one worker after another");
     (Ending::Interrupted, candidate::failed(&failure))
 }
 
-fn verdict_on_record(config: &RunConfig) -> Result<Verdict, Failure> {
+fn result_on_record(config: &RunConfig) -> Result<AttemptResult, Failure> {
     Ok(match candidate::result(&config.run_dir)? {
         result @ CandidateResult::Finished(_) => (Ending::Finished, result),
         result => (Ending::Failed, result),

@@ -14,22 +14,24 @@ use rundir::{BEST_WEIGHTS, CONFIG, RunStore, StoreError, StoredRun};
 use tokio::task::block_in_place;
 
 use super::plan::Plan;
+use crate::app::continuation::ended;
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
-use crate::app::open::{self, OpenedRun, Resume};
+use crate::app::open::{self, OpenedRun};
+use crate::app::request::Resume;
 
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// Takes the lease of a candidate in a bucket, and brings its working copy up to date. An outage is waited out for
 /// `patience`, because it would otherwise end the candidates that are training.
-pub(super) async fn lease(
-    copy: WorkingCopy,
-    intent: Intent,
-    patience: Duration,
-) -> Result<Session, Failure> {
+pub(super) async fn lease(copy: WorkingCopy, patience: Duration) -> Result<Session, Failure> {
     let began = Instant::now();
     loop {
-        match Session::start(copy.clone(), intent, |line| tracing::info!("{line}")).await {
+        match Session::start(copy.clone(), Intent::CreateOrResume, |line| {
+            tracing::info!("{line}")
+        })
+        .await
+        {
             Err(error) if error.is_temporary() && began.elapsed() < patience => {
                 tokio::time::sleep(RETRY_AFTER).await
             }
@@ -39,9 +41,9 @@ pub(super) async fn lease(
 }
 
 /// Returns whether a candidate that has finished is still there. Checks its files, and downloads those in a bucket.
-pub(super) async fn fetch(plan: &Plan, index: usize, patience: Duration) -> Result<bool, Failure> {
+pub(super) async fn fetch(plan: &Plan, index: usize) -> Result<bool, Failure> {
     if let Some(copy) = plan.working_copy(index) {
-        let session = lease(copy, Intent::CreateOrResume, patience).await;
+        let session = lease(copy, plan.job.upload_timeout).await;
         session
             .map_err(with_remedy(&plan.directory(index)))?
             .finish(Ending::Release, |_| {})
@@ -85,10 +87,11 @@ pub(super) fn open(
     }
     rundir::verify(directory)?;
     let saved = RunConfig::of_file(directory.join(CONFIG))?.config;
-    if open::ended(&StoredRun::read(directory)?.record, config, &saved).is_some() {
+    if ended(&StoredRun::read(directory)?.record, config, &saved).is_some() {
         return Ok(None);
     }
-    open::resume(config, &Resume::new(config, saved), run_spec, &[]).map(Some)
+    let store = RunStore::open(directory)?;
+    open::resume(store, config, &Resume::new(config, saved), run_spec, &[]).map(Some)
 }
 
 fn create(

@@ -1,6 +1,7 @@
 //! What the candidates of a study train, and where each keeps its files and its cached images.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use bucket::Url;
 use coordinator_config::RunConfig;
@@ -11,19 +12,23 @@ use settings::preprocessing::Preprocessing;
 use settings::training::Head;
 
 use crate::app::exit::Failure;
+use crate::app::job::Job;
 use crate::app::remote;
+use crate::launcher::Placement;
 use crate::rpc::convert::CacheRegion;
 
 /// The settings on which the cached features depend, apart from the decoded images.
 const FEATURE_SETTINGS: [&str; 5] = ["model", "pretrained", "freeze", "precision", "convolution"];
 
-#[derive(Debug)]
 pub(super) struct Plan {
+    pub(super) job: Arc<Job>,
     /// The settings of the job.
     pub(super) config: RunConfig,
     pub(super) id: String,
     /// The study's place in a bucket.
     url: Option<Url>,
+    /// The devices of all local workers.
+    pub(super) placement: Placement,
     pub(super) candidates: Vec<Candidate>,
 }
 
@@ -35,12 +40,13 @@ pub(super) struct Candidate {
 }
 
 impl Plan {
+    /// Parses the stored settings of each candidate. All later steps use these typed settings.
     pub(super) fn new(
+        job: Arc<Job>,
         config: &RunConfig,
         id: String,
         study: &StudyRecord,
         split: &Split,
-        in_bucket: bool,
     ) -> Result<Self, Failure> {
         let group = study.workers_per_candidate.min(if config.no_spawn {
             config.max_workers
@@ -55,9 +61,14 @@ impl Plan {
         let streams =
             split.train.len() + split.validation.len() + split.test.len() >= config.streams_from();
         let regions = regions(&configs, study.is_sweep(), streams);
-        let origin = in_bucket.then(|| remote::url(bucket::cache::origin(&config.run_dir)));
+        let origin = job
+            .uploads
+            .as_ref()
+            .map(|_| remote::url(bucket::cache::origin(&config.run_dir)));
         Ok(Self {
+            job,
             config: config.clone(),
+            placement: Placement::choose(config.device, config.local_workers())?.0,
             id,
             url: origin.transpose()?.flatten(),
             candidates: configs

@@ -11,7 +11,7 @@ use rundir::study::{CandidateRecord, StudyRecord};
 
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
-use crate::app::open::Request;
+use crate::app::request::JobRequest;
 use crate::app::{lineage, weights};
 use crate::observe::console::Progress;
 
@@ -20,12 +20,12 @@ pub(in crate::app) fn plan(
     sweep: &Sweep,
     arguments: &TrainArgs,
     progress: &mut Progress,
-) -> Result<Request, Failure> {
+) -> Result<JobRequest, Failure> {
     let sources = Sources::of_process(arguments.config.clone(), arguments.settings.clone());
     let (fixed, _) = divide_settings(&sources.merged()?);
     let points = sweep.points(sources)?;
     let load = |point: &Point| {
-        let request = Request::load(arguments.config.clone(), None, point.flags.clone());
+        let request = JobRequest::load(arguments.config.clone(), None, point.flags.clone());
         request
             .and_then(|request| check(&request.config).map(|()| request))
             .map_err(at(point))
@@ -136,7 +136,7 @@ fn check(config: &RunConfig) -> Result<(), Failure> {
     Err(Failure::usage(refusal))
 }
 
-fn check_different(points: &[Point], requests: &[Request]) -> Result<(), Failure> {
+fn check_different(points: &[Point], requests: &[JobRequest]) -> Result<(), Failure> {
     let settings = Vec::from_iter(
         requests
             .iter()
@@ -155,7 +155,7 @@ fn check_different(points: &[Point], requests: &[Request]) -> Result<(), Failure
 
 /// A candidate whose pretrained weights are unavailable starts from random ones, so its rank would say nothing about
 /// the varied settings.
-fn check_weights(sweep: &Sweep, points: &[Point], requests: &[Request]) -> Result<(), Failure> {
+fn check_weights(sweep: &Sweep, points: &[Point], requests: &[JobRequest]) -> Result<(), Failure> {
     let configs = || requests.iter().map(|request| &request.config);
     let compares =
         sweep.varies("pretrained") || configs().any(|config| config.pretrained.is_some());
@@ -176,7 +176,7 @@ fn check_weights(sweep: &Sweep, points: &[Point], requests: &[Request]) -> Resul
 
 /// The split keeps the images that trained the initial weights out of the validation set, which works for only one run's
 /// weights and one fold.
-fn check_lineage(requests: &[Request], folds: usize) -> Result<(), Failure> {
+fn check_lineage(requests: &[JobRequest], folds: usize) -> Result<(), Failure> {
     let weights = Vec::from_iter(
         requests
             .iter()
@@ -195,8 +195,8 @@ fn check_lineage(requests: &[Request], folds: usize) -> Result<(), Failure> {
 }
 
 /// Each candidate keeps its checkpoints, and the run directory gets a copy of the winner.
-fn check_space(requests: &[Request], folds: usize) -> Result<(), Failure> {
-    let usage = |Request { config, .. }: &Request| {
+fn check_space(requests: &[JobRequest], folds: usize) -> Result<(), Failure> {
+    let usage = |JobRequest { config, .. }: &JobRequest| {
         Footprint::new(&config.training, config.preprocessing.input_shape()).needs(0)
     };
     let kept = requests

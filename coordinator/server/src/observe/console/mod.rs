@@ -66,7 +66,7 @@ impl Progress {
         Self::with(Out::new(json), MultiProgress::with_draw_target(target))
     }
 
-    /// Creates a console with the same destination, for the next stage of a job.
+    /// Creates a console with the same destination, for the next phase of a job.
     /// It does not repeat the lines that are printed only once, except in the log, which programs read.
     pub fn successor(&self) -> io::Result<Self> {
         let mut successor = Self::with(Out::new(self.sentences), self.bars.clone())?;
@@ -129,7 +129,7 @@ impl Progress {
     }
 
     /// Prints a line, unless it was printed before. Duplicates come from workers on the same machine, from workers
-    /// that rejoin, from each new generation, and from the stages of `--recipe auto`.
+    /// that rejoin, from each new generation, and from the phases of `--recipe auto`.
     pub fn say_once(&mut self, line: String) {
         if !self.said_once.contains(&line) {
             self.say(&line);

@@ -171,8 +171,8 @@ impl Metrics {
             ] {
                 let _ = gauge.remove_label_values(&[&rank]);
             }
-            // Another candidate may have this rank.
-            if self.is_candidate {
+            // Another run may have this rank.
+            if self.has_other_runs {
                 continue;
             }
             let _ = series.step_duration_seconds.remove_label_values(&[&rank]);

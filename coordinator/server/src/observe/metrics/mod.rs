@@ -35,8 +35,8 @@ pub struct Metrics {
     series: Arc<Series>,
     /// The number of ranks that currently have series.
     ranks: Arc<AtomicUsize>,
-    /// Whether other runs add to the same counters and histograms at the same time.
-    is_candidate: bool,
+    /// Whether other runs add to the same counters and histograms.
+    has_other_runs: bool,
 }
 
 /// Returns the value of the `run` label, which is the name of the run directory.
@@ -63,38 +63,29 @@ impl Metrics {
         Ok(Self::of(series, config, false))
     }
 
-    /// Returns the metrics of a later stage of the job. It has its own gauges, and continues the counters and
-    /// histograms.
-    pub fn of_next_stage(
+    /// Returns the metrics of a run of this job, with their registry. It has its own gauges, and adds to the job's
+    /// counters and histograms.
+    pub fn of_run(
         &self,
-        registry: &Registry,
         config: &RunConfig,
-    ) -> Result<Self, prometheus::Error> {
-        let series = Series::register(registry, Some(&self.series))?;
-        let metrics = Self::of(series, config, false);
+        has_other_runs: bool,
+    ) -> prometheus::Result<(Registry, Self)> {
+        let registry = Registry::new();
+        registry.register(Box::new(Process::new()?))?;
+        let series = Series::register(&registry, Some(&self.series))?;
+        let metrics = Self::of(series, config, has_other_runs);
         if self.series.steps_total.with_label_values::<&str>(&[]).get() > 0.0 {
-            // A NaN beside counted steps raises `FinetuneLossNotFinite`. The series exists, so this cannot fail.
-            let _ = metrics.series.loss.remove_label_values(&[TRAIN]);
+            // A NaN beside counted steps raises `FinetuneLossNotFinite`.
+            metrics.series.loss.remove_label_values(&[TRAIN])?;
         }
-        Ok(metrics)
+        Ok((registry, metrics))
     }
 
-    /// Returns the metrics of a candidate of this job. It has its own gauges, and adds to the job's counters and
-    /// histograms.
-    pub fn of_candidate(
-        &self,
-        registry: &Registry,
-        config: &RunConfig,
-    ) -> Result<Self, prometheus::Error> {
-        let series = Series::register(registry, Some(&self.series))?;
-        Ok(Self::of(series, config, true))
-    }
-
-    fn of(series: Series, config: &RunConfig, is_candidate: bool) -> Self {
+    fn of(series: Series, config: &RunConfig, has_other_runs: bool) -> Self {
         let metrics = Self {
             series: Arc::new(series),
             ranks: Arc::default(),
-            is_candidate,
+            has_other_runs,
         };
         metrics.initialise(config);
         metrics
@@ -108,6 +99,12 @@ impl Metrics {
         let labels = [&run, config.model_name(), &dataset];
         set(&series.run_info, &labels, 1.0);
         set(&series.epochs_target, &[], config.epochs.into());
+        let bandwidth = config.data_bandwidth as f64;
+        set(
+            &series.data_bandwidth_limit_bytes_per_second,
+            &[],
+            bandwidth,
+        );
         let patience = config.patience.into();
         set(&series.early_stop_patience_epochs, &[], patience);
         self.set_run_state(RunState::Waiting);
@@ -183,11 +180,6 @@ impl Metrics {
 
     pub fn data_sent(&self, bytes: u64) {
         add(&self.series.data_sent_bytes_total, &[], bytes as f64);
-    }
-
-    pub fn set_data_bandwidth(&self, bytes_per_second: u64) {
-        let limit = &self.series.data_bandwidth_limit_bytes_per_second;
-        set(limit, &[], bytes_per_second as f64);
     }
 
     /// Records an RPC whose response started after `seconds`, with the status `code`.

@@ -318,8 +318,7 @@ fn study() -> (Metrics, impl Fn(Option<&Registry>) -> Vec<String>) {
 }
 
 fn candidate_after(job: &Metrics, facts: &[Fact]) -> (Registry, Metrics) {
-    let registry = Registry::new();
-    let metrics = job.of_candidate(&registry, &config()).unwrap();
+    let (registry, metrics) = job.of_run(&config(), true).unwrap();
     let mut view = RunView::new(15, 2, RunRecord::default());
     for fact in facts {
         apply(&metrics, &mut view, fact);
@@ -333,7 +332,7 @@ fn lacks_training_loss(lines: &[String]) -> bool {
 }
 
 #[test]
-fn counters_and_histograms_add_up_the_candidates_and_the_stages_of_a_job() {
+fn counters_and_histograms_add_up_all_runs_of_a_job() {
     let (job, scrape_with) = study();
     let (first, _) = candidate_after(&job, &facts_of_a_run());
     let (second, _) = candidate_after(&job, &facts_of_a_run());
@@ -345,10 +344,9 @@ fn counters_and_histograms_add_up_the_candidates_and_the_stages_of_a_job() {
     for shown in [Some(&first), Some(&second), Some(&new), None] {
         expect(&scrape_with(shown), &sums);
     }
-    let last_stage = Registry::new();
-    job.of_next_stage(&last_stage, &config()).unwrap();
-    expect(&scrape(&last_stage), &sums);
-    assert!(lacks_training_loss(&scrape(&last_stage)));
+    let (last_run, _) = job.of_run(&config(), true).unwrap();
+    expect(&scrape(&last_run), &sums);
+    assert!(lacks_training_loss(&scrape(&last_run)));
 }
 
 #[test]

@@ -5,4 +5,4 @@ mod incoming;
 mod outgoing;
 
 pub use incoming::{event, predictions, registration, upload};
-pub use outgoing::{CacheRegion, MessageContext, message};
+pub use outgoing::{CacheRegion, MessageContext, WorkerSharing, message};

@@ -24,6 +24,16 @@ pub struct CacheRegion {
     pub features: u32,
 }
 
+/// How a run shares the workers and their caches with the other runs of its job.
+#[derive(Debug, Clone, Default)]
+pub struct WorkerSharing {
+    pub region: CacheRegion,
+    /// The id of the study, if the workers go on to its other candidates after this run.
+    pub study_id: String,
+    /// The number of workers on this machine, if other runs have some of them.
+    pub local_workers: Option<u32>,
+}
+
 /// The run's settings and ID, which outgoing messages need in addition to the command.
 #[derive(Debug)]
 pub struct MessageContext {
@@ -89,17 +99,11 @@ impl MessageContext {
     }
 
     #[must_use]
-    pub fn in_region(mut self, region: CacheRegion) -> Self {
-        self.settings.earlier_copies = region.earlier_copies;
-        self.settings.feature_region = region.features;
-        self
-    }
-
-    /// Makes the run a candidate of the study with this `id`, which has so many workers on this machine.
-    #[must_use]
-    pub fn in_study(mut self, id: String, local_workers: u32) -> Self {
-        self.study_id = id;
-        self.settings.neighbours = local_workers;
+    pub fn sharing(mut self, sharing: WorkerSharing) -> Self {
+        self.settings.earlier_copies = sharing.region.earlier_copies;
+        self.settings.feature_region = sharing.region.features;
+        self.settings.neighbours = sharing.local_workers.unwrap_or(self.settings.neighbours);
+        self.study_id = sharing.study_id;
         self
     }
 

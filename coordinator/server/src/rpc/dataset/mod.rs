@@ -44,7 +44,6 @@ pub struct Dataset {
 impl Dataset {
     /// Creates the served data set of a run. Nothing is read until the first request.
     pub fn new(config: &RunConfig, known_files: String, metrics: Metrics) -> Self {
-        metrics.set_data_bandwidth(config.data_bandwidth);
         Self {
             source: config.source(),
             known_files,

@@ -1,5 +1,5 @@
-//! Reopens a run after the first stage of its job: once `--model auto` or `--recipe auto` has chosen, or a sweep has its
-//! split.
+//! Stores what the first run of a job has found out: the choice of `--model auto` or `--recipe auto`, or the folds of a
+//! sweep.
 
 use coordinator_config::{Given, Loaded, Sources};
 use coordinator_core::Run;
@@ -10,12 +10,15 @@ use rundir::{CONFIG, RunStore, StoredRun};
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
 use crate::app::load;
-use crate::app::open::{self, OpenedRun, Request};
+use crate::app::request::JobRequest;
 
-/// Rewrites `config.toml` with the choice and the settings derived from it, and opens the run with them. If the choice
-/// has rivals, it first writes their study. `flags` are the settings from the command line.
-pub(super) fn open(request: &mut Request, flags: &Given) -> Result<OpenedRun, Failure> {
-    let store = RunStore::open(&request.config.run_dir)?;
+/// Rewrites `config.toml` with the choice and the settings derived from it. If the choice has rivals, it first writes
+/// their study. `flags` are the settings from the command line.
+pub(super) fn adopt_trials(
+    request: &mut JobRequest,
+    store: &RunStore,
+    flags: &Given,
+) -> Result<(), Failure> {
     let record = StoredRun::read(store.root())?.record;
     let decision = record.decision();
     let choice = decision.as_ref().map(|decision| &decision.choice);
@@ -44,11 +47,12 @@ pub(super) fn open(request: &mut Request, flags: &Given) -> Result<OpenedRun, Fa
         None => store.remove(rundir::STUDY)?,
     }
     store.write(CONFIG, loaded.config.to_toml().as_bytes())?;
-    (request.config, request.notes) = (loaded.config, loaded.notes);
-    open::reopen(request, store)
+    request.config = loaded.config;
+    request.notes = loaded.notes;
+    Ok(())
 }
 
-fn study(request: &Request, flags: &Given, decision: &Decision) -> Result<StudyRecord, Failure> {
+fn study(request: &JobRequest, flags: &Given, decision: &Decision) -> Result<StudyRecord, Failure> {
     let candidate = |choice: &Choice| {
         let config = load(request, flags.clone(), &choice.model, Some(choice))?.config;
         Ok(CandidateRecord::new(
@@ -67,11 +71,15 @@ fn study(request: &Request, flags: &Given, decision: &Decision) -> Result<StudyR
     })
 }
 
-/// Draws the folds of a sweep from the split of its `run`, and opens the run for its study.
-pub(super) fn open_sweep(request: &mut Request, run: &Run) -> Result<OpenedRun, Failure> {
-    let store = RunStore::open(&request.config.run_dir)?;
+/// Draws the folds of a sweep from the split of its `run`.
+pub(super) fn divide_sweep(
+    request: &mut JobRequest,
+    store: &RunStore,
+    run: &Run,
+) -> Result<(), Failure> {
     if let Some(study) = request.study.as_mut().filter(|study| study.lacks_folds()) {
-        let (count, folds) = (study.folds, run.folds(study.folds).unwrap_or_default());
+        let count = study.folds;
+        let folds = run.folds(count).unwrap_or_default();
         if !(0..count).all(|fold| folds.contains(&fold)) {
             store.remove(CONFIG)?;
             let line = format!(
@@ -82,12 +90,12 @@ pub(super) fn open_sweep(request: &mut Request, run: &Run) -> Result<OpenedRun, 
         study.image_folds = folds;
         store.write_study(study)?;
     }
-    open::reopen(request, store)
+    Ok(())
 }
 
 /// Resolves the run's stored settings and `flags` for `model`, and for the `choice` of `--recipe auto`.
 fn load(
-    request: &Request,
+    request: &JobRequest,
     mut flags: Given,
     model: &str,
     choice: Option<&Choice>,

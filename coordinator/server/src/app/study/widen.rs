@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use coordinator_config::{Given, RunConfig, Sources, Sweep, TrainArgs, divide_settings};
 use rundir::study::{CandidateRecord, StudyRecord};
 
+use super::sweep;
 use crate::app::exit::Failure;
-use crate::app::open::Request;
-use crate::app::study::sweep;
+use crate::app::request::JobRequest;
 use crate::observe::console::Progress;
 
 type Settings = BTreeMap<String, String>;
 
 /// Plans the wider `sweep` as if it were new, and gives the study of `request` the candidates that it lacks.
-pub(super) fn add_candidates(
-    request: &mut Request,
+pub(in crate::app) fn add_candidates(
+    request: &mut JobRequest,
     sweep: &Sweep,
     arguments: &TrainArgs,
     progress: &mut Progress,

@@ -26,32 +26,29 @@ pub(super) enum Update {
     Opened(usize),
 }
 
-pub(super) struct Keeper {
+pub(super) struct Publisher {
     pub(super) store: RunStore,
     pub(super) journal: Journal,
     plan: Arc<Plan>,
     study: StudyRecord,
-    patience: Duration,
     opened: BTreeSet<usize>,
     /// The candidate whose results the directory has, and the times at which its metrics and weights were written.
     shown: Option<(usize, [Option<SystemTime>; 2])>,
     next_copy: Instant,
 }
 
-impl Keeper {
+impl Publisher {
     pub(super) fn new(
         store: RunStore,
         journal: Journal,
         plan: Arc<Plan>,
         study: StudyRecord,
-        patience: Duration,
     ) -> Self {
         Self {
             store,
             journal,
             plan,
             study,
-            patience,
             opened: BTreeSet::new(),
             shown: None,
             next_copy: Instant::now(),
@@ -118,9 +115,7 @@ impl Keeper {
         if self.study.is_migrating {
             return Ok(());
         }
-        if !self.opened.contains(&index)
-            && candidate::fetch(&self.plan, index, self.patience).await?
-        {
+        if !self.opened.contains(&index) && candidate::fetch(&self.plan, index).await? {
             self.opened.insert(index);
         }
         let source = self.plan.directory(index);
@@ -142,10 +137,9 @@ impl Keeper {
                     .map_err(|error| candidate::with_remedy(&source)(error.into()))?;
             }
             self.store.copy_results(&source)?;
-            let config = self
-                .plan
+            let config = self.plan.candidates[index]
                 .config
-                .with_candidate(&self.study.candidates[index].settings, None)?;
+                .on_workers_of(&self.plan.config);
             Ok::<_, Failure>(self.store.write(CONFIG, config.to_toml().as_bytes())?)
         })?;
         self.shown = Some((index, written));

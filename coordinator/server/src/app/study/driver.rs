@@ -6,6 +6,7 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coordinator_core::event::Position;
 use coordinator_core::study::{Action, Event, Past, Study, StudyEnd, StudySpec, Worker};
 use report::scores::{format_value, loss};
 use rundir::record::JournalEntry;
@@ -15,51 +16,53 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-use super::attempt::{Attempt, Report, Shared, Verdict};
-use super::keeper::Update;
+use super::attempt::{Attempt, AttemptResult, Report};
+use super::plan::Plan;
+use super::publisher::Update;
 use super::remote_workers::RemoteWorkers;
-use crate::observe::study::{CandidateView, StudyObservers};
+use crate::observe::Dashboard;
+use crate::observe::study::StudyObservers;
 use crate::rpc::lobby::{LobbyControl, Order, Visit};
 use crate::rpc::run_service::RunService;
 
 const TICK: Duration = Duration::from_millis(200);
 
-pub(super) struct Conductor {
+pub(super) struct StudyDriver {
     pub(super) record: StudyRecord,
     pub(super) observers: StudyObservers,
     /// What each candidate's last attempt gives as its result.
     pub(super) last_results: BTreeMap<usize, CandidateResult>,
     study: Study,
-    shared: Arc<Shared>,
+    plan: Arc<Plan>,
     began: Instant,
-    desk: LobbyControl,
+    lobby: LobbyControl,
     workers: RemoteWorkers,
-    running: BTreeMap<usize, Handle>,
-    views: BTreeMap<usize, CandidateView>,
-    attempts: JoinSet<(usize, Verdict)>,
+    running: BTreeMap<usize, AttemptHandle>,
+    dashboards: BTreeMap<usize, Dashboard>,
+    attempts: JoinSet<(usize, AttemptResult)>,
     reports: mpsc::UnboundedReceiver<(usize, Report)>,
     reporter: mpsc::UnboundedSender<(usize, Report)>,
     end: Option<StudyEnd>,
 }
 
-/// The conductor's end of an attempt.
-struct Handle {
+/// The driver's end of an attempt.
+struct AttemptHandle {
     stop: mpsc::UnboundedSender<()>,
     service: Option<RunService>,
     /// The remote workers that join once the run has its `service`.
     waiting: Vec<u64>,
 }
 
-type Keeper = mpsc::UnboundedSender<Update>;
+type Updates = mpsc::UnboundedSender<Update>;
 
-impl Conductor {
+impl StudyDriver {
     pub(super) fn new(
         record: StudyRecord,
-        shared: Shared,
-        desk: LobbyControl,
+        plan: Arc<Plan>,
+        lobby: LobbyControl,
         observers: StudyObservers,
     ) -> Self {
-        let (plan, config) = (&shared.plan, &shared.plan.config);
+        let config = &plan.config;
         let spec = StudySpec {
             group: plan.group(),
             max_group: plan.max_group(),
@@ -82,12 +85,12 @@ impl Conductor {
             record,
             observers,
             last_results: BTreeMap::new(),
-            shared: Arc::new(shared),
+            plan,
             began: Instant::now(),
-            desk,
+            lobby,
             workers: RemoteWorkers::default(),
             running: BTreeMap::new(),
-            views: BTreeMap::new(),
+            dashboards: BTreeMap::new(),
             attempts: JoinSet::new(),
             reports,
             reporter,
@@ -95,17 +98,17 @@ impl Conductor {
         }
     }
 
-    /// Runs the study until it ends. It stops early if the `keeper` does.
-    pub(super) async fn conduct(
+    /// Runs the study until it ends. It stops early if the `publisher` does.
+    pub(super) async fn drive(
         &mut self,
         interrupts: &mut mpsc::UnboundedReceiver<()>,
-        keeper: Keeper,
+        publisher: Updates,
     ) -> StudyEnd {
         let entry = JournalEntry::Study {
             candidates: self.record.candidates.len(),
-            workers_per_candidate: self.shared.plan.group(),
+            workers_per_candidate: self.plan.group(),
         };
-        self.happened(entry, &keeper);
+        self.happened(entry, &publisher);
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -113,17 +116,17 @@ impl Conductor {
                 // An attempt's reports come before its end.
                 biased;
                 Some(()) = interrupts.recv() => vec![Event::Interrupt],
-                Some((index, report)) = self.reports.recv() => self.on_report(index, report, &keeper),
+                Some((index, report)) = self.reports.recv() => self.on_report(index, report, &publisher),
                 Some(ended) = self.attempts.join_next() => {
-                    let (index, verdict) = ended.unwrap_or_else(|error| resume_unwind(error.into_panic()));
-                    self.on_verdict(index, verdict, &keeper)
+                    let (index, result) = ended.unwrap_or_else(|error| resume_unwind(error.into_panic()));
+                    self.on_ended(index, result, &publisher)
                 }
-                Some(visit) = self.desk.visits.recv() => self.on_visit(visit),
-                _ = ticks.tick() => self.on_tick(&keeper),
+                Some(visit) = self.lobby.visits.recv() => self.on_visit(visit),
+                _ = ticks.tick() => self.on_tick(&publisher),
             };
             for event in events {
                 for action in self.study.step(self.began.elapsed(), event) {
-                    self.perform(action, &keeper);
+                    self.perform(action, &publisher);
                 }
             }
             if let Some(end) = self.end {
@@ -135,25 +138,31 @@ impl Conductor {
     /// Tells the remote workers to exit, as soon as each has come back from its last candidate.
     pub(super) async fn dismiss_workers(&mut self) {
         while self.workers.dismiss() {
-            if let Ok(Some(visit)) = tokio::time::timeout(TICK, self.desk.visits.recv()).await {
+            if let Ok(Some(visit)) = tokio::time::timeout(TICK, self.lobby.visits.recv()).await {
                 self.on_visit(visit);
             }
         }
     }
 
-    fn on_tick(&mut self, keeper: &Keeper) -> Vec<Event> {
-        let workers = self.shared.plan.config.local_workers() + self.workers.count();
-        self.observers.tick(&self.record, &self.views, workers);
-        let reached = |(index, view): (&usize, &CandidateView)| Event::Reached {
-            candidate: *index,
-            position: view.position(),
+    fn on_tick(&mut self, publisher: &Updates) -> Vec<Event> {
+        let workers = self.plan.config.local_workers() + self.workers.count();
+        self.observers.tick(&self.record, &self.dashboards, workers);
+        let reached = |(index, dashboard): (&usize, &Dashboard)| {
+            let status = dashboard.status.borrow();
+            Event::Reached {
+                candidate: *index,
+                position: Position {
+                    epoch: status.epoch,
+                    completed: status.step as u32,
+                },
+            }
         };
-        let last = if keeper.is_closed() {
+        let last = if publisher.is_closed() {
             Event::Interrupt
         } else {
             Event::Tick
         };
-        self.views.iter().map(reached).chain([last]).collect()
+        self.dashboards.iter().map(reached).chain([last]).collect()
     }
 
     fn on_visit(&mut self, visit: Visit) -> Vec<Event> {
@@ -166,7 +175,7 @@ impl Conductor {
                     former: arrival
                         .former
                         .as_ref()
-                        .and_then(|id| self.shared.plan.index_of(id)),
+                        .and_then(|id| self.plan.index_of(id)),
                 };
                 let left = self
                     .workers
@@ -181,19 +190,19 @@ impl Conductor {
         }
     }
 
-    fn on_report(&mut self, index: usize, report: Report, keeper: &Keeper) -> Vec<Event> {
+    fn on_report(&mut self, index: usize, report: Report, publisher: &Updates) -> Vec<Event> {
         match report {
-            Report::Opened(service, view) => {
-                let id = self.shared.plan.run_id(index);
-                self.desk
+            Report::Opened(service, dashboard) => {
+                let id = self.plan.run_id(index);
+                self.lobby
                     .runs
                     .send_modify(|runs| drop(runs.insert(id, service.clone())));
-                self.views.insert(index, view);
+                self.dashboards.insert(index, dashboard);
                 self.running
                     .entry(index)
                     .and_modify(|handle| handle.service = Some(service));
                 self.hand_out_workers(index);
-                send(keeper, Update::Opened(index));
+                send(publisher, Update::Opened(index));
             }
             Report::Incident(entry) => self.observers.incident(index, &entry),
             Report::Released => {
@@ -204,16 +213,16 @@ impl Conductor {
         Vec::new()
     }
 
-    fn on_verdict(
+    fn on_ended(
         &mut self,
         index: usize,
-        (ending, result): Verdict,
-        keeper: &Keeper,
+        (ending, result): AttemptResult,
+        publisher: &Updates,
     ) -> Vec<Event> {
         self.release(index);
         self.running.remove(&index);
         if matches!(result, CandidateResult::Finished(_)) {
-            send(keeper, Update::Opened(index));
+            send(publisher, Update::Opened(index));
         }
         self.last_results.insert(index, result);
         vec![Event::Ended {
@@ -223,9 +232,9 @@ impl Conductor {
     }
 
     fn release(&mut self, index: usize) {
-        let id = self.shared.plan.run_id(index);
-        self.desk.runs.send_modify(|runs| drop(runs.remove(&id)));
-        self.views.remove(&index);
+        let id = self.plan.run_id(index);
+        self.lobby.runs.send_modify(|runs| drop(runs.remove(&id)));
+        self.dashboards.remove(&index);
         let unused = self
             .running
             .get_mut(&index)
@@ -237,7 +246,7 @@ impl Conductor {
     }
 
     fn hand_out_workers(&mut self, index: usize) {
-        if let Some(Handle {
+        if let Some(AttemptHandle {
             service: Some(service),
             waiting,
             ..
@@ -250,9 +259,9 @@ impl Conductor {
         }
     }
 
-    fn perform(&mut self, action: Action, keeper: &Keeper) {
+    fn perform(&mut self, action: Action, publisher: &Updates) {
         match action {
-            Action::Start { candidate, workers } => self.start(candidate, &workers, keeper),
+            Action::Start { candidate, workers } => self.start(candidate, &workers, publisher),
             Action::Assign { candidate, worker } => {
                 self.running
                     .entry(candidate)
@@ -274,26 +283,26 @@ impl Conductor {
                     .get(&candidate)
                     .map(|handle| handle.stop.send(()));
             }
-            Action::Record { candidate } => self.record_result(candidate, keeper),
+            Action::Record { candidate } => self.record_result(candidate, publisher),
             Action::End(end) => self.end = Some(end),
         }
     }
 
-    fn start(&mut self, index: usize, workers: &[Worker], keeper: &Keeper) {
+    fn start(&mut self, index: usize, workers: &[Worker], publisher: &Updates) {
         let local_workers = Vec::from_iter(workers.iter().filter_map(Worker::local));
         let waiting = Vec::from_iter(workers.iter().filter_map(Worker::remote));
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let max_threads = match waiting.is_empty() {
-            true => (processors / self.shared.plan.busy_local_workers()).max(1) as u32,
+            true => (processors / self.plan.busy_local_workers()).max(1) as u32,
             false => self.workers.max_threads(&waiting),
         };
         self.record.candidates[index]
             .local_workers
             .clone_from(&local_workers);
-        send(keeper, Update::Record(self.record.clone()));
-        self.happened(event(index, "started", self.record.title(index)), keeper);
+        send(publisher, Update::Record(self.record.clone()));
+        self.happened(event(index, "started", self.record.title(index)), publisher);
         let attempt = Attempt {
-            shared: Arc::clone(&self.shared),
+            plan: Arc::clone(&self.plan),
             study: self.record.clone(),
             index,
             local_workers,
@@ -303,7 +312,7 @@ impl Conductor {
         let (stop, interrupts) = mpsc::unbounded_channel();
         self.running.insert(
             index,
-            Handle {
+            AttemptHandle {
                 stop,
                 service: None,
                 waiting,
@@ -313,12 +322,12 @@ impl Conductor {
             .spawn(async move { (index, attempt.run(interrupts).await) });
     }
 
-    fn record_result(&mut self, index: usize, keeper: &Keeper) {
+    fn record_result(&mut self, index: usize, publisher: &Updates) {
         let result = self.last_results.remove(&index);
         let entry = result.as_ref().map(|result| match result {
             CandidateResult::Failed { reason, .. } => event(index, "failed", reason.clone()),
             CandidateResult::Finished(figures) => {
-                let metric = Metric::headline(self.shared.plan.config.layout.objective());
+                let metric = Metric::headline(self.plan.config.layout.objective());
                 let (title, value) = (metric.title(), format_value(metric, figures.metric));
                 event(
                     index,
@@ -329,15 +338,15 @@ impl Conductor {
         });
         self.record.candidates[index].result = result;
         self.record.is_migrating &= index != 0;
-        send(keeper, Update::Record(self.record.clone()));
+        send(publisher, Update::Record(self.record.clone()));
         entry
             .into_iter()
-            .for_each(|entry| self.happened(entry, keeper));
+            .for_each(|entry| self.happened(entry, publisher));
     }
 
-    fn happened(&mut self, entry: JournalEntry, keeper: &Keeper) {
+    fn happened(&mut self, entry: JournalEntry, publisher: &Updates) {
         self.observers.happened(&entry);
-        send(keeper, Update::Event(entry));
+        send(publisher, Update::Event(entry));
     }
 }
 
@@ -349,7 +358,7 @@ pub(super) fn event(index: usize, state: &str, text: String) -> JournalEntry {
     }
 }
 
-fn send(keeper: &Keeper, update: Update) {
-    // If the keeper has failed, the next tick stops the study, and its error is reported.
-    let _ = keeper.send(update);
+fn send(publisher: &Updates, update: Update) {
+    // If the publisher has failed, the next tick stops the study, and its error is reported.
+    let _ = publisher.send(update);
 }

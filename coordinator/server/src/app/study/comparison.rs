@@ -1,0 +1,327 @@
+//! The phase of a job that trains several candidates, and makes the best one the job's model.
+//!
+//! ```text
+//! remote workers ──▶ Lobby ──▶ StudyDriver ──starts──▶ Attempt: a run in candidates/N
+//!                               (Study)   ◀──reports──┘             │ copies of its results
+//!                                  └──record, events──▶ Publisher ◀─┘
+//!                                                         └──▶ the job's run directory
+//! ```
+
+use std::panic::resume_unwind;
+use std::sync::Arc;
+
+use clap::ValueEnum;
+use coordinator_core::event::StopReason;
+use coordinator_core::search::Reason;
+use coordinator_core::study::StudyEnd;
+use input::text::printable;
+use mirror::{Ending, Session};
+use rundir::record::JournalEntry;
+use rundir::study::{CandidateRecord, CandidateResult, StudyRecord};
+use rundir::{CONFIG, RunStore, StoreError, StoredRun};
+use tokio::sync::mpsc;
+
+use super::candidate;
+use super::driver::{StudyDriver, event};
+use super::plan::Plan;
+use super::publisher::Publisher;
+use crate::app::ending::{undo_if_refused, write_report};
+use crate::app::exit::Failure;
+use crate::app::exit_code::ExitCode;
+use crate::app::job::Job;
+use crate::app::open::OpenedRun;
+use crate::app::request::JobRequest;
+use crate::app::servers::Servers;
+use crate::observe::console::Progress;
+use crate::observe::metrics::{RunState, WORKER_LOST};
+use crate::observe::study::StudyObservers;
+use crate::rpc::convert::CacheRegion;
+use crate::rpc::lobby::Lobby;
+use crate::rpc::service::Route;
+
+pub(super) struct Comparison {
+    plan: Arc<Plan>,
+    driver: StudyDriver,
+    publisher: Publisher,
+}
+
+impl Comparison {
+    pub(super) async fn start(
+        request: &JobRequest,
+        job: &Arc<Job>,
+        servers: &Servers,
+        opened: OpenedRun,
+        console: Progress,
+    ) -> Result<Self, Failure> {
+        let config = &request.config;
+        let split = StoredRun::read(&config.run_dir)?.split()?;
+        let (Some(mut record), Some(split)) = (request.study.clone(), split) else {
+            return Err(StoreError::not_a_run(&config.run_dir).into());
+        };
+        let plan = Arc::new(Plan::new(
+            Arc::clone(job),
+            config,
+            opened.run_id,
+            &record,
+            &split,
+        )?);
+        let widens = request.resume.as_ref().is_some_and(|resume| resume.widens);
+        if let Err(failure) = reopen_candidates(&mut record, &plan, widens).await {
+            undo_if_refused(opened.savepoint.as_ref());
+            return Err(failure);
+        }
+
+        let (registry, metrics) = job
+            .endpoint
+            .metrics
+            .of_run(config, true)
+            .map_err(Failure::internal)?;
+        let about = job.endpoint.about(config);
+        let mut observers = StudyObservers::new(
+            about,
+            config.layout.objective(),
+            metrics,
+            console,
+            job.uploads.clone(),
+        );
+        let dashboard = observers.dashboard(registry).map_err(Failure::internal)?;
+        let (lobby, handle) = Lobby::new();
+        servers.switch_to(
+            Route::Lobby(Arc::new(lobby)),
+            dashboard,
+            config,
+            &mut observers.progress,
+        );
+        Ok(Self {
+            publisher: Publisher::new(
+                opened.store,
+                opened.journal,
+                Arc::clone(&plan),
+                record.clone(),
+            ),
+            driver: StudyDriver::new(record, Arc::clone(&plan), handle, observers),
+            plan,
+        })
+    }
+
+    pub(super) fn console(&mut self) -> &mut Progress {
+        &mut self.driver.observers.progress
+    }
+
+    /// Trains the candidates. Returns the index of the winner, or `None` if the job was interrupted.
+    pub(super) async fn find_winner(
+        mut self,
+        interrupts: &mut mpsc::UnboundedReceiver<()>,
+    ) -> (Self, Result<Option<usize>, Failure>) {
+        let (updates, received) = mpsc::unbounded_channel();
+        // The publisher blocks on the disk, so it needs a task of its own.
+        let mut publisher = self.publisher;
+        let following = tokio::spawn(async move { (publisher.follow(received).await, publisher) });
+        let end = self.driver.drive(interrupts, updates).await;
+        let (published, publisher) = following
+            .await
+            .unwrap_or_else(|error| resume_unwind(error.into_panic()));
+        self.publisher = publisher;
+        let found = published.and_then(|()| winner(&self.driver, end));
+        (self, found)
+    }
+
+    /// Makes the run directory and the `request` those of the `winner`, and returns its part of the workers' caches.
+    pub(super) async fn publish(
+        &mut self,
+        winner: usize,
+        request: &mut JobRequest,
+    ) -> Result<CacheRegion, Failure> {
+        let record = &mut self.driver.record;
+        let publisher = &mut self.publisher;
+        publisher.publish(winner).await?;
+        let name = record.candidates[winner].name.clone();
+        publisher.journal.append(event(winner, "won", name))?;
+        let decision = StoredRun::read(publisher.store.root())?.record.decision();
+        let decision = decision.filter(|decision| decision.reason == Reason::Provisional);
+        let decision = decision.and_then(|decision| decision.conclude(winner));
+        if let Some(decision) = &decision {
+            publisher
+                .journal
+                .append(JournalEntry::RecipeChosen(decision.into()))?;
+        }
+        record.winner = Some(winner + 1);
+        publisher.store.write_study(record)?;
+        let candidate = &self.plan.candidates[winner];
+        // Remote workers are all welcome, but this machine needs to start only those of one candidate.
+        request.config = match self.plan.config.no_spawn {
+            true => candidate.config.on_workers_of(&self.plan.config),
+            false => candidate.config.clone(),
+        };
+        request.study = Some(record.clone());
+        publisher
+            .store
+            .write(CONFIG, request.config.to_toml().as_bytes())?;
+
+        let observers = &mut self.driver.observers;
+        observers.print_leaderboard(record);
+        if let Some(decision) = decision {
+            let choice = report::trials::choice(&decision.choice);
+            observers
+                .progress
+                .say(&format!("recipe auto chose {choice}\n"));
+        }
+        Ok(candidate.region.clone())
+    }
+
+    /// Leaves the workers, the directory and the console to the winner's own run.
+    pub(super) async fn hand_over(
+        mut self,
+        servers: &Servers,
+    ) -> Result<(RunStore, Progress), Failure> {
+        if !self.plan.config.no_spawn {
+            self.driver.dismiss_workers().await;
+        }
+        servers.hold_workers();
+        let console = self.console().successor().map_err(Failure::internal)?;
+        Ok((self.publisher.store, console))
+    }
+
+    /// Ends a comparison that has no winner, because it was interrupted or has this `failure`. It can be resumed.
+    pub(super) async fn suspend(
+        &mut self,
+        failure: Option<&Failure>,
+        mirror: &mut Option<Session>,
+    ) -> Result<(), Failure> {
+        let config = &self.plan.config;
+        let ended = failure.map_or(
+            JournalEntry::ended(&Ok(StopReason::Interrupted)),
+            |failure| JournalEntry::Ended {
+                reason: failure.message.clone(),
+                kind: "study".to_owned(),
+                ok: false,
+                retryable: failure.code.is_retryable(),
+            },
+        );
+        let shown = self.publisher.show_best().await;
+        let mut stored = shown.and(self.publisher.journal.append(ended).map_err(Failure::from));
+        let progress = &mut self.driver.observers.progress;
+        if let Err(error) = write_report(&config.run_dir) {
+            progress.say(&printable(&format!(
+                "warning: the report was not written: {error}"
+            )));
+        }
+        if let Some(session) = mirror.take() {
+            let uploaded = session
+                .finish(Ending::Hurry(self.plan.job.upload_timeout), |line| {
+                    progress.say(&printable(line))
+                })
+                .await;
+            stored = stored.and(uploaded.map_err(Failure::from));
+        }
+        self.driver.dismiss_workers().await;
+        let record = &self.driver.record;
+        let observers = &mut self.driver.observers;
+        observers.ended(
+            record,
+            failure.map_or(RunState::Finished, |_| RunState::Failed),
+            stop_reason(failure),
+        );
+        observers.print_leaderboard(record);
+        if let (Some(leader), Ok(())) = (record.leader(), &stored) {
+            observers.progress.say(&format!(
+                "the run directory has the model of candidate {}",
+                leader + 1
+            ));
+        }
+        if failure.is_none() {
+            observers.progress.say(&format!(
+                "interrupted: `{}` continues the study",
+                config.resume_command()
+            ));
+        }
+        stored
+    }
+}
+
+/// Forgets the results that a resume must produce again: the failures if they have left no winner, and those of the
+/// candidates whose directory has been removed. Fails if the files of the best one are damaged, or if they are gone and
+/// the sweep `widens`, because the job's directory then has the only copy of that model.
+async fn reopen_candidates(
+    record: &mut StudyRecord,
+    plan: &Plan,
+    widens: bool,
+) -> Result<(), Failure> {
+    let best = record.leader().filter(|_| widens);
+    let has_no_winner = record.standings().is_empty()
+        && record
+            .candidates
+            .iter()
+            .all(|candidate| candidate.result.is_some());
+    for (index, candidate) in record.candidates.iter_mut().enumerate() {
+        let is_gone =
+            plan.working_copy(index).is_none() && !plan.directory(index).join(CONFIG).is_file();
+        if has_no_winner && candidate.has_failed() || is_gone {
+            candidate.result = None;
+        }
+    }
+    while let Some(leader) = record.leader()
+        && !candidate::fetch(plan, leader).await?
+    {
+        record.candidates[leader].result = None;
+    }
+    match best.filter(|best| record.candidates[*best].result.is_none()) {
+        None => Ok(()),
+        Some(best) => Err(Failure::usage(format!(
+            "the directory of candidate {} has been removed, and further candidates would replace the only copy of its \
+             model; start a new sweep",
+            best + 1
+        ))),
+    }
+}
+
+/// Returns the index of the winner, or `None` if the study was interrupted.
+fn winner(driver: &StudyDriver, end: StudyEnd) -> Result<Option<usize>, Failure> {
+    let failure = |index: usize, result: Option<&CandidateResult>, what: &str| match result {
+        Some(CandidateResult::Failed { reason, exit_code }) => {
+            let code = ExitCode::value_variants()
+                .iter()
+                .find(|code| code.code() == *exit_code);
+            let code = code.copied().unwrap_or(ExitCode::Internal);
+            Failure::new(code, format!("{what}candidate {}: {reason}", index + 1))
+        }
+        _ => Failure::internal("the failure of a candidate is not on record"),
+    };
+    let record = &driver.record;
+    match end {
+        StudyEnd::Interrupted => Ok(None),
+        StudyEnd::NoWorkers => Err(Failure::new(
+            ExitCode::WorkerLost,
+            "the study has no workers left; start some, and resume it",
+        )),
+        StudyEnd::Fatal { candidate } => {
+            Err(failure(candidate, driver.last_results.get(&candidate), ""))
+        }
+        StudyEnd::Complete => {
+            let first = record
+                .candidates
+                .iter()
+                .position(CandidateRecord::has_failed)
+                .unwrap_or(0);
+            let what = match record.folds {
+                1 => "every candidate has failed; ",
+                _ => "every configuration has a fold that failed; ",
+            };
+            let winner = record
+                .standings()
+                .first()
+                .map(|standing| Some(standing.candidate));
+            winner.ok_or_else(|| failure(first, record.candidates[first].result.as_ref(), what))
+        }
+    }
+}
+
+/// Returns the label in `finetune_stop_reason_info` of a study that was interrupted, or has this `failure`.
+fn stop_reason(failure: Option<&Failure>) -> Option<&'static str> {
+    match failure.map(|failure| failure.code) {
+        None => Some(StopReason::Interrupted.label()),
+        Some(ExitCode::NonFiniteLoss) => Some(StopReason::NonFiniteLoss.label()),
+        Some(ExitCode::WorkerLost) => Some(WORKER_LOST),
+        Some(_) => None,
+    }
+}

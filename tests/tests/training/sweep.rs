@@ -17,17 +17,17 @@ use crate::training::backbones::{EXACT, link_demo_set, write_weights};
 /// Three candidates, of which the second wins, because the others hardly learn.
 const THREE: &str = "--workers=2 --vary=lr=1e-7,1e-3,1e-8 --epochs=3 --test-fraction=0.2 --batch-norm=per-rank --image-size=33";
 
-fn arguments(flags: &str) -> Vec<&str> {
+pub(crate) fn arguments(flags: &str) -> Vec<&str> {
     let mut all = [&["sweep"], SMALL].concat();
     all.retain(|flag| !flag.starts_with("--layer-lr"));
     [all, words(flags)].concat()
 }
 
-fn start(flags: &str) -> Run {
+pub(crate) fn start(flags: &str) -> Run {
     Run::start(&arguments(flags))
 }
 
-fn assert_same_study(undisturbed: &Ended, other: &Ended) {
+pub(crate) fn assert_same_study(undisturbed: &Ended, other: &Ended) {
     assert_eq!(
         other.candidate_losses(),
         undisturbed.candidate_losses(),

@@ -52,7 +52,7 @@ pub(super) fn assemble(
     opened: OpenedRun,
     mut wiring: Wiring<'_>,
 ) -> Result<(Running, RunService, Dashboard), Failure> {
-    if wiring.uploads.is_some() && opened.history.is_some() {
+    if opened.history.is_some() {
         block_in_place(|| weights::replace_missing(config, &mut wiring.console));
     }
     let launch = |spec| Launcher::with_children(spec, job.children.clone());

@@ -77,8 +77,8 @@ fn random_weights(config: &RunConfig) -> Option<Warning> {
     Some(Warning::new(WarningKind::RandomWeights, cause, remedy))
 }
 
-/// Downloads the default weights again if a run that has moved to this machine names them. It needs them only if it
-/// has no checkpoint, so a failure is left to the workers to report.
+/// Downloads the default weights again if they have been removed, or the run has moved to this machine. It needs them
+/// only if it has no checkpoint, so a failure is left to the workers to report.
 pub(super) fn replace_missing(config: &RunConfig, progress: &mut Progress) {
     let model = config.training.model;
     if let (Some(file), Some(default), None) =

@@ -131,7 +131,7 @@ impl Attempt {
         match (outcome, stored) {
             (Ok(_), Err(failure)) => Err(failure),
             (Ok(StopReason::Interrupted), Ok(_)) => Ok(interrupted()),
-            (Err(error), Err(failure)) => Ok((blame(&error), candidate::failed(&failure))),
+            (Err(error), Err(failure)) => Ok((blame(&error, &config), candidate::failed(&failure))),
             (_, Ok(_)) => result_on_record(&config),
         }
     }
@@ -219,9 +219,15 @@ fn result_on_record(config: &RunConfig) -> Result<AttemptResult, Failure> {
     })
 }
 
-/// Returns whether the candidate, its workers or the whole job are at fault for `error`.
-fn blame(error: &RunError) -> Ending {
+/// Returns whether the candidate, its workers or the whole job are at fault for the `error` of the run with this `config`.
+fn blame(error: &RunError, config: &RunConfig) -> Ending {
+    let lacks_weights = config
+        .pretrained
+        .as_ref()
+        .is_some_and(|file| !file.exists());
     match error {
+        // A missing file says nothing about the candidate, and a resume may find it.
+        RunError::Weights(_) if lacks_weights => Ending::Fatal,
         RunError::Data(_) | RunError::RunDirectory(_) => Ending::Fatal,
         // The worker program does not start.
         RunError::ExitedEarly {

@@ -1,0 +1,64 @@
+//! Tests what a study owns for the whole job: its servers, the settings and weights of its candidates, and its deadline.
+
+use integration_tests::{Ended, Run, assert_contains, read, words};
+use serde_json::Value;
+
+use crate::training::backbones::{link_demo_set, write_weights};
+use crate::training::sweep::{arguments, start};
+
+/// The first candidate ends after two epochs, and the second trains until the test stops it.
+const SHORT_THEN_ENDLESS: &str =
+    "--workers=1 --vary=patience=1,9000 --epochs=9000 --min-delta=100 --lr-schedule=constant";
+
+#[test]
+fn removed_weights_are_downloaded_again_and_their_absence_fails_no_candidate() {
+    let folder = tempfile::tempdir().unwrap();
+    let weights = write_weights(folder.path(), "resnet18");
+    link_demo_set(folder.path());
+    let mut flags = arguments(
+        "--workers=1 --vary=patience=9000,1 --epochs=9000 --min-delta=100 --lr-schedule=constant",
+    );
+    flags.extend(words(
+        "--model=resnet18 --pretrained=auto --recipe=strong --limit-per-class=2",
+    ));
+    let mut run = Run::start_in(&folder, &flags);
+    run.until_written("candidates/1/best.safetensors");
+    let stopped = run.interrupt();
+    let contents = std::fs::read(&weights).unwrap();
+    std::fs::remove_file(&weights).unwrap();
+
+    // The server answers that it has no such file.
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", server.local_addr().unwrap());
+    let (requested, requests) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        for mut stream in server.incoming().flatten() {
+            let mut request = [0; 4096];
+            let length = std::io::Read::read(&mut stream, &mut request).unwrap_or(0);
+            let _ = requested.send(String::from_utf8_lossy(&request[..length]).into_owned());
+            let _ = std::io::Write::write_all(
+                &mut stream,
+                b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
+            );
+        }
+    });
+    let epochs = format!(
+        "--epochs={}",
+        read(stopped.path().join("candidates/1/metrics.jsonl"))
+            .lines()
+            .count()
+            + 1
+    );
+    let refused = stopped
+        .resume_with(&[&epochs], |command| {
+            command.current_dir(&folder).env("HF_ENDPOINT", &endpoint);
+        })
+        .wait();
+    refused.assert_said(4, &["candidate 2", "resnet18"]);
+    assert_contains(&requests.try_recv().unwrap(), &["resnet18"]);
+    assert_eq!(refused.candidates()[1]["result"], Value::Null);
+
+    std::fs::write(&weights, contents).unwrap();
+    let resumed = refused.resume_in(&folder, &[]).finish();
+    assert!(resumed.candidate_losses().iter().all(Option::is_some));
+}

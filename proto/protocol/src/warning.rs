@@ -79,6 +79,7 @@ pub enum WarningKind {
     UnlearnedOutputs,
 
     // The figures are uncertain or incomplete.
+    MixedSettings,
     OptimisticResult,
     TestMissed,
     UnvalidatedClasses,

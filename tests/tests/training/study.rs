@@ -62,3 +62,40 @@ fn removed_weights_are_downloaded_again_and_their_absence_fails_no_candidate() {
     let resumed = refused.resume_in(&folder, &[]).finish();
     assert!(resumed.candidate_losses().iter().all(Option::is_some));
 }
+
+fn warning_kinds(ended: &Ended) -> Vec<String> {
+    let records = ended.json("warnings.json")["warning_records"].take();
+    let kinds = records
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|record| record["kind"].as_str().unwrap().to_owned());
+    kinds.collect()
+}
+
+#[test]
+fn a_candidate_that_has_ended_keeps_the_settings_that_trained_it() {
+    let mut run = start(SHORT_THEN_ENDLESS);
+    run.until_written("candidates/2/metrics.jsonl");
+    let stopped = run.interrupt();
+    let before = stopped.candidates().remove(0);
+    // The second candidate ends at its time limit, and the first wins the tie.
+    let resumed = stopped
+        .resume(&["--label-smoothing=0.2", "--max-time=1s"])
+        .finish();
+    resumed.assert_said(
+        0,
+        &[
+            "candidate 1 had ended, and keeps its settings",
+            "label-smoothing 0 -> 0.2",
+        ],
+    );
+    assert_eq!(resumed.candidates()[0], before);
+    assert_eq!(
+        resumed.candidates()[1]["settings"]["label-smoothing"],
+        "0.2"
+    );
+    assert_eq!(resumed.json("study.json")["winner"], 1);
+    assert_contains(&resumed.text("config.toml"), &["label-smoothing = 0\n"]);
+    assert!(warning_kinds(&resumed).contains(&"mixed_settings".to_owned()));
+}

@@ -3,10 +3,14 @@
 use std::path::Path;
 
 use coordinator_config::{RunConfig, Sources, Sweep, is_amendable};
-use rundir::CONFIG;
+use coordinator_core::warning::{Warning, WarningKind};
+use mirror::MirrorError;
 use rundir::study::StudyRecord;
+use rundir::{CANDIDATES, CONFIG, StoredRun};
 
+use crate::app::continuation::ended;
 use crate::app::exit::Failure;
+use crate::app::find::{self, FindError, Needs};
 
 /// Returns whether `sweep` has other values of `--vary` than the one in the run to resume. One without `--vary` and
 /// `--folds` fits any.
@@ -53,19 +57,20 @@ pub(super) fn reopen(study: &mut StudyRecord, directory: &Path) -> Result<(), Fa
     )))
 }
 
-/// Gives every candidate of an undecided `study` the settings that the flags or the environment of a resume have
-/// `asked` for. One that has ended then continues if it can. `now` and `saved` are the settings of the job.
+/// Gives the candidates of an undecided `study` the settings that the flags or the environment of a resume have `asked`
+/// for. One that has ended gets them only if they let it continue, and the warning names the others. `now` and `saved`
+/// are the settings of the job.
 pub(super) fn apply(
     study: &mut StudyRecord,
     now: &RunConfig,
     saved: &RunConfig,
     asked: &Sources,
-) -> Result<(), Failure> {
+) -> Result<Option<Warning>, Failure> {
     if now.max_time != saved.max_time {
         study.seconds_per_candidate = share_of_time(study, now, saved);
     }
     if study.winner.is_some() {
-        return Ok(());
+        return Ok(None);
     }
     let is_varied = |key: &str| {
         study
@@ -85,22 +90,64 @@ pub(super) fn apply(
     if study.is_sweep() {
         study.fixed.extend(values.iter().cloned());
     }
-    for candidate in &mut study.candidates {
-        let unsuited = |error| Failure::usage(format!("candidate {}: {error}", candidate.name));
+    let mut unchanged = Vec::new();
+    let mut missed = Vec::new();
+    for (index, candidate) in study.candidates.iter_mut().enumerate() {
         let mut settings = candidate.settings.clone();
         settings.extend(values.iter().cloned());
-        if settings != candidate.settings {
-            let before = now
-                .with_candidate(&candidate.settings, None)
-                .map_err(unsuited)?;
-            let after = now.with_candidate(&settings, None).map_err(unsuited)?;
-            after.check_continues(&before).map_err(unsuited)?;
-            if !after.changed(&before).is_empty() {
-                (candidate.settings, candidate.result) = (settings, None);
-            }
+        if settings == candidate.settings {
+            continue;
+        }
+        let unsuited = |error| Failure::usage(format!("candidate {}: {error}", candidate.name));
+        let before = now
+            .with_candidate(&candidate.settings, None)
+            .map_err(unsuited)?;
+        let after = now.with_candidate(&settings, None).map_err(unsuited)?;
+        after.check_continues(&before).map_err(unsuited)?;
+        let changed = after.changed(&before);
+        if changed.is_empty() {
+            continue;
+        }
+        let run = stored_candidate(&now.run_dir, index)?;
+        if run.is_none_or(|run| ended(&run.record, &after, &before).is_none()) {
+            candidate.settings = settings;
+            candidate.result = None;
+        } else {
+            unchanged.push((index + 1).to_string());
+            missed = changed;
         }
     }
-    Ok(())
+    Ok((!unchanged.is_empty()).then(|| mixed_settings(&unchanged, &missed)))
+}
+
+/// Reads the run of the candidate with this `index`, unless it has not started or has been removed.
+fn stored_candidate(job: &Path, index: usize) -> Result<Option<StoredRun>, Failure> {
+    let name = bucket::cache::origin(job).join(format!("{CANDIDATES}/{}", index + 1));
+    match find::run(&name, Needs::Progress) {
+        Ok(directory) if directory.join(CONFIG).is_file() => Ok(Some(StoredRun::read(&directory)?)),
+        Ok(_) | Err(FindError::Bucket(MirrorError::NoRun(_))) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns the warning about the candidates with these `numbers`, which have `missed` some changes.
+fn mixed_settings(numbers: &[String], missed: &[String]) -> Warning {
+    let subject = match numbers {
+        [only] => format!("candidate {only} had ended, and keeps its"),
+        _ => format!(
+            "candidates {} had ended, and keep their",
+            numbers.join(", ")
+        ),
+    };
+    Warning::new(
+        WarningKind::MixedSettings,
+        format!(
+            "{subject} settings despite the resume's change ({})",
+            missed.join(", ")
+        ),
+        "for a comparison with equal settings, start a new job",
+    )
+    .with_count(numbers.len())
 }
 
 /// Returns each candidate's part of a changed time limit of `--recipe auto`. A winner gets all of it.

@@ -134,7 +134,8 @@ impl JobRequest {
             config.check_continues(&resume.saved)?;
             // A crash may have come between a study and the settings that it needs. The search then writes both again.
             if let Some(mut study) = study.filter(|_| config.selection.is_none()) {
-                amend::apply(&mut study, config, &resume.saved, &asked)?;
+                let warning = amend::apply(&mut study, config, &resume.saved, &asked)?;
+                request.warnings.extend(warning);
                 study.ensemble = request.ensemble;
                 request.study = Some(study);
             }

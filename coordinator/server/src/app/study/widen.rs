@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use coordinator_config::{Given, RunConfig, Sources, Sweep, TrainArgs, divide_settings};
+use coordinator_config::{
+    Given, RunConfig, Sources, Sweep, TrainArgs, divide_settings, is_amendable,
+};
 use rundir::study::{CandidateRecord, StudyRecord};
 
 use super::sweep;
@@ -56,10 +58,13 @@ pub(in crate::app) fn add_candidates(
 
 /// Appends the candidates that only the `planned` study has. Fails unless it has all of `study` too.
 fn merge(study: &mut StudyRecord, planned: StudyRecord, job: &RunConfig) -> Result<(), Failure> {
-    // A resume stores the settings that it changes as they were typed.
+    // A resume stores the settings that it changes as they were typed, and only in the candidates that can continue.
+    let fixed = planned.fixed.clone();
     let resolved = |candidate: &CandidateRecord| {
         let config = job.with_candidate(&candidate.settings, None)?;
-        Ok::<_, Failure>(config.candidate_settings())
+        let mut settings = config.candidate_settings();
+        settings.retain(|key, _| !(is_amendable(key) && fixed.contains_key(key)));
+        Ok::<_, Failure>(settings)
     };
     let mut left = Vec::new();
     for candidate in planned.candidates {

@@ -80,6 +80,7 @@ pub enum WarningKind {
 
     // The figures are uncertain or incomplete.
     MixedSettings,
+    UnweightedRanking,
     OptimisticResult,
     TestMissed,
     UnvalidatedClasses,

@@ -99,3 +99,10 @@ fn a_candidate_that_has_ended_keeps_the_settings_that_trained_it() {
     assert_contains(&resumed.text("config.toml"), &["label-smoothing = 0\n"]);
     assert!(warning_kinds(&resumed).contains(&"mixed_settings".to_owned()));
 }
+
+#[test]
+fn a_sweep_over_class_weights_says_which_side_its_ranking_favours() {
+    let ended = start("--workers=2 --vary=class-weights=none,balanced --epochs=1").finish();
+    ended.assert_said(0, &["favours the candidates without class weights"]);
+    assert!(warning_kinds(&ended).contains(&"unweighted_ranking".to_owned()));
+}

@@ -4,7 +4,7 @@ use coordinator_config::{
     AutoWeights, Point, RunConfig, Sources, Sweep, TrainArgs, divide_settings, fetch_command,
 };
 use coordinator_core::scaling::BATCH_PER_GPU;
-use coordinator_core::warning::Warning;
+use coordinator_core::warning::{Warning, WarningKind};
 use rundir::StoreError;
 use rundir::space::{Footprint, free_at};
 use rundir::study::{CandidateRecord, StudyRecord};
@@ -56,7 +56,8 @@ pub(in crate::app) fn plan(
         candidates.extend(vec![candidate; sweep.folds]);
     }
     check_weights(sweep, &points, &requests)?;
-    let shared = shared_warnings(&candidates, progress);
+    let mut shared = shared_warnings(&candidates, progress);
+    shared.extend(unweighted_ranking(&requests));
 
     let mut first = requests.remove(0);
     let smallest_batch = requests.iter().map(|request| request.config.global_batch);
@@ -89,6 +90,21 @@ fn split_note(sweep: &Sweep) -> Option<String> {
         "split: all candidates use that of the first; with another --{key}, a candidate's config.toml may draw another \
          split, and then does not repeat its figures"
     ))
+}
+
+/// Returns a warning if only some candidates train with class weights.
+fn unweighted_ranking(requests: &[JobRequest]) -> Option<Warning> {
+    let weights = |request: &JobRequest| request.config.training.class_weights;
+    let differs = requests
+        .iter()
+        .any(|request| weights(request) != weights(&requests[0]));
+    differs.then(|| {
+        Warning::new(
+            WarningKind::UnweightedRanking,
+            "the ranking uses the unweighted validation loss, which favours the candidates without class weights",
+            "if rare classes matter as much as frequent ones, choose by the results per class in each candidate's report",
+        )
+    })
 }
 
 /// Returns the warnings that all `candidates` have. Prints the others with the name of their candidate.

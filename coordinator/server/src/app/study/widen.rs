@@ -45,8 +45,11 @@ pub(in crate::app) fn add_candidates(
         settings: Given::from_iter(of_job.texts().chain(fixed)),
         ..arguments.clone()
     };
-    let planned = sweep::plan(sweep, &anew, progress)?.study;
-    let planned = planned.ok_or_else(|| Failure::internal("a sweep has no study"))?;
+    let planned = sweep::plan(sweep, &anew, progress)?;
+    request.warnings.extend(planned.warnings);
+    let planned = planned
+        .study
+        .ok_or_else(|| Failure::internal("a sweep has no study"))?;
     let kept = study.candidates.len();
     merge(study, planned, &request.config)?;
     let count = study.candidates.len();

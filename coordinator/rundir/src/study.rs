@@ -35,6 +35,9 @@ pub struct StudyRecord {
     pub is_migrating: bool,
     /// The number of the candidate that has won. From then on, the directory is an ordinary run.
     pub winner: Option<usize>,
+    /// The number of epochs after which the winner has diverged. It trains on only with other settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub winner_epochs: Option<u32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -111,6 +114,7 @@ impl StudyRecord {
             candidates,
             is_migrating: false,
             winner: None,
+            winner_epochs: None,
         }
     }
 

@@ -73,6 +73,7 @@ pub enum WarningKind {
     // The model is weak.
     RandomWeights,
     ExportedModel,
+    Diverged,
     WorseThanEarlierModel,
     MirroredClasses,
     NotAboveBaseline,

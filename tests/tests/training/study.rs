@@ -106,3 +106,24 @@ fn a_sweep_over_class_weights_says_which_side_its_ranking_favours() {
     ended.assert_said(0, &["favours the candidates without class weights"]);
     assert!(warning_kinds(&ended).contains(&"unweighted_ranking".to_owned()));
 }
+
+#[test]
+fn a_candidate_that_diverges_late_competes_with_its_best_epoch() {
+    let flags = "--workers=2 --epochs=4 --lr-schedule=constant --test-fraction=0.2 --freeze=stem --unfreeze-epoch=3 \
+        --batch-norm=per-rank --image-size=33 \
+        --vary=layer-lr=uniform=1e-9;stem=1e38,layer1=1e-3,layer2=1e-3,layer3=1e-3,layer4=1e-3,fc=1e-3";
+    let ended = start(flags).finish().left_no_process();
+    assert_eq!(ended.events_of(2, "ended")[0]["reason"], "non_finite_loss");
+    assert_eq!(ended.json("study.json")["winner"], 2);
+    assert_eq!(ended.epochs().len(), 2);
+    assert!(ended.json("test.json")["test_loss"].is_f64());
+    assert!(warning_kinds(&ended).contains(&"diverged".to_owned()));
+    let best =
+        |folder: &str| std::fs::read(ended.path().join(folder).join("best.safetensors")).unwrap();
+    assert!(best("") == best("candidates/2"));
+
+    let refused = ended.resume(&[]).wait();
+    refused.assert_said(2, &["nothing to resume", "--layer-lr"]);
+    let continued = refused.resume(&["--lr=1e-4"]).finish();
+    assert_eq!(continued.epochs().len(), 4);
+}

@@ -38,6 +38,7 @@ pub(super) fn has_other_values(
 /// Makes the `study` in `directory` undecided again. Fails if its winner has trained on, because a candidate would replace
 /// that model.
 pub(super) fn reopen(study: &mut StudyRecord, directory: &Path) -> Result<(), Failure> {
+    study.winner_epochs = None;
     let winner = study
         .winner
         .take()
@@ -70,6 +71,9 @@ pub(super) fn apply(
         study.seconds_per_candidate = share_of_time(study, now, saved);
     }
     if study.winner.is_some() {
+        study
+            .winner_epochs
+            .take_if(|_| !now.changed(saved).is_empty());
         return Ok(None);
     }
     let is_varied = |key: &str| {

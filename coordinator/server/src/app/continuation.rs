@@ -22,7 +22,10 @@ impl Continuation<'_> {
     /// message that says which setting to change.
     pub(super) fn missing(&self, reason: StopReason, epochs: &[ValidatedEpoch]) -> Option<String> {
         let resume = self.now.resume_command();
-        if reason == StopReason::NonFiniteLoss {
+        // A winner that has diverged ends the job with fewer epochs than it was to train.
+        let is_cut_short = reason == StopReason::MaxEpochs
+            && epochs.len() < spec::run_spec(self.saved).budget.epochs as usize;
+        if reason == StopReason::NonFiniteLoss || is_cut_short {
             let other = self.now.training_differs(self.saved);
             let is_fp16 = self.now.precision == Precision::Fp16;
             return (!other)

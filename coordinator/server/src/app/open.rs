@@ -231,7 +231,7 @@ pub(super) fn resume(
 
 /// Discards the checkpoints and epochs after the last epoch with a finite validation loss. Later weights may
 /// have diverged even if they are still finite.
-fn forget_diverged(store: &mut RunStore) -> Result<(), Failure> {
+pub(super) fn forget_diverged(store: &mut RunStore) -> Result<(), Failure> {
     let epochs = store.epochs().iter();
     let last = epochs
         .take_while(|epoch| epoch.validation_loss.is_finite())

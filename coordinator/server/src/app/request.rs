@@ -242,6 +242,7 @@ impl JobRequest {
         let mut run_spec = spec::run_spec(&self.config);
         if let Some(study) = &self.study {
             run_spec.scope = study.winner.map_or(Scope::Split, |_| Scope::Whole);
+            run_spec.budget.epochs = study.winner_epochs.unwrap_or(run_spec.budget.epochs);
             run_spec.budget.time = study
                 .seconds_per_candidate
                 .map(Duration::from_secs)

@@ -7,6 +7,7 @@ use coordinator_config::RunConfig;
 use coordinator_core::RunSpec;
 use coordinator_core::budget::ValidatedEpoch;
 use coordinator_core::event::StopReason;
+use coordinator_core::warning::{Warning, WarningKind};
 use mirror::{Ending, Intent, Session, WorkingCopy};
 use report::assessment::{Assessment, SetKind};
 use rundir::study::{CandidateResult, Figures, StudyRecord};
@@ -126,9 +127,8 @@ fn create(
 /// Reads the result of the candidate whose run has ended in `directory`.
 pub(super) fn result(directory: &Path) -> Result<CandidateResult, Failure> {
     let run = StoredRun::read(directory)?;
-    let has_diverged = run.record.end() == Some(StopReason::NonFiniteLoss);
     let best = run.record.best().map(ValidatedEpoch::from);
-    let Some(best) = best.filter(|best| !has_diverged && best.scaled_loss.is_finite()) else {
+    let Some(best) = best.filter(|best| best.scaled_loss.is_finite()) else {
         return Ok(failed(&Failure::new(
             ExitCode::NonFiniteLoss,
             "the loss became infinite or NaN",
@@ -138,6 +138,8 @@ pub(super) fn result(directory: &Path) -> Result<CandidateResult, Failure> {
     let headline = assessment
         .set(SetKind::Validation)
         .and_then(|set| set.evaluation.headline());
+    let mut warnings = run.warnings()?.unwrap_or_default();
+    warnings.extend(divergence(&run));
     let weights = std::fs::metadata(directory.join(BEST_WEIGHTS));
     Ok(CandidateResult::Finished(Figures {
         loss: best.scaled_loss,
@@ -145,8 +147,20 @@ pub(super) fn result(directory: &Path) -> Result<CandidateResult, Failure> {
         interval: headline.and_then(|(_, estimate)| estimate.interval),
         seconds: run.record.taken().as_secs_f64(),
         bytes: weights.map_or(0, |file| file.len()),
-        warnings: run.warnings()?.unwrap_or_default(),
+        warnings,
     }))
+}
+
+/// Returns a warning if the `run` has diverged after its best epoch.
+pub(super) fn divergence(run: &StoredRun) -> Option<Warning> {
+    let best = run.record.best_epoch()?;
+    (run.record.end() == Some(StopReason::NonFiniteLoss)).then(|| {
+        Warning::new(
+            WarningKind::Diverged,
+            format!("the loss became infinite or NaN, and the result is that of epoch {best}"),
+            "a lower --lr may train to the end, and do better",
+        )
+    })
 }
 
 pub(super) fn failed(failure: &Failure) -> CandidateResult {

@@ -134,7 +134,7 @@ impl Comparison {
     ) -> Result<CacheRegion, Failure> {
         let record = &mut self.driver.record;
         let publisher = &mut self.publisher;
-        publisher.publish(winner).await?;
+        publisher.publish(winner, record).await?;
         let name = record.candidates[winner].name.clone();
         publisher.journal.append(event(winner, "won", name))?;
         let decision = StoredRun::read(publisher.store.root())?.record.decision();

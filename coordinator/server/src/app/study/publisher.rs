@@ -14,6 +14,7 @@ use tokio::task::block_in_place;
 use super::candidate;
 use super::plan::Plan;
 use crate::app::exit::Failure;
+use crate::app::open;
 
 const POLL: Duration = Duration::from_millis(250);
 /// The pause after copying a running candidate, as a multiple of the time that the copy took.
@@ -147,16 +148,29 @@ impl Publisher {
         Ok(())
     }
 
-    /// Makes the directory a complete copy of the `winner`, which can be resumed.
-    pub(super) async fn publish(&mut self, winner: usize) -> Result<(), Failure> {
+    /// Makes the directory a complete copy of the `winner`, which can be resumed. Limits the `study` to what the winner
+    /// has trained, so that the job's last run only evaluates it.
+    pub(super) async fn publish(
+        &mut self,
+        winner: usize,
+        study: &mut StudyRecord,
+    ) -> Result<(), Failure> {
         let source = self.plan.directory(winner);
         // A run writes its plots and its model card last.
         self.shown = None;
         self.show(winner).await?;
-        let warnings = StoredRun::read(&source)?.record.warnings();
-        self.journal.add_warnings(warnings.into_values())?;
-        block_in_place(|| self.store.copy_checkpoint(&source))?;
-        block_in_place(|| self.store.compact(winner));
-        Ok(())
+        block_in_place(|| {
+            let run = StoredRun::read(&source)?;
+            let divergence = candidate::divergence(&run);
+            self.store.copy_checkpoint(&source)?;
+            if divergence.is_some() {
+                open::forget_diverged(&mut self.store)?;
+                study.winner_epochs = Some(self.store.epochs().len() as u32);
+            }
+            self.journal
+                .add_warnings(run.record.warnings().into_values().chain(divergence))?;
+            self.store.compact(winner);
+            Ok(())
+        })
     }
 }

@@ -26,6 +26,9 @@ pub struct StudyRecord {
     pub workers_per_candidate: usize,
     /// The part of the job's time limit that each candidate gets.
     pub seconds_per_candidate: Option<u64>,
+    /// The time that the job has taken of that limit, as of a few seconds ago. The journal may be far behind after a kill.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seconds_taken: Option<u64>,
     /// The value of `--ensemble`.
     pub ensemble: Option<u32>,
     pub candidates: Vec<CandidateRecord>,
@@ -110,6 +113,7 @@ impl StudyRecord {
             image_folds: Vec::new(),
             workers_per_candidate,
             seconds_per_candidate: None,
+            seconds_taken: None,
             ensemble: None,
             candidates,
             is_migrating: false,

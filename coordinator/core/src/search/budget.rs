@@ -18,7 +18,7 @@ const STEP: f64 = 2.4;
 const UPDATE: f64 = 1.1e-6;
 
 /// The seconds that a run takes to start its workers, save the weights and write the report.
-pub(super) const OVERHEAD: f64 = 12.0;
+pub const OVERHEAD: f64 = 12.0;
 /// The share of the workers' time that they spend on computing.
 const EFFICIENCY: f64 = 0.85;
 

@@ -23,6 +23,7 @@ mod trial;
 
 use std::time::Duration;
 
+pub use budget::OVERHEAD;
 pub use decision::{Decision, Reason};
 pub use overview::{Overview, overview};
 pub use plan::MAX_EPOCHS;

@@ -51,6 +51,15 @@ pub struct StudySpec {
     pub start_timeout: Option<Duration>,
     /// The number of times that a worker of a candidate may be replaced without progress.
     pub max_restarts: u32,
+    pub deadline: Option<Deadline>,
+}
+
+/// The time limit of a whole study.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Deadline {
+    pub at: Now,
+    /// The number of candidates that divide the time. The others follow them, and are linear probes, which are brief.
+    pub fine_tunings: usize,
 }
 
 /// What is known of a candidate when a study starts or resumes.
@@ -117,6 +126,8 @@ pub enum Action {
     Start {
         candidate: usize,
         workers: Vec<Worker>,
+        /// The time that this run may take, so that it and the waiting candidates end by the deadline.
+        time: Option<Duration>,
     },
     /// Give a running candidate a further remote worker.
     Assign { candidate: usize, worker: u64 },
@@ -143,7 +154,7 @@ pub enum StudyEnd {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum CandidateState {
     Waiting,
     Running { is_remote: bool },
     Closing,
@@ -152,7 +163,7 @@ enum Stage {
 
 #[derive(Debug)]
 struct Candidate {
-    stage: Stage,
+    state: CandidateState,
     /// The local workers of its last run.
     local_workers: Vec<u32>,
     /// The local workers on which its runs have failed. Their devices may be broken.
@@ -192,12 +203,12 @@ pub struct Study {
 impl Study {
     pub fn new(spec: StudySpec, candidates: impl IntoIterator<Item = Past>) -> Self {
         let candidate = |past| {
-            let (stage, local_workers) = match past {
-                Past::Open { local_workers } => (Stage::Waiting, local_workers),
-                Past::Ended => (Stage::Ended, Vec::new()),
+            let (state, local_workers) = match past {
+                Past::Open { local_workers } => (CandidateState::Waiting, local_workers),
+                Past::Ended => (CandidateState::Ended, Vec::new()),
             };
             Candidate {
-                stage,
+                state,
                 local_workers,
                 avoided: BTreeSet::new(),
                 processes: Vec::new(),
@@ -232,7 +243,10 @@ impl Study {
                 // A running candidate gets replacements before a new one gets workers.
                 self.fill_groups(self.spec.group);
                 self.start_candidates(now);
-                if self.with(|stage| stage == Stage::Waiting).is_empty() {
+                if self
+                    .with(|state| state == CandidateState::Waiting)
+                    .is_empty()
+                {
                     self.fill_groups(self.spec.max_group);
                 }
             }
@@ -268,7 +282,7 @@ impl Study {
                 }
             }
             Event::Released { candidate } => {
-                self.candidates[candidate].stage = Stage::Closing;
+                self.candidates[candidate].state = CandidateState::Closing;
                 self.release(now, candidate);
             }
             Event::Ended { candidate, ending } => {
@@ -318,10 +332,10 @@ impl Study {
             }
             Ending::Fatal => false,
         };
-        candidate.stage = if is_final {
-            Stage::Ended
+        candidate.state = if is_final {
+            CandidateState::Ended
         } else {
-            Stage::Waiting
+            CandidateState::Waiting
         };
         if is_final {
             self.out.push(Action::Record { candidate: index });
@@ -333,8 +347,12 @@ impl Study {
     fn stop(&mut self, end: StudyEnd) {
         if self.stopping.is_none() {
             self.stopping = Some(end);
-            let running =
-                self.with(|stage| matches!(stage, Stage::Running { .. } | Stage::Closing));
+            let running = self.with(|state| {
+                matches!(
+                    state,
+                    CandidateState::Running { .. } | CandidateState::Closing
+                )
+            });
             self.out.extend(
                 running
                     .into_iter()
@@ -360,7 +378,7 @@ impl Study {
 
     /// Gives idle remote workers to the running candidates that have fewer than `size`.
     fn fill_groups(&mut self, size: usize) {
-        for index in self.with(|stage| stage == Stage::Running { is_remote: true }) {
+        for index in self.with(|state| state == CandidateState::Running { is_remote: true }) {
             for worker in self.pool.idle_remote(index) {
                 let (candidate, present) =
                     (&mut self.candidates[index], self.pool.working_for(index));
@@ -383,7 +401,7 @@ impl Study {
     }
 
     fn start_candidates(&mut self, now: Now) {
-        let mut waiting = self.with(|stage| stage == Stage::Waiting);
+        let mut waiting = self.with(|state| state == CandidateState::Waiting);
         // Those whose workers may have survived choose first.
         waiting.sort_by_key(|index| {
             self.candidates[*index].local_workers.is_empty() && !self.pool.retains(*index)
@@ -395,20 +413,40 @@ impl Study {
             else {
                 continue;
             };
+            let time = self.time_for(now, index);
             let candidate = &mut self.candidates[index];
             candidate.local_workers = workers.iter().filter_map(Worker::local).collect();
             let process = |worker: &Worker| self.pool.process_of(worker.remote()?);
             candidate.processes = workers.iter().filter_map(process).collect();
             let is_remote = candidate.local_workers.is_empty();
-            candidate.stage = Stage::Running { is_remote };
+            candidate.state = CandidateState::Running { is_remote };
             workers
                 .iter()
                 .for_each(|worker| self.pool.assign(*worker, index));
             self.out.push(Action::Start {
                 candidate: index,
                 workers,
+                time,
             });
         }
+    }
+
+    /// Divides the time that is left by the number of times that the pool must be filled with waiting candidates.
+    fn time_for(&self, now: Now, index: usize) -> Option<Duration> {
+        let deadline = self
+            .spec
+            .deadline
+            .filter(|deadline| index < deadline.fine_tunings)?;
+        let mut waiting = self.with(|state| state == CandidateState::Waiting);
+        waiting.retain(|other| *other < deadline.fine_tunings);
+        let returning = if now < self.returning_until {
+            self.spec.expected_workers
+        } else {
+            0
+        };
+        let workers = self.spec.local_workers as usize + self.pool.remote().max(returning);
+        let places = (workers / self.spec.group).max(1);
+        Some(deadline.at.saturating_sub(now) / waiting.len().div_ceil(places) as u32)
     }
 
     fn local_group(&self, index: usize) -> Option<Vec<Worker>> {
@@ -441,13 +479,18 @@ impl Study {
         };
         let others_will_return = now < self.returning_until
             || !self
-                .with(|stage| matches!(stage, Stage::Running { .. } | Stage::Closing))
+                .with(|state| {
+                    matches!(
+                        state,
+                        CandidateState::Running { .. } | CandidateState::Closing
+                    )
+                })
                 .is_empty();
         if others_will_return || !idle.iter().all(is_suspect) {
             idle.retain(|worker| !is_suspect(worker));
         }
         let is_alone = self
-            .with(|stage| matches!(stage, Stage::Running { .. }))
+            .with(|state| matches!(state, CandidateState::Running { .. }))
             .is_empty();
         let fewest = if is_alone { 1 } else { self.spec.group };
         let workers = idle
@@ -459,8 +502,8 @@ impl Study {
     }
 
     fn end_if_idle(&mut self) {
-        let open = self.with(|stage| stage != Stage::Ended).len();
-        let is_idle = open == self.with(|stage| stage == Stage::Waiting).len();
+        let open = self.with(|state| state != CandidateState::Ended).len();
+        let is_idle = open == self.with(|state| state == CandidateState::Waiting).len();
         let end = match self.stopping {
             // An interrupt also holds for what follows the study.
             None | Some(StudyEnd::NoWorkers) if open == 0 => Some(StudyEnd::Complete),
@@ -470,10 +513,10 @@ impl Study {
         self.out.extend(end.map(Action::End));
     }
 
-    /// Returns the indices of the candidates whose stage `matches`.
-    fn with(&self, matches: impl Fn(Stage) -> bool) -> Vec<usize> {
+    /// Returns the indices of the candidates whose state `matches`.
+    fn with(&self, matches: impl Fn(CandidateState) -> bool) -> Vec<usize> {
         let all = 0..self.candidates.len();
-        all.filter(|index| matches(self.candidates[*index].stage))
+        all.filter(|index| matches(self.candidates[*index].state))
             .collect()
     }
 }

@@ -62,6 +62,7 @@ impl World {
             rejoin_timeout: Duration::from_secs(100),
             start_timeout: None,
             max_restarts: 3,
+            deadline: None,
         };
         let kinds = [
             Kind::Sound,
@@ -207,7 +208,9 @@ impl World {
     /// Returns whether the study is complete.
     fn perform(&mut self, action: Action) -> bool {
         match action {
-            Action::Start { candidate, workers } => {
+            Action::Start {
+                candidate, workers, ..
+            } => {
                 assert!(
                     !self.recorded.contains_key(&candidate),
                     "{candidate} starts after its end"

@@ -11,6 +11,7 @@ const LOCAL: StudySpec = StudySpec {
     rejoin_timeout: Duration::from_secs(30),
     start_timeout: None,
     max_restarts: 1,
+    deadline: None,
 };
 const REMOTE: StudySpec = StudySpec {
     local_workers: 0,
@@ -30,7 +31,11 @@ fn on(local_workers: &[u32]) -> Past {
 
 fn start(candidate: usize, workers: &[Worker]) -> Action {
     let workers = workers.to_vec();
-    Action::Start { candidate, workers }
+    Action::Start {
+        candidate,
+        workers,
+        time: None,
+    }
 }
 
 impl Study {
@@ -73,6 +78,38 @@ fn a_worker_gets_the_next_candidate_while_the_last_still_writes_its_results() {
         study.end(0, Ending::Finished).last(),
         Some(&Action::End(StudyEnd::Complete))
     );
+}
+
+#[test]
+fn the_time_until_the_deadline_is_divided_among_the_candidates_that_must_take_turns() {
+    let seconds = |actions: Vec<Action>| {
+        let times = actions.into_iter().filter_map(|action| match action {
+            Action::Start { time, .. } => Some(time.map(|time| time.as_secs())),
+            _ => None,
+        });
+        Vec::from_iter(times)
+    };
+    let deadline = Some(Deadline {
+        at: Duration::from_secs(100),
+        fine_tunings: 2,
+    });
+    let mut side_by_side = study(StudySpec { deadline, ..LOCAL }, 3);
+    assert_eq!(seconds(side_by_side.tell(Event::Tick)), [Some(100); 2]);
+
+    let mut in_turn = study(
+        StudySpec {
+            deadline,
+            local_workers: 1,
+            ..LOCAL
+        },
+        3,
+    );
+    assert_eq!(seconds(in_turn.tell(Event::Tick)), [Some(50)]);
+    let mut release = |candidate, at| {
+        seconds(in_turn.step(Duration::from_secs(at), Event::Released { candidate }))
+    };
+    assert_eq!(release(0, 70), [Some(30)]);
+    assert_eq!(release(1, 110), [None], "a linear probe always trains");
 }
 
 #[test]

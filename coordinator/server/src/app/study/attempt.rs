@@ -9,9 +9,9 @@ use coordinator_core::event::{EnvironmentError, ProcessStatus, RunError, StopRea
 use coordinator_core::run::Scope;
 use coordinator_core::study::Ending;
 use mirror::Session;
-use rundir::LOGS;
 use rundir::record::JournalEntry;
 use rundir::study::{CandidateResult, StudyRecord};
+use rundir::{BEST_WEIGHTS, LOGS};
 use tokio::sync::{mpsc, watch};
 use tokio::task::block_in_place;
 
@@ -36,6 +36,8 @@ pub(super) struct Attempt {
     /// The local workers to start. There are none if the candidate trains on remote ones.
     pub(super) local_workers: Vec<u32>,
     pub(super) max_threads: u32,
+    /// The time that the study's deadline leaves to this attempt.
+    pub(super) time: Option<Duration>,
     pub(super) reports: mpsc::UnboundedSender<(usize, Report)>,
 }
 
@@ -104,14 +106,13 @@ impl Attempt {
             max_workers: plan.max_group(),
             ..plan.candidates[self.index].config.clone()
         };
+        if self.is_out_of_time() {
+            let failure = Failure::new(ExitCode::Interrupted, "--max-time has left it no time");
+            return Ok((Ending::Failed, candidate::failed(&failure)));
+        }
         let opened = block_in_place(|| {
-            candidate::open(
-                plan,
-                &self.study,
-                self.index,
-                &config,
-                self.run_spec(&config),
-            )
+            let run_spec = |taken| self.run_spec(&config, taken);
+            candidate::open(plan, &self.study, self.index, &config, run_spec)
         });
         let Some(mut opened) = opened.map_err(candidate::with_remedy(&config.run_dir))? else {
             return result_on_record(&config);
@@ -136,7 +137,16 @@ impl Attempt {
         }
     }
 
-    fn run_spec(&self, config: &RunConfig) -> RunSpec {
+    /// Returns whether the deadline has passed before this candidate has an epoch, and the job has a model without it.
+    fn is_out_of_time(&self) -> bool {
+        let has_weights = |index| self.plan.directory(index).join(BEST_WEIGHTS).exists();
+        let has_model =
+            || self.study.leader().is_some() || (0..self.study.candidates.len()).any(has_weights);
+        self.time == Some(Duration::ZERO) && !has_weights(self.index) && has_model()
+    }
+
+    /// Returns the specification of the run, whose earlier attempts have `taken` this time.
+    fn run_spec(&self, config: &RunConfig, taken: Duration) -> RunSpec {
         let job = &self.plan.config;
         let mut run_spec = RunSpec {
             scope: Scope::Candidate,
@@ -150,7 +160,11 @@ impl Attempt {
             ..spec::run_spec(config)
         };
         let share = self.study.seconds_per_candidate.map(Duration::from_secs);
-        run_spec.budget.time = share.or(config.max_time);
+        let limits = [
+            share.or(config.max_time),
+            self.time.map(|time| taken + time),
+        ];
+        run_spec.budget.time = limits.into_iter().flatten().min();
         run_spec
     }
 

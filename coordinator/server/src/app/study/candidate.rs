@@ -75,24 +75,37 @@ pub(super) fn with_remedy(directory: &Path) -> impl Fn(Failure) -> Failure {
 }
 
 /// Opens the run of the candidate with this `index` and `config`. Returns `None` if that has ended, and cannot continue.
+/// `run_spec` gets the time that the run has taken so far.
 pub(super) fn open(
     plan: &Plan,
     study: &StudyRecord,
     index: usize,
     config: &RunConfig,
-    run_spec: RunSpec,
+    run_spec: impl FnOnce(Duration) -> RunSpec,
 ) -> Result<Option<OpenedRun>, Failure> {
     let directory = &config.run_dir;
     if !directory.join(CONFIG).is_file() {
-        return open::start_from_split(create(plan, study, index, config)?, run_spec).map(Some);
+        return open::start_from_split(
+            create(plan, study, index, config)?,
+            run_spec(Duration::ZERO),
+        )
+        .map(Some);
     }
     rundir::verify(directory)?;
     let saved = RunConfig::of_file(directory.join(CONFIG))?.config;
-    if ended(&StoredRun::read(directory)?.record, config, &saved).is_some() {
+    let record = StoredRun::read(directory)?.record;
+    if ended(&record, config, &saved).is_some() {
         return Ok(None);
     }
     let store = RunStore::open(directory)?;
-    open::resume(store, config, &Resume::new(config, saved), run_spec, &[]).map(Some)
+    open::resume(
+        store,
+        config,
+        &Resume::new(config, saved),
+        run_spec(record.taken()),
+        &[],
+    )
+    .map(Some)
 }
 
 fn create(

@@ -54,8 +54,8 @@ impl Comparison {
         console: Progress,
     ) -> Result<Self, Failure> {
         let config = &request.config;
-        let split = StoredRun::read(&config.run_dir)?.split()?;
-        let (Some(mut record), Some(split)) = (request.study.clone(), split) else {
+        let stored = StoredRun::read(&config.run_dir)?;
+        let (Some(mut record), Some(split)) = (request.study.clone(), stored.split()?) else {
             return Err(StoreError::not_a_run(&config.run_dir).into());
         };
         let plan = Arc::new(Plan::new(
@@ -69,6 +69,12 @@ impl Comparison {
         if let Err(failure) = reopen_candidates(&mut record, &plan, widens).await {
             undo_if_refused(opened.savepoint.as_ref());
             return Err(failure);
+        }
+
+        if config.max_time.is_some() && !record.is_sweep() {
+            record.seconds_taken = record
+                .seconds_taken
+                .max(Some(stored.record.taken().as_secs()));
         }
 
         let (registry, metrics) = job

@@ -26,6 +26,8 @@ use crate::rpc::lobby::{LobbyControl, Order, Visit};
 use crate::rpc::run_service::RunService;
 
 const TICK: Duration = Duration::from_millis(200);
+/// The most of a time limit that a kill can leave uncounted.
+const TIME_RECORD_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct StudyDriver {
     pub(super) record: StudyRecord,
@@ -35,6 +37,8 @@ pub(super) struct StudyDriver {
     study: Study,
     plan: Arc<Plan>,
     began: Instant,
+    /// The time up to which the record counts what the job has taken of its limit.
+    counted_until: Instant,
     lobby: LobbyControl,
     workers: RemoteWorkers,
     running: BTreeMap<usize, AttemptHandle>,
@@ -72,6 +76,9 @@ impl StudyDriver {
             rejoin_timeout: config.rejoin_timeout.max(config.grace),
             start_timeout: config.start_timeout,
             max_restarts: config.max_restarts,
+            deadline: record
+                .seconds_taken
+                .and_then(|taken| plan.deadline(Duration::from_secs(taken))),
         };
         let past = |candidate: &CandidateRecord| match candidate.result {
             Some(_) => Past::Ended,
@@ -87,6 +94,7 @@ impl StudyDriver {
             last_results: BTreeMap::new(),
             plan,
             began: Instant::now(),
+            counted_until: Instant::now(),
             lobby,
             workers: RemoteWorkers::default(),
             running: BTreeMap::new(),
@@ -145,6 +153,13 @@ impl StudyDriver {
     }
 
     fn on_tick(&mut self, publisher: &Updates) -> Vec<Event> {
+        if let Some(taken) = &mut self.record.seconds_taken
+            && self.counted_until.elapsed() >= TIME_RECORD_INTERVAL
+        {
+            *taken += TIME_RECORD_INTERVAL.as_secs();
+            self.counted_until += TIME_RECORD_INTERVAL;
+            send(publisher, Update::Record(self.record.clone()));
+        }
         let workers = self.plan.config.local_workers() + self.workers.count();
         self.observers.tick(&self.record, &self.dashboards, workers);
         let reached = |(index, dashboard): (&usize, &Dashboard)| {
@@ -261,7 +276,11 @@ impl StudyDriver {
 
     fn perform(&mut self, action: Action, publisher: &Updates) {
         match action {
-            Action::Start { candidate, workers } => self.start(candidate, &workers, publisher),
+            Action::Start {
+                candidate,
+                workers,
+                time,
+            } => self.start(candidate, &workers, time, publisher),
             Action::Assign { candidate, worker } => {
                 self.running
                     .entry(candidate)
@@ -288,7 +307,13 @@ impl StudyDriver {
         }
     }
 
-    fn start(&mut self, index: usize, workers: &[Worker], publisher: &Updates) {
+    fn start(
+        &mut self,
+        index: usize,
+        workers: &[Worker],
+        time: Option<Duration>,
+        publisher: &Updates,
+    ) {
         let local_workers = Vec::from_iter(workers.iter().filter_map(Worker::local));
         let waiting = Vec::from_iter(workers.iter().filter_map(Worker::remote));
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
@@ -307,6 +332,7 @@ impl StudyDriver {
             index,
             local_workers,
             max_threads,
+            time,
             reports: self.reporter.clone(),
         };
         let (stop, interrupts) = mpsc::unbounded_channel();

@@ -2,10 +2,13 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bucket::Url;
 use coordinator_config::RunConfig;
 use coordinator_core::scaling::BATCH_PER_GPU;
+use coordinator_core::search::OVERHEAD;
+use coordinator_core::study::Deadline;
 use rundir::study::StudyRecord;
 use rundir::{CANDIDATES, Split};
 use settings::preprocessing::Preprocessing;
@@ -96,6 +99,20 @@ impl Plan {
         self.group().max(if is_elastic { useful } else { 0 })
     }
 
+    /// Returns the deadline of an automatic study that begins after the job has `taken` this time. It leaves the job the
+    /// time to publish its winner.
+    pub(super) fn deadline(&self, taken: Duration) -> Option<Deadline> {
+        let reserve = Duration::from_secs_f64(OVERHEAD);
+        let fine_tunings = self
+            .candidates
+            .iter()
+            .take_while(|candidate| !is_linear_probe(&candidate.config));
+        Some(Deadline {
+            at: self.config.max_time?.saturating_sub(taken + reserve),
+            fine_tunings: fine_tunings.count(),
+        })
+    }
+
     /// Returns the most local workers that train at the same time.
     pub(super) fn busy_local_workers(&self) -> usize {
         self.config
@@ -132,14 +149,17 @@ impl Plan {
     }
 }
 
+fn is_linear_probe(config: &RunConfig) -> bool {
+    config.epochs == 1 && config.training.head == Head::Probe
+}
+
 /// Divides the workers' caches. Candidates that decode the images in the same way share a region, and so do those that
 /// compute the same features.
 ///
 /// The trials of `--recipe auto` have left the images and the features of its linear probe in the first regions. Of a
 /// data set that `streams`, they have decoded only a sample, and the space serves fine-tuning better.
 fn regions(configs: &[RunConfig], is_sweep: bool, streams: bool) -> Vec<CacheRegion> {
-    let is_probe =
-        |config: &RunConfig| !is_sweep && config.epochs == 1 && config.training.head == Head::Probe;
+    let is_probe = |config: &RunConfig| !is_sweep && is_linear_probe(config);
     let decoding = |config: &RunConfig| (config.copy_bytes(), config.values::<Preprocessing>());
     let features = |config: &RunConfig| {
         (

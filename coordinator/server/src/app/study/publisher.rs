@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use coordinator_core::event::StopReason;
 use rundir::record::JournalEntry;
 use rundir::study::StudyRecord;
 use rundir::{BEST_WEIGHTS, CONFIG, Journal, METRICS, RunStore, StoredRun};
@@ -166,6 +167,13 @@ impl Publisher {
             if divergence.is_some() {
                 open::forget_diverged(&mut self.store)?;
                 study.winner_epochs = Some(self.store.epochs().len() as u32);
+            }
+            if let (Some(StopReason::MaxTime), Some(last)) =
+                (run.record.end(), run.record.epochs.last())
+                && !study.is_sweep()
+            {
+                // The deadline may have left it less than its share.
+                study.seconds_per_candidate = Some(last.run_seconds as u64);
             }
             self.journal
                 .add_warnings(run.record.warnings().into_values().chain(divergence))?;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use coordinator_core::scaling::max_group;
 use coordinator_core::study::{Score, Standing, rank};
 use coordinator_core::warning::Warning;
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,9 @@ pub struct StudyRecord {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub image_folds: Vec<usize>,
     pub workers_per_candidate: usize,
+    /// What the remote workers of a sweep compute on. It decides how many of them a batch keeps busy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote_devices: Option<RemoteDevices>,
     /// The part of the job's time limit that each candidate gets.
     pub seconds_per_candidate: Option<u64>,
     /// The time that the job has taken of that limit, as of a few seconds ago. The journal may be far behind after a kill.
@@ -41,6 +45,15 @@ pub struct StudyRecord {
     /// The number of epochs after which the winner has diverged. It trains on only with other settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub winner_epochs: Option<u32>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RemoteDevices {
+    /// The workers have not split the data set yet.
+    Unknown,
+    Cpus,
+    Gpus,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -112,6 +125,7 @@ impl StudyRecord {
             folds: 1,
             image_folds: Vec::new(),
             workers_per_candidate,
+            remote_devices: None,
             seconds_per_candidate: None,
             seconds_taken: None,
             ensemble: None,
@@ -156,6 +170,24 @@ impl StudyRecord {
 
     pub fn lacks_folds(&self) -> bool {
         self.folds > 1 && self.image_folds.is_empty()
+    }
+
+    /// Returns whether the study has what it needs from the run that splits the data set.
+    pub fn is_prepared(&self) -> bool {
+        !self.lacks_folds() && self.remote_devices != Some(RemoteDevices::Unknown)
+    }
+
+    /// Returns the most workers that each of the candidates, which have these `batch_sizes`, keeps busy. Local workers on
+    /// CPUs count as GPUs, because fewer of them still use all processors.
+    pub fn max_group(&self, batch_sizes: impl IntoIterator<Item = usize>) -> usize {
+        let smallest = batch_sizes.into_iter().min().unwrap_or(0);
+        max_group(smallest, self.remote_devices != Some(RemoteDevices::Cpus))
+    }
+
+    /// Divides so many `workers` among the candidates of a sweep, which have these `batch_sizes`.
+    pub fn divide_workers(&mut self, workers: usize, batch_sizes: impl IntoIterator<Item = usize>) {
+        self.workers_per_candidate =
+            (workers / self.candidates.len()).clamp(1, self.max_group(batch_sizes));
     }
 
     /// Returns the split of the candidate with this `index`, given that of the study or of any other candidate.

@@ -13,6 +13,7 @@ use integration_tests::{
 
 use crate::cluster::separate_hosts::EXTERNAL;
 use crate::training::backbones::{EXACT, pretrained};
+use crate::training::sweep;
 
 const COMPRESSED: &[&str] = &["--gradient-compression=bf16"];
 
@@ -131,6 +132,27 @@ fn over_a_very_slow_link_the_auto_recipe_trains_on_one_machine_and_stores_that()
     );
     assert_eq!(ended.column("world_size"), [1.0, 1.0]);
     assert_eq!(ended.events("timed").len(), 1);
+}
+
+#[test]
+fn a_sweep_keeps_remote_cpus_busy_and_reports_the_network_of_a_candidate_that_spans_machines() {
+    let Some(network) = Network::with_hosts(2) else {
+        return;
+    };
+    let flags = [
+        &sweep::arguments("--workers=2 --vary=seed=1 --global-batch=32 --epochs=1"),
+        EXTERNAL,
+    ]
+    .concat();
+    let mut run = Run::start_with(&flags, |command| *command = network.on(0, command));
+    let workers = [0, 1].map(|host| join(&mut run, &network, host));
+    let ended = run.finish().left_no_process();
+    assert_succeeded(workers);
+    assert_eq!(ended.column("world_size"), [2.0]);
+    assert_contains(
+        &ended.output,
+        &["candidate 1: network: the all-reduce over 2 machines"],
+    );
 }
 
 #[test]

@@ -56,7 +56,7 @@ use parts::{
 pub use parts::{Files, Limits, Sets, SplitPaths};
 use phase::{Pause, Phase};
 pub use resume::{Former, Resumed, early_stopping_after};
-pub use spec::{Cadence, Quarantine, RunSpec, Scope};
+pub use spec::{Cadence, NetworkTiming, Quarantine, RunSpec, Scope};
 use timing::Timer;
 
 use crate::balance::Balance;
@@ -321,6 +321,15 @@ impl Run {
     /// data set is split.
     pub fn folds(&self, folds: usize) -> Option<Vec<usize>> {
         self.dataset.folds(folds, self.spec.seed)
+    }
+
+    /// Returns whether every worker that has reported its device has a GPU.
+    pub fn is_on_gpus(&self) -> bool {
+        let mut scans = self
+            .members
+            .values()
+            .filter_map(|member| member.scan.as_ref());
+        scans.all(|scan| scan.on_gpu)
     }
 
     /// Returns the number of members, and the number of them that have a rank in the current generation.

@@ -40,6 +40,15 @@ pub enum Scope {
     Candidate,
 }
 
+/// What a run whose ranks are on several machines does about their network.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum NetworkTiming {
+    /// It times the network before it trains, and reports which settings would be faster.
+    Report,
+    /// An earlier run of the job has timed it, and perhaps the images per second of one worker on this run's steps.
+    Done { one_worker: Option<f64> },
+}
+
 #[derive(Debug, Clone, PartialEq)]
 pub struct RunSpec {
     pub scope: Scope,
@@ -83,6 +92,7 @@ pub struct RunSpec {
     /// Whether faster ranks may get larger slices of the global batch.
     pub balance: bool,
     pub exchange: Exchange,
+    pub network: NetworkTiming,
     /// Whether the steps of all epochs cost the same. Unfreezing and progressive resizing change their cost.
     pub has_uniform_steps: bool,
     pub objective: Objective,

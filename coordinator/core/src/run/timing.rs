@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::StepSeconds;
 
 use super::phase::{Pause, Phase};
-use super::{Run, Scope};
+use super::{NetworkTiming, Run};
 use crate::event::{Command, Fact, Timing, TimingPlan, WorkerId};
 use crate::scaling::{Network, NetworkChoice};
 
@@ -54,9 +54,10 @@ impl Run {
         .len()
     }
 
-    /// Returns whether the network between the ranks is still to be timed. A candidate's study has done that.
+    /// Returns whether the network between the ranks is still to be timed.
     pub(super) fn has_untimed_network(&self) -> bool {
-        self.timer.attempts_left > 0 && self.spec.scope != Scope::Candidate && self.machines() > 1
+        let is_done = matches!(self.spec.network, NetworkTiming::Done { .. });
+        self.timer.attempts_left > 0 && !is_done && self.machines() > 1
     }
 
     /// Returns the plan for timing the run's own steps, if that is due.

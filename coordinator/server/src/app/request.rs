@@ -233,7 +233,7 @@ impl JobRequest {
 
     /// Returns whether the job compares its candidates next. They need the job's split.
     pub(super) fn is_comparison_due(&self, is_split: bool) -> bool {
-        let is_due = |study: &StudyRecord| study.winner.is_none() && !study.lacks_folds();
+        let is_due = |study: &StudyRecord| study.winner.is_none() && study.is_prepared();
         is_split && self.study.as_ref().is_some_and(is_due)
     }
 

@@ -7,7 +7,7 @@ use coordinator_core::RunSpec;
 use coordinator_core::budget::Budget;
 use coordinator_core::early_stopping::Rule;
 use coordinator_core::event::Precision;
-use coordinator_core::run::Scope;
+use coordinator_core::run::{NetworkTiming, Scope};
 use coordinator_core::schedule::{Decay, Schedule};
 use coordinator_core::search::{Backbone, Space, Strategy};
 use coordinator_core::split::{Division, Method, UsedImages};
@@ -146,6 +146,7 @@ pub fn run_spec(config: &RunConfig) -> RunSpec {
         grouping: config.grouping(),
         balance: config.balances(),
         exchange: config.exchange(),
+        network: NetworkTiming::Report,
         has_uniform_steps: config.training.unfreeze_epoch == 0
             && config.training.image_size_schedule.last.is_none()
             && !config.lr_finder,

@@ -25,6 +25,10 @@ use super::status::{self, About, Status};
 pub(super) fn incident_of(fact: &Fact) -> Option<JournalEntry> {
     use JournalEntry::{Lost, Quarantined, Recovered, Stalled, StatesDiffer, WithoutP2p};
     let text = match fact {
+        Fact::Timed {
+            network_choice: Some(_),
+            ..
+        } => return JournalEntry::of(fact),
         Fact::Refused { member, reason } => format!("refused {member}: {reason}"),
         Fact::LaunchFailed { local_rank, error } => format!("local worker {local_rank} {error}"),
         _ => {

@@ -46,6 +46,7 @@ pub(crate) fn spec(workers: usize, local_ranks: u32) -> RunSpec {
         has_earlier_model: false,
         balance: false,
         exchange: Default::default(),
+        network: crate::run::NetworkTiming::Report,
         has_uniform_steps: true,
         objective: Default::default(),
         balance_classes: false,

@@ -30,6 +30,7 @@ fn spec() -> RunSpec {
         stall_timeout: Duration::from_secs(60),
         checkpoints: Cadence::EpochsOnly,
         exchange: Default::default(),
+        network: coordinator_core::run::NetworkTiming::Report,
         has_uniform_steps: true,
         grace: Duration::from_secs(20),
         global_batch: 2,

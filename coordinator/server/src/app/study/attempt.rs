@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinator_config::RunConfig;
 use coordinator_core::RunSpec;
 use coordinator_core::event::{EnvironmentError, ProcessStatus, RunError, StopReason};
-use coordinator_core::run::Scope;
+use coordinator_core::run::{NetworkTiming, Scope};
 use coordinator_core::study::Ending;
 use mirror::Session;
 use rundir::record::JournalEntry;
@@ -103,7 +103,7 @@ impl Attempt {
         let plan = &self.plan;
         let config = RunConfig {
             run_dir: plan.directory(self.index),
-            max_workers: plan.max_group(),
+            max_workers: plan.max_group,
             ..plan.candidates[self.index].config.clone()
         };
         if self.is_out_of_time() {
@@ -156,6 +156,11 @@ impl Attempt {
             // Without a worker, the candidate goes back into the queue.
             start_timeout: Some(job.rejoin_timeout.max(job.grace)),
             has_earlier_model: false,
+            // The trials of `--recipe auto` have timed the network. In a sweep, its cost differs between the candidates.
+            network: match self.study.is_sweep() {
+                true => NetworkTiming::Report,
+                false => NetworkTiming::Done { one_worker: None },
+            },
             max_threads: self.max_threads,
             ..spec::run_spec(config)
         };

@@ -4,7 +4,7 @@
 use coordinator_config::{Given, Loaded, Sources};
 use coordinator_core::Run;
 use coordinator_core::search::{Choice, Decision};
-use rundir::study::{CandidateRecord, StudyRecord};
+use rundir::study::{CandidateRecord, RemoteDevices, StudyRecord};
 use rundir::{CONFIG, RunStore, StoredRun};
 
 use crate::app::exit::Failure;
@@ -71,26 +71,43 @@ fn study(request: &JobRequest, flags: &Given, decision: &Decision) -> Result<Stu
     })
 }
 
-/// Draws the folds of a sweep from the split of its `run`.
+/// Draws the folds of a sweep from the split of its `run`, and divides remote workers now that their devices are known.
 pub(super) fn divide_sweep(
     request: &mut JobRequest,
     store: &RunStore,
     run: &Run,
 ) -> Result<(), Failure> {
-    if let Some(study) = request.study.as_mut().filter(|study| study.lacks_folds()) {
+    let job = &request.config;
+    let Some(study) = request.study.as_mut().filter(|study| !study.is_prepared()) else {
+        return Ok(());
+    };
+    if study.lacks_folds() {
         let count = study.folds;
-        let folds = run.folds(count).unwrap_or_default();
-        if !(0..count).all(|fold| folds.contains(&fold)) {
+        study.image_folds = run.folds(count).unwrap_or_default();
+        if !(0..count).all(|fold| study.image_folds.contains(&fold)) {
             store.remove(CONFIG)?;
             let line = format!(
                 "the images, or their groups, are too few for {count} folds; lower --folds"
             );
             return Err(Failure::new(ExitCode::Data, line));
         }
-        study.image_folds = folds;
-        store.write_study(study)?;
     }
-    Ok(())
+    if let Some(devices) = &mut study.remote_devices {
+        *devices = match run.is_on_gpus() {
+            true => RemoteDevices::Gpus,
+            false => RemoteDevices::Cpus,
+        };
+        let configs = study
+            .candidates
+            .iter()
+            .map(|candidate| job.with_candidate(&candidate.settings, Some(1)));
+        let configs = configs.collect::<Result<Vec<_>, _>>()?;
+        study.divide_workers(
+            job.workers,
+            configs.iter().map(|config| config.global_batch),
+        );
+    }
+    Ok(store.write_study(study)?)
 }
 
 /// Resolves the run's stored settings and `flags` for `model`, and for the `choice` of `--recipe auto`.

@@ -69,7 +69,7 @@ impl StudyDriver {
         let config = &plan.config;
         let spec = StudySpec {
             group: plan.group(),
-            max_group: plan.max_group(),
+            max_group: plan.max_group,
             local_workers: config.local_workers() as u32,
             expected_workers: if config.no_spawn { config.workers } else { 0 },
             max_remote_workers: config.max_workers + config.spares - config.local_workers(),

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bucket::Url;
 use coordinator_config::RunConfig;
-use coordinator_core::scaling::BATCH_PER_GPU;
 use coordinator_core::search::OVERHEAD;
 use coordinator_core::study::Deadline;
 use rundir::study::StudyRecord;
@@ -32,6 +31,9 @@ pub(super) struct Plan {
     url: Option<Url>,
     /// The devices of all local workers.
     pub(super) placement: Placement,
+    /// The most workers of a candidate. Only in an elastic job does that exceed its group, because the number of workers
+    /// affects the rounding.
+    pub(super) max_group: usize,
     pub(super) candidates: Vec<Candidate>,
 }
 
@@ -68,7 +70,12 @@ impl Plan {
             .uploads
             .as_ref()
             .map(|_| remote::url(bucket::cache::origin(&config.run_dir)));
+        let max_group = match config.max_workers > config.workers {
+            true => group.max(study.max_group(configs.iter().map(|config| config.global_batch))),
+            false => group,
+        };
         Ok(Self {
+            max_group,
             job,
             config: config.clone(),
             placement: Placement::choose(config.device, config.local_workers())?.0,
@@ -85,18 +92,6 @@ impl Plan {
     /// Returns the number of workers of each candidate.
     pub(super) fn group(&self) -> usize {
         self.candidates[0].config.workers
-    }
-
-    /// Returns the most workers of a candidate. Only in an elastic job does that exceed its group, because the number of
-    /// workers affects the rounding.
-    pub(super) fn max_group(&self) -> usize {
-        let batches = self
-            .candidates
-            .iter()
-            .map(|candidate| candidate.config.global_batch);
-        let useful = batches.min().unwrap_or(0) / BATCH_PER_GPU;
-        let is_elastic = self.config.max_workers > self.config.workers;
-        self.group().max(if is_elastic { useful } else { 0 })
     }
 
     /// Returns the deadline of an automatic study that begins after the job has `taken` this time. It leaves the job the

@@ -3,11 +3,10 @@
 use coordinator_config::{
     AutoWeights, Point, RunConfig, Sources, Sweep, TrainArgs, divide_settings, fetch_command,
 };
-use coordinator_core::scaling::BATCH_PER_GPU;
 use coordinator_core::warning::{Warning, WarningKind};
 use rundir::StoreError;
 use rundir::space::{Footprint, free_at};
-use rundir::study::{CandidateRecord, StudyRecord};
+use rundir::study::{CandidateRecord, RemoteDevices, StudyRecord};
 
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
@@ -59,11 +58,20 @@ pub(in crate::app) fn plan(
     let mut shared = shared_warnings(&candidates, progress);
     shared.extend(unweighted_ranking(&requests));
 
+    let job = &requests[0].config;
+    let mut study = StudyRecord {
+        ensemble: arguments.ensemble,
+        varied: sweep.arguments(),
+        fixed: fixed.texts().collect(),
+        folds: sweep.folds,
+        remote_devices: job.no_spawn.then_some(RemoteDevices::Unknown),
+        ..StudyRecord::new(candidates, 1)
+    };
+    study.divide_workers(
+        job.workers,
+        requests.iter().map(|request| request.config.global_batch),
+    );
     let mut first = requests.remove(0);
-    let smallest_batch = requests.iter().map(|request| request.config.global_batch);
-    let max_group = smallest_batch.fold(first.config.global_batch, usize::min) / BATCH_PER_GPU;
-    let (workers, count) = (first.config.workers, candidates.len());
-    let group = (workers / count).min(max_group).max(1);
     // A note that holds for only some candidates would mislead.
     first
         .notes
@@ -71,13 +79,7 @@ pub(in crate::app) fn plan(
     first.notes.extend(split_note(sweep));
     first.warnings = shared;
     first.ensemble = arguments.ensemble;
-    first.study = Some(StudyRecord {
-        ensemble: arguments.ensemble,
-        varied: sweep.arguments(),
-        fixed: fixed.texts().collect(),
-        folds: sweep.folds,
-        ..StudyRecord::new(candidates, group)
-    });
+    first.study = Some(study);
     Ok(first)
 }
 

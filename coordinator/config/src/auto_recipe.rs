@@ -2,16 +2,17 @@
 //! The values that the recipe does not search are in `preset`.
 
 use clap::ValueEnum;
+use coordinator_core::scaling::{Exchange, ExchangeConstraints};
 use coordinator_core::search::{
     Augmentations, Choice, Constraints, Effort, FineTuning, MAX_EPOCHS,
 };
 use models::Model;
 use settings::augment::Augment;
-use settings::training::{BatchNorm, Head, Training};
+use settings::training::{BatchNorm, GradientCompression, Head, Training};
 
 use super::selection::{RECIPE_AUTO, load_candidates, refuse_without_model};
 use super::sources::{Origin, Origins};
-use super::{BrokenRule, ConfigError, Given, Loaded, Preset, RunConfig, layer_lr};
+use super::{BrokenRule, ConfigError, DataParallel, Given, Loaded, Preset, RunConfig, layer_lr};
 
 /// The settings that the search chooses. A stored `config.toml` has all of them, so repeating it runs no trials.
 const SEARCHED: [&str; 7] = [
@@ -24,6 +25,9 @@ const SEARCHED: [&str; 7] = [
     "vflip",
 ];
 
+const GRADIENT_COMPRESSION: &str = "gradient-compression";
+const DATA_PARALLEL: &str = "data-parallel";
+
 pub(super) fn is_set(given: &Given, key: &str) -> bool {
     given.text(key).is_some_and(|value| value != "auto")
 }
@@ -31,6 +35,60 @@ pub(super) fn is_set(given: &Given, key: &str) -> bool {
 /// Whether the settings ask for `--recipe auto`, and leave it something to choose.
 pub(super) fn is_open(given: &Given) -> bool {
     given.is("recipe", "auto") && !SEARCHED.iter().all(|key| is_set(given, key))
+}
+
+/// Returns what `--recipe auto` has to choose for the network of remote workers, if the `asked` settings leave it no trials
+/// to run. `config` is what they resolve to.
+pub(super) fn open_exchange(asked: &Given, config: &RunConfig) -> Option<ExchangeConstraints> {
+    let constraints = exchange_constraints(asked, config);
+    let is_fixed = constraints.compresses.is_some() && constraints.stays_on_one_machine.is_some();
+    let may_span_machines = config.no_spawn && config.max_workers > 1;
+    let has_no_trials = asked.is("recipe", "auto") && !is_open(asked) && !config.lr_finder;
+    (has_no_trials && may_span_machines && !is_fixed).then_some(constraints)
+}
+
+fn exchange_constraints(given: &Given, config: &RunConfig) -> ExchangeConstraints {
+    let exchange = config.exchange();
+    ExchangeConstraints {
+        compresses: is_set(given, GRADIENT_COMPRESSION).then_some(exchange.compresses),
+        stays_on_one_machine: is_set(given, DATA_PARALLEL).then_some(exchange.stays_on_one_machine),
+        may_double_batch: false,
+    }
+}
+
+impl RunConfig {
+    /// Sets how gradients are exchanged, which settles [`Self::open_exchange`].
+    pub fn set_exchange(&mut self, exchange: Exchange) {
+        if exchange.compresses {
+            self.training.gradient_compression = GradientCompression::Bf16;
+        }
+        if exchange.stays_on_one_machine {
+            self.data_parallel = DataParallel::OneMachine;
+        }
+        self.saved.set(
+            GRADIENT_COMPRESSION,
+            &settings::word(&self.training.gradient_compression),
+        );
+        self.saved
+            .set(DATA_PARALLEL, &settings::word(&self.data_parallel));
+        self.open_exchange = None;
+    }
+
+    /// Returns the saved settings without those that are still to be chosen, so that a resume chooses them too.
+    pub(super) fn settled(&self) -> Given {
+        let mut settled = self.saved.clone();
+        if let Some(open) = self.open_exchange {
+            for (key, value) in [
+                (GRADIENT_COMPRESSION, open.compresses),
+                (DATA_PARALLEL, open.stays_on_one_machine),
+            ] {
+                if value.is_none() {
+                    settled.remove(key);
+                }
+            }
+        }
+        settled
+    }
 }
 
 /// Resolves the settings that would fine-tune each backbone. `load` resolves and validates them for one model.
@@ -105,6 +163,7 @@ fn constraints(given: &Given, config: &RunConfig, suits_probe: bool) -> Constrai
             && *epochs >= training.unfreeze_epoch
             && training.image_size_schedule.smaller(*epochs).is_none()
     };
+    let exchange = exchange_constraints(given, config);
     let has_size = !is_open("image-size") || training.image_size_schedule.last.is_some();
     Constraints {
         effort: effort_of(given),
@@ -119,9 +178,8 @@ fn constraints(given: &Given, config: &RunConfig, suits_probe: bool) -> Constrai
         tunes_lr: is_open("layer-lr"),
         tunes_head: is_open("head"),
         tunes_batch: is_open("global-batch") && training.batch_norm != BatchNorm::Sync,
-        compresses: (!is_open("gradient-compression")).then(|| config.exchange().compresses),
-        stays_on_one_machine: (!is_open("data-parallel"))
-            .then(|| config.exchange().stays_on_one_machine),
+        compresses: exchange.compresses,
+        stays_on_one_machine: exchange.stays_on_one_machine,
         tunes_crops: ["augment", "crop-scale", "affine-degrees"]
             .into_iter()
             .all(is_open)
@@ -221,11 +279,11 @@ fn variations(tuning: FineTuning) -> impl Iterator<Item = (&'static str, &'stati
         tuning
             .exchange
             .compresses
-            .then_some(("gradient-compression", "bf16")),
+            .then_some((GRADIENT_COMPRESSION, "bf16")),
         tuning
             .exchange
             .stays_on_one_machine
-            .then_some(("data-parallel", "one-machine")),
+            .then_some((DATA_PARALLEL, "one-machine")),
     ];
     settings.into_iter().flatten()
 }

@@ -280,7 +280,8 @@ impl RunConfig {
 
     /// Formats the effective settings as a TOML file for `--config`.
     pub fn to_toml(&self) -> String {
-        let settings = (self.selection.as_ref()).map_or(&self.saved, |selection| &selection.given);
+        let settings = (self.selection.as_ref())
+            .map_or_else(|| self.settled(), |selection| selection.given.clone());
         run_file::heading(&self.run_dir) + &settings.to_toml()
     }
 }

@@ -178,6 +178,7 @@ impl RunConfig {
     /// continues with them.
     pub fn carried_over(&self, saved: &Self) -> Self {
         let mut carried = saved.clone();
+        carried.open_exchange = self.open_exchange;
         for change in self.changes(saved) {
             let given = carried.selection.as_mut().map(|open| &mut open.given);
             for settings in given.into_iter().chain([&mut carried.saved]) {

@@ -103,6 +103,8 @@ pub(super) fn resolve(
     let mut config = given.read()?;
     config.auto_weights = auto_weights;
     mark_asked(&mut config, &asked);
+    config.open_exchange =
+        auto_recipe::open_exchange(&asked, &config).filter(|_| sources.choice.is_none());
     config.saved = saved(given, &asked, &config);
     notes.extend(unbalanced(&config));
     notes.extend(batch::uneven_groups(&config));

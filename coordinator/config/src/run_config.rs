@@ -420,6 +420,10 @@ pub struct RunConfig {
     #[arg(skip)]
     pub selection: Option<Selection>,
 
+    /// The limits within which `--recipe auto` still has to choose for the network, if it runs no trials that would.
+    #[arg(skip)]
+    pub open_exchange: Option<coordinator_core::scaling::ExchangeConstraints>,
+
     /// Whether the user set `run_dir`. If not, a number may be appended to make the name unique.
     #[arg(skip)]
     pub run_dir_asked: bool,

@@ -121,7 +121,7 @@ impl Network {
 }
 
 /// The constraints on [`Network::choose`]: the settings that the user has fixed, and whether the batch size may grow.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ExchangeConstraints {
     /// The values of `--gradient-compression` and `--data-parallel`, or `None` where the user has set none.
     pub compresses: Option<bool>,

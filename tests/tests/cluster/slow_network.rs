@@ -135,6 +135,37 @@ fn over_a_very_slow_link_the_auto_recipe_trains_on_one_machine_and_stores_that()
 }
 
 #[test]
+fn the_auto_recipe_chooses_for_the_network_even_if_it_has_no_trials_to_run() {
+    let Some(network) = Network::with_hosts(2) else {
+        return;
+    };
+    if !network.slow_down(1, 4) {
+        return skip("`tc` cannot limit the bandwidth of a link");
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let weights = pretrained(folder.path(), "tiny");
+    let given = words(
+        "--recipe=auto --freeze=none --epochs=2 --hflip=0 --vflip=0 --global-batch=32 --head=random",
+    );
+    let mut run = start(&network, &[SMALL, &given, &[&weights]].concat());
+    run.until_said("metrics: ");
+    let mut run = run
+        .kill()
+        .resume_with(&[], |command| *command = network.on(0, command));
+    let workers = [1, 0].map(|host| join(&mut run, &network, host));
+    let ended = run.finish().left_no_process();
+    assert_succeeded(workers);
+    ended.assert_said(0, &["so each model trains on one machine"]);
+    assert_contains(
+        &ended.text("config.toml"),
+        &["data-parallel = \"one-machine\"", "gradient-compression = "],
+    );
+    assert_eq!(ended.column("world_size"), [1.0, 1.0]);
+    assert_eq!(ended.events("timed").len(), 1);
+    assert!(ended.events("trial").is_empty());
+}
+
+#[test]
 fn a_sweep_keeps_remote_cpus_busy_and_reports_the_network_of_a_candidate_that_spans_machines() {
     let Some(network) = Network::with_hosts(2) else {
         return;

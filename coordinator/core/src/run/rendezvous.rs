@@ -143,7 +143,7 @@ impl Run {
             } else if let Some(plan) = self.timing_before_training() {
                 self.become_timing(plan);
             } else {
-                self.start_epoch();
+                self.begin_training();
             }
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::parts::{BestWeights, Checkpoints, Dataset, History, LocalWorkers, SplitPaths};
 use super::timing::Timer;
-use super::{Run, RunSpec};
+use super::{NetworkTiming, Run, RunSpec};
 use crate::budget::ValidatedEpoch;
 use crate::early_stopping::EarlyStoppingState;
 use crate::event::{Fact, ListedFile, Position, StopReason};
@@ -79,18 +79,19 @@ impl Run {
             // The loss of the stored weights is unknown, because a rollback removed their epoch's record.
             best_weights.undo(f64::NAN);
         }
+        let one_worker = match spec.network {
+            NetworkTiming::Done { one_worker } => one_worker,
+            // A time limit may have changed the image size since, and a search needs the network too.
+            _ => resumed
+                .one_worker
+                .filter(|_| spec.budget.time.is_none() && spec.search.is_none()),
+        };
         Self {
             position: Position::start_of(history.epochs() + 1),
             history,
             mistakes: resumed.mistakes,
             search_state: resumed.search_state,
-            // A time limit may have changed the image size since, and a search needs the network too.
-            timer: Timer::new(
-                resumed
-                    .one_worker
-                    .filter(|_| spec.budget.time.is_none() && spec.search.is_none()),
-                resumed.fastest_machine,
-            ),
+            timer: Timer::new(one_worker, resumed.fastest_machine),
             dataset: Dataset::remembered(resumed.fingerprint, resumed.split, resumed.files),
             generation: resumed.generation,
             best_weights,

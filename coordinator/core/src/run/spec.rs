@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::budget::Budget;
 use crate::early_stopping::Rule;
 use crate::event::{Objective, Precision};
-use crate::scaling::Exchange;
+use crate::scaling::{Exchange, ExchangeConstraints};
 use crate::schedule::Schedule;
 use crate::search::Space;
 use crate::split::{Division, DivisionSetting, MAX_SEARCHED, Method, UsedImages};
@@ -45,6 +45,9 @@ pub enum Scope {
 pub enum NetworkTiming {
     /// It times the network before it trains, and reports which settings would be faster.
     Report,
+    /// Unless it has trained already, it only times the network, and ends with a choice within these constraints. On one
+    /// machine, it ends without one.
+    Choose(ExchangeConstraints),
     /// An earlier run of the job has timed it, and perhaps the images per second of one worker on this run's steps.
     Done { one_worker: Option<f64> },
 }

@@ -7,7 +7,7 @@ use protocol::StepSeconds;
 use super::phase::{Pause, Phase};
 use super::{NetworkTiming, Run};
 use crate::event::{Command, Fact, Timing, TimingPlan, WorkerId};
-use crate::scaling::{Network, NetworkChoice};
+use crate::scaling::{Exchange, ExchangeConstraints, Network, NetworkChoice};
 
 /// On one machine, a run is timed only if its first epochs have this many steps per rank, so that the few timed steps
 /// are a small part of it.
@@ -156,8 +156,37 @@ impl Run {
         }
         match self.spec.search {
             Some(_) => self.become_searching(),
+            None => self.begin_training(),
+        }
+    }
+
+    /// Starts the next epoch, unless the run only chooses how gradients are exchanged.
+    pub(super) fn begin_training(&mut self) {
+        match self.open_exchange() {
+            Some(_) => self.end_with_choice(),
             None => self.start_epoch(),
         }
+    }
+
+    fn open_exchange(&self) -> Option<ExchangeConstraints> {
+        match self.spec.network {
+            NetworkTiming::Choose(constraints) if !self.stepped => Some(constraints),
+            _ => None,
+        }
+    }
+
+    /// Returns how the ranks should exchange their gradients, by the timing so far.
+    pub fn exchange(&self) -> Exchange {
+        let choice = self
+            .timer
+            .network
+            .map(|network| self.network_choice(network));
+        choice.map_or(self.spec.exchange, |choice| choice.exchange)
+    }
+
+    /// Returns the images per second of one worker, if that has been timed.
+    pub fn one_worker(&self) -> Option<f64> {
+        self.timer.one_worker
     }
 
     /// Returns the address of the fastest machine, and the network as compared with that machine. Only the `first` rank
@@ -218,6 +247,7 @@ impl Run {
     fn network_choice(&self, network: Network) -> NetworkChoice {
         let search = self.spec.search.as_ref().zip(self.job());
         let chosen = search.and_then(|(space, job)| space.network_choice(&job));
+        let chosen = chosen.or_else(|| Some(network.choose(self.open_exchange()?)));
         chosen.unwrap_or(NetworkChoice {
             network,
             exchange: self.spec.exchange,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinator_config::{Given, Preset, RunConfig, Setting, Sources, TrainArgs};
 use coordinator_core::RunSpec;
-use coordinator_core::run::Scope;
+use coordinator_core::run::{NetworkTiming, Scope};
 use coordinator_core::warning::{Warning, WarningKind};
 use dataset::manifest::exists;
 use rundir::study::StudyRecord;
@@ -247,6 +247,8 @@ impl JobRequest {
                 .seconds_per_candidate
                 .map(Duration::from_secs)
                 .or(run_spec.budget.time);
+        } else if let Some(constraints) = self.config.open_exchange {
+            run_spec.network = NetworkTiming::Choose(constraints);
         }
         run_spec
     }

@@ -162,6 +162,7 @@ async fn perform(
         mirror,
         cache: reserved.cache,
         sharing: WorkerSharing::default(),
+        one_worker: None,
         head,
     };
     study.conduct(opened, console).await

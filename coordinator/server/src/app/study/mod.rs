@@ -3,6 +3,7 @@
 //! ```text
 //! plain run                                                          own run: train, test
 //! --model auto, --recipe auto    own run: trials ─▶ [comparison] ─▶  own run: train or resume, test
+//! --recipe auto without trials   own run: timing ─────────────────▶  own run: train, test
 //! sweep                          own run: split  ─▶  comparison  ─▶  own run: resume the winner, test
 //! ```
 //!
@@ -25,10 +26,10 @@ use std::sync::Arc;
 
 use coordinator_config::Given;
 use coordinator_core::event::StopReason;
-use coordinator_core::run::Scope;
+use coordinator_core::run::{NetworkTiming, Scope};
 use dataset::machine_cache::MachineCache;
 use mirror::Session;
-use rundir::RunStore;
+use rundir::{CONFIG, RunStore};
 
 use self::comparison::Comparison;
 use crate::app::assemble::{Running, Wiring, assemble};
@@ -58,6 +59,8 @@ pub(super) struct Study<'a> {
     pub(super) cache: Option<MachineCache>,
     /// Where the winner of a comparison has left its images and features in the workers' caches.
     pub(super) sharing: WorkerSharing,
+    /// The images per second of one worker, if an own run has only timed the network.
+    pub(super) one_worker: Option<f64>,
     /// The head of the initial weights of a new plain run.
     pub(super) head: Option<FileHead>,
 }
@@ -83,7 +86,11 @@ impl Study<'_> {
             match next {
                 Next::Exit(code) => return Ok(code),
                 Next::Phase(store, next_console) => {
-                    opened = open::start_from_split(store, self.request.run_spec())?;
+                    let mut run_spec = self.request.run_spec();
+                    if let one_worker @ Some(_) = self.one_worker {
+                        run_spec.network = NetworkTiming::Done { one_worker };
+                    }
+                    opened = open::start_from_split(store, run_spec)?;
                     console = *next_console;
                 }
             }
@@ -149,7 +156,14 @@ impl Study<'_> {
         let (run, store) = running.hand_over().await?;
         match run.scope() {
             Scope::Split => chosen::divide_sweep(self.request, &store, &run)?,
-            _ => chosen::adopt_trials(self.request, &store, &self.flags)?,
+            _ if self.request.config.selection.is_some() => {
+                chosen::adopt_trials(self.request, &store, &self.flags)?
+            }
+            _ => {
+                self.request.config.set_exchange(run.exchange());
+                store.write(CONFIG, self.request.config.to_toml().as_bytes())?;
+                self.one_worker = run.one_worker();
+            }
         }
         for note in &self.request.notes {
             console.say_once(note.clone());

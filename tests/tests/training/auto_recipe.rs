@@ -195,6 +195,24 @@ fn remote_workers_follow_the_run_through_its_trials_and_its_study() {
 }
 
 #[test]
+fn once_the_time_is_up_a_study_concludes_what_has_trained_and_starts_no_further_fine_tuning() {
+    let folder = Folder::new("tiny");
+    let flags = words("--workers=1 --candidates=3 --freeze=none --epochs=9000 --patience=9000");
+    let mut run = folder.start(&flags);
+    run.until_written("candidates/1/best.safetensors");
+    let ended = folder
+        .resume(run.interrupt(), &[&flags[..], &["--max-time=1s"]].concat())
+        .finish();
+    ended.assert_said(0, &["candidate 2 failed: --max-time has left it no time"]);
+    assert!(!ended.path().join("candidates/2").exists());
+    assert_eq!(ended.json("study.json")["winner"], 1);
+    assert_eq!(
+        ended.text("metrics.jsonl"),
+        ended.text("candidates/1/metrics.jsonl")
+    );
+}
+
+#[test]
 fn a_resume_with_other_settings_repeats_the_recorded_trials() {
     let folder = Folder::new("tiny");
     let mut run = folder.start(FINE_TUNES);

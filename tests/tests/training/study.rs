@@ -1,11 +1,20 @@
 //! Tests what a study owns for the whole job: its servers, the settings and weights of its candidates, and its deadline.
 
-use integration_tests::{Ended, Run, assert_contains, read, words};
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
+
+use integration_tests::{
+    Ended, PATIENT, Run, assert_contains, assert_succeeded, flag, metrics, read, two_classes, words,
+};
 use serde_json::Value;
 
 use crate::training::backbones::{link_demo_set, write_weights};
 use crate::training::sweep::{arguments, start};
 
+const WEIGHTS_URL: &str = "FINETUNE_FETCH_WEIGHTS_URL";
 /// The first candidate ends after two epochs, and the second trains until the test stops it.
 const SHORT_THEN_ENDLESS: &str =
     "--workers=1 --vary=patience=1,9000 --epochs=9000 --min-delta=100 --lr-schedule=constant";
@@ -28,16 +37,15 @@ fn removed_weights_are_downloaded_again_and_their_absence_fails_no_candidate() {
     std::fs::remove_file(&weights).unwrap();
 
     // The server answers that it has no such file.
-    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let endpoint = format!("http://{}", server.local_addr().unwrap());
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}/resnet18", server.local_addr().unwrap());
     let (requested, requests) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         for mut stream in server.incoming().flatten() {
             let mut request = [0; 4096];
-            let length = std::io::Read::read(&mut stream, &mut request).unwrap_or(0);
+            let length = stream.read(&mut request).unwrap_or(0);
             let _ = requested.send(String::from_utf8_lossy(&request[..length]).into_owned());
-            let _ = std::io::Write::write_all(
-                &mut stream,
+            let _ = stream.write_all(
                 b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
             );
         }
@@ -51,7 +59,7 @@ fn removed_weights_are_downloaded_again_and_their_absence_fails_no_candidate() {
     );
     let refused = stopped
         .resume_with(&[&epochs], |command| {
-            command.current_dir(&folder).env("HF_ENDPOINT", &endpoint);
+            command.current_dir(&folder).env(WEIGHTS_URL, &endpoint);
         })
         .wait();
     refused.assert_said(4, &["candidate 2", "resnet18"]);
@@ -126,4 +134,103 @@ fn a_candidate_that_diverges_late_competes_with_its_best_epoch() {
     refused.assert_said(2, &["nothing to resume", "--layer-lr"]);
     let continued = refused.resume(&["--lr=1e-4"]).finish();
     assert_eq!(continued.epochs().len(), 4);
+}
+
+/// Returns the value of every series of the counters and histograms in a scrape.
+fn counters(scraped: &str) -> BTreeMap<String, f64> {
+    let samples = scraped.lines().filter(|line| !line.starts_with('#'));
+    let samples = samples.filter_map(|line| line.rsplit_once(' '));
+    let is_counted = |series: &str| {
+        let name = series.split('{').next().unwrap();
+        ["_total", "_count", "_bucket"]
+            .iter()
+            .any(|suffix| name.ends_with(suffix))
+    };
+    let counted = samples.filter(|(series, _)| is_counted(series));
+    counted
+        .map(|(series, value)| (series.to_owned(), value.parse().unwrap()))
+        .collect()
+}
+
+#[test]
+fn one_server_lasts_from_the_split_to_the_test_and_its_counters_never_fall() {
+    let flags = arguments(
+        "--workers=2 --vary=lr=1e-7,1e30,1e-3 --epochs=2 --test-fraction=0.2 --batch-norm=per-rank --image-size=33",
+    );
+    let mut run = Run::start(&[&flags, PATIENT].concat());
+    run.until_said("page: ");
+    let address = run.metrics_address().unwrap();
+    let mut stream = TcpStream::connect(&address).unwrap();
+    write!(
+        stream,
+        "GET /status/stream HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n"
+    )
+    .unwrap();
+    let reader = std::thread::spawn(move || std::io::read_to_string(stream).unwrap());
+    let workers = [(); 2].map(|()| run.join(&[]));
+
+    let mut earlier = BTreeMap::new();
+    while let Some(scraped) = run.get("/metrics") {
+        let now = counters(&scraped);
+        for (series, value) in &earlier {
+            assert!(
+                now.get(series) >= Some(value),
+                "{series} has fallen from {value}"
+            );
+        }
+        earlier = now;
+        // These series raise critical alerts.
+        for series in [
+            "finetune_run_state{state=\"failed\"}",
+            "finetune_stop_reason_info{reason=\"non_finite_loss\"}",
+        ] {
+            assert_eq!(metrics::value(&scraped, series), Some(0.0), "{series}");
+        }
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    assert!(
+        run.path().join("test.json").exists(),
+        "a scrape has failed before the end"
+    );
+    let ended = run.finish();
+    assert_succeeded(workers);
+    ended.assert_said(0, &["candidate 2 failed"]);
+    let messages = reader.join().unwrap();
+    let (_, last) = messages.rsplit_once("data: ").unwrap();
+    assert_contains(last, &["\"state\":\"finished\"", "test_loss"]);
+}
+
+#[test]
+fn the_metrics_and_the_page_answer_while_the_weights_are_downloaded() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = two_classes();
+    let hub = TcpListener::bind("127.0.0.1:0").unwrap();
+    // Other tests take their ports on 127.0.0.1, so this one stays free.
+    let address = TcpListener::bind("127.0.91.1:0")
+        .unwrap()
+        .local_addr()
+        .unwrap()
+        .to_string();
+    let flags = [
+        "--model=efficientnet_b0",
+        &flag("data", data.path()),
+        &format!("--metrics-listen={address}"),
+    ];
+    let mut run = Run::start_with(&flags, |command| {
+        command.current_dir(&folder).env(
+            WEIGHTS_URL,
+            format!("http://{}/weights", hub.local_addr().unwrap()),
+        );
+    });
+    hub.set_nonblocking(true).unwrap();
+    let download = OnceCell::new();
+    run.until("a download", |_| {
+        hub.accept()
+            .is_ok_and(|request| download.set(request).is_ok())
+    });
+    for path in ["/healthz", "/", "/status", "/metrics"] {
+        metrics::get(&address, path).unwrap();
+    }
+    assert!(!run.path().exists());
+    run.kill();
 }

@@ -27,7 +27,7 @@ pub(crate) fn start(flags: &str) -> Run {
     Run::start(&arguments(flags))
 }
 
-pub(crate) fn assert_same_study(undisturbed: &Ended, other: &Ended) {
+fn assert_same_study(undisturbed: &Ended, other: &Ended) {
     assert_eq!(
         other.candidate_losses(),
         undisturbed.candidate_losses(),

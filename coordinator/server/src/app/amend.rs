@@ -6,7 +6,7 @@ use coordinator_config::{RunConfig, Sources, Sweep, is_amendable};
 use coordinator_core::warning::{Warning, WarningKind};
 use mirror::MirrorError;
 use rundir::study::StudyRecord;
-use rundir::{CANDIDATES, CONFIG, StoredRun};
+use rundir::{CANDIDATES, CONFIG, Checkpoints, StoredRun};
 
 use crate::app::continuation::ended;
 use crate::app::exit::Failure;
@@ -113,7 +113,11 @@ pub(super) fn apply(
             continue;
         }
         let run = stored_candidate(&now.run_dir, index)?;
-        if run.is_none_or(|run| ended(&run.record, &after, &before).is_none()) {
+        let continues = |run: StoredRun| {
+            ended(&run.record, &after, &before).is_none()
+                && Checkpoints::open(&run.path).check_not_removed().is_ok()
+        };
+        if run.is_none_or(continues) {
             candidate.settings = settings;
             candidate.result = None;
         } else {

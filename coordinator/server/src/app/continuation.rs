@@ -7,6 +7,7 @@ use coordinator_core::event::StopReason;
 use coordinator_core::run::early_stopping_after;
 use coordinator_core::words::count;
 use report::words;
+use rundir::Checkpoints;
 use rundir::record::RunRecord;
 
 use crate::app::exit::Failure;
@@ -97,6 +98,7 @@ pub(super) fn refuse_ended(
     now: &RunConfig,
     saved: &RunConfig,
 ) -> Result<(), Failure> {
+    Checkpoints::open(&now.run_dir).check_not_removed()?;
     let refuse = |line| Failure::usage(format!("there is nothing to resume: {line}"));
     ended(record, now, saved).map_or(Ok(()), |line| Err(refuse(line)))
 }

@@ -71,24 +71,15 @@ impl Surplus {
         }
         let checkpoints = Checkpoints::open(candidate);
         let mut positions = checkpoints.positions()?;
-        // A resume goes back to the last epoch with a finite loss if a later one diverges.
-        let epochs = run.record.epochs.iter();
-        let finite = epochs.take_while(|epoch| epoch.validation_loss.is_finite());
-        let validated = Position::start_of(finite.count() as u32 + 1);
-        let last = positions.iter().copied().find(|at| *at <= validated);
-        // An ensemble takes the head from before the refit out of the checkpoint that follows the first epoch.
-        let of_ensemble = run.is_refitted().then(|| Position::start_of(2));
-
         let mut groups = Vec::new();
-        if let Some(by) = last {
-            let older = positions.extract_if(.., |at| *at < by && Some(*at) != of_ensemble);
-            groups.push((SurplusKind::Superseded { by }, Vec::from_iter(older)));
+        if let Some((by, older)) = take_superseded(&run, &mut positions) {
+            groups.push((SurplusKind::Superseded { by }, older));
         }
         if has_won {
             let of_job = Checkpoints::open(root);
             positions.retain(|at| checkpoints.is_copy_of(&of_job, *at));
             groups.push((SurplusKind::Duplicate, positions));
-        } else if of_ensemble.is_none_or(|at| !positions.contains(&at)) {
+        } else if of_ensemble(&run).is_none_or(|at| !positions.contains(&at)) {
             groups.push((SurplusKind::OfLoser, positions));
         }
         groups.retain(|(_, positions)| !positions.is_empty());
@@ -99,6 +90,35 @@ impl Surplus {
             positions,
         };
         Ok(groups.into_iter().map(surplus).collect())
+    }
+}
+
+/// Returns the checkpoint from which an ensemble takes the head from before a refit: that after the first epoch.
+fn of_ensemble(run: &StoredRun) -> Option<Position> {
+    run.is_refitted().then(|| Position::start_of(2))
+}
+
+/// Takes those out of the `positions` of a run's checkpoints that a newer one supersedes, and returns them after that one.
+fn take_superseded(
+    run: &StoredRun,
+    positions: &mut Vec<Position>,
+) -> Option<(Position, Vec<Position>)> {
+    // A resume goes back to the last epoch with a finite loss if a later one diverges.
+    let epochs = run.record.epochs.iter();
+    let finite = epochs.take_while(|epoch| epoch.validation_loss.is_finite());
+    let validated = Position::start_of(finite.count() as u32 + 1);
+    let by = positions.iter().copied().find(|at| *at <= validated)?;
+    let older = positions.extract_if(.., |at| *at < by && Some(*at) != of_ensemble(run));
+    Some((by, older.collect()))
+}
+
+/// Removes the superseded checkpoints of a candidate that has just finished, and whose lock the caller holds. In a bucket,
+/// this must precede its last upload, because the study does not write to its folder afterwards.
+pub fn remove_superseded(candidate: &Path) -> Result<(), StoreError> {
+    let checkpoints = Checkpoints::open(candidate);
+    match take_superseded(&StoredRun::read(candidate)?, &mut checkpoints.positions()?) {
+        Some((by, older)) if !older.is_empty() => checkpoints.remove_for(&older, by),
+        _ => Ok(()),
     }
 }
 

@@ -43,6 +43,7 @@ pub(super) struct Running {
     pub(super) driver: Driver,
     pub(super) inputs: Inputs,
     pub(super) traces: Option<Spans>,
+    pub(super) scope: Scope,
 }
 
 /// Returns the run, the service for its workers, and what it publishes.
@@ -58,7 +59,8 @@ pub(super) fn assemble(
     let launch = |spec| Launcher::with_children(spec, job.children.clone());
     let (launcher, processes) = launch_spec(job, config, &wiring).map(launch).unzip();
     let wire = MessageContext::new(config, opened.run_id.clone(), opened.known_files());
-    let wire = match opened.run.scope() {
+    let scope = opened.run.scope();
+    let wire = match scope {
         Scope::Split => wire.without_model(),
         _ => wire.sharing(wiring.sharing),
     };
@@ -68,10 +70,7 @@ pub(super) fn assemble(
     let metrics = job.endpoint.metrics.of_run(config, wiring.study.is_some());
     let (registry, metrics) = metrics.map_err(Failure::internal)?;
     let mut about = job.endpoint.about(config);
-    if let Some(study) = wiring
-        .study
-        .filter(|_| opened.run.scope() != Scope::Candidate)
-    {
+    if let Some(study) = wiring.study.filter(|_| scope != Scope::Candidate) {
         metrics.show_candidates(study, |_| None);
         let board = Leaderboard::new(study, config.layout.objective(), |_| None);
         let winner = study.winner.map(|number| number - 1);
@@ -112,6 +111,7 @@ pub(super) fn assemble(
             interrupts: wiring.interrupts,
         },
         traces,
+        scope,
     };
     Ok((running, service, Dashboard { status, registry }))
 }

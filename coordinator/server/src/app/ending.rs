@@ -6,11 +6,14 @@ use std::time::Duration;
 use coordinator_config::RunConfig;
 use coordinator_core::Run;
 use coordinator_core::event::{Outcome, RunError, StopReason, is_retryable};
+use coordinator_core::run::Scope;
 use input::text::printable;
 use mirror::{Ending, MirrorError, Session};
 use report::assessment::Assessment;
 use report::facts::Report;
+use rundir::surplus::remove_superseded;
 use rundir::{CONFIG, MODEL_CARD, REPORT, RunStore, Savepoint, StoredRun};
+use tokio::task::block_in_place;
 use tokio::time::timeout;
 
 use crate::app::assemble::Running;
@@ -74,6 +77,12 @@ impl Running {
         let mut uploaded = Ok(());
         if outcome.is_ok() || !undo_if_refused(savepoint.as_ref()) {
             flushed = conclude(outcome, flushed, observers);
+            if self.scope == Scope::Candidate
+                && outcome.as_ref().is_ok_and(|reason| reason.is_complete())
+            {
+                // A failure only wastes space.
+                let _ = block_in_place(|| remove_superseded(observers.run_dir()));
+            }
             let ending = match outcome {
                 Ok(StopReason::Interrupted) => Ending::Hurry(patience),
                 _ => Ending::Upload(patience),

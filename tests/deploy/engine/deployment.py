@@ -41,6 +41,13 @@ class Deployment:
             log=log, RUN=self.name, WORKERS=str(self.workers),
         )
 
+    def change_command(self, before: list[str], after: list[str], file: Path) -> None:
+        """Adds words around the coordinator's `command`. A user edits the compose file; this writes another."""
+        shipped = json.loads(self.compose("config", "--format", "json"))["services"]["coordinator"]["command"]
+        # JSON is YAML.
+        file.write_text(json.dumps({"services": {"coordinator": {"command": [*before, *shipped, *after]}}}))
+        self.files += ["-f", str(file)]
+
     def build(self) -> None:
         self.compose("build", *self.services, log="build.log")
 
@@ -69,6 +76,10 @@ class Deployment:
     def state(self, container: str) -> Json:
         found: Json = self.engine.inspect(container)["State"]
         return found
+
+    def restarted(self) -> list[str]:
+        """The containers that Docker has restarted."""
+        return [name for name in self.all() if self.engine.inspect(name)["RestartCount"]]
 
     def healthy(self) -> bool:
         """Whether all containers run and all health checks pass."""

@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 
 import bases
+import compose_sweep
 import faults
 import hardening
 from deployment import PAGE, PROMETHEUS, Deployment
@@ -42,6 +43,8 @@ def run(engine: Engine, options: argparse.Namespace) -> int:
             trained(demo, phases)
         finally:
             demo.down()
+        with phases.phase("sweep", 900) as seen:
+            compose_sweep.run(Deployment(engine, "sweep", 2, grafana), seen)
         disturbed = Deployment(engine, "disturbed", 2, grafana, long=True)
         try:
             survives(disturbed, phases)
@@ -82,7 +85,7 @@ def trained(demo: Deployment, phases: Phases) -> None:
             raise Failed("the page does not show a finished run")
         if not demo.healthy():
             raise Failed("a container is not healthy after the run")
-        if restarted := [name for name in demo.all() if demo.engine.inspect(name)["RestartCount"]]:
+        if restarted := demo.restarted():
             raise Failed(f"Docker restarted {', '.join(restarted)}")
     with phases.phase("containers are locked", 60) as seen:
         seen(hardening.check(demo))

@@ -3,7 +3,9 @@
 import json
 import re
 import subprocess
-from contextlib import suppress
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -34,20 +36,31 @@ class Kubectl:
         return {pod["metadata"]["name"]: pod for pod in self.get("pods").get("items", [])}
 
     def page(self, pod: str, port: int, path: str) -> str:
-        """What a pod answers over HTTP. It comes by a forwarded port, to which network policies do not apply,
-        unlike to the proxy of the API server."""
+        """What a pod answers over HTTP."""
+        with self.forwarded(pod, port) as url:
+            return get(url + path)
+
+    @contextmanager
+    def forwarded(self, pod: str, port: int) -> Iterator[str]:
+        """The URL of a forwarded port, to which network policies do not apply, unlike to the proxy of the API
+        server."""
         words = [*self.words, "port-forward", "--address=127.0.0.1", f"pod/{pod}", f":{port}"]
         with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+            assert process.stdout
+            # It prints a line for each connection, and would block on a full pipe.
+            reader = threading.Thread(target=process.stdout.read)
             try:
-                assert process.stdout
                 # The first line is the address, or an error.
                 line = process.stdout.readline()
                 found = re.search(r"127\.0\.0\.1:\d+", line)
                 if found is None:
                     raise Failed(f"{pod} cannot be reached: {line.strip()}")
-                return get(f"http://{found[0]}{path}")
+                reader.start()
+                yield f"http://{found[0]}"
             finally:
                 process.kill()
+                if reader.is_alive():
+                    reader.join()
 
     def record(self, folder: Path) -> None:
         """Writes events, pods and logs into a folder. What cannot be read is left out."""

@@ -5,6 +5,7 @@ import json
 import os
 import secrets
 import shutil
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -16,10 +17,16 @@ IMAGES = ("finetune/coordinator", "finetune/worker-cpu")
 ENDLESS = 1000
 # The demo set needs little, and three workers are to fit on a small cluster.
 REQUESTS = {"cpu": "250m", "memory": "1Gi", "ephemeral-storage": "1Gi"}
+CONTAINER = "/spec/template/spec/containers/0"
 
 
 def patch(name: str, *operations: dict[str, Any]) -> dict[str, Any]:
     return {"target": {"kind": "StatefulSet", "name": name}, "patch": json.dumps(operations)}
+
+
+def appended(field: str, *words: str) -> list[dict[str, Any]]:
+    """The operations that append words to a list of the container."""
+    return [{"op": "add", "path": f"{CONTAINER}/{field}/-", "value": word} for word in words]
 
 
 class Overlay:
@@ -43,8 +50,19 @@ class Overlay:
 
     def train(self, epochs: int) -> None:
         """Sets the number of epochs."""
-        added = ("--data=demo", f"--epochs={epochs}", f"--patience={ENDLESS}")
-        container = "/spec/template/spec/containers/0"
+        self.save_run(*appended("args", "--data=demo", f"--epochs={epochs}", f"--patience={ENDLESS}"))
+
+    def sweep(self, directory: str, flags: Sequence[str]) -> None:
+        """Replaces the run by a sweep in another directory, with the patch of the guide."""
+        run_dir = f"{CONTAINER}/args/4"
+        self.save_run(
+            {"op": "test", "path": run_dir, "value": "--run-dir=/runs/main"},
+            {"op": "replace", "path": run_dir, "value": f"--run-dir={directory}"},
+            *appended("command", "sweep"),
+            *appended("args", "--data=demo", *flags),
+        )
+
+    def save_run(self, *of_coordinator: dict[str, Any]) -> None:
         self.save(
             self.run,
             resources=["../k8s/overlays/cpu"],
@@ -52,11 +70,9 @@ class Overlay:
             images=[{"name": name, "newName": f"{self.registry}/{name}"} for name in IMAGES]
             if self.registry else [],
             patches=[
-                patch("coordinator", *(
-                    {"op": "add", "path": f"{container}/args/-", "value": flag} for flag in added
-                )),
+                patch("coordinator", *of_coordinator),
                 patch("worker", {
-                    "op": "replace", "path": f"{container}/resources/requests", "value": REQUESTS,
+                    "op": "replace", "path": f"{CONTAINER}/resources/requests", "value": REQUESTS,
                 }),
             ],
         )

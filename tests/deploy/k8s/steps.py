@@ -13,9 +13,12 @@ from kubectl import Json, Kubectl
 from overlay import LABEL, Overlay
 from tools import Failed, need, run, say, stop_once, until
 
+from deploy import study
+
 COORDINATOR = "coordinator-0"
 CLAIM = f"runs-{COORDINATOR}"
 DIRECTORY = "/runs/main"
+SWEEP = "/runs/sweep"
 # The run ends this many epochs after the one that was finished last.
 EPOCHS_LEFT = 2
 # Kills the worker of a pod, and not its launcher.
@@ -145,24 +148,46 @@ class Test:
 
     def ended(self) -> dict[str, list[Json]]:
         """Waits for the end of the run; the lines of the files that tell its history."""
-        until("the end of the run", 600, lambda: [self.kubectl("exec", COORDINATOR, "--", "test", "-e", "/tmp/ended")], 2)
-        texts = {
-            name: self.kubectl("exec", COORDINATOR, "--", "cat", f"{DIRECTORY}/{name}")
-            for name in ("metrics.jsonl", "events.jsonl")
-        }
+        self.exited()
+        texts = {name: self.read(f"{DIRECTORY}/{name}") for name in ("metrics.jsonl", "events.jsonl")}
         return {name: [json.loads(line) for line in text.splitlines()] for name, text in texts.items()}
+
+    def exited(self) -> None:
+        """Waits until the coordinator has exited with code 0."""
+        until("the end of the run", 600, lambda: [self.kubectl("exec", COORDINATOR, "--", "test", "-e", "/tmp/ended")], 2)
+
+    def read(self, path: str) -> str:
+        return self.kubectl("exec", COORDINATOR, "--", "cat", path)
+
+    def delete(self) -> None:
+        self.kubectl("delete", "-k", str(self.overlay.run), "--timeout=180s", seconds=190)
+        until("the end of the pods", 180, lambda: not self.kubectl.pods(), pause=2)
 
     def delete_and_apply(self) -> str:
         """The volume stays, with the run."""
         claim = self.kubectl.get("persistentvolumeclaim", CLAIM)["metadata"]["uid"]
-        self.kubectl("delete", "-k", str(self.overlay.run), "--timeout=180s", seconds=190)
-        until("the end of the pods", 180, lambda: not self.kubectl.pods(), pause=2)
+        self.delete()
         self.kubectl("apply", "-k", str(self.overlay.run))
         if self.ended() != self.left_behind:
             raise Failed("the files of the old run have changed")
         if self.kubectl.get("persistentvolumeclaim", CLAIM)["metadata"]["uid"] != claim:
             raise Failed(f"the claim {CLAIM} is another one than before")
         return f"{CLAIM} still has {len(self.left_behind['metrics.jsonl'])} epochs"
+
+    def sweep(self) -> str:
+        """It gets new pods, so that their logs and their counts of restarts are those of this job."""
+        self.delete()
+        self.overlay.sweep(SWEEP, study.FLAGS)
+        with study.probed(lambda: self.kubectl.forwarded(COORDINATOR, 9095)) as probes:
+            self.kubectl("apply", "-k", str(self.overlay.run))
+            self.exited()
+        found = [study.check_result(lambda name: self.read(f"{SWEEP}/{name}")), study.check_probes(probes)]
+        for name, pod in self.kubectl.pods().items():
+            if pod["status"]["containerStatuses"][0]["restartCount"]:
+                raise Failed(f"the container of {name} was restarted")
+            if name != COORDINATOR:
+                study.check_workers(self.kubectl("logs", name), 1)
+        return "; ".join([*found, "no worker restarted"])
 
     def remove(self) -> None:
         """Deletes the namespace, if it is from this test."""
@@ -197,6 +222,7 @@ def main() -> None:
         test = Test(kubectl, overlay)
         steps: list[Callable[[], str]] = [
             test.apply, test.scale, test.crash, test.drain, test.delete_coordinator, test.end, test.delete_and_apply,
+            test.sweep,
         ]
         stop_once()
         say(f"the namespace is {name}")

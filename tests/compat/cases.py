@@ -86,6 +86,8 @@ CASES = [
     Case("sweep-resume", f"{SWEEP} --epochs=8", resumed=True),
     Case("sweep-stored", f"{SWEEP} --epochs=2", stored=True),
     AUTO,
+    # On these files, unlike on the photographs, the trials choose a flip and rotations.
+    Case("auto-recipe-flips", f"{AUTO.flags} {GIVEN_RANGE}", data="npy"),
     *(Case(f"auto-recipe-{moment}", AUTO.flags, resumed=True, killed=moment) for moment in MOMENTS),
     Case("bands", f"{SHORT} {GIVEN_RANGE}", workers=2, data="npy"),
     Case("bands-resume", "--bands=all --epochs=12 --global-batch=16", resumed=True, data="tif"),

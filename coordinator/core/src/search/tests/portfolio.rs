@@ -165,6 +165,7 @@ fn eight_gpus_are_busy_for_four_fifths_of_a_job_on_caltech101() {
             .map(|choice| space.backbone(choice).work(&job, choice) / SPEED),
     );
     let spec = StudySpec {
+        deadline: None,
         group: decision.workers_per_candidate,
         max_group: 1,
         local_workers: 8,

@@ -234,3 +234,13 @@ fn the_metrics_and_the_page_answer_while_the_weights_are_downloaded() {
     assert!(!run.path().exists());
     run.kill();
 }
+
+#[test]
+fn a_run_that_has_fewer_epochs_than_its_edited_settings_ask_for_continues() {
+    let ended = Run::small(1, &["--epochs=1"]).finish();
+    let edited = ended
+        .text("config.toml")
+        .replace("\nepochs = 1\n", "\nepochs = 2\n");
+    std::fs::write(ended.path().join("config.toml"), edited).unwrap();
+    assert_eq!(ended.resume(&[]).finish().epochs().len(), 2);
+}

@@ -114,7 +114,7 @@ pub(super) fn apply(
         }
         let run = stored_candidate(&now.run_dir, index)?;
         let continues = |run: StoredRun| {
-            ended(&run.record, &after, &before).is_none()
+            ended(&run, &after, &before).is_none()
                 && Checkpoints::open(&run.path).check_not_removed().is_ok()
         };
         if run.is_none_or(continues) {

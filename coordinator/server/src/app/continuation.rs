@@ -7,8 +7,8 @@ use coordinator_core::event::StopReason;
 use coordinator_core::run::early_stopping_after;
 use coordinator_core::words::count;
 use report::words;
-use rundir::Checkpoints;
-use rundir::record::RunRecord;
+use rundir::study::StudyRecord;
+use rundir::{Checkpoints, StoredRun};
 
 use crate::app::exit::Failure;
 use crate::app::spec;
@@ -23,10 +23,7 @@ impl Continuation<'_> {
     /// message that says which setting to change.
     pub(super) fn missing(&self, reason: StopReason, epochs: &[ValidatedEpoch]) -> Option<String> {
         let resume = self.now.resume_command();
-        // A winner that has diverged ends the job with fewer epochs than it was to train.
-        let is_cut_short = reason == StopReason::MaxEpochs
-            && epochs.len() < spec::run_spec(self.saved).budget.epochs as usize;
-        if reason == StopReason::NonFiniteLoss || is_cut_short {
+        if reason == StopReason::NonFiniteLoss {
             let other = self.now.training_differs(self.saved);
             let is_fp16 = self.now.precision == Precision::Fp16;
             return (!other)
@@ -82,8 +79,14 @@ impl Continuation<'_> {
 }
 
 /// Returns a line that says why the run cannot continue with the settings `now`, if it has ended.
-pub(super) fn ended(record: &RunRecord, now: &RunConfig, saved: &RunConfig) -> Option<String> {
-    let reason = record.end()?;
+pub(super) fn ended(run: &StoredRun, now: &RunConfig, saved: &RunConfig) -> Option<String> {
+    let record = &run.record;
+    let mut reason = record.end()?;
+    // The job of a winner that has diverged has succeeded, but it can only continue as that winner could.
+    let study = StudyRecord::read(&run.path).ok().flatten();
+    if study.is_some_and(|study| study.winner_epochs.is_some()) {
+        reason = StopReason::NonFiniteLoss;
+    }
     let epochs: Vec<_> = record.epochs.iter().map(Into::into).collect();
     let missing = Continuation { now, saved }.missing(reason, &epochs)?;
     let (directory, reason) = (bucket::cache::origin(&now.run_dir), reason.label());
@@ -94,13 +97,13 @@ pub(super) fn ended(record: &RunRecord, now: &RunConfig, saved: &RunConfig) -> O
 }
 
 pub(super) fn refuse_ended(
-    record: &RunRecord,
+    run: &StoredRun,
     now: &RunConfig,
     saved: &RunConfig,
 ) -> Result<(), Failure> {
     Checkpoints::open(&now.run_dir).check_not_removed()?;
     let refuse = |line| Failure::usage(format!("there is nothing to resume: {line}"));
-    ended(record, now, saved).map_or(Ok(()), |line| Err(refuse(line)))
+    ended(run, now, saved).map_or(Ok(()), |line| Err(refuse(line)))
 }
 
 /// Returns the message that tells the user what a resume does with the `exports` in the run directory.

@@ -165,7 +165,7 @@ pub(super) fn resume(
     let stored = StoredRun::read(store.root())?;
     let record = &stored.record;
     if !from.widens {
-        refuse_ended(record, config, &from.saved)?;
+        refuse_ended(&stored, config, &from.saved)?;
     }
     // Opening the journal removes a partial last line left by a crash.
     let mut journal = Journal::open(store.root())?;

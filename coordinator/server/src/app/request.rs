@@ -119,7 +119,7 @@ impl JobRequest {
             if if_exists && !widens {
                 let store = RunStore::open(&config.run_dir)?;
                 let run = StoredRun::read(store.root())?;
-                if let Some(line) = ended(&run.record, config, &resume.saved) {
+                if let Some(line) = ended(&run, config, &resume.saved) {
                     let mut lines = vec![line];
                     if !resume.changed.is_empty() {
                         let changed = resume.changed.join(", ");
@@ -280,7 +280,7 @@ impl JobRequest {
         if stored.state == RunState::Running {
             return Err(StoreError::Active { path: stored.path }.into());
         }
-        refuse_ended(&stored.record, &self.config, &resume.saved)?;
+        refuse_ended(&stored, &self.config, &resume.saved)?;
         Ok(Some(stored))
     }
 }

@@ -93,8 +93,8 @@ pub(super) fn open(
     }
     rundir::verify(directory)?;
     let saved = RunConfig::of_file(directory.join(CONFIG))?.config;
-    let record = StoredRun::read(directory)?.record;
-    if ended(&record, config, &saved).is_some() {
+    let run = StoredRun::read(directory)?;
+    if ended(&run, config, &saved).is_some() {
         return Ok(None);
     }
     let store = RunStore::open(directory)?;
@@ -102,7 +102,7 @@ pub(super) fn open(
         store,
         config,
         &Resume::new(config, saved),
-        run_spec(record.taken()),
+        run_spec(run.record.taken()),
         &[],
     )
     .map(Some)

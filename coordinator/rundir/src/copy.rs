@@ -3,14 +3,15 @@
 
 use std::path::Path;
 
-use coordinator_core::event::Position;
+use coordinator_core::event::{Position, StopReason};
 
 use crate::checksums::declare;
 use crate::tensorboard::TENSORBOARD;
 use crate::{
     ARCHITECTURE, BAD_FILES, BEST_WEIGHTS, Blob, CURVES, Checkpoints, Checksum, Checksums, EPOCHS,
     FILES, HUB_CONFIG, INHERITED, INPUTS, LABELS, METRICS, MISTAKES, MODEL_CARD, ORIGINAL_SIZE,
-    PREDICTIONS, RunStore, SPLIT, StoreError, WARNINGS, epochs, exports, file_names, read_if_there,
+    PREDICTIONS, RunStore, SPLIT, StoreError, StoredRun, WARNINGS, epochs, exports, file_names,
+    read_if_there,
 };
 
 /// The files that describe the data set. The split is last, because it marks the others as written.
@@ -62,7 +63,21 @@ impl RunStore {
     /// Copies the newest checkpoint of the run in `source`, whose results this run has and which is not training.
     pub fn copy_checkpoint(&self, source: &Path) -> Result<(), StoreError> {
         let checkpoints = Checkpoints::open(source);
-        if let Some(position) = checkpoints.newest(self.epochs.len() as u32)?.checkpoint {
+        let epochs = self.epochs.len() as u32;
+        let mut newest = checkpoints.newest(epochs)?.checkpoint;
+        if StoredRun::read(source)?.record.end() == Some(StopReason::NonFiniteLoss) {
+            // Weights from the epoch that diverged are of no use, even if they are still finite.
+            let sound = self
+                .epochs
+                .iter()
+                .take_while(|epoch| epoch.validation_loss.is_finite());
+            let validated = Position::start_of(sound.count() as u32 + 1);
+            newest = checkpoints
+                .positions()?
+                .into_iter()
+                .find(|at| *at <= validated && Some(*at) <= newest);
+        }
+        if let Some(position) = newest {
             let path = checkpoints.state_path(position);
             let state = std::fs::read(&path).map_err(StoreError::read(&path))?;
             self.checkpoints().commit(position, &Blob::new(state))?;

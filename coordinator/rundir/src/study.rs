@@ -6,7 +6,7 @@ use std::path::Path;
 
 use coordinator_core::scaling::max_group;
 use coordinator_core::study::{Score, Standing, rank};
-use coordinator_core::warning::Warning;
+use coordinator_core::warning::{Warning, WarningKind};
 use serde::{Deserialize, Serialize};
 
 use crate::record::number_or_null;
@@ -149,8 +149,12 @@ impl StudyRecord {
         })
     }
 
-    /// Returns whether `warning` follows from the settings of some candidates, but not from those with this `index`.
+    /// Returns whether `warning` follows from the settings of some candidates, but not from those with this `index`, or
+    /// from a divergence that its weights no longer end with.
     pub fn is_foreign(&self, warning: &Warning, index: usize) -> bool {
+        if warning.kind == WarningKind::Diverged {
+            return self.winner_epochs.is_none();
+        }
         let has = |candidate: &CandidateRecord| candidate.warnings.contains(warning);
         self.candidates.iter().any(has) && !self.candidates.get(index).is_some_and(has)
     }

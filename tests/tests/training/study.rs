@@ -117,7 +117,7 @@ fn a_sweep_over_class_weights_says_which_side_its_ranking_favours() {
 
 #[test]
 fn a_candidate_that_diverges_late_competes_with_its_best_epoch() {
-    let flags = "--workers=2 --epochs=4 --lr-schedule=constant --test-fraction=0.2 --freeze=stem --unfreeze-epoch=3 \
+    let flags = "--workers=2 --epochs=4 --lr-schedule=constant --test-fraction=0.2 --freeze=stem --unfreeze-epoch=3 --checkpoint-every=4 \
         --batch-norm=per-rank --image-size=33 \
         --vary=layer-lr=uniform=1e-9;stem=1e38,layer1=1e-3,layer2=1e-3,layer3=1e-3,layer4=1e-3,fc=1e-3";
     let ended = start(flags).finish().left_no_process();
@@ -134,6 +134,8 @@ fn a_candidate_that_diverges_late_competes_with_its_best_epoch() {
     refused.assert_said(2, &["nothing to resume", "--layer-lr"]);
     let continued = refused.resume(&["--lr=1e-4"]).finish();
     assert_eq!(continued.epochs().len(), 4);
+    continued.assert_said(0, &["from the checkpoint at", "resuming after 2 epochs"]);
+    assert!(!warning_kinds(&continued).contains(&"diverged".to_owned()));
 }
 
 /// Returns the value of every series of the counters and histograms in a scrape.

@@ -106,6 +106,20 @@ fn a_candidate_that_has_ended_keeps_the_settings_that_trained_it() {
     assert_eq!(resumed.json("study.json")["winner"], 1);
     assert_contains(&resumed.text("config.toml"), &["label-smoothing = 0\n"]);
     assert!(warning_kinds(&resumed).contains(&"mixed_settings".to_owned()));
+
+    // A supervisor repeats the command after a kill during the evaluation, which leaves the journal without its end.
+    let journal = resumed.text("events.jsonl");
+    let (unfinished, _) = journal.trim_end().rsplit_once('\n').unwrap();
+    std::fs::write(
+        resumed.path().join("events.jsonl"),
+        format!("{unfinished}\n"),
+    )
+    .unwrap();
+    std::fs::remove_file(resumed.path().join("checksums.json")).unwrap();
+    let repeated = resumed
+        .resume(&["--label-smoothing=0.2", "--max-time=1s"])
+        .finish();
+    assert_contains(&repeated.text("config.toml"), &["label-smoothing = 0\n"]);
 }
 
 #[test]

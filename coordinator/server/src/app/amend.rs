@@ -128,6 +128,31 @@ pub(super) fn apply(
     Ok((!unchanged.is_empty()).then(|| mixed_settings(&unchanged, &missed)))
 }
 
+/// Returns a warning if the winner of `study` only awaits its evaluation, and the settings `now` do not let it continue.
+/// The job must then keep the `saved` ones, which have trained it.
+pub(super) fn missed_by_winner(
+    study: &StudyRecord,
+    now: &RunConfig,
+    saved: &RunConfig,
+) -> Result<Option<Warning>, Failure> {
+    let changed = now.changed(saved);
+    let winner = study.winner.filter(|_| !changed.is_empty());
+    let Some((number, candidate)) =
+        winner.and_then(|number| Some((number, study.candidates.get(number.checked_sub(1)?)?)))
+    else {
+        return Ok(None);
+    };
+    let has_trained_on = !saved
+        .changed(&saved.with_candidate(&candidate.settings, None)?)
+        .is_empty();
+    if has_trained_on || StoredRun::read(&now.run_dir)?.record.end().is_some() {
+        return Ok(None);
+    }
+    let run = stored_candidate(&now.run_dir, number - 1)?;
+    let has_ended = run.is_some_and(|run| ended(&run, now, saved).is_some());
+    Ok(has_ended.then(|| mixed_settings(&[number.to_string()], &changed)))
+}
+
 /// Reads the run of the candidate with this `index`, unless it has not started or has been removed.
 fn stored_candidate(job: &Path, index: usize) -> Result<Option<StoredRun>, Failure> {
     let name = bucket::cache::origin(job).join(format!("{CANDIDATES}/{}", index + 1));

@@ -63,6 +63,24 @@ impl Resume {
             widens: false,
         }
     }
+
+    /// Returns the lines of [`Startup::Nothing`] if the run has ended, and cannot continue with `config`.
+    fn why_nothing_is_left(&self, config: &RunConfig) -> Result<Option<Vec<String>>, Failure> {
+        let store = RunStore::open(&config.run_dir)?;
+        let run = StoredRun::read(store.root())?;
+        let Some(line) = ended(&run, config, &self.saved) else {
+            return Ok(None);
+        };
+        let mut lines = vec![line];
+        if !self.changed.is_empty() {
+            let changed = self.changed.join(", ");
+            lines.push(format!(
+                "warning: these settings differ from the run's, and have no effect: {changed}"
+            ));
+        }
+        lines.extend(changed_data::warning(&run, config));
+        Ok(Some(lines))
+    }
 }
 
 impl JobRequest {
@@ -116,22 +134,22 @@ impl JobRequest {
         if let Some(resume) = &mut request.resume {
             let config = &request.config;
             resume.widens = widens;
-            if if_exists && !widens {
-                let store = RunStore::open(&config.run_dir)?;
-                let run = StoredRun::read(store.root())?;
-                if let Some(line) = ended(&run, config, &resume.saved) {
-                    let mut lines = vec![line];
-                    if !resume.changed.is_empty() {
-                        let changed = resume.changed.join(", ");
-                        lines.push(format!(
-                            "warning: these settings differ from the run's, and have no effect: {changed}"
-                        ));
-                    }
-                    lines.extend(changed_data::warning(&run, config));
-                    return Ok(Startup::Nothing(Box::new(request), lines));
-                }
+            if if_exists
+                && !widens
+                && let Some(lines) = resume.why_nothing_is_left(config)?
+            {
+                return Ok(Startup::Nothing(Box::new(request), lines));
             }
             config.check_continues(&resume.saved)?;
+            if let Some(study) = &study
+                && let Some(warning) = amend::missed_by_winner(study, config, &resume.saved)?
+            {
+                request.config = config.with_candidate(&resume.saved.candidate_settings(), None)?;
+                request.warnings.push(warning);
+                request.changes.clear();
+                resume.changed.clear();
+            }
+            let config = &request.config;
             // A crash may have come between a study and the settings that it needs. The search then writes both again.
             if let Some(mut study) = study.filter(|_| config.selection.is_none()) {
                 let warning = amend::apply(&mut study, config, &resume.saved, &asked)?;

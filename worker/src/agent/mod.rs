@@ -229,6 +229,10 @@ impl JoinedRun<'_> {
         loop {
             health.set(health::State::Joined(self.trainer.activity.clone()));
             match self.trainer.serve(session, asked_to_end).await {
+                Err(AgentError::Broken(cause)) if cause == session::CLOSED => {
+                    tracing::info!("{cause}; opening the next");
+                    health.set(health::State::Reconnecting);
+                }
                 Err(AgentError::Broken(cause)) => {
                     let seconds = self.hold_timeout.as_secs();
                     tracing::warn!(

@@ -15,6 +15,8 @@ use crate::agent::connect::{self, Client, Coordinator};
 use crate::error::AgentError;
 use crate::trainer::processors;
 
+/// The cause of a session that the coordinator has ended in order, as it does between the phases of a job.
+pub(crate) const CLOSED: &str = "the coordinator closed the session";
 const RETRY: Duration = Duration::from_millis(200);
 /// The number of messages that can be queued while the coordinator is not reading.
 const OUTBOX: usize = 1024;
@@ -170,7 +172,7 @@ pub(crate) async fn next(inbound: &mut Streaming<v1::CoordinatorMessage>) -> Res
     let received = inbound.message().await;
     let received = received.map_err(|status| status.message().to_owned())?;
     let message = received.and_then(|received| received.message);
-    message.ok_or_else(|| "the coordinator closed the session".to_owned())
+    message.ok_or_else(|| CLOSED.to_owned())
 }
 
 /// The queue of messages to the coordinator. gRPC drains it as fast as the coordinator reads.

@@ -163,7 +163,11 @@ fn black_corners_that_weigh_less_than_the_content_still_tell_images_apart() {
     let size = (SIZE as u32).into();
     let with_corner = |corner: usize| {
         let pixel = |at: usize| {
-            let stripe = if at % SIZE / 8 % 2 == 0 { 60 } else { 250 };
+            let stripe = if (at % SIZE / 8).is_multiple_of(2) {
+                60
+            } else {
+                250
+            };
             [u8::from(at % SIZE + at / SIZE >= corner) * stripe; 3]
         };
         Vec::from_iter((0..SIZE * SIZE).flat_map(pixel))

@@ -53,7 +53,8 @@ impl Stamp {
         }
     }
 
-    /// Returns whether the file or folder with this `name` below `folder` is as the programs wrote it.
+    /// Returns whether `folder/name` belongs to the download or the demo set, and is unchanged. Otherwise a user may have
+    /// added or edited it, and `cache clean` must keep it.
     pub(super) fn covers(&self, folder: &Path, name: &str, metadata: &Metadata) -> bool {
         if metadata.is_file() && [STAMP, DEMO_VERSION, DOWNLOADED].contains(&name) {
             return true;

@@ -169,7 +169,7 @@ async fn perform(
 }
 
 /// Finds the data, resolves the settings of every candidate that is known before any trial, and downloads their
-/// weights. Returns the head of the initial weights of a new plain run.
+/// weights. For a new run without trials, it returns the classifier layer in the pretrained weights file.
 fn resolve_candidates(
     request: &mut JobRequest,
     arguments: &TrainArgs,

@@ -161,7 +161,8 @@ impl<'a> Fit<'a> {
         Some(before - after).filter(|gain| *gain > needed(before))
     }
 
-    /// Returns the best of the [`changes`] of `order` that gain what is `needed`, after its gain.
+    /// Tries each permutation that [`changes`] derives from the band `order`. Returns the largest gain in log-likelihood and
+    /// its permutation, or `None` if no gain exceeds the threshold that `needed` gives to [`Self::gain`].
     fn best_change(
         &self,
         order: &[usize],

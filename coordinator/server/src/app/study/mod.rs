@@ -59,9 +59,9 @@ pub(super) struct Study<'a> {
     pub(super) cache: Option<MachineCache>,
     /// Where the winner of a comparison has left its images and features in the workers' caches.
     pub(super) sharing: WorkerSharing,
-    /// The images per second of one worker, if an own run has only timed the network.
+    /// The images per second of one worker, if an earlier run of this job has measured them while timing the network.
     pub(super) one_worker: Option<f64>,
-    /// The head of the initial weights of a new plain run.
+    /// The classifier layer in the pretrained weights file. A new run without trials prints whether it reuses that layer.
     pub(super) head: Option<FileHead>,
 }
 
@@ -168,7 +168,8 @@ impl Study<'_> {
         for note in &self.request.notes {
             console.say_once(note.clone());
         }
-        // The features of the trials serve a chosen probe. A single candidate decodes the images again at its own size.
+        // A single candidate may use another image size than the trials, so the image cache is emptied. The feature cache
+        // stays, because a linear probe can reuse the backbone's outputs from its trial.
         if let (Some(cache), None) = (&self.cache, &self.request.study) {
             cache.clear_images().map_err(Failure::internal)?;
         }

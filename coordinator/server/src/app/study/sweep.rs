@@ -94,7 +94,8 @@ fn split_note(sweep: &Sweep) -> Option<String> {
     ))
 }
 
-/// Returns a warning if only some candidates train with class weights.
+/// Returns a warning if the candidates differ in `--class-weights`. They are ranked by the unweighted validation loss,
+/// which favours those that were trained on it.
 fn unweighted_ranking(requests: &[JobRequest]) -> Option<Warning> {
     let weights = |request: &JobRequest| request.config.training.class_weights;
     let differs = requests

@@ -6,14 +6,10 @@ from pathlib import Path
 import numpy as np  # type: ignore[import-not-found]
 from held_out_sets import is_distinct, standardised_thumbnail
 from PIL import Image  # type: ignore[import-not-found]
-from samples import Parts, Sample, by_class, shuffled
+from samples import Parts, Sample, of_each_class, shuffled
 
 # The vireos are left out, because some of their test images repeat training images.
 SONGBIRDS = ("Sparrow", "Warbler", "Wren")
-
-
-def of_each_class(samples: list[Sample], most: int) -> list[Sample]:
-    return [one for each in by_class(samples) for one in shuffled(each)[:most]]
 
 
 def fruit(source: Path) -> Parts:

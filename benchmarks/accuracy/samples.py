@@ -24,3 +24,7 @@ def image_folder(folder: Path) -> list[Sample]:
 def by_class(samples: list[Sample]) -> list[list[Sample]]:
     labels = sorted({label for label, _, _ in samples})
     return [[sample for sample in samples if sample[0] == label] for label in labels]
+
+
+def of_each_class(samples: list[Sample], most: int) -> list[Sample]:
+    return [one for each in by_class(samples) for one in shuffled(each)[:most]]

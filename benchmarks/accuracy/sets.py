@@ -25,6 +25,7 @@ from public_sets import (
 from rendered_sets import arrows, collages, spoken
 from samples import Parts
 from scores import constant_mae
+from shifted_sets import erythrocytes, office, sketches, sounds
 from tools import Failed
 
 PARTS = ("train", "test")
@@ -137,6 +138,10 @@ SETS = [
     DataSet("magnets", "abin24/Magnetic-tile-defect-datasets.", magnets, "balanced_accuracy", held_out=True),
     DataSet("sperm", "soroushj/mhsma-dataset", sperm, held_out=True),
     DataSet("numerals", "kittinan/thai-handwriting-number", numerals, flips=False, held_out=True),
+    DataSet("office", "ChristophRaab/Office_Caltech_DA_Dataset", office, held_out=True),
+    DataSet("sketches", "MachineLearning2020/Homework3-PACS", sketches, held_out=True),
+    DataSet("sounds", "karolpiczak/ESC-10", sounds, flips=False, held_out=True),
+    DataSet("erythrocytes", "Chula-PIC-Lab/Chula-RBC-12-Dataset", erythrocytes, held_out=True),
 ]
 # The names that select sets. A held-out set is measured only if it is asked for.
 SELECTIONS = {

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from further_held_out_sets import aerial, birds, fruit, magnets, numerals, sperm
+from grouped_sets import groceries, skin, traffic
 from held_out_sets import beetles, cracks, faces, scans, screws
 from public_sets import (
     boards,
@@ -123,6 +124,9 @@ SETS = [
     DataSet("plates", "sirius-ai/LPRNet_Pytorch", plates, flips=False),
     DataSet("lines", "jbaiter/archiscribe-corpus", printed_lines, flips=False),
     DataSet("ct", "ChrisKalahiki/CT-Image-Analysis-using-DWT", ct_slices, is_dicom=True),
+    DataSet("skin", "PerceptiLabs/UseCase-SkinCancer", skin),
+    DataSet("traffic", "Zascosium/XAI", traffic, flips=False),
+    DataSet("groceries", "aleksandar-aleksandrov/groceries-object-detection-dataset", groceries),
     DataSet("leaves", "esgario/lara2018", leaves("miner", "rust", "phoma", "cercospora"), "map"),
     DataSet("collages", "caltech101", collages, "map"),
     DataSet("severity", "esgario/lara2018", leaves("severity"), "mae"),

@@ -526,7 +526,8 @@ class Data(Scenario):
         self.assertEqual(list(Counter(requests[0]).values()), [1] * 24)
         # After training, the run reads the files of its 5 validation images for inputs.jpg. The disk cache has 2.
         training = Counter(requests[1][: -(5 - 2)])
-        self.assertEqual(Counter(training.values()), {1: 13 + 5, 2: 24 - 13 - 5})
+        # The input profile reads each file once more, and only the disk cache can serve that.
+        self.assertEqual(Counter(training.values()), {1: 5, 2: 13, 3: 24 - 13 - 5})
 
     def check_weights(self, machine: Machine, *job: str) -> None:
         local = undisturbed((*job, f"--data={self.images}"))

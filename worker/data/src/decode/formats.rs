@@ -89,7 +89,12 @@ fn has_unused_alpha(image: &DynamicImage) -> bool {
 /// Converts an image to opaque 8-bit RGB.
 fn to_rgb(image: DynamicImage, depth: BitDepth, transparency: Transparency) -> Vec<u8> {
     let rgba = match image.color() {
-        ColorType::L8 | ColorType::Rgb8 => return image.into_rgb8().into_raw(),
+        // The image crate converts grey to RGB through floats, which is far slower than decoding a PNG file.
+        ColorType::L8 => {
+            let pixels = image.as_bytes().iter().map(|level| [*level; 3]);
+            return Vec::from_iter(pixels).into_flattened();
+        }
+        ColorType::Rgb8 => return image.into_rgb8().into_raw(),
         ColorType::La8 | ColorType::Rgba8 => image.into_rgba8().into_raw(),
         _ => {
             let samples = image.into_rgba16().into_raw();
@@ -108,4 +113,18 @@ fn to_rgb(image: DynamicImage, depth: BitDepth, transparency: Transparency) -> V
     let mut rgb = rgb.into_flattened();
     composite(&mut rgb, pixels.map(|pixel| pixel[3]), transparency);
     rgb
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_grey_level_becomes_the_colour_that_the_image_crate_gives_it() {
+        let levels = image::GrayImage::from_raw(16, 16, Vec::from_iter(0..=255)).unwrap();
+        let image = DynamicImage::from(levels);
+        let expected = image.to_rgb8().into_raw();
+        let found = to_rgb(image, BitDepth::Auto, Transparency::Auto);
+        assert_eq!(found, expected);
+    }
 }

@@ -333,7 +333,8 @@ pub struct RunConfig {
     pub stall_timeout: Duration,
 
     /// Extra checkpoints besides the one after each epoch: every N steps (`50`), every N seconds (`30s`), or
-    /// none (`epoch`). `auto` also leaves out every second epoch if saving takes more than 5 % of an epoch
+    /// none (`epoch`). `auto` also leaves out every second epoch, and the last but one, if saving takes
+    /// more than 5 % of an epoch
     /// [default: epoch; recipe auto: auto]
     #[arg(long, value_name = "N|Ns|epoch|auto", default_value = "epoch", hide_default_value = true, value_parser = cadence, help_heading = FAULTS)]
     pub checkpoint_every: Cadence,

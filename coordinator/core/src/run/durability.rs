@@ -32,11 +32,23 @@ impl Run {
     }
 
     /// Returns whether to save neither the best weights nor a checkpoint after the epoch that has just ended.
+    ///
+    /// Skipping must not make training wait for [`MAX_UNSAVED_EPOCHS`]. So either the next checkpoint still has a whole
+    /// epoch to arrive, or the run ends within that bound.
     pub(super) fn skips_saving(&self) -> bool {
         let goes_on = self.pause.is_none() && self.history.end().is_none();
+        let first_unsaved = self.first_unsaved_epoch();
+        let unsaved = self.history.epochs().saturating_sub(first_unsaved) + 1;
+        let ends_within_bound = self.spec.budget.epochs < first_unsaved + MAX_UNSAVED_EPOCHS;
         goes_on
-            && self.is_durable(Position::start_of(self.history.epochs()))
-            && self.checkpoints.may_skip(self.now)
+            && (unsaved == 1 || ends_within_bound)
+            && self.checkpoints.may_skip(self.now, unsaved)
+    }
+
+    /// Returns the epoch from which a resume would continue.
+    fn first_unsaved_epoch(&self) -> u32 {
+        let newest = self.checkpoints.newest;
+        newest.map_or(1, |at| self.normal(at).epoch)
     }
 
     /// Requests the best weights from a worker that holds them, unless they are already stored. Must not be
@@ -134,11 +146,8 @@ impl Run {
 
     /// Returns whether a step of the current epoch would exceed [`MAX_UNSAVED_EPOCHS`].
     pub(super) fn checkpoint_lags(&self) -> bool {
-        let first_unsaved = self
-            .checkpoints
-            .newest
-            .map_or(1, |at| self.normal(at).epoch);
-        self.position.epoch >= first_unsaved + MAX_UNSAVED_EPOCHS && !self.checkpoints.given_up
+        self.position.epoch >= self.first_unsaved_epoch() + MAX_UNSAVED_EPOCHS
+            && !self.checkpoints.given_up
     }
 
     /// Returns whether the best weights are neither stored nor on their way, as after the loss of a spare that

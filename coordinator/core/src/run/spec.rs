@@ -14,7 +14,7 @@ use crate::split::{Division, DivisionSetting, MAX_SEARCHED, Method, UsedImages};
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Cadence {
     EpochsOnly,
-    /// Like `EpochsOnly`, but every second epoch saves nothing if saving is costly.
+    /// Like `EpochsOnly`, but if saving is costly, every second epoch saves nothing, and neither does the last but one.
     Adaptive,
     Steps(u32),
     Seconds(f64),

@@ -166,11 +166,12 @@ impl Checkpoints {
         }
     }
 
-    /// Returns whether the epoch that ends `now` may go without saving, given that the newest checkpoint is from that
-    /// epoch. The next checkpoint then has a whole epoch to arrive within the bound on its lag, as this one did.
-    pub(crate) fn may_skip(&self, now: Now) -> bool {
-        let epoch = now.saturating_sub(self.last.0);
-        self.cadence == Cadence::Adaptive && !self.due && self.delay > epoch.mul_f64(COSTLY_SHARE)
+    /// Returns whether the cadence and the cost of saving let the epoch that ends `now` go without it. That epoch is the
+    /// last of `unsaved_epochs` since the newest checkpoint.
+    pub(crate) fn may_skip(&self, now: Now, unsaved_epochs: u32) -> bool {
+        let epoch = now.saturating_sub(self.last.0) / unsaved_epochs;
+        let is_current = self.newest.is_some() && !self.due;
+        self.cadence == Cadence::Adaptive && is_current && self.delay > epoch.mul_f64(COSTLY_SHARE)
     }
 
     /// Records the end of an epoch, which makes a checkpoint due.

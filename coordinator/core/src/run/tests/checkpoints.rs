@@ -76,13 +76,16 @@ fn a_wait_for_best_weights_that_no_worker_uploads_ends_the_generation() {
     assert!(asks_for(&told, SaveState::Best(3)), "{told:?}");
 }
 
-/// Returns whether each epoch of 100 s is followed by a checkpoint, if storing one takes `seconds`.
-fn saved_epochs(checkpoints: Cadence, seconds: u64) -> [bool; 5] {
-    let mut bench = Bench::training(RunSpec {
+/// Returns which of the first five of `epochs` are followed by a checkpoint, if each takes 100 s and storing one takes
+/// `seconds`.
+fn saved_epochs(checkpoints: Cadence, seconds: u64, epochs: u32) -> [bool; 5] {
+    let mut spec = RunSpec {
         checkpoints,
         stall_timeout: Duration::from_secs(999),
         ..spec(1, 0)
-    });
+    };
+    spec.budget.epochs = epochs;
+    let mut bench = Bench::training(spec);
     [1, 2, 3, 4, 5].map(|epoch| {
         let told = bench.epoch(1.0 / f64::from(epoch));
         assert_eq!(granted(&told), Some(2), "no epoch waits");
@@ -108,9 +111,19 @@ fn saved_epochs(checkpoints: Cadence, seconds: u64) -> [bool; 5] {
 #[test]
 fn only_the_adaptive_cadence_skips_every_second_epoch_and_only_if_saving_is_costly() {
     assert_eq!(
-        saved_epochs(Cadence::Adaptive, 6),
+        saved_epochs(Cadence::Adaptive, 6, 7),
         [true, false, true, false, true]
     );
-    assert_eq!(saved_epochs(Cadence::Adaptive, 4), [true; 5]);
-    assert_eq!(saved_epochs(Cadence::EpochsOnly, 6), [true; 5]);
+    assert_eq!(saved_epochs(Cadence::Adaptive, 4, 7), [true; 5]);
+    assert_eq!(saved_epochs(Cadence::EpochsOnly, 6, 7), [true; 5]);
+}
+
+#[test]
+fn a_costly_checkpoint_is_left_out_if_the_run_ends_within_the_bound() {
+    assert_eq!(
+        saved_epochs(Cadence::Adaptive, 6, 6),
+        [true, false, true, false, false]
+    );
+    assert_eq!(saved_epochs(Cadence::Adaptive, 4, 6), [true; 5]);
+    assert_eq!(saved_epochs(Cadence::EpochsOnly, 6, 6), [true; 5]);
 }

@@ -8,8 +8,11 @@ use coordinator_core::words::count;
 
 use crate::words::duration;
 
-/// A throughput below this share of another is clearly lower, and not just noise.
-const CLEARLY_SLOWER: f64 = 0.9;
+/// A throughput below this share of another is clearly lower. The margin covers the noise of the short timing of one
+/// worker, whose steps also load no images.
+const CLEARLY_SLOWER: f64 = 0.8;
+/// The ratio between the ends of the speed-up's range, above which that range is shown.
+const UNCERTAIN: f64 = 1.1;
 
 /// The seconds that the average rank spent in the training steps of some epochs.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -59,7 +62,9 @@ pub struct SpeedUp {
     pub ranks: u32,
     /// The median over the epochs of these ranks.
     pub factor: f64,
-    /// A smaller number of workers that was clearly faster.
+    /// The lowest and the highest factor that these epochs support, if they are far apart.
+    pub range: Option<[f64; 2]>,
+    /// A smaller number of workers that was clearly faster than even that highest factor.
     pub faster_ranks: Option<u32>,
 }
 
@@ -68,27 +73,35 @@ impl SpeedUp {
     pub fn of(epochs: &[FinishedEpoch]) -> Option<Self> {
         let trained = epochs.iter().filter(|epoch| epoch.phases.optimizer > 0.0);
         let ranks = trained.clone().next_back()?.world_size;
-        let factor_of = |ranks: u32| {
+        // Returns the speed-ups of the slowest, the median and the fastest epoch with this many ranks.
+        let factors_of = |ranks: u32| {
             let own = trained.clone().filter(|epoch| epoch.world_size == ranks);
             let mut factors = Vec::from_iter(own.filter_map(|epoch| {
                 Some(epoch.images_per_second / epoch.one_worker_images_per_second?)
             }));
             factors.sort_by(f64::total_cmp);
-            factors.get(factors.len() / 2).copied()
+            let median = *factors.get(factors.len() / 2)?;
+            Some([*factors.first()?, median, *factors.last()?])
         };
-        let factor = factor_of(ranks).filter(|_| ranks > 1)?;
-        let fewer = (2..ranks).filter_map(|ranks| Some((ranks, factor_of(ranks)?)));
+        let [lowest, factor, of_fastest] = factors_of(ranks).filter(|_| ranks > 1)?;
+        // If the steps lose less than the timing implies, the machine may have been faster while one worker was timed.
+        let own = trained.clone().filter(|epoch| epoch.world_size == ranks);
+        let highest = own.map(useful_share).fold(of_fastest, f64::max);
+        let fewer =
+            (2..ranks).filter_map(|ranks| factors_of(ranks).map(|[_, median, _]| (ranks, median)));
         let fastest = fewer
             .chain([(1, 1.0)])
             .max_by(|one, other| one.1.total_cmp(&other.1));
         // The first epoch also fills the caches.
         let is_warm = trained.clone().count() > 1;
+        // Saving and other load slow some epochs down, and would slow fewer workers down too.
         let faster_ranks = fastest
-            .filter(|(_, other)| is_warm && factor < CLEARLY_SLOWER * other)
+            .filter(|(_, other)| is_warm && highest < CLEARLY_SLOWER * other)
             .map(|(ranks, _)| ranks);
         Some(Self {
             ranks,
             factor,
+            range: (highest > UNCERTAIN * lowest).then_some([lowest, highest]),
             faster_ranks,
         })
     }
@@ -103,6 +116,15 @@ impl SpeedUp {
     }
 }
 
+/// Returns the share of an epoch's steps that went neither to waiting for the all-reduce nor to the update that every
+/// further rank repeats. Ranks that share one worker's processors should reach about this speed-up, and others more.
+fn useful_share(epoch: &FinishedEpoch) -> f64 {
+    let phases = epoch.phases;
+    let divided = phases.data_wait + phases.forward_backward;
+    let useful = divided + phases.optimizer / f64::from(epoch.world_size);
+    useful / (divided + phases.optimizer + phases.allreduce_wait)
+}
+
 impl fmt::Display for SpeedUp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -110,6 +132,9 @@ impl fmt::Display for SpeedUp {
             "{} workers train {:.2} times as fast as one",
             self.ranks, self.factor
         )?;
+        if let Some([lowest, highest]) = self.range {
+            write!(f, " (uncertain: {lowest:.2} to {highest:.2})")?;
+        }
         self.advice()
             .map_or(Ok(()), |advice| write!(f, ": {advice}"))
     }
@@ -179,9 +204,15 @@ pub(crate) mod tests {
                 .map(|speed_up| speed_up.to_string())
         };
         assert_eq!(
-            line(&[(2, 12.0), (2, 19.0), (2, 17.0)]).unwrap(),
+            line(&[(2, 16.5), (2, 18.0), (2, 17.0)]).unwrap(),
             "2 workers train 1.70 times as fast as one"
         );
+        assert_eq!(
+            line(&[(2, 14.0), (2, 7.0), (2, 6.0)]).unwrap(),
+            "2 workers train 0.70 times as fast as one (uncertain: 0.60 to 1.40)",
+            "epochs that saving has slowed down are no reason for advice"
+        );
+        assert!(line(&[(2, 8.5); 2]).unwrap().ends_with("as fast as one"));
         assert!(line(&[(2, 7.0)]).unwrap().ends_with("as fast as one"));
         assert!(
             line(&[(2, 7.0), (2, 7.0)])
@@ -195,6 +226,22 @@ pub(crate) mod tests {
         );
         assert_eq!(line(&[(2, 17.0), (1, 10.0)]), None);
         assert_eq!(SpeedUp::of(&[epoch(2, [1.0; 3])]), None);
+    }
+
+    #[test]
+    fn a_timing_that_the_phases_of_the_steps_contradict_gives_a_range_and_no_advice() {
+        let line = |seconds| {
+            let timed = || FinishedEpoch {
+                images_per_second: 6.0,
+                one_worker_images_per_second: Some(10.0),
+                ..epoch(2, seconds)
+            };
+            SpeedUp::of(&[timed(), timed()]).unwrap().to_string()
+        };
+        assert!(line([9.6, 0.4, 0.0]).ends_with("as one (uncertain: 0.60 to 0.84)"));
+        assert!(
+            line([7.0, 3.0, 0.0]).ends_with("as one: 1 worker would train faster than these 2")
+        );
     }
 
     #[test]

@@ -30,8 +30,8 @@ const ENOUGH_LATENCIES: f64 = 5.0;
 const SATURATING_PIXELS: u32 = 32 * 96 * 96;
 const SATURATING_BATCH: [u32; 2] = [4, 32];
 /// Steps are repeated at least twice, and then until they have taken these seconds or reached this number.
-const STEP_SECONDS: f64 = 0.5;
-const MAX_STEPS: usize = 10;
+const STEP_SECONDS: f64 = 1.0;
+const MAX_STEPS: usize = 15;
 
 /// Carries out `plan`. A step that cannot be timed, as for lack of memory, is left unmeasured.
 pub(super) fn time(
@@ -104,6 +104,13 @@ fn link(rank: &RankHandle, device: Device) -> Result<Link, TrainError> {
     Ok(link)
 }
 
+/// Returns the step of median duration. The fastest would flatter one worker, because a run's throughput includes its
+/// slow steps too. Of two steps it takes the faster, because the first also allocates memory.
+fn median(mut steps: Vec<StepSeconds>) -> StepSeconds {
+    steps.sort_by(|one, other| one.total().total_cmp(&other.total()));
+    steps[(steps.len() - 1) / 2]
+}
+
 /// A replica with random weights, and what else its steps need.
 struct Bench<'a> {
     inbox: &'a SharedInbox,
@@ -153,7 +160,7 @@ impl<'a> Bench<'a> {
         })
     }
 
-    /// Returns the time of a step on `samples` images. It is that of the fastest of several, which noise affects least.
+    /// Returns the median time of several steps on `samples` images.
     fn time(&mut self, samples: u32) -> Result<StepSeconds, TrainError> {
         if samples == 0 {
             return Ok(StepSeconds::default());
@@ -179,11 +186,10 @@ impl<'a> Bench<'a> {
         {
             steps.push(self.step(&batch)?);
         }
-        let least =
-            |part: fn(&StepSeconds) -> f64| steps.iter().map(part).fold(f64::INFINITY, f64::min);
+        let typical = median(steps);
         Ok(StepSeconds {
-            passes: least(|step| step.passes) * f64::from(samples) / f64::from(timed),
-            update: least(|step| step.update),
+            passes: typical.passes * f64::from(samples) / f64::from(timed),
+            update: typical.update,
         })
     }
 
@@ -264,5 +270,23 @@ impl<'a> Bench<'a> {
             passes,
             update: elapsed()? - passes,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_a_lucky_step_nor_a_slow_first_one_decides_the_time() {
+        let step = |passes| StepSeconds {
+            passes,
+            update: 0.5,
+        };
+        assert_eq!(
+            median([9.0, 2.0, 1.0, 2.1, 2.2].map(step).into()),
+            step(2.1)
+        );
+        assert_eq!(median([9.0, 2.0].map(step).into()), step(2.0));
     }
 }

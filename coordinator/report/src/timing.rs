@@ -13,6 +13,9 @@ use crate::words::duration;
 const CLEARLY_SLOWER: f64 = 0.8;
 /// The ratio between the ends of the speed-up's range, above which that range is shown.
 const UNCERTAIN: f64 = 1.1;
+/// The factor by which a machine's speed is assumed to change at most. A larger gap between the timing and the phases
+/// means that compute itself is slower with several ranks, as with too many threads.
+const MAX_DRIFT: f64 = 1.5;
 
 /// The seconds that the average rank spent in the training steps of some epochs.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -86,7 +89,8 @@ impl SpeedUp {
         let [lowest, factor, of_fastest] = factors_of(ranks).filter(|_| ranks > 1)?;
         // If the steps lose less than the timing implies, the machine may have been faster while one worker was timed.
         let own = trained.clone().filter(|epoch| epoch.world_size == ranks);
-        let highest = own.map(useful_share).fold(of_fastest, f64::max);
+        let by_phases = own.map(useful_share).fold(of_fastest, f64::max);
+        let highest = by_phases.min(MAX_DRIFT * of_fastest);
         let fewer =
             (2..ranks).filter_map(|ranks| factors_of(ranks).map(|[_, median, _]| (ranks, median)));
         let fastest = fewer
@@ -116,13 +120,13 @@ impl SpeedUp {
     }
 }
 
-/// Returns the share of an epoch's steps that went neither to waiting for the all-reduce nor to the update that every
-/// further rank repeats. Ranks that share one worker's processors should reach about this speed-up, and others more.
+/// Returns the share of an epoch's steps that went neither to waiting nor to the update that every further rank
+/// repeats. Ranks that share one worker's processors should reach about this speed-up, and others more.
 fn useful_share(epoch: &FinishedEpoch) -> f64 {
     let phases = epoch.phases;
-    let divided = phases.data_wait + phases.forward_backward;
-    let useful = divided + phases.optimizer / f64::from(epoch.world_size);
-    useful / (divided + phases.optimizer + phases.allreduce_wait)
+    let useful = phases.forward_backward + phases.optimizer / f64::from(epoch.world_size);
+    let waiting = phases.data_wait + phases.allreduce_wait;
+    useful / (phases.forward_backward + phases.optimizer + waiting)
 }
 
 impl fmt::Display for SpeedUp {
@@ -230,18 +234,20 @@ pub(crate) mod tests {
 
     #[test]
     fn a_timing_that_the_phases_of_the_steps_contradict_gives_a_range_and_no_advice() {
-        let line = |seconds| {
+        let speed_up = |images_per_second, seconds| {
             let timed = || FinishedEpoch {
-                images_per_second: 6.0,
+                images_per_second,
                 one_worker_images_per_second: Some(10.0),
                 ..epoch(2, seconds)
             };
-            SpeedUp::of(&[timed(), timed()]).unwrap().to_string()
+            SpeedUp::of(&[timed(), timed()]).unwrap()
         };
-        assert!(line([9.6, 0.4, 0.0]).ends_with("as one (uncertain: 0.60 to 0.84)"));
-        assert!(
-            line([7.0, 3.0, 0.0]).ends_with("as one: 1 worker would train faster than these 2")
-        );
+        let line = speed_up(6.0, [9.6, 0.4, 0.0]).to_string();
+        assert!(line.ends_with("as one (uncertain: 0.60 to 0.84)"), "{line}");
+        // Either kind of waiting confirms the timing, and no drift explains a third of the speed.
+        assert_eq!(speed_up(6.0, [7.0, 3.0, 0.0]).faster_ranks, Some(1));
+        assert_eq!(speed_up(6.0, [7.0, 0.0, 3.0]).faster_ranks, Some(1));
+        assert_eq!(speed_up(3.0, [9.6, 0.4, 0.0]).faster_ranks, Some(1));
     }
 
     #[test]

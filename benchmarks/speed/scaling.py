@@ -1,4 +1,5 @@
-"""`make bench-scaling`: times one fine-tuning job on one machine and on two, beside PyTorch's DistributedDataParallel.
+"""`make bench-scaling`: times fine-tuning jobs on one machine and on two, beside PyTorch's DistributedDataParallel.
+The notebook's job has long steps, and the other two have short ones, in which the cost per parameter shows.
 
 On a small data set, our setups train for the same steps on the same global batch, so they reach the same loss up to
 rounding. The peer has the same hyperparameters, but its own split and order of images. Each round has another seed.
@@ -26,12 +27,27 @@ from tools import ROOT, Failed, need, say, stop_once
 from tools.coordinator import arguments, kill, lines
 
 # With these settings, the only trial of the recipe is its pilot. It still chooses for the network.
-JOB = "--recipe=auto --candidates=1 --image-size=64 --head=random --augment=flip --hflip=0 --vflip=0 --precision=fp32"
+AUTO = "--recipe=auto --candidates=1 --head=random --augment=flip --hflip=0 --vflip=0"
 # The peer has one learning rate for all layers. With the recipe's decay, four epochs would end at a higher loss.
-JOB += " --layer-decay=1"
-COMMON = "--no-spawn --listen=0.0.0.0:7000 --device=cpu --metrics-linger=0 --run-dir=run"
-LEARNING_RATES = {"resnet18": 1e-3, "convnext_tiny": 3e-4}
-WEIGHTS = {"resnet18": "resnet18.tv_in1k", "convnext_tiny": "convnext_tiny.fb_in22k"}
+AUTO += " --layer-decay=1"
+COMMON = "--no-spawn --listen=0.0.0.0:7000 --device=cpu --precision=fp32 --metrics-linger=0 --run-dir=run"
+
+
+@dataclass(frozen=True)
+class Job:
+    # timm's name of the backbone and its weights.
+    weights: str
+    epochs: int
+    # The flags of both programs, and those of the coordinator alone.
+    shared: str
+    own: str
+
+
+JOBS = {
+    "notebook": Job("resnet18.tv_in1k", 2, "--image-size=224 --batch-size=128 --lr=notebook", "--recipe=notebook"),
+    "resnet18": Job("resnet18.tv_in1k", 4, "--image-size=64 --lr=1e-3", AUTO),
+    "convnext_tiny": Job("convnext_tiny.fb_in22k", 4, "--image-size=64 --lr=3e-4", AUTO),
+}
 
 
 @dataclass(frozen=True)
@@ -74,7 +90,7 @@ def start_ours(
     for machine in machines:
         (machine.home / "data").mkdir()
         (machine.home / "data/weights").symlink_to(given.weights)
-    own = [f"--workers={len(machines)}", f"--token-file={token}", *shlex.split(f"{JOB} {COMMON} {given.flags}")]
+    own = [f"--workers={len(machines)}", f"--token-file={token}", *shlex.split(f"{COMMON} {given.flags}")]
     coordinator = host.start("job", given.programs / "coordinator", *flags, *own)
     stack.callback(kill, coordinator)
     for machine in machines:
@@ -124,14 +140,16 @@ def measure(setup: Setup, start: Start, read: Callable[[Path, float], Result]) -
         return read(machines[0].home, time.monotonic() - began)
 
 
-def one_round(model: str, seed: int, given: argparse.Namespace) -> dict[str, Result]:
+def one_round(name: str, seed: int, given: argparse.Namespace) -> dict[str, Result]:
     """Measures each setup once. Successive rounds go through them in opposite directions."""
-    flags = [f"--data={given.data}", f"--model={model}", f"--epochs={given.epochs}", f"--seed={seed}"]
-    flags.append(f"--lr={LEARNING_RATES[model]}")
-    peer = [*flags, f"--weights={given.weights / WEIGHTS[model]}.safetensors"]
+    job = JOBS[name]
+    shared = [f"--data={given.data}", f"--model={job.weights.split('.')[0]}", *job.shared.split()]
+    shared += [f"--epochs={given.epochs or job.epochs}", f"--seed={seed}"]
+    flags = [*shared, *job.own.split()]
+    peer = [*shared, f"--weights={given.weights / job.weights}.safetensors"]
     runs = {
         setup.title: partial(measure, setup, partial(start_ours, flags, given), read_ours)
-        for setup in SETUPS
+        for setup in SETUPS if setup == ONE or setup.title in given.setups
     } | {
         f"PyTorch, {setup.title}": partial(measure, setup, partial(start_peer, peer), read_peer)
         for setup in SETUPS if setup.title in given.peer
@@ -139,7 +157,7 @@ def one_round(model: str, seed: int, given: argparse.Namespace) -> dict[str, Res
     results = {}
     for title in list(runs)[:: -1 if seed % 2 else 1]:
         results[title] = runs[title]()
-        say(f"{model}, seed {seed}, {title}: {json.dumps(asdict(results[title]))}")
+        say(f"{name}, seed {seed}, {title}: {json.dumps(asdict(results[title]))}")
     return {title: results[title] for title in runs}
 
 
@@ -171,10 +189,12 @@ def main() -> None:
     parser = arguments(__doc__)
     parser.add_argument("--data", type=absolute, required=True, metavar="DIR", help="has train/ and test/")
     parser.add_argument("--weights", type=absolute, default=ROOT / "data/weights", metavar="DIR")
-    parser.add_argument("--models", nargs="+", choices=WEIGHTS, default=list(WEIGHTS))
-    parser.add_argument("--epochs", type=int, default=4)
+    parser.add_argument("--jobs", "--models", nargs="+", choices=JOBS, default=list(JOBS))
+    parser.add_argument("--epochs", type=int, help="default: 2 for the notebook's job, and 4 for the others")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--flags", default="", help="further flags of the coordinator")
+    others = [setup.title for setup in SETUPS if setup != ONE]
+    parser.add_argument("--setups", nargs="*", choices=others, default=others, help="what to compare with one machine")
     titles = [setup.title for setup in SETUPS if setup != CEILING]
     parser.add_argument("--peer", nargs="*", choices=titles, default=[GIGABIT.title], help="the setups of PyTorch")
     given = parser.parse_args()
@@ -182,10 +202,10 @@ def main() -> None:
     if os.geteuid() != 0 or len(os.sched_getaffinity(0)) < 2:
         parser.error("it needs root, for network namespaces, and two processors")
     stop_once()
-    rounds = [{model: one_round(model, seed, given) for model in given.models} for seed in range(given.rounds)]
-    for model in given.models:
-        header = [model, "Exchange", "Training, s", "Speed-up", "Printed", "Whole job", "Loss", "Test accuracy"]
-        rows = [row(title, [results[model] for results in rounds]) for title in rounds[0][model]]
+    rounds = [{name: one_round(name, seed, given) for name in given.jobs} for seed in range(given.rounds)]
+    for name in given.jobs:
+        header = [name, "Exchange", "Training, s", "Speed-up", "Printed", "Whole job", "Loss", "Test accuracy"]
+        rows = [row(title, [results[name] for results in rounds]) for title in rounds[0][name]]
         print("", *(f"| {' | '.join(cells)} |" for cells in [header, ["---"] * len(header), *rows]), sep="\n")
 
 

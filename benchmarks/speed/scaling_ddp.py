@@ -1,7 +1,9 @@
 """The peer of `make bench-scaling`: one rank of its job in tuned PyTorch, with images in memory, channels_last, fused
 AdamW and DistributedDataParallel. It times a few steps with each way to exchange, and trains with the fastest.
 
-Like the coordinator, it validates after each epoch and saves the best weights, and a checkpoint after every second.
+Like the coordinator, it validates after each epoch, and saves the best weights and a checkpoint after every second
+except the last but one. `--lr notebook` selects the notebook's job, which has a constant learning rate for each stage,
+no weight decay or label smoothing, and saves after every epoch.
 """
 
 import argparse
@@ -21,7 +23,11 @@ from PIL import Image  # type: ignore[import-not-found]
 from torch.distributed.algorithms.ddp_comm_hooks import default_hooks  # type: ignore[import-not-found]
 from torch.distributed.optim import ZeroRedundancyOptimizer  # type: ignore[import-not-found]
 
-SIZE, BATCH, VALIDATION_IMAGES = 64, 32, 100
+MAX_VALIDATION_IMAGES = 100
+NOTEBOOK = "notebook"
+NOTEBOOK_RATES = {
+    "conv1": 1e-5, "bn1": 1e-5, "layer1": 1e-5, "layer2": 4.64e-5, "layer3": 2.15e-4, "layer4": 1e-3, "fc": 1e-3
+}  # fmt: skip
 # PyTorch has bf16_compress_hook only for NCCL. PowerSGD needs many more steps for the same loss.
 EXCHANGES = ("fp32", "fp16", "fp16 and ZeRO")
 TIMED_STEPS = 2
@@ -33,9 +39,9 @@ class Images:
     labels: torch.Tensor
 
     @staticmethod
-    def read(folder: Path) -> "Images":
+    def read(folder: Path, size: int) -> "Images":
         files, classes = sorted(folder.glob("*/*")), sorted(path.name for path in folder.iterdir())
-        resized = [Image.open(file).convert("RGB").resize((SIZE, SIZE), Image.Resampling.BILINEAR) for file in files]
+        resized = [Image.open(file).convert("RGB").resize((size, size), Image.Resampling.BILINEAR) for file in files]
         pixels = torch.from_numpy(numpy.stack(resized)) / 255
         pixels = (pixels - torch.tensor([0.485, 0.456, 0.406])) / torch.tensor([0.229, 0.224, 0.225])
         return Images(pixels, torch.tensor([classes.index(file.parent.name) for file in files]))
@@ -58,17 +64,23 @@ class Trainer:
             )
         if "fp16" in exchange:
             self.wrapped.register_comm_hook(None, default_hooks.fp16_compress_hook)
-        options = {"lr": given.lr, "weight_decay": 0.05, "fused": True}
-        if "ZeRO" in exchange:
-            self.optimizer = ZeroRedundancyOptimizer(self.model.parameters(), torch.optim.AdamW, **options)
+        if given.lr == NOTEBOOK:
+            rates = {getattr(self.model, name): rate for name, rate in NOTEBOOK_RATES.items()}
         else:
-            self.optimizer = torch.optim.AdamW(self.model.parameters(), **options)
+            rates = {self.model: float(given.lr)}
+        groups = [{"params": list(module.parameters()), "lr": rate} for module, rate in rates.items()]
+        self.smoothing = 0.0 if given.lr == NOTEBOOK else 0.1
+        options = {"weight_decay": 0.0 if given.lr == NOTEBOOK else 0.05, "fused": True}
+        if "ZeRO" in exchange:
+            self.optimizer = ZeroRedundancyOptimizer(groups, torch.optim.AdamW, **options)
+        else:
+            self.optimizer = torch.optim.AdamW(groups, **options)
 
     def step(self, images: torch.Tensor, labels: torch.Tensor) -> float:
         """Returns the seconds that it took."""
         began = time.monotonic()
         self.model.train()
-        torch.nn.functional.cross_entropy(self.wrapped(images), labels, label_smoothing=0.1).backward()
+        torch.nn.functional.cross_entropy(self.wrapped(images), labels, label_smoothing=self.smoothing).backward()
         self.optimizer.step()
         self.optimizer.zero_grad()
         return time.monotonic() - began
@@ -102,25 +114,32 @@ def save(state: Any, name: str) -> None:
 def fastest_exchange(given: argparse.Namespace, images: Images, classes: int) -> str:
     """The first two steps do not count, because DistributedDataParallel rebuilds its buckets in the second."""
     seconds = torch.zeros(len(EXCHANGES))
+    batch = images.own(torch.arange(min(given.batch_size, len(images.labels))))
     for index, exchange in enumerate(EXCHANGES):
         trainer = Trainer(given, classes, exchange)
-        seconds[index] = min([trainer.step(*images.own(torch.arange(BATCH))) for _ in range(2 + TIMED_STEPS)][2:])
+        seconds[index] = min([trainer.step(*batch) for _ in range(2 + TIMED_STEPS)][2:])
     dist.all_reduce(seconds)
     return EXCHANGES[int(seconds.argmin())]
 
 
 def train(given: argparse.Namespace) -> dict[str, Any]:
-    images, test = (Images.read(given.data / part) for part in ("train", "test"))
+    images, test = (Images.read(given.data / part, given.image_size) for part in ("train", "test"))
     classes, began = int(images.labels.max()) + 1, time.monotonic()
     exchange = fastest_exchange(given, images, classes) if given.world_size > 1 else EXCHANGES[0]
     tuning = time.monotonic() - began
     torch.manual_seed(given.seed)
-    validation, training = torch.randperm(len(images.labels)).tensor_split([VALIDATION_IMAGES])
-    trainer, steps, lowest = Trainer(given, classes, exchange), math.ceil(len(training) / BATCH), math.inf
-    schedule = torch.optim.lr_scheduler.OneCycleLR(
-        trainer.optimizer, given.lr, given.epochs * steps, pct_start=1 / given.epochs,
-        cycle_momentum=False,
-    )  # fmt: skip
+    fifth = len(images.labels) // 5
+    held_out = fifth if given.lr == NOTEBOOK else min(fifth, MAX_VALIDATION_IMAGES)
+    validation, training = torch.randperm(len(images.labels)).tensor_split([held_out])
+    trainer, steps, lowest = Trainer(given, classes, exchange), math.ceil(len(training) / given.batch_size), math.inf
+    if given.lr == NOTEBOOK:
+        schedule = torch.optim.lr_scheduler.ConstantLR(trainer.optimizer, factor=1.0)
+    else:
+        schedule = torch.optim.lr_scheduler.OneCycleLR(
+            trainer.optimizer, float(given.lr), given.epochs * steps, pct_start=1 / given.epochs,
+            cycle_momentum=False,
+        )  # fmt: skip
+    unsaved_best: dict[str, torch.Tensor] = {}
     began = time.monotonic()
     for epoch in range(1, given.epochs + 1):
         for batch in training[torch.randperm(len(training))].tensor_split(steps):
@@ -129,9 +148,12 @@ def train(given: argparse.Namespace) -> dict[str, Any]:
         loss, _ = trainer.evaluate(images, validation)
         seconds = time.monotonic() - began
         if loss < lowest and given.rank == 0:
-            save(trainer.model.state_dict(), "best.pth")
+            unsaved_best = {name: tensor.clone() for name, tensor in trainer.model.state_dict().items()}
         lowest = min(lowest, loss)
-        if epoch % 2:
+        if given.lr == NOTEBOOK or epoch in (1, given.epochs) or (epoch % 2 and epoch != given.epochs - 1):
+            if unsaved_best:
+                save(unsaved_best, "best.pth")
+            unsaved_best = {}
             trainer.save_checkpoint()
     _, accuracy = trainer.evaluate(test, torch.arange(len(test.labels)))
     return {
@@ -141,10 +163,11 @@ def train(given: argparse.Namespace) -> dict[str, Any]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    for name, kind in {"data": Path, "model": str, "weights": str, "address": str, "lr": float}.items():
+    for name, kind in {"data": Path, "model": str, "weights": str, "address": str, "lr": str}.items():
         parser.add_argument(f"--{name}", type=kind, required=True)
-    for name in ("epochs", "seed", "rank", "world-size"):
+    for name in ("epochs", "image-size", "seed", "rank", "world-size"):
         parser.add_argument(f"--{name}", type=int, required=True)
+    parser.add_argument("--batch-size", type=int, default=32)
     given = parser.parse_args()
     torch.set_num_threads(1)
     dist.init_process_group("gloo", f"tcp://{given.address}:7000", rank=given.rank, world_size=given.world_size)

@@ -6,13 +6,23 @@
 # SETS= has names of sets, `development` (the default), `held-out` or `tasks`. RUNS="--recipe auto; --model auto" are flags of
 # the coordinator. PYTHON= has timm and scikit-learn. `ARGS=--help` lists the other options.
 # What is in benchmarks/accuracy/results.jsonl is not measured again.
+# FRAMEWORKS=1 adds fastai and AutoGluon, which take about eight times as long as the recipe.
+FRAMEWORKS_VENV := $(TARGET)/bench/frameworks
+FRAMEWORKS_STAMP := $(FRAMEWORKS_VENV)/installed.stamp
+WITH_FRAMEWORKS := --frameworks-python $(FRAMEWORKS_VENV)/bin/python \
+    --methods probe script runs fastai-1x fastai-3x autogluon-1x autogluon-3x
+
 .PHONY: recipes
-recipes: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare --recipe auto with a timm probe and a fine-tuning script (SOURCES= WEIGHTS= SETS= RUNS= ARGS=)
+recipes: setup $(if $(PYTHON),,$(BENCH_STAMP)) $(if $(FRAMEWORKS),$(FRAMEWORKS_STAMP)) ## Compare --recipe auto with a timm probe and a fine-tuning script (FRAMEWORKS=1 SOURCES= WEIGHTS= SETS= RUNS= ARGS=)
 	$(BUILD)
 	$(if $(PYTHON),,$(BENCH)/bin/pip install --quiet --disable-pip-version-check -r benchmarks/accuracy/requirements.txt)
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/accuracy/recipes.py --programs $(TARGET)/release \
 	    --sources "$(or $(SOURCES),data)" --weights "$(or $(WEIGHTS),data/weights)" --state $(TARGET)/recipes \
-	    $(if $(SETS),--sets $(SETS)) $(if $(RUNS),--runs="$(RUNS)") $(ARGS)
+	    $(if $(SETS),--sets $(SETS)) $(if $(RUNS),--runs="$(RUNS)") $(if $(FRAMEWORKS),$(WITH_FRAMEWORKS)) $(ARGS)
+
+$(FRAMEWORKS_STAMP): benchmarks/accuracy/framework-requirements.txt | $(UV)
+	$(call install,$(@D),-r $<)
+	touch $@
 
 .PHONY: recipes-table
 recipes-table: $(if $(PYTHON),,$(BENCH_STAMP)) ## Print the stored results of `make recipes` (PYTHON= ARGS=)

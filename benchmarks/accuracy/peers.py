@@ -26,10 +26,7 @@ class Peer:
 PEERS = {
     "probe": Peer("ConvNeXt-T probe", "timm_probe.py", "convnext_tiny.fb_in22k", is_seeded=False),
     "script": Peer("ResNet18 script", "timm_finetune.py", "resnet18.tv_in1k"),
-    "fastai": Peer("fastai", "fastai_finetune.py", "resnet18.tv_in1k"),
 }
-# The peers from which the lead and the CPU ratio are computed. Only these support all tasks.
-REFERENCE_PEERS = ("probe", "script")
 
 
 def environment(state: Path) -> dict[str, str]:
@@ -38,9 +35,9 @@ def environment(state: Path) -> dict[str, str]:
 
 
 @cache
-def warm_up(script: Path, state: Path) -> None:
+def warm_up(python: Path, script: Path, state: Path) -> None:
     """Caches the bytecode of a script's imports. Otherwise compiling torch could count as the peer's time."""
-    run(sys.executable, script, "--help", env=environment(state))
+    run(python, script, "--help", env=environment(state))
 
 
 def measure_peer(name: str, data: DataSet, seed: int | None, state: Path, weights: Path) -> Outcome:
@@ -51,14 +48,16 @@ def measure_peer(name: str, data: DataSet, seed: int | None, state: Path, weight
         script, arguments = "timm_tasks.py", [data.task, file, *(["--probe"] if name == "probe" else [])]
     elif data.is_dicom:
         script, arguments = "timm_dicom.py", [peer.model, file, *(["--probe"] if name == "probe" else [])]
-    elif name == "fastai":
-        script, arguments = peer.script, [file]
     else:
         script, arguments = peer.script, [peer.model, file]
         arguments += ["--no-flips"] if name == "script" and not data.flips else []
     arguments += [] if seed is None else [f"--seed={seed}"]
+    return measure_script(Path(sys.executable), script, [data.path(state), *arguments], state)
+
+
+def measure_script(python: Path, script: str, arguments: list[str | Path], state: Path) -> Outcome:
     path = Path(__file__).with_name(script)
-    warm_up(path, state)
+    warm_up(python, path, state)
     stopwatch = Stopwatch()
-    printed = run(sys.executable, path, data.path(state), *arguments, env=environment(state))
+    printed = run(python, path, *arguments, env=environment(state))
     return Outcome(json.loads(printed.splitlines()[-1]), *stopwatch.read())

@@ -31,15 +31,6 @@ def with_prefix(prefix: str, record: dict[str, Any]) -> dict[str, float]:
     return {key.removeprefix(prefix): value for key, value in record.items() if key.startswith(prefix)}
 
 
-def leaderboard(directory: Path) -> list[dict[str, Any]]:
-    """Returns the candidates of the run's study, if it has one, with the winner first."""
-    if not (directory / "study.json").exists():
-        return []
-    study = json.loads((directory / "study.json").read_text())
-    candidates = [{"name": each["name"], **each["result"]} for each in study["candidates"]]
-    return [candidates.pop(study["winner"] - 1), *candidates]
-
-
 @dataclass(frozen=True)
 class Runner:
     programs: Path
@@ -77,12 +68,26 @@ class Runner:
                 test[data.metric] = self.evaluate(directory)[data.metric]
             epochs = {epoch["epoch"]: epoch for epoch in lines(directory / "metrics.jsonl")}
             decisions = [event for event in lines(directory / "events.jsonl") if event["event"] in DECISIONS]
-            candidates = leaderboard(directory)
+            candidates = self.leaderboard(directory, test)
         validation = with_prefix("validation_", epochs[report["epoch"]])
         return Outcome(test, *seconds, validation, parallelism, decisions, candidates, ensemble)
 
-    def evaluate(self, directory: Path) -> dict[str, float]:
-        """Returns the test metrics of the model with which a run predicts."""
-        command = ("evaluate", directory.name, "--part=test", "--json")
+    def leaderboard(self, directory: Path, winner_test: dict[str, float]) -> list[dict[str, Any]]:
+        """Returns the candidates of the run's study, if it has one, with the winner first. The run has tested only the
+        winner, so the others that have finished are tested here."""
+        if not (directory / "study.json").exists():
+            return []
+        study = json.loads((directory / "study.json").read_text())
+        candidates = [{"name": each["name"], **each["result"]} for each in study["candidates"]]
+        for number, candidate in enumerate(candidates, 1):
+            if number == study["winner"]:
+                candidate["test"] = winner_test
+            elif "loss" in candidate:
+                candidate["test"] = self.evaluate(directory, f"candidates/{number}")
+        return [candidates.pop(study["winner"] - 1), *candidates]
+
+    def evaluate(self, directory: Path, candidate: str = "") -> dict[str, float]:
+        """Returns the test metrics of the model with which a run predicts, or the candidate in this subdirectory."""
+        command = ("evaluate", directory / candidate, "--part=test", "--json")
         printed = json.loads(run(self.programs / "coordinator", *command, cwd=directory.parent))
         return {"loss": printed["loss"]} | {name: metric["value"] for name, metric in printed["metrics"].items()}

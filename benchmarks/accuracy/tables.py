@@ -3,12 +3,13 @@
 import argparse
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import mean, stdev
 
-from peers import PEERS, REFERENCE_PEERS
+from frameworks import BASELINE, FRAMEWORKS
+from peers import PEERS
 from results import RESULTS, Result, load
 from sets import SELECTIONS
 from tools import Failed
@@ -18,7 +19,8 @@ A result is in points, with the CPU seconds in parentheses. Points are the test 
 per cent, or 100 × (1 − MAE / MAE of predicting the training mean). Several seeds are averaged.
 "Lead" is the difference to the better of the two timm peers, and "CPU" the ratio to both of them together.
 A mean has its standard error over the sets. "Ensemble" is the lead of the run's ensemble.
-"Regret" is the distance to the best stored method, of any revision."""
+"Regret" is the distance from the winner to the run's candidate with the best test result, if it has several.
+"Gap" is the distance to the best stored method, of any revision and any cost."""
 
 # The name of a peer or flags of the coordinator, and the revision of the programs.
 Method = tuple[str, str | None]
@@ -51,12 +53,12 @@ class Row:
 
     def reference(self) -> Score | None:
         """The points of the better timm peer and the seconds of both, once both are measured."""
-        if any((peer, None) not in self.results for peer in REFERENCE_PEERS):
+        if any((peer, None) not in self.results for peer in PEERS):
             return None
-        scores = [self.score((peer, None)) for peer in REFERENCE_PEERS]
+        scores = [self.score((peer, None)) for peer in PEERS]
         return Score(max(score.points for score in scores), sum(score.seconds for score in scores))
 
-    def regret(self, method: Method) -> float:
+    def gap(self, method: Method) -> float:
         return max(self.score(other).points for other in self.results) - self.score(method).points
 
 
@@ -117,14 +119,38 @@ def run_columns(rows: list[Row], run: Method) -> list[list[str]]:
         if row.name in pairs
         and (points := [each.ensemble_points for each in row.results[run] if each.ensemble_points is not None])
     }
+    regrets = {
+        row.name: mean(own)
+        for row in measured
+        if (own := [each.regret for each in row.results[run] if each.regret is not None])
+    }
     return [
         score_column(f"`{run[0]}`", rows, run),
         figure_column("Lead", rows, leads, "+.1f", min),
         *([figure_column("Ensemble", rows, ensembles, "+.1f", min)] if ensembles else []),
-        figure_column("Regret", rows, {row.name: row.regret(run) for row in measured}, ".1f", max),
+        *([figure_column("Regret", rows, regrets, ".1f", max)] if regrets else []),
+        figure_column("Gap", rows, {row.name: row.gap(run) for row in measured}, ".1f", max),
         figure_column("CPU", rows, ratios, ".2f", max),
         ["Choice", *(seeds_cell(row.results.get(run, [])) for row in rows), "", ""],
+        *(framework_columns(rows, run) if run[0] == BASELINE else []),
     ]
+
+
+def framework_columns(rows: list[Row], run: Method) -> Iterator[list[str]]:
+    """Yields the results of the frameworks whose budget this run has set, and its lead over each in the same seeds."""
+    for name, framework in FRAMEWORKS.items():
+        method = (name, run[1])
+        leads = {}
+        ratios = {}
+        for row in rows:
+            ours = {result.job.seed: result for result in row.results.get(run, [])}
+            if pairs := [(ours[peer.job.seed], peer) for peer in row.results.get(method, []) if peer.job.seed in ours]:
+                leads[row.name] = mean(own.points - peer.points for own, peer in pairs)
+                ratios[row.name] = mean(peer.outcome.cpu_seconds / own.outcome.cpu_seconds for own, peer in pairs)
+        if leads:
+            yield score_column(framework.title, rows, method)
+            yield figure_column("Lead over it", rows, leads, "+.1f", min)
+            yield figure_column("Its CPU over ours", rows, ratios, ".2f", min)
 
 
 def table(rows: list[Row], run: Method | None) -> str:
@@ -147,7 +173,7 @@ def tables(results: list[Result], flags: list[str] | None = None, revision: str 
     paragraphs = [LEGEND]
     for group in ("development", "held-out"):
         rows = [Row(data.name, by_set[data.name]) for data in SELECTIONS[group]]
-        methods = dict.fromkeys(method for row in rows for method in row.results)
+        methods = dict.fromkeys(method for row in rows for method in row.results if method[0] not in FRAMEWORKS)
         runs = [run for run in methods if run[1] and revision in (None, run[1]) and (not flags or run[0] in flags)]
         for run in runs:
             paragraphs += [f"The {group} sets, with `{run[0]}` of revision {run[1]}:", table(rows, run)]

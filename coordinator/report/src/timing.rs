@@ -65,9 +65,9 @@ pub struct SpeedUp {
     pub ranks: u32,
     /// The median over the epochs of these ranks.
     pub factor: f64,
-    /// The lowest and the highest factor that these epochs support, if they are far apart.
+    /// The lowest and the highest estimate of the speed-up, if they are far apart. It is no confidence interval.
     pub range: Option<[f64; 2]>,
-    /// A smaller number of workers that was clearly faster than even that highest factor.
+    /// A smaller number of workers that was clearly faster than even the highest estimate.
     pub faster_ranks: Option<u32>,
 }
 
@@ -87,7 +87,7 @@ impl SpeedUp {
             Some([*factors.first()?, median, *factors.last()?])
         };
         let [lowest, factor, of_fastest] = factors_of(ranks).filter(|_| ranks > 1)?;
-        // If the steps lose less than the timing implies, the machine may have been faster while one worker was timed.
+        // A low speed-up without much waiting suggests that the machine has slowed down since one worker was timed.
         let own = trained.clone().filter(|epoch| epoch.world_size == ranks);
         let by_phases = own.map(useful_share).fold(of_fastest, f64::max);
         let highest = by_phases.min(MAX_DRIFT * of_fastest);
@@ -244,7 +244,7 @@ pub(crate) mod tests {
         };
         let line = speed_up(6.0, [9.6, 0.4, 0.0]).to_string();
         assert!(line.ends_with("as one (uncertain: 0.60 to 0.84)"), "{line}");
-        // Either kind of waiting confirms the timing, and no drift explains a third of the speed.
+        // The advice stays if the ranks wait for the all-reduce or for data, or if the gap exceeds `MAX_DRIFT`.
         assert_eq!(speed_up(6.0, [7.0, 3.0, 0.0]).faster_ranks, Some(1));
         assert_eq!(speed_up(6.0, [7.0, 0.0, 3.0]).faster_ranks, Some(1));
         assert_eq!(speed_up(3.0, [9.6, 0.4, 0.0]).faster_ranks, Some(1));

@@ -20,15 +20,18 @@ class TimedReducer final : public c10d::Reducer {
   }
 };
 
-// Sums float32 buckets in bfloat16, and other buckets as they are. Unlike PyTorch's bf16_compress_hook, it does not
-// divide by the world size.
-class CompressingHook final : public c10d::CommHookInterface {
+// Sums the buckets, those of float32 in bfloat16 if it `compresses`. Unlike PyTorch's hooks, it does not divide by the
+// world size.
+class SummingHook final : public c10d::CommHookInterface {
  public:
-  explicit CompressingHook(c10::intrusive_ptr<c10d::Backend> backend) : backend_(std::move(backend)) {}
+  SummingHook(c10::intrusive_ptr<c10d::Backend> backend, bool compresses)
+      : backend_(std::move(backend)), compresses_(compresses) {}
 
   c10::intrusive_ptr<c10::ivalue::Future> runHook(c10d::GradBucket& bucket) override {
     const at::Tensor gradients = bucket.getBuffer();
-    std::vector<at::Tensor> sent{gradients.scalar_type() == at::kFloat ? gradients.to(at::kBFloat16) : gradients};
+    const bool rounds = compresses_ && gradients.scalar_type() == at::kFloat;
+    std::vector<at::Tensor> sent{rounds ? gradients.to(at::kBFloat16) : gradients};
+    // Copying a tensor onto itself does nothing.
     const auto expand = [gradients](c10::ivalue::Future& summed) {
       return c10::IValue(gradients.copy_(summed.value().toTensorVector().front()));
     };
@@ -41,6 +44,7 @@ class CompressingHook final : public c10d::CommHookInterface {
 
  private:
   c10::intrusive_ptr<c10d::Backend> backend_;
+  bool compresses_;
 };
 
 struct ShimReducer {
@@ -52,7 +56,7 @@ struct ShimReducer {
 Status c10d_reducer_new(
     at::Tensor** params, size_t count, ShimGroup* group, int64_t first_bucket_bytes,
     int64_t bucket_bytes, int32_t gradient_as_bucket_view,
-    int32_t compresses,
+    int32_t sums, int32_t compresses,
     ShimReducer** out) {
   return shim::guarded_by(group->aborted, [&] {
     std::vector<at::Tensor> list;
@@ -74,8 +78,8 @@ Status c10d_reducer_new(
         std::unordered_map<size_t, std::string>(), first_bucket_bytes,
         /*skip_all_reduce_unused_params=*/false,
         /*use_python_reducer=*/false, std::vector<int64_t>());
-    if (compresses != 0) {
-      reducer->register_comm_hook(std::make_unique<CompressingHook>(group->backend));
+    if (sums != 0) {
+      reducer->register_comm_hook(std::make_unique<SummingHook>(group->backend, compresses != 0));
     } else if (group->device) {
       // The hook divides by the world size once per bucket, instead of once per gradient.
       reducer->register_builtin_comm_hook(c10d::BuiltinCommHookType::ALLREDUCE);

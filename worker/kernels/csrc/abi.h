@@ -81,6 +81,8 @@ void kernels_keep_freed_memory();
 
 Status kernels_zero_grads(at::Tensor** tensors, size_t count);
 Status kernels_clear_grads(at::Tensor** tensors, size_t count);
+Status kernels_recycle_grads(at::Tensor** tensors, size_t count);
+void kernels_release_recycled_grads();
 Status kernels_move_grads(at::Tensor** tensors, at::Tensor** places, size_t count);
 Status kernels_adam_step(
     at::Tensor** params, at::Tensor** exp_avgs, at::Tensor** exp_avg_sqs, at::Tensor** steps,

@@ -1,5 +1,6 @@
 // In-place gradient operations and the fused optimizers, which tch does not provide.
 #include "abi.h"
+#include "gradient_memory.h"
 
 #include <status.h>
 
@@ -110,6 +111,22 @@ Status kernels_clear_grads(at::Tensor** tensors, size_t count) {
       tensors[i]->mutable_grad().reset();
     }
   });
+}
+
+Status kernels_recycle_grads(at::Tensor** tensors, size_t count) {
+  return shim::guarded([&] {
+    gradient_memory::recycled.clear();
+    for (size_t i = 0; i < count; ++i) {
+      if (auto& grad = tensors[i]->mutable_grad(); grad.defined()) {
+        gradient_memory::recycled.emplace(tensors[i]->const_data_ptr(), grad);
+        grad.reset();
+      }
+    }
+  });
+}
+
+void kernels_release_recycled_grads() {
+  gradient_memory::recycled.clear();
 }
 
 Status kernels_move_grads(at::Tensor** tensors, at::Tensor** places, size_t count) {

@@ -92,6 +92,8 @@ unsafe extern "C" {
 
     pub(crate) fn kernels_zero_grads(tensors: Tensors, count: usize) -> Status;
     pub(crate) fn kernels_clear_grads(tensors: Tensors, count: usize) -> Status;
+    pub(crate) fn kernels_recycle_grads(tensors: Tensors, count: usize) -> Status;
+    pub(crate) fn kernels_release_recycled_grads();
     pub(crate) fn kernels_move_grads(tensors: Tensors, places: Tensors, count: usize) -> Status;
     pub(crate) fn kernels_adam_step(
         params: Tensors,

@@ -30,8 +30,8 @@ pub use error::Error;
 pub use memory::keep_freed_memory;
 pub use norm::{BatchNorm, Statistics, batch_norm_instruction_set};
 pub use optimizer::{
-    AdamOptions, SgdOptions, adam_step, clear_grads, clip_grads, grad_norm, lerp, move_grads,
-    sgd_step, unscale_grads, zero_grads,
+    AdamOptions, RecycledGrads, SgdOptions, adam_step, clear_grads, clip_grads, grad_norm, lerp,
+    move_grads, sgd_step, unscale_grads, zero_grads,
 };
 pub use progress::{count_layer, layers_computed};
 pub use ranks::{Ranks, SumOverRanks};

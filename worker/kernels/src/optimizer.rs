@@ -231,6 +231,33 @@ pub fn clear_grads(tensors: &[Tensor]) -> Result<(), Error> {
         .context("dropping gradients")
 }
 
+/// While this exists, the [training kernels](crate::training) of its thread write each weight's new gradient over its
+/// previous one. It is not `Send`, because each thread has its own recycled gradients.
+#[derive(Debug)]
+pub struct RecycledGrads(std::marker::PhantomData<*const ()>);
+
+impl RecycledGrads {
+    /// Removes the gradients of `tensors` like [`clear_grads`], but keeps their memory for the next backward pass.
+    ///
+    /// # Errors
+    /// [`Error::Failed`] if libtorch reports an error.
+    pub fn of(tensors: &[Tensor]) -> Result<Self, Error> {
+        let recycled = Self(std::marker::PhantomData);
+        let pointers = ffi::pointers(tensors);
+        // SAFETY: the tensors are alive for the call; the count is the length of `pointers`.
+        unsafe { ffi::kernels_recycle_grads(pointers.as_ptr(), pointers.len()) }
+            .context("recycling gradients")?;
+        Ok(recycled)
+    }
+}
+
+impl Drop for RecycledGrads {
+    fn drop(&mut self) {
+        // SAFETY: the call only empties a map that belongs to this thread.
+        unsafe { ffi::kernels_release_recycled_grads() }
+    }
+}
+
 /// Copies each tensor's gradient into the matching tensor of `places`, which becomes its `.grad`.
 ///
 /// # Errors

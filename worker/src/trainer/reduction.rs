@@ -10,8 +10,10 @@
 use std::rc::Rc;
 use std::time::Instant;
 
-use c10d::HostCopy;
-use settings::training::GradientCompression;
+use c10d::{HostCopy, ReduceOp};
+use kernels::RecycledGrads;
+use protocol::Precision;
+use settings::training::{Convolution, GradientCompression};
 use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 
@@ -127,18 +129,20 @@ impl Reduction {
         replica: &Replica,
         compression: GradientCompression,
     ) -> Result<Self, TrainError> {
-        let usual = c10d::ReducerOptions::default();
-        let (options, kind, divisor) = match compression {
-            GradientCompression::None => (usual, Kind::Float, group.world_size()),
-            GradientCompression::Bf16 => (
-                c10d::ReducerOptions {
-                    bucket_bytes: COMPRESSED_BUCKET_BYTES,
-                    compresses: true,
-                    ..usual
-                },
-                Kind::Double,
-                1,
-            ),
+        let mut options = c10d::ReducerOptions::default();
+        let mut kind = Kind::Float;
+        if compression == GradientCompression::Bf16 {
+            options.op = ReduceOp::Bf16Sum;
+            options.bucket_bytes = COMPRESSED_BUCKET_BYTES;
+            kind = Kind::Double;
+        } else if has_training_kernels(replica) && group.world_size().is_power_of_two() {
+            // These kernels write into the buckets, where a division would take a pass of its own. Scaling by a power
+            // of two does not round, so the sum has the bits of the scaled mean.
+            options.op = ReduceOp::Sum;
+        }
+        let divisor = match options.op {
+            ReduceOp::Mean => group.world_size(),
+            ReduceOp::Sum | ReduceOp::Bf16Sum => 1,
         };
         let loss_carrier = Tensor::zeros([1], (kind, replica.device())).set_requires_grad(true);
         // The reducer expects the parameters in forward order, as their gradients arrive in reverse.
@@ -217,6 +221,12 @@ impl Reduction {
     }
 }
 
+fn has_training_kernels(replica: &Replica) -> bool {
+    replica.device() == Device::Cpu
+        && replica.precision() == Precision::Fp32
+        && replica.model.convolution() == Convolution::Fused
+}
+
 /// Runs forward and backward for each micro-batch, accumulating gradients. Returns the summed loss, or `None`
 /// without micro-batches.
 fn accumulate<P>(
@@ -244,14 +254,17 @@ impl Overlapped {
         mut loss: impl FnMut(&P) -> Result<Tensor, TrainError>,
     ) -> Result<Rc<Tensor>, TrainError> {
         self.begun = false;
-        // The reducer scales a new gradient as it copies it into its bucket, which saves a CPU two passes over memory.
-        // But it then multiplies by a reciprocal, which equals its usual division only for a power of two.
+        // A CPU saves passes over memory by not zeroing the buckets. The training kernels overwrite them, and the reducer
+        // scales any other new gradient as it copies it. But it then multiplies by a reciprocal, which equals its usual
+        // division only for a power of two.
         // With several micro-batches, the new gradients would all live beside the buckets until the last one.
         let reset = match (replica.device(), self.divisor.is_power_of_two()) {
-            (Device::Cpu, true) if micro_batches.len() == 1 => replica.optimizer.clear_grad(),
-            _ => replica.optimizer.zero_grad(),
+            (Device::Cpu, true) if micro_batches.len() == 1 => {
+                RecycledGrads::of(replica.optimizer.trained()).map(Some)
+            }
+            _ => replica.optimizer.zero_grad().map(|()| None),
         };
-        reset.map_err(internal)?;
+        let _recycled = reset.map_err(internal)?;
         kernels::zero_grads(std::slice::from_ref(&self.loss_carrier)).map_err(internal)?;
         self.reducer.prepare_for_forward().map_err(collective)?;
         let (last, before) = micro_batches

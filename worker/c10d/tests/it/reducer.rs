@@ -80,7 +80,7 @@ fn uneven_ranks_end_where_one_process_with_the_whole_batch_ends() {
             first_bucket_bytes: 64,
             bucket_bytes: 256,
             gradient_as_bucket_view,
-            compresses: false,
+            op: c10d::ReduceOp::Mean,
         };
         let trained = run(2, |group| {
             let net = Net::new();

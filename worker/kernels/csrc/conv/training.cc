@@ -2,6 +2,7 @@
 #include "tensors.h"
 
 #include "../abi.h"
+#include "../gradient_memory.h"
 
 #include <status.h>
 
@@ -75,9 +76,8 @@ struct Weight {
     return result;
   }
 
-  // The weight's gradient has the weight's strides, so that autograd takes it over without a copy.
   void parameter_gradients(const at::Tensor& x, const at::Tensor& grad, at::Tensor& weight, at::Tensor& bias) const {
-    weight = at::empty_like(tensor);
+    weight = gradient_memory::take(tensor);
     bias = at::empty({tensor.size(0)}, at::kFloat);
     kernels()->linear_gradients(positions(x), positions(grad), memory(weight), memory(bias), at::get_num_threads());
   }
@@ -213,7 +213,7 @@ struct ByTapsNode : torch::autograd::Function<ByTapsNode> {
     const Window window{saved[1].size(2), ctx->saved_data["stride"].toInt(), ctx->saved_data["padding"].toInt()};
     variable_list result(4);
     const auto wanted = [&](size_t input) {
-      return ctx->needs_input_grad(input) ? memory(result[input] = at::empty_like(saved[input])) : nullptr;
+      return ctx->needs_input_grad(input) ? memory(result[input] = gradient_memory::take(saved[input])) : nullptr;
     };
     kernels()->by_taps_gradients(
         x.map(), grad.map(), window, weight.data(), wanted(0), wanted(1), at::get_num_threads());

@@ -67,6 +67,34 @@ fn check_linear(input: [i64; 4], outputs: i64, biased: bool, frozen: u8) {
     );
 }
 
+#[test]
+fn a_gradient_is_written_into_its_bucket_only_while_that_is_recycled() {
+    let x = random(&[2, 24, 3, 3]);
+    if !training::suits(&x) {
+        return;
+    }
+    let weights = [weight(24, 24).set_requires_grad(true)];
+    let gradient = |layers: usize| {
+        let layer = |x, _| training::linear(&x, &weights[0], None).unwrap();
+        let output = (0..layers).fold(x.shallow_clone(), layer);
+        output.square().sum(None).backward();
+        weights[0].grad()
+    };
+    let bucket = [random(&[1000]).narrow(0, 3, 576).view([24, 24])];
+    // With two layers, the weight has two gradients, which must not overwrite each other.
+    for layers in [2, 1] {
+        kernels::clear_grads(&weights).unwrap();
+        let expected = gradient(layers);
+        kernels::move_grads(&weights, &bucket).unwrap();
+        let _ = weights[0].grad().fill_(f64::NAN);
+        let _recycled = kernels::RecycledGrads::of(&weights).unwrap();
+        assert_eq!(gradient(layers), expected);
+    }
+    assert_eq!(weights[0].grad().data_ptr(), bucket[0].data_ptr());
+    drop(kernels::RecycledGrads::of(&weights).unwrap());
+    assert_ne!(gradient(1).data_ptr(), bucket[0].data_ptr());
+}
+
 fn check_mlp(input: [i64; 4], hidden: i64, outputs: i64, frozen: u8) {
     let tensors = [
         random(&input) * 3,

@@ -34,9 +34,10 @@ pub(in crate::trainer) fn settings() -> Settings {
 }
 
 /// Returns a narrow ResNet18, whose gradients are still larger than the reducer's first bucket.
-fn replica() -> Replica {
+fn replica(convolution: Convolution) -> Replica {
     let mut settings = settings();
     settings.training.model = models::Model::TINY;
+    settings.training.convolution = convolution;
     Replica::new(&settings, 5, Device::Cpu)
 }
 
@@ -86,7 +87,12 @@ fn two_steps(
 
 type Make = fn(&ProcessGroup, &Replica, GradientCompression) -> Result<Reduction, TrainError>;
 
-fn on_two_ranks(make: Make, whole: bool, compression: GradientCompression) -> Vec<Seen> {
+fn on_two_ranks(
+    make: Make,
+    whole: bool,
+    compression: GradientCompression,
+    convolution: Convolution,
+) -> Vec<Seen> {
     let (_server, port) = Store::serve(HOST).unwrap();
     std::thread::scope(|scope| {
         let rank = |rank: u32| {
@@ -97,7 +103,7 @@ fn on_two_ranks(make: Make, whole: bool, compression: GradientCompression) -> Ve
                     host: Some(HOST.to_owned()),
                 });
                 let group = ProcessGroup::new(&store, "test", rank, 2, &options).unwrap();
-                let mut replica = replica();
+                let mut replica = replica(convolution);
                 let reduction = make(&group, &replica, compression).unwrap();
                 two_steps(reduction, &mut replica, SLICES[rank as usize], whole)
             })
@@ -109,12 +115,32 @@ fn on_two_ranks(make: Make, whole: bool, compression: GradientCompression) -> Ve
 
 #[test]
 fn all_ways_make_the_same_steps() {
-    let alone = two_steps(Reduction::Alone, &mut replica(), (0, 5), true);
+    let alone = two_steps(
+        Reduction::Alone,
+        &mut replica(Convolution::Auto),
+        (0, 5),
+        true,
+    );
     let ways: [Make; 2] = [Reduction::overlapped, Reduction::flattened];
-    let mut all = vec![two_steps(Reduction::Alone, &mut replica(), (0, 5), false)];
+    let mut all = vec![two_steps(
+        Reduction::Alone,
+        &mut replica(Convolution::Auto),
+        (0, 5),
+        false,
+    )];
     for make in ways {
-        all.extend(on_two_ranks(make, true, GradientCompression::None));
-        all.extend(on_two_ranks(make, false, GradientCompression::None));
+        all.extend(on_two_ranks(
+            make,
+            true,
+            GradientCompression::None,
+            Convolution::Auto,
+        ));
+        all.extend(on_two_ranks(
+            make,
+            false,
+            GradientCompression::None,
+            Convolution::Auto,
+        ));
     }
     for rank in all {
         for (mean, expected) in rank.losses.iter().zip(&alone.losses) {
@@ -131,14 +157,29 @@ fn all_ways_make_the_same_steps() {
 }
 
 #[test]
+fn gradients_that_are_written_into_the_buckets_have_the_bits_of_copied_ones() {
+    for compression in [GradientCompression::None, GradientCompression::Bf16] {
+        let ways: [Make; 2] = [Reduction::overlapped, Reduction::flattened];
+        let [written, copied] =
+            ways.map(|make| on_two_ranks(make, true, compression, Convolution::Fused));
+        assert_eq!(written[1].gradients, copied[1].gradients);
+    }
+}
+
+#[test]
 fn compression_rounds_the_gradients_alike_on_all_ranks_but_not_the_loss() {
-    let alone = two_steps(Reduction::Alone, &mut replica(), (0, 5), true);
+    let alone = two_steps(
+        Reduction::Alone,
+        &mut replica(Convolution::Auto),
+        (0, 5),
+        true,
+    );
     let ways: [Make; 2] = [Reduction::overlapped, Reduction::flattened];
     for (make, whole) in ways
         .into_iter()
         .flat_map(|make| [(make, true), (make, false)])
     {
-        let ranks = on_two_ranks(make, whole, GradientCompression::Bf16);
+        let ranks = on_two_ranks(make, whole, GradientCompression::Bf16, Convolution::Auto);
         assert_eq!(ranks[0].gradients, ranks[1].gradients);
         assert_eq!(ranks[0].losses, ranks[1].losses);
         assert!((ranks[0].losses[0] - alone.losses[0]).abs() < 1e-5);

@@ -102,8 +102,8 @@ class Settings(TypedDict, total=False):
     effort: Literal["quick", "normal", "thorough"] | None
     """How much work --recipe auto spends. Command-line default: normal."""
     candidates: int | None
-    """Number of models that --recipe auto trains and compares. Command-line default: by --effort, and more for idle
-    workers."""
+    """Number of models that --recipe auto trains and compares. Command-line default: by the trials and --effort, and
+    more for idle workers."""
     pretrained: StrPath | bool | None
     """Initial weights: a file, a run, or `none`. Command-line default: auto."""
     epochs: int | None

@@ -147,10 +147,10 @@ pub struct RunConfig {
     #[arg(long, value_name = "LEVEL", help_heading = RECIPE)]
     pub effort: Option<Effort>,
 
-    /// Number of models that --recipe auto trains and compares [default: by --effort, and more for idle workers]
+    /// Number of models that --recipe auto trains and compares [default: by the trials and --effort, and more for idle workers]
     ///
     /// They are the first N of a portfolio of backbones, learning rates, crops and image sizes, and include a linear
-    /// probe. The one with the lowest validation loss wins. Settings that you fix can leave fewer that differ
+    /// probe. The validation loss chooses the winner. Settings that you fix can leave fewer that differ
     #[arg(long, value_name = "N", value_parser = whole::<usize>(1..=MAX_CANDIDATES as u64), help_heading = RECIPE)]
     pub candidates: Option<usize>,
 

@@ -26,13 +26,20 @@ pub enum Reason {
     Trials,
     /// The choice has rivals, and a study trains them all.
     Provisional,
-    /// All candidates were trained to the end, and the choice has the lowest validation loss.
+    /// All candidates were trained to the end, and the choice has won on the validation set.
     FinishedModels,
 }
 
 impl Decision {
     pub fn candidates(&self) -> impl Iterator<Item = &Choice> {
         [&self.choice].into_iter().chain(&self.rivals)
+    }
+
+    /// Returns whether the candidate with this `index` is a challenger, which wins only with a clear lead. The first way
+    /// to fine-tune and the first probe are not: more than one small validation set speaks for them.
+    pub fn is_challenger(&self, index: usize) -> bool {
+        let kinds = Vec::from_iter(self.candidates().map(|choice| choice.fine_tuning.is_some()));
+        kinds[..index].contains(&kinds[index])
     }
 
     /// Returns the final decision, once the candidate with the index `winner` has won the study.

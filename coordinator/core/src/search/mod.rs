@@ -71,6 +71,8 @@ pub struct Constraints {
     pub may_fine_tune: bool,
     /// The number of candidates, if the settings fix it.
     pub candidates: Option<usize>,
+    /// Whether the job ends with an ensemble, which has a use for candidates that lose.
+    pub wants_ensemble: bool,
     /// Whether the settings leave the model open.
     pub tunes_model: bool,
     pub tunes_lr: bool,
@@ -217,6 +219,13 @@ impl Space {
 }
 
 impl Constraints {
+    /// Returns whether the settings let the search leave out what is unlikely to win. The thresholds for that were
+    /// chosen with the default backbones, so a named model keeps all its candidates.
+    pub fn allow_pruning(self) -> bool {
+        let asks_for_more = self.effort == Effort::Thorough || self.wants_ensemble;
+        self.tunes_model && self.candidates.is_none() && !asks_for_more
+    }
+
     /// Returns the choice for the network, if `job` has timed one.
     fn network_choice(self, preferred: &Backbone, job: &Job) -> Option<NetworkChoice> {
         let is_large =

@@ -21,7 +21,10 @@ pub fn overview(space: &Space, job: &Job, result: &TrialResult) -> Option<Overvi
         return None;
     };
     let backbone = &space.backbones[0];
-    let plan = Plan::new(backbone, constraints, job, &result.score);
+    let mut plan = Plan::new(backbone, constraints, job, &result.score);
+    if plan.prunes() {
+        plan.lineup = plan.lineup.paying_for_one();
+    }
     let probe = constraints
         .may_probe
         .then(|| plan.probe(backbone, plan.probe_size(backbone)));

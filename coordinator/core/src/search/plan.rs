@@ -136,6 +136,14 @@ impl<'a> Plan<'a> {
         }
     }
 
+    /// Returns whether the search leaves out what is unlikely to win. That would gain nothing within a time limit, or
+    /// with workers that would otherwise be idle.
+    pub(super) fn prunes(&self) -> bool {
+        self.constraints.allow_pruning()
+            && self.job.time.is_none()
+            && !self.lineup.has_idle_workers()
+    }
+
     /// Returns the linear probe of `backbone` at an image `size`, in the plan's framing.
     pub(super) fn probe(&self, backbone: &Backbone, size: u32) -> Choice {
         let framed = || self.framing.size(size, backbone.size_multiple);

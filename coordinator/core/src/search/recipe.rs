@@ -8,6 +8,9 @@
 //! 4. That probe and the first ways to fine-tune in the `portfolio` become the candidates of a study. A side that was
 //!    clearly behind in step 2 is left out, unless it costs next to nothing.
 //!
+//! By default, the search also *prunes*: it probes only two backbones, leaves out a probe that is behind in step 2, and
+//! trains a second way to fine-tune only if the pretrained features are of little use.
+//!
 //! docs/reference/benchmarks.md describes how the constants were chosen.
 
 use super::decision::ordered;
@@ -97,7 +100,8 @@ struct Search<'a> {
 
 impl Search<'_> {
     fn choose(&mut self, ratios: Option<AspectRatios>) -> Found<Decision> {
-        let (preferred, total) = (&self.space.backbones[0], self.plan.budget.total);
+        let preferred = &self.space.backbones[0];
+        let total = self.plan.budget.total;
         let usual = |plan: &Plan<'_>| {
             (
                 plan.probe(preferred, plan.probe_size(preferred)),
@@ -122,6 +126,11 @@ impl Search<'_> {
         if !self.constraints.may_probe {
             return self.line_up(tuning, None, self.spent(), Reason::Settings);
         }
+        self.compare(probe, tuning)
+    }
+
+    /// Decides whether to train linear probes, to fine-tune, or both. `probe` and `tuning` have the preferred backbone.
+    fn compare(&mut self, probe: Choice, tuning: Choice) -> Found<Decision> {
         let probe_loss = self.score(&probe, TrialKind::CrossValidated)?.loss;
         let all_stages = self.all_stages(&tuning)?;
         let last_stage_loss = all_stages
@@ -140,7 +149,7 @@ impl Search<'_> {
                 .map_or(has_room, |asked| asked > 1)
             {
                 true => self.line_up(tuning, Some(probe), spent, Reason::Trials),
-                false => Ok(self.decide(probe, Vec::new(), Reason::Trials)),
+                false => self.line_up_probes(probe),
             };
         }
         // The probe of a small data set has all its features already, and guards against a run that diverges.
@@ -157,9 +166,39 @@ impl Search<'_> {
         } else {
             PROBES_SHARE
         };
-        let probe = self.best_probe(probe, share * total)?;
+        let probe = self.best_probe(probe, share * self.plan.budget.total)?;
         let spent = self.spent() + self.rest_of(&probe);
-        self.line_up(tuning, Some(probe), spent, Reason::Trials)
+        let best_loss = self.score(&probe, TrialKind::CrossValidated)?.loss;
+        // The trials underrate fine-tuning, so a probe that is behind in them cannot win, unless the user's schedule fails.
+        let has_usual_schedule = self.constraints.tunes_lr && self.constraints.epochs.is_none();
+        let is_pruned = self.plan.prunes()
+            && has_usual_schedule
+            && self.is_lower_by(all_stages.loss, best_loss, NOISE_MARGIN);
+        self.line_up(tuning, (!is_pruned).then_some(probe), spent, Reason::Trials)
+    }
+
+    /// Decides on the `best` probe. A runner-up that is level with it, and that its trial has mostly paid for, becomes a
+    /// candidate too, because the two make a good ensemble.
+    fn line_up_probes(&mut self, best: Choice) -> Found<Decision> {
+        let may_add = self.constraints.candidates.is_none() && self.job.time.is_none();
+        let is_cheap =
+            self.sample_has_most_images() && self.plan.caches_features(best.image_size.side());
+        if let Some(second) = self.runner_up(&best).filter(|_| may_add && is_cheap) {
+            let best_loss = self.score(&best, TrialKind::CrossValidated)?.loss;
+            let second_loss = self.score(&second, TrialKind::CrossValidated)?.loss;
+            if !self.is_lower_by(best_loss, second_loss, NOISE_MARGIN) {
+                return Ok(self.decide(best, vec![second], Reason::Provisional));
+            }
+        }
+        Ok(self.decide(best, Vec::new(), Reason::Trials))
+    }
+
+    /// Returns whether any probe has clearly beaten a model that ignores the images.
+    fn has_useful_features(&self) -> bool {
+        self.used.iter().any(|TrialResult { trial, score }| {
+            matches!(trial.kind, TrialKind::CrossValidated | TrialKind::AllStages)
+                && self.is_lower_by(score.loss, score.baseline_loss, CLEAR_MARGIN)
+        })
     }
 
     /// Returns the framing whose linear probe has the lowest loss, if that beats the square's by more than noise.
@@ -212,6 +251,9 @@ impl Search<'_> {
         reason: Reason,
     ) -> Found<Decision> {
         let augmentations = self.augmentations(&usual)?;
+        if self.plan.prunes() && self.has_useful_features() {
+            self.plan.lineup = self.plan.lineup.paying_for_one();
+        }
         let (space, plan, job) = (self.space, &self.plan, self.job);
         let probe_work =
             |probe: &Choice| plan.probe_work(space.backbone(probe), probe.image_size.side());
@@ -300,6 +342,10 @@ impl Search<'_> {
         self.images.iter().sum()
     }
 
+    fn sample_has_most_images(&self) -> bool {
+        2 * self.sample_size() >= self.job.train + self.job.validation
+    }
+
     fn score(&mut self, choice: &Choice, kind: TrialKind) -> Found<TrialScore> {
         self.result(Trial {
             choice: choice.clone(),
@@ -377,7 +423,8 @@ impl Search<'_> {
         let (space, limit) = (self.space, self.spent() + work);
         let others = space.backbones[1..]
             .iter()
-            .filter(|backbone| backbone.is_probed);
+            .filter(|backbone| backbone.is_probed)
+            .take(if self.plan.prunes() { 1 } else { usize::MAX });
         let others =
             others.map(|backbone| self.plan.probe(backbone, self.plan.probe_size(backbone)));
         let best = self.best_among(first, others.collect(), limit)?;

@@ -2,6 +2,7 @@
 
 mod framing;
 mod portfolio;
+mod pruning;
 mod symmetries;
 
 use proptest::prelude::*;
@@ -29,6 +30,7 @@ pub(crate) fn backbone(model: &str, cost: f64) -> Backbone {
     }
 }
 
+/// Leaves everything open. The ensemble keeps the whole lineup, and `pruning` tests what is left out without it.
 pub(crate) const OPEN: Constraints = Constraints {
     effort: Effort::Normal,
     image_size: None,
@@ -38,6 +40,7 @@ pub(crate) const OPEN: Constraints = Constraints {
     may_probe: true,
     may_fine_tune: true,
     candidates: None,
+    wants_ensemble: true,
     tunes_model: true,
     tunes_lr: true,
     tunes_head: true,

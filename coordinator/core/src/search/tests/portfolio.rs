@@ -4,7 +4,7 @@ use super::*;
 use crate::study::{Action, Ending, Event, Past, Study, StudySpec};
 
 /// Returns the backbones of `--effort normal`, with their measured costs.
-fn real_space(constraints: Constraints) -> Space {
+pub(super) fn real_space(constraints: Constraints) -> Space {
     let backbones = [
         ("convnext_tiny", 7.0, 28_000_000),
         ("vit_small_patch14_dinov2", 7.0, 22_000_000),

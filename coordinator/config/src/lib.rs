@@ -93,7 +93,12 @@ impl RunConfig {
     /// Merges the sources, resolves the automatic values, and validates the result.
     pub fn load(sources: &Sources) -> Result<Loaded, ConfigError> {
         let (mut given, mut origins, mut notes) = sources::merge(sources)?;
-        let gpus = workers::resolve_here(&mut given)?;
+        let run_dir = sources.flags.text("run-dir").map(PathBuf::from);
+        let stored = sources
+            .file
+            .clone()
+            .filter(|file| file.parent() == run_dir.as_deref());
+        let devices = workers::resolve_here(&mut given, stored)?;
         let warning = model_file::warning(&given).filter(|_| sources.choice.is_none());
         model_file::resolve(&mut given, sources.file.as_deref())?;
         notes.extend(model_file::choose_precision(&mut given));
@@ -102,7 +107,9 @@ impl RunConfig {
         }
         let mut loaded = Self::resolve_all(given.clone(), &origins, sources)?;
         // The batch size never depends on the number of workers, so it stays the same.
-        if let Some((busy, note)) = gpus.and_then(|gpus| workers::busy(&loaded.config, gpus)) {
+        if let Some((busy, note)) =
+            devices.and_then(|devices| devices.fewer_workers(&loaded.config))
+        {
             given.set("workers", &busy.to_string());
             loaded = Self::resolve_all(given, &origins, sources)?;
             notes.push(note);

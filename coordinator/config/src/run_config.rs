@@ -50,7 +50,8 @@ const DAY: u64 = 24 * 60 * 60;
 pub struct RunConfig {
     /// Number of worker processes, or `auto`
     ///
-    /// `auto` starts one worker for each visible GPU that the batch size or the candidates keep busy, or two on CPUs
+    /// `auto` starts one worker for each visible GPU that the batch size or the candidates keep busy. On CPUs, it
+    /// starts one with all processors, or two if the steps are long or several candidates fine-tune
     #[arg(long, value_name = "N", default_value = "1", value_parser = whole::<usize>(1..), help_heading = RUN)]
     pub workers: usize,
 

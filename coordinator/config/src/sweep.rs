@@ -79,7 +79,7 @@ impl Sweep {
     /// Returns the configurations, each as the flags of `sources` with its values. The last setting varies fastest.
     pub fn points(&self, sources: Sources) -> Result<Vec<Point>, ConfigError> {
         let fixed = sources.flags.clone();
-        self.grid(&sources.with_all_workers()?, &fixed)
+        self.grid(&sources.with_all_workers(None)?, &fixed)
     }
 
     pub fn varies(&self, key: &str) -> bool {

@@ -1,20 +1,45 @@
-//! `--workers auto`: one worker for each GPU of this machine that the job keeps busy.
+//! `--workers auto`: one worker for each GPU of this machine that the job keeps busy, or the faster division of its
+//! processors.
 
-use coordinator_core::scaling::BATCH_PER_GPU;
+use std::path::PathBuf;
+
+use coordinator_core::scaling::{BATCH_PER_GPU, favours_one_cpu_worker};
+use coordinator_core::search::Effort;
 use coordinator_core::words::count;
 
 use super::{BrokenRule, ConfigError, Given, RunConfig, Sources};
 
-/// The number of workers on a CPU. Two can train candidates side by side, and a default batch has two ghost groups.
+/// The most workers on a CPU. Two can train candidates side by side, and a default batch has two ghost groups.
 const ON_A_CPU: usize = 2;
+
+/// What `auto` has counted.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Devices {
+    Gpus(usize),
+    Cores(usize),
+}
+
+impl Devices {
+    /// Returns the number of workers that suits `config`, with a note, if it is lower than the one that it has.
+    pub(super) fn fewer_workers(self, config: &RunConfig) -> Option<(usize, String)> {
+        match self {
+            Self::Gpus(gpus) => busy(config, gpus),
+            Self::Cores(cores) => suits_one_worker(config, cores).then(|| {
+                let note = "workers: 1 with all processors, because two would spend much of each step on exchanging \
+                            gradients";
+                (1, note.to_owned())
+            }),
+        }
+    }
+}
 
 impl Sources {
     /// Returns the flags with a worker for every GPU in place of `--workers auto`. The candidates of a study keep all
-    /// of them busy, whatever their batch size.
-    pub fn with_all_workers(mut self) -> Result<Given, ConfigError> {
+    /// of them busy, whatever their batch size. `stored` is the file of settings whose number a CPU keeps.
+    pub fn with_all_workers(mut self, stored: Option<PathBuf>) -> Result<Given, ConfigError> {
         let mut given = self.merged()?;
         if given.is("workers", "auto") {
-            resolve_here(&mut given)?;
+            resolve_here(&mut given, stored)?;
             self.flags
                 .set("workers", &given.text("workers").unwrap_or_default());
         }
@@ -23,21 +48,35 @@ impl Sources {
 }
 
 /// Applies [`resolve`] to this machine.
-pub(super) fn resolve_here(given: &mut Given) -> Result<Option<usize>, ConfigError> {
+pub(super) fn resolve_here(
+    given: &mut Given,
+    stored: Option<PathBuf>,
+) -> Result<Option<Devices>, ConfigError> {
+    if !given.is("workers", "auto") {
+        return Ok(None);
+    }
+    let file = Sources {
+        file: stored,
+        ..Sources::default()
+    };
+    let stored = file
+        .merged()?
+        .text("workers")
+        .and_then(|text| text.parse().ok());
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    resolve(given, || processes::gpus::detect().len(), cores)
+    resolve(given, || processes::gpus::detect().len(), cores, stored)
 }
 
-/// Replaces `auto` by a number. `gpus` counts the visible GPUs, which can take seconds. Returns that count, if it
-/// has decided the number.
+/// Replaces `auto` by the most workers that may be of use. `gpus` counts the visible GPUs, which can take seconds.
+/// Returns the devices, unless the number is final.
+///
+/// On CPUs, a run keeps the number that is `stored` in its settings, because another one would change its rounding.
 fn resolve(
     given: &mut Given,
     gpus: impl FnOnce() -> usize,
     cores: usize,
-) -> Result<Option<usize>, ConfigError> {
-    if !given.is("workers", "auto") {
-        return Ok(None);
-    }
+    stored: Option<usize>,
+) -> Result<Option<Devices>, ConfigError> {
     if given.is("no-spawn", "true") {
         let sentence = "workers auto counts the GPUs of this machine: with no-spawn, give the number of workers";
         return Err(BrokenRule::new(&["workers", "no-spawn"], sentence.to_owned()).into());
@@ -45,16 +84,49 @@ fn resolve(
     let spares = given.text("spares").and_then(|text| text.parse().ok());
     let gpus = if given.is("device", "cpu") { 0 } else { gpus() };
     let workers = match gpus {
-        0 => ON_A_CPU.min(cores),
+        0 => stored.unwrap_or(ON_A_CPU).min(ON_A_CPU).min(cores),
         gpus => gpus.saturating_sub(spares.unwrap_or(0)).max(1),
     };
     given.set("workers", &workers.to_string());
-    Ok((gpus > 0).then_some(gpus))
+    Ok(match gpus {
+        0 => stored.is_none().then_some(Devices::Cores(cores)),
+        gpus => Some(Devices::Gpus(gpus)),
+    })
+}
+
+/// Returns whether one worker with all `cores` should be faster than the two of `config`.
+fn suits_one_worker(config: &RunConfig, cores: usize) -> bool {
+    if config.workers == 1 || config.min_workers > 1 || config.threads_per_worker.is_some() {
+        return false;
+    }
+    let selection = config.selection.as_ref();
+    if let Some(open) = selection.and_then(|selection| selection.constraints) {
+        // The recipe fine-tunes on small images, so two workers pay only if each has a candidate of its own.
+        let prunes = open.allow_pruning() && config.max_time.is_none();
+        return match open.candidates {
+            Some(candidates) => candidates <= 2,
+            None => prunes || open.effort == Effort::Quick,
+        };
+    }
+    let input = config.preprocessing.input_shape();
+    let parameters = config.training.model.architecture(input).parameters(0);
+    favours_one_cpu_worker(
+        config.global_batch as f64 * config.forward_work(),
+        parameters,
+        cores,
+    )
+}
+
+impl RunConfig {
+    /// Returns the time of a forward pass on one image on a CPU, relative to that of MobileNetV3 at 224 px.
+    pub fn forward_work(&self) -> f64 {
+        self.training.model.cost() * self.preprocessing.image_size.area() as f64 / (224.0 * 224.0)
+    }
 }
 
 /// Returns the number of workers that the batch of `config` keeps busy, with a note, if it is lower than the number
 /// that `auto` has derived from the `gpus`.
-pub(super) fn busy(config: &RunConfig, gpus: usize) -> Option<(usize, String)> {
+fn busy(config: &RunConfig, gpus: usize) -> Option<(usize, String)> {
     let busy = (config.global_batch / BATCH_PER_GPU).max(config.min_workers);
     let constraints = config
         .selection
@@ -81,7 +153,7 @@ mod tests {
     fn each_gpu_gets_a_worker_or_a_spare() {
         let workers = |further: &str, gpus, cores| {
             let mut given = toml::from_str(&format!("workers = 'auto'\n{further}")).unwrap();
-            resolve(&mut given, || gpus, cores).ok()?;
+            resolve(&mut given, || gpus, cores, None).ok()?;
             given.text("workers")?.parse::<usize>().ok()
         };
         assert_eq!(workers("", 1, 16), Some(1));
@@ -89,6 +161,34 @@ mod tests {
         assert_eq!(workers("device = 'cpu'", 8, 16), Some(2));
         assert_eq!(workers("", 0, 1), Some(1));
         assert_eq!(workers("no-spawn = true", 8, 16), None);
+    }
+
+    #[test]
+    fn a_cpu_gets_two_workers_only_for_long_steps_or_several_fine_tunings() {
+        for (settings, cores, expected) in [
+            ("recipe = 'notebook'", 2, false),
+            ("recipe = 'notebook'", 16, true),
+            ("recipe = 'notebook'\nimage-size = 64", 2, true),
+            ("recipe = 'auto'", 2, true),
+            ("recipe = 'auto'\ncandidates = 3", 2, false),
+            ("recipe = 'auto'\neffort = 'thorough'", 2, false),
+            ("recipe = 'auto'\nthreads-per-worker = 1", 2, false),
+            ("recipe = 'auto'\nmin-workers = 2", 2, false),
+        ] {
+            let flags = format!("data = 'images'\nworkers = 2\n{settings}");
+            let config = RunConfig::with(&flags).unwrap().config;
+            assert_eq!(suits_one_worker(&config, cores), expected, "{settings}");
+        }
+    }
+
+    #[test]
+    fn a_stored_run_keeps_its_workers_on_a_cpu_but_not_on_gpus() {
+        for (stored, gpus, expected) in [(1, 0, "1"), (2, 0, "2"), (8, 0, "2"), (1, 4, "4")] {
+            let mut given = Given::default();
+            let devices = resolve(&mut given, || gpus, 16, Some(stored)).unwrap();
+            assert_eq!(given.text("workers").unwrap(), expected);
+            assert_eq!(devices.is_some(), gpus > 0);
+        }
     }
 
     #[test]

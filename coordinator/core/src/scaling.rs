@@ -14,7 +14,7 @@ const OVERLAP: f64 = 0.5;
 /// The factor by which several machines must be expected to beat one, so that a near tie goes to one machine. The error
 /// of the model can be larger than this margin: docs/reference/benchmarks.md compares its predictions with measured runs.
 const WORTHWHILE_SPEED_UP: f64 = 1.1;
-/// The factor by which compression or a larger batch must be expected to shorten training.
+/// The factor by which compression, a larger batch or fewer workers must be expected to shorten training.
 const WORTHWHILE_CHANGE: f64 = 1.05;
 /// The epochs on a large data set that the usual batch needs for a validation loss, divided by those that twice the
 /// batch needs. `make bench-exchanges` measures it.
@@ -24,6 +24,19 @@ const DOUBLED_EFFICIENCY: f64 = 0.9;
 pub const BATCH_PER_GPU: usize = 32;
 /// The same for a worker on CPUs, which is one group of ghost BatchNorm.
 const BATCH_PER_CPU: usize = 16;
+
+/// What a second worker adds to each step on a CPU, per parameter, in forward passes of MobileNetV3 at 224 px. It is the
+/// time to send and add the gradients and to repeat the update, most of which one thread spends.
+const EXCHANGE_WORK: f64 = 0.65e-6;
+/// The work of a training step, relative to a forward pass.
+pub(crate) const STEP: f64 = 2.4;
+
+/// Returns whether one worker with all `cores` of a machine should be faster than two that divide them. `forward_work` is
+/// that of one batch, in forward passes of MobileNetV3 at 224 px.
+pub fn favours_one_cpu_worker(forward_work: f64, parameters: usize, cores: usize) -> bool {
+    let step = STEP * forward_work / cores as f64;
+    step + EXCHANGE_WORK * parameters as f64 >= WORTHWHILE_CHANGE * step
+}
 
 /// Returns the most workers that a batch of this size keeps busy.
 pub fn max_group(batch_size: usize, on_gpu: bool) -> usize {

@@ -4,6 +4,7 @@
 //! converted to seconds, so the choices do not depend on the speed or the number of the workers.
 
 use super::{Backbone, Choice, Effort, Job, TimeLimit};
+use crate::scaling::STEP;
 
 /// The work per image of `--effort quick` on CPUs, a little more than three forward passes of ConvNeXt-T.
 const CPU_WORK: f64 = 23.0;
@@ -12,8 +13,6 @@ const GPU_WORK: f64 = 400.0;
 /// On GPUs, a smaller data set gets the work of this many images.
 const GPU_IMAGES: usize = 2000;
 
-/// The work of a training step, relative to a forward pass.
-const STEP: f64 = 2.4;
 /// The work per parameter and step of the optimizer, the all-reduce and the checkpoints.
 const UPDATE: f64 = 1.1e-6;
 

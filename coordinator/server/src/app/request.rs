@@ -122,8 +122,11 @@ impl JobRequest {
             amend::reopen(study, directory)?;
         }
         let asked = Sources::of_process(None, settings.clone());
-        if study.as_ref().is_some_and(|study| study.winner.is_none()) {
-            settings = asked.clone().with_all_workers()?;
+        if let Some(study) = study.as_ref().filter(|study| study.winner.is_none()) {
+            // A sweep that gets further values has stored only the workers of its winner.
+            let stored = resume.as_ref().filter(|_| !study.is_sweep());
+            let file = stored.map(|directory| directory.join(CONFIG));
+            settings = asked.clone().with_all_workers(file)?;
         }
         let mut request = Self::load_noting_edits(cli.config, resume, settings)?;
         request.ensemble = cli

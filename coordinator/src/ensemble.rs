@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use candidate::{Scored, Truth, validated_model};
+use candidate::{Scored, validated_model};
 use coordinator::app::ending::update_documents;
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
@@ -20,12 +20,13 @@ use mirror::{Ending, Intent, Session, WorkingCopy};
 use report::scores::{format_value, loss};
 use rundir::study::StudyRecord;
 use rundir::{CANDIDATES, ENSEMBLE, RunStore, exports};
-use scoring::Metric;
-use scoring::ensemble::select;
+use scoring::ensemble::{CONTENDERS_PER_MEMBER, DEFAULT_SIZE, select};
+use scoring::{Metric, Truth};
 
 use crate::answers::WorkerArgs;
 use crate::evaluate::samples::{CellArgs, Samples};
 use crate::output::{print, printable_path};
+use crate::predict::weights::Weights;
 
 const REFITTED: &str =
     "head has seen the validation images, and the checkpoint from before is gone";
@@ -39,7 +40,7 @@ pub struct EnsembleArgs {
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
     /// Most candidates to combine. 1 removes the ensemble
-    #[arg(long, value_name = "K", default_value_t = 3, value_parser = settings::whole::<u32>(1..=MAX_ENSEMBLE))]
+    #[arg(long, value_name = "K", default_value_t = DEFAULT_SIZE as u32, value_parser = settings::whole::<u32>(1..=MAX_ENSEMBLE))]
     pub size: u32,
     #[command(flatten)]
     pub workers: WorkerArgs,
@@ -103,7 +104,13 @@ impl EnsembleArgs {
         if scored.len() == 1 {
             return print("no new ensemble: no other candidate can be used\n");
         }
-        let truth = Truth::new(&samples, &run)?;
+        let winner = Weights::find(&find::best_weights(&run)?)?;
+        let truth = Truth {
+            objective: winner.objective,
+            labels: &Vec::from_iter(samples.files.iter().map(|(_, label)| *label)),
+            targets: &samples.targets,
+            stats: &winner.outputs,
+        };
         let outputs = Vec::from_iter(scored.iter().map(|candidate| candidate.outputs.clone()));
         let (members, mean) = select(&outputs, self.size as usize, |outputs| truth.loss(outputs));
         if members.len() == 1 {
@@ -145,8 +152,11 @@ fn contenders(run: &Path, size: u32) -> Result<(StudyRecord, Vec<usize>), Failur
             "the run has trained only one model; --candidates of --recipe auto, or a sweep, trains several"
         );
     }
-    // Each costs a pass over the validation set, and the worst are of little use.
-    let most = if size == 1 { 1 } else { 4 * size as usize };
+    let most = if size == 1 {
+        1
+    } else {
+        CONTENDERS_PER_MEMBER * size as usize
+    };
     let order = study
         .standings()
         .iter()

@@ -175,6 +175,7 @@ impl Assessment {
         let Breakdown {
             validation,
             cross_validated,
+            ..
         } = breakdown.unwrap_or_else(|| Evaluation::from_scores(&best.scores, 0).into());
         let validation = validation.with_top5(best.scores.get(Metric::Top5Accuracy));
         let test = test.map(|test| {

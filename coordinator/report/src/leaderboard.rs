@@ -40,6 +40,7 @@ impl Leaderboard {
             let result = match (place, standing.is_within_noise) {
                 (0, _) if study.winner.is_some() => "winner",
                 (0, _) => "best so far",
+                _ if standing.score.loss < standings[0].score.loss => "lead is not clear",
                 (_, true) => "within noise",
                 (_, false) => "",
             };
@@ -222,6 +223,18 @@ fn notes(study: &StudyRecord, objective: Objective, finished: usize) -> Vec<Stri
         ""
     };
     notes.push(format!("{images}. The lowest loss wins{scaled}."));
+    let challengers = (1..).zip(&study.candidates);
+    let challengers = challengers.filter_map(|(number, one)| {
+        let is_tested = one.is_challenger && !one.figures()?.block_losses.is_empty();
+        is_tested.then_some(number)
+    });
+    let challengers: Vec<usize> = challengers.collect();
+    if !challengers.is_empty() {
+        notes.push(format!(
+            "A challenger ({}) wins only if it leads by more than noise, image by image.",
+            numbered(&challengers)
+        ));
+    }
     if finished > 1 {
         notes.push(format!("A difference is within noise if the candidate's interval contains the leader's {title}."));
         notes.push(format!(
@@ -229,7 +242,33 @@ fn notes(study: &StudyRecord, objective: Objective, finished: usize) -> Vec<Stri
              measures it fairly, and no other candidate sees that."
         ));
     }
+    let advice = ensemble_advice(study, objective);
+    notes.extend(advice.map(|advice| format!("With `coordinator ensemble`, {advice}.")));
     notes
+}
+
+fn numbered(candidates: &[usize]) -> String {
+    let plural = if candidates.len() > 1 { "s" } else { "" };
+    let numbers = Vec::from_iter(candidates.iter().map(usize::to_string));
+    format!("candidate{plural} {}", numbers.join(", "))
+}
+
+/// Says what an ensemble gains and costs, if one is clearly better than the study's winner.
+pub fn ensemble_advice(study: &StudyRecord, objective: Objective) -> Option<String> {
+    let advice = study.ensemble_advice.as_ref()?;
+    let winner = study.winner_figures()?;
+    let metric = Metric::headline(objective);
+    Some(format!(
+        "{} together reach a validation {} of {} instead of {}, and a loss of {} instead of {}, at an estimated {:.1} \
+         times the latency",
+        numbered(&advice.members),
+        metric.title(),
+        format_value(metric, advice.metric),
+        format_value(metric, winner.metric),
+        loss(advice.loss),
+        loss(winner.loss),
+        advice.latency_factor
+    ))
 }
 
 #[cfg(test)]
@@ -246,11 +285,8 @@ mod tests {
         let finished = |(loss, warnings)| CandidateRecord {
             result: Some(CandidateResult::Finished(Figures {
                 loss,
-                metric: 0.5,
-                interval: None,
-                seconds: 1.0,
-                bytes: 1,
                 warnings,
+                ..Figures::default()
             })),
             ..CandidateRecord::new(String::new(), [].into())
         };

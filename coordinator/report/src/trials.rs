@@ -129,11 +129,11 @@ pub fn reason(decision: &Decision) -> String {
             format!("The trials favour {chosen}, so {other} was not trained to the end.")
         }
         Reason::Provisional => format!(
-            "It competes with {}, and the lowest validation loss wins.",
+            "It competes with {} on the validation set.",
             count(decision.rivals.len(), "other candidate")
         ),
         Reason::FinishedModels => {
-            "It has the lowest validation loss of the candidates that finished.".to_owned()
+            "No other candidate that finished has a clearly lower validation loss.".to_owned()
         }
     }
 }

@@ -1,5 +1,6 @@
 //! `epochs/003.json`: an epoch's confusion matrix or metrics per output on the validation set, and its worst
-//! mistakes. That of a linear probe has the same for its out-of-fold predictions.
+//! mistakes. That of a linear probe has the same for its out-of-fold predictions. An epoch that is a candidate's best
+//! so far also has the outputs for each validation image.
 //! The file is written before the epoch's record in `metrics.jsonl`.
 //!
 //! `mistakes.json`: the images of the best epoch's worst misclassifications, which a worker sends at the end
@@ -8,7 +9,7 @@
 use std::path::Path;
 
 use data_encoding::BASE64;
-use scoring::{Breakdown, Evaluation};
+use scoring::{Breakdown, Evaluation, Targets, ValidationOutputs};
 use serde::{Deserialize, Serialize};
 
 use super::{StoreError, file_names, parse_if_there};
@@ -25,6 +26,53 @@ struct File {
     validation: StoredEvaluation,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cross_validated: Option<StoredEvaluation>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    validation_outputs: Option<StoredOutputs>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredOutputs {
+    images: Vec<u32>,
+    labels: Vec<u32>,
+    /// For each image, the outputs whose target is not 0, with that target. `None` stands for an unknown one.
+    targets: Vec<Vec<(u32, Option<f32>)>>,
+    /// The rows of outputs as little-endian float32, in Base64.
+    values: String,
+}
+
+impl From<&ValidationOutputs> for StoredOutputs {
+    fn from(all: &ValidationOutputs) -> Self {
+        let cell = |(output, target): (u32, f32)| (output, (!target.is_nan()).then_some(target));
+        let row = |targets: &Targets| targets.iter().map(cell).collect();
+        let bytes = all.outputs.iter().flat_map(|output| output.to_le_bytes());
+        Self {
+            images: all.samples.clone(),
+            labels: all.labels.clone(),
+            targets: all.targets.iter().map(row).collect(),
+            values: BASE64.encode(&Vec::from_iter(bytes)),
+        }
+    }
+}
+
+impl StoredOutputs {
+    /// Returns `None` unless the parts fit each other, and a model with `width` outputs.
+    fn decode(self, width: usize) -> Option<ValidationOutputs> {
+        let bytes = BASE64.decode(self.values.as_bytes()).ok()?;
+        let count = self.images.len();
+        let fits = !bytes.is_empty()
+            && bytes.len() == size_of::<f32>() * count * width
+            && [[count, 0], [0, count]].contains(&[self.labels.len(), self.targets.len()])
+            && self.labels.iter().all(|label| (*label as usize) < width);
+        let cell = |(output, target): (u32, Option<f32>)| (output, target.unwrap_or(f32::NAN));
+        let row = |cells: Vec<_>| cells.into_iter().map(cell).collect();
+        let (floats, _) = bytes.as_chunks();
+        fits.then(|| ValidationOutputs {
+            samples: self.images,
+            labels: self.labels,
+            targets: self.targets.into_iter().map(row).collect(),
+            outputs: floats.iter().copied().map(f32::from_le_bytes).collect(),
+        })
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -55,6 +103,7 @@ fn encode(epoch: u32, breakdown: &Breakdown) -> serde_json::Result<String> {
         epoch,
         validation: (&breakdown.validation).into(),
         cross_validated: breakdown.cross_validated.as_ref().map(Into::into),
+        validation_outputs: breakdown.outputs.as_ref().map(Into::into),
     })
 }
 
@@ -81,8 +130,11 @@ pub(super) fn read(root: &Path, epoch: u32) -> Result<Option<Breakdown>, StoreEr
 
 fn decode(text: &[u8]) -> anyhow::Result<Breakdown> {
     let file: File = serde_json::from_slice(text)?;
+    let validation = Evaluation::try_from(file.validation)?;
+    let width = validation.outputs.len();
     Ok(Breakdown {
-        validation: file.validation.try_into()?,
+        validation,
+        outputs: file.validation_outputs.and_then(|all| all.decode(width)),
         cross_validated: file.cross_validated.map(Evaluation::try_from).transpose()?,
     })
 }

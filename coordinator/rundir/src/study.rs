@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use coordinator_core::budget::ValidatedEpoch;
 use coordinator_core::scaling::max_group;
 use coordinator_core::study::{Score, Standing, rank};
 use coordinator_core::warning::{Warning, WarningKind};
+use scoring::paired::is_clearly_lower;
 use serde::{Deserialize, Serialize};
 
 use crate::record::number_or_null;
@@ -45,6 +47,19 @@ pub struct StudyRecord {
     /// The number of epochs after which the winner has diverged. It trains on only with other settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub winner_epochs: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ensemble_advice: Option<EnsembleAdvice>,
+}
+
+/// An ensemble that is clearly better than the winner on the validation set.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct EnsembleAdvice {
+    /// The numbers of its candidates, the winner first.
+    pub members: Vec<usize>,
+    pub loss: f64,
+    pub metric: f64,
+    /// Its estimated time per image on a CPU, as a multiple of the winner's.
+    pub latency_factor: f64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +83,9 @@ pub struct CandidateRecord {
     /// The warnings that follow from its settings in a sweep. Its journal starts with them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
+    /// Whether it wins only if its loss is clearly lower than that of the best candidate that is no challenger.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_challenger: bool,
     pub result: Option<CandidateResult>,
 }
 
@@ -79,7 +97,7 @@ pub enum CandidateResult {
 }
 
 /// The validation results and the costs of a finished candidate. The first three are those of a [`Score`].
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Figures {
     pub loss: f64,
     #[serde(deserialize_with = "number_or_null")]
@@ -88,9 +106,19 @@ pub struct Figures {
     pub seconds: f64,
     /// The size of the candidate's `best.safetensors`, in bytes.
     pub bytes: u64,
+    /// The losses for a [paired test](scoring::paired). There are none if the candidate has stored no outputs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub block_losses: Vec<f64>,
     /// All warnings about these results.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
+}
+
+impl Figures {
+    /// Returns whether these figures describe `epoch`, as far as its loss tells. JSON may change a loss's last bits.
+    pub fn are_those_of(&self, epoch: &ValidatedEpoch) -> bool {
+        (self.loss - epoch.scaled_loss).abs() <= 1e-12 * self.loss
+    }
 }
 
 impl CandidateRecord {
@@ -100,6 +128,7 @@ impl CandidateRecord {
             settings,
             local_workers: Vec::new(),
             warnings: Vec::new(),
+            is_challenger: false,
             result: None,
         }
     }
@@ -133,6 +162,7 @@ impl StudyRecord {
             is_migrating: false,
             winner: None,
             winner_epochs: None,
+            ensemble_advice: None,
         }
     }
 
@@ -218,12 +248,29 @@ impl StudyRecord {
 
     /// Returns the configurations that have finished, the best first.
     pub fn standings(&self) -> Vec<Standing> {
-        rank(&self.scores(), self.folds)
+        rank(&self.scores(), self.folds, |index| self.may_win(index))
+    }
+
+    pub fn winner_figures(&self) -> Option<&Figures> {
+        self.candidates.get(self.winner?.checked_sub(1)?)?.figures()
+    }
+
+    fn may_win(&self, index: usize) -> bool {
+        let candidate = &self.candidates[index];
+        let Some(challenger) = candidate.figures().filter(|_| candidate.is_challenger) else {
+            return true;
+        };
+        let others = self.candidates.iter().filter(|other| !other.is_challenger);
+        others
+            .filter_map(CandidateRecord::figures)
+            .min_by(|one, other| one.loss.total_cmp(&other.loss))
+            .and_then(|best| is_clearly_lower(&challenger.block_losses, &best.block_losses))
+            .unwrap_or(true)
     }
 
     /// Returns the index of the best finished candidate. A single fold leads only until a configuration is complete.
     pub fn leader(&self) -> Option<usize> {
-        let standings = [self.standings(), rank(&self.scores(), 1)].concat();
+        let standings = [self.standings(), rank(&self.scores(), 1, |_| true)].concat();
         Some(standings.first()?.candidate)
     }
 
@@ -254,6 +301,31 @@ impl RunStore {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_challenger_wins_only_with_a_clear_lead_or_where_no_test_is_possible() {
+        let finished = |is_challenger, loss, block_losses: &[f64]| CandidateRecord {
+            is_challenger,
+            result: Some(CandidateResult::Finished(Figures {
+                loss,
+                block_losses: block_losses.to_vec(),
+                ..Figures::default()
+            })),
+            ..CandidateRecord::new(String::new(), [].into())
+        };
+        let order = |candidates: &[&CandidateRecord]| {
+            let study = StudyRecord::new(candidates.iter().copied().cloned().collect(), 1);
+            Vec::from_iter(study.standings().iter().map(|standing| standing.candidate))
+        };
+        let usual = finished(false, 9.0, &[2.0, 3.0, 4.0]);
+        let poor = finished(false, 27.0, &[9.0; 3]);
+        let lucky = finished(true, 6.0, &[3.0, 3.0, 0.0]);
+        let steady = finished(true, 8.0, &[1.7, 2.7, 3.6]);
+        assert_eq!(order(&[&poor, &lucky, &usual]), [2, 1, 0]);
+        assert_eq!(order(&[&usual, &lucky, &steady]), [2, 1, 0]);
+        assert_eq!(order(&[&steady, &lucky]), [1, 0]);
+        assert_eq!(order(&[&usual, &finished(true, 6.0, &[])]), [1, 0]);
+    }
 
     #[test]
     fn the_folds_follow_from_the_split_of_any_other_fold_and_spare_the_test_set() {

@@ -1,4 +1,4 @@
-//! The outputs of a study's candidates on the validation set, and their loss.
+//! The outputs of a study's candidates on the validation set.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -13,8 +13,6 @@ use coordinator_core::event::Position;
 use export::{ExportError, Trained};
 use mirror::read::{self, Part};
 use rundir::{Checkpoints, StoreError};
-use scoring::ensemble::Logits;
-use scoring::{Objective, OutputStats, Predictions};
 use tempfile::NamedTempFile;
 
 use crate::answers::{BATCH_SIZE, WorkerArgs, ask_rows};
@@ -119,70 +117,4 @@ fn read_file(path: PathBuf) -> Result<Vec<u8>, StoreError> {
 
 fn unusable(path: &Path) -> impl Fn(ExportError) -> Failure {
     move |error| Failure::new(ExitCode::Weights, format!("{} {error}", path.display()))
-}
-
-/// The classes or the targets of the validation images.
-pub(super) struct Truth<'a> {
-    pub(super) objective: Objective,
-    samples: &'a Samples,
-    labels: Vec<u32>,
-    stats: Vec<OutputStats>,
-}
-
-impl<'a> Truth<'a> {
-    pub(super) fn new(samples: &'a Samples, run: &Path) -> Result<Self, Failure> {
-        let winner = Weights::find(&find::best_weights(run)?)?;
-        Ok(Self {
-            objective: winner.objective,
-            samples,
-            labels: samples.files.iter().map(|(_, label)| *label).collect(),
-            stats: winner.outputs,
-        })
-    }
-
-    fn logits<'b>(&'b self, values: &'b [f32]) -> Option<Logits<'b>> {
-        let labels = &self.labels;
-        self.objective
-            .has_classes()
-            .then_some(Logits { values, labels })
-    }
-
-    fn predictions<'b>(&'b self, outputs: &'b [f32]) -> Predictions<'b> {
-        Predictions {
-            objective: self.objective,
-            samples: (0..).zip(&self.samples.targets).collect(),
-            outputs,
-        }
-    }
-
-    pub(super) fn loss(&self, outputs: &[f32]) -> f64 {
-        self.logits(outputs).map_or_else(
-            || self.predictions(outputs).loss(&self.stats),
-            |logits| logits.lowest_loss(),
-        )
-    }
-
-    pub(super) fn headline(&self, outputs: &[f32]) -> f64 {
-        match self.logits(outputs) {
-            Some(logits) => logits.accuracy(),
-            None => self
-                .predictions(outputs)
-                .evaluate(&self.stats)
-                .headline()
-                .map_or(f64::NAN, |(_, estimate)| estimate.value),
-        }
-    }
-
-    /// Returns the temperature of classes, and the thresholds or margins of the other tasks.
-    pub(super) fn calibrate(&self, outputs: &[f32]) -> (f64, Vec<OutputStats>) {
-        match self.logits(outputs) {
-            Some(logits) => (logits.temperature(), Vec::new()),
-            None => (
-                1.0,
-                self.predictions(outputs)
-                    .calibrate(&self.stats)
-                    .output_stats(),
-            ),
-        }
-    }
 }

@@ -4,6 +4,14 @@ use std::iter::zip;
 
 use protocol::calibration::{TEMPERATURE_PENALTY, TEMPERATURES};
 
+use crate::paired::{block_losses, is_clearly_lower};
+use crate::{Metric, Truth};
+
+/// The most members of an ensemble, unless the user names a number.
+pub const DEFAULT_SIZE: usize = 3;
+/// The number of models that are considered for each member. The worst models of a study are of little use.
+pub const CONTENDERS_PER_MEMBER: usize = 4;
+
 /// Forward selection (Caruana et al.: "Ensemble selection from libraries of models", 2004), without replacement. It
 /// starts with the first of the models' `outputs`, and adds the model that lowers the `loss` of the mean most, until
 /// none does or there are `most`. Returns their indices and their mean.
@@ -34,11 +42,28 @@ pub fn select(
     (members, mean)
 }
 
+/// Returns what [`select`] does for the default size, if that has a better headline metric than the first model, and a
+/// loss that is lower by more than noise.
+pub fn select_if_clearly_better(
+    outputs: &[Vec<f32>],
+    truth: Truth<'_>,
+) -> Option<(Vec<usize>, Vec<f32>)> {
+    let (members, mean) = select(outputs, DEFAULT_SIZE, |outputs| truth.loss(outputs));
+    let blocks = |outputs: &[f32]| block_losses(&truth.image_losses(outputs));
+    let is_clear = is_clearly_lower(&blocks(&mean), &blocks(&outputs[0]))?;
+    let rise = truth.headline(&mean) - truth.headline(&outputs[0]);
+    let is_better = match Metric::headline(truth.objective).lower_is_better() {
+        true => rise < 0.0,
+        false => rise > 0.0,
+    };
+    (is_clear && is_better).then_some((members, mean))
+}
+
 /// The logits of some images, with a row for each of their `labels`.
 #[derive(Debug, Clone, Copy)]
-pub struct Logits<'a> {
-    pub values: &'a [f32],
-    pub labels: &'a [u32],
+pub(crate) struct Logits<'a> {
+    pub(crate) values: &'a [f32],
+    pub(crate) labels: &'a [u32],
 }
 
 impl Logits<'_> {
@@ -47,8 +72,8 @@ impl Logits<'_> {
         zip(rows, self.labels.iter().map(|label| *label as usize))
     }
 
-    fn cross_entropy(&self, temperature: f64) -> f64 {
-        let loss = |(row, label): (&[f32], usize)| {
+    fn cross_entropies(&self, temperature: f64) -> impl Iterator<Item = f64> {
+        let loss = move |(row, label): (&[f32], usize)| {
             let highest = row.iter().copied().fold(f32::MIN, f32::max);
             let scaled = |logit: f32| f64::from(logit - highest) / temperature;
             row.iter()
@@ -57,11 +82,25 @@ impl Logits<'_> {
                 .ln()
                 - scaled(row[label])
         };
-        self.rows().map(loss).sum::<f64>() / self.labels.len() as f64
+        self.rows().map(loss)
+    }
+
+    fn cross_entropy(&self, temperature: f64) -> f64 {
+        self.cross_entropies(temperature).sum::<f64>() / self.labels.len() as f64
+    }
+
+    /// Returns each image's cross-entropy at the temperature that makes their mean lowest.
+    pub(crate) fn lowest_image_losses(&self) -> Vec<f64> {
+        let sum = |losses: &[f64]| losses.iter().sum::<f64>();
+        TEMPERATURES
+            .into_iter()
+            .map(|temperature| Vec::from_iter(self.cross_entropies(temperature)))
+            .min_by(|one, other| sum(one).total_cmp(&sum(other)))
+            .unwrap_or_default()
     }
 
     /// Returns the mean cross-entropy at the temperature that makes it lowest.
-    pub fn lowest_loss(&self) -> f64 {
+    pub(crate) fn lowest_loss(&self) -> f64 {
         TEMPERATURES
             .map(|temperature| self.cross_entropy(temperature))
             .into_iter()
@@ -69,7 +108,7 @@ impl Logits<'_> {
     }
 
     /// Returns the temperature for predictions, which a penalty keeps near 1 if the images are few.
-    pub fn temperature(&self) -> f64 {
+    pub(crate) fn temperature(&self) -> f64 {
         let cost = |temperature: f64| {
             self.cross_entropy(temperature) * self.labels.len() as f64
                 + TEMPERATURE_PENALTY * temperature.ln().powi(2)
@@ -81,7 +120,7 @@ impl Logits<'_> {
             .map_or(1.0, |(_, temperature)| temperature)
     }
 
-    pub fn accuracy(&self) -> f64 {
+    pub(crate) fn accuracy(&self) -> f64 {
         let is_right = |(row, label): &(&[f32], usize)| {
             let highest = row.iter().copied().fold(f32::MIN, f32::max);
             row.iter().position(|logit| *logit == highest) == Some(*label)
@@ -115,6 +154,27 @@ mod tests {
         );
         assert_eq!(select(&outputs, 9, squared_error).0, [0, 3, 4]);
         assert_eq!(select(&outputs[..3], 9, squared_error).0, [0]);
+    }
+
+    #[test]
+    fn an_ensemble_is_clearly_better_only_if_it_corrects_enough_images() {
+        let truth = Truth {
+            objective: crate::Objective::SingleLabel,
+            labels: &[0; 64],
+            targets: &[],
+            stats: &[],
+        };
+        let wrong_on = |images: std::ops::Range<usize>| {
+            let logit = |image| if images.contains(&image) { -1.0 } else { 9.0 };
+            Vec::from_iter((0..64).flat_map(|image| [logit(image), 0.0]))
+        };
+        let members = |first, second| {
+            let selected = select_if_clearly_better(&[wrong_on(first), wrong_on(second)], truth);
+            selected.map(|(members, _)| members)
+        };
+        assert_eq!(members(0..10, 10..20), Some(vec![0, 1]));
+        assert_eq!(members(0..10, 1..11), None);
+        assert_eq!(members(0..10, 0..10), None);
     }
 
     #[test]

@@ -9,6 +9,10 @@ use crate::confusion::Evaluated;
 use crate::evaluation::Evaluation;
 use crate::moments::{moments, standardization};
 use crate::predictions::Predictions;
+use crate::truth::ValidationOutputs;
+
+/// The most images of a data set, times the model's outputs, for which a study stores its candidates' outputs.
+pub const MAX_STORED_CELLS: usize = 2_000_000;
 
 /// A chunk's samples, and a result that the [`Evaluator`] accepts for them.
 pub type ChunkResult<'a> = (&'a [u32], &'a ValidationSum);
@@ -32,13 +36,15 @@ pub struct Breakdown {
     /// For a linear probe, the evaluation of the validation images together with the out-of-fold predictions for the
     /// training images.
     pub cross_validated: Option<Evaluation>,
+    /// The outputs by which a study compares its candidates, if the epoch is a candidate's best so far.
+    pub outputs: Option<ValidationOutputs>,
 }
 
 impl From<Evaluation> for Breakdown {
     fn from(validation: Evaluation) -> Self {
         Self {
             validation,
-            cross_validated: None,
+            ..Self::default()
         }
     }
 }
@@ -60,6 +66,7 @@ impl Breakdown {
         Self {
             validation: self.validation.bootstrap(),
             cross_validated: self.cross_validated.map(Evaluation::bootstrap),
+            ..self
         }
     }
 }
@@ -120,8 +127,28 @@ impl Evaluator<'_> {
         let breakdown = Breakdown {
             validation,
             cross_validated,
+            outputs: None,
         };
         (loss, breakdown)
+    }
+
+    /// Returns the outputs of all `chunks`, unless the data set is too large or a worker has sent none.
+    pub fn validation_outputs(&self, chunks: &[ChunkResult<'_>]) -> Option<ValidationOutputs> {
+        if self.files.len() * self.outputs > MAX_STORED_CELLS {
+            return None;
+        }
+        let mut all = ValidationOutputs::default();
+        for (chunk, sum) in chunks {
+            all.samples.extend(sum.evaluated(chunk));
+            all.outputs.extend(&sum.outputs);
+        }
+        let files = all.samples.iter().map(|at| &self.files[*at as usize]);
+        match self.objective.has_classes() {
+            true => all.labels.extend(files.map(|file| file.label)),
+            false => all.targets.extend(files.map(|file| file.targets.clone())),
+        }
+        let is_whole = all.outputs.len() == all.samples.len() * self.outputs;
+        (is_whole && !all.outputs.is_empty()).then_some(all)
     }
 
     /// Evaluates all `predictions`, with the thresholds or prediction intervals of the images that are new to the

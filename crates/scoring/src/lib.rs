@@ -14,8 +14,10 @@ mod evaluator;
 mod metric;
 mod moments;
 mod multi_label;
+pub mod paired;
 mod predictions;
 mod regression;
+mod truth;
 
 pub use accuracy::{Accuracy, Balance};
 pub use confusion::{ClassCounts, Confusion, Evaluated, MISTAKES};
@@ -23,12 +25,13 @@ pub use doubts::{Doubt, FEW_PER_LABEL};
 pub use evaluation::{
     Estimate, Estimates, Evaluation, Mistake, OutputEvaluation, PendingIntervals,
 };
-pub use evaluator::{Breakdown, ChunkResult, Evaluator};
+pub use evaluator::{Breakdown, ChunkResult, Evaluator, MAX_STORED_CELLS};
 pub use metric::{Metric, Scores};
 pub use moments::{moments, positive_weights, standardization};
 pub use multi_label::sigmoid;
 pub use predictions::Predictions;
 pub use protocol::{Objective, OutputStats, Targets};
+pub use truth::{Truth, ValidationOutputs};
 
 #[cfg(test)]
 mod tests;

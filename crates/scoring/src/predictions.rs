@@ -72,6 +72,16 @@ impl Predictions<'_> {
         }
     }
 
+    /// Returns each image's mean loss over the outputs.
+    pub(crate) fn image_losses(&self, stats: &[OutputStats]) -> Vec<f64> {
+        let of_row = |row| {
+            let cells = self.row(row, stats.len());
+            let losses = cells.map(|(output, cell)| self.scorer().loss(cell, &stats[output]));
+            losses.sum::<f64>() / stats.len() as f64
+        };
+        (0..self.samples.len()).map(of_row).collect()
+    }
+
     /// Evaluates with the thresholds or prediction intervals in `stats`, as for a test set.
     pub fn evaluate(&self, stats: &[OutputStats]) -> Evaluation {
         self.without_intervals(stats, Tuning::OnOtherImages)

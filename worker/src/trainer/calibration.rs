@@ -27,6 +27,8 @@ pub(super) struct OutputLayout {
     pub(super) calibration_stride: u32,
     /// The features of every `n`-th image of a chunk are reported.
     pub(super) feature_stride: i64,
+    /// Whether the logits are reported too.
+    pub(super) has_logits: bool,
 }
 
 impl OutputLayout {
@@ -35,6 +37,7 @@ impl OutputLayout {
             classes,
             calibration_stride: stride(images, classes as usize),
             feature_stride: protocol::calibration::every(images) as i64,
+            has_logits: images * classes as usize <= scoring::MAX_STORED_CELLS,
         }
     }
 }

@@ -203,7 +203,11 @@ fn sums(
         let own = |tensor: &Tensor| tensor.f_narrow(0, first, samples.into());
         let found = own(&found)?;
         let (mut calibration, mut known) = (Vec::new(), Vec::new());
+        let mut outputs = Vec::new();
         if let Some((layout, unseen)) = layout {
+            if layout.has_logits {
+                outputs = own(logits)?.f_contiguous()?.f_view([-1])?.try_into()?;
+            }
             if chunk.is_multiple_of(layout.calibration_stride) {
                 let unseen = Tensor::f_from_slice(unseen)?.f_index_select(0, &own(&rows)?)?;
                 let unseen = unseen.f_nonzero()?.f_view([-1])?;
@@ -221,6 +225,7 @@ fn sums(
             features: known,
             skipped,
             calibration,
+            outputs,
             ..ValidationSum::default()
         };
         first += i64::from(samples);
@@ -298,6 +303,7 @@ mod tests {
             classes: 7,
             calibration_stride: 2,
             feature_stride: 3,
+            has_logits: true,
         };
         sums(logits, labels, chunks, Some((layout, unseen))).unwrap()
     }

@@ -4,7 +4,7 @@ use scoring::Breakdown;
 
 use super::parts::{Dataset, Share};
 use super::phase::{Pause, Phase, Training};
-use super::{Run, Work};
+use super::{Run, Scope, Work};
 use crate::calibration::Calibration;
 use crate::event::{
     Command, EpochReport, EpochResult, Fact, FinishedEpoch, LossCause, Phases, Position, RunError,
@@ -63,7 +63,7 @@ impl Run {
         let out_of_fold = out_of_fold.find(|predictions| !predictions.samples.is_empty());
         // Without a search, the copies of an image may lie in other folds, and give its target away.
         let out_of_fold = out_of_fold.filter(|_| self.spec.searches_duplicates(self.dataset.len()));
-        let (loss, breakdown) = self.dataset.evaluator().validate(&chunks, out_of_fold);
+        let (loss, mut breakdown) = self.dataset.evaluator().validate(&chunks, out_of_fold);
         let validated = breakdown.validation.samples;
         if validated + skipped != expected || !self.ledger.is_whole(steps) {
             let error = RunError::InconsistentEpoch {
@@ -103,6 +103,9 @@ impl Run {
         if outdated && !improved && self.best_is_missing() {
             self.history.prefer(epoch);
             improved = true;
+        }
+        if improved && self.spec.scope == Scope::Candidate {
+            breakdown.outputs = self.dataset.evaluator().validation_outputs(&chunks);
         }
         let result = self.result(&finished, &breakdown, improved, &reports);
         self.notify_all(skipped_steps(epoch, &reports));

@@ -28,8 +28,12 @@ pub struct Standing {
 }
 
 /// Returns the configurations whose candidates have all finished, the best first. Each has `folds` consecutive
-/// `scores`. Of two with the same loss, the earlier one leads.
-pub fn rank(scores: &[Option<Score>], folds: usize) -> Vec<Standing> {
+/// `scores`. Of two with the same loss, the earlier one leads. The first place goes to the best candidate that `may_win`.
+pub fn rank(
+    scores: &[Option<Score>],
+    folds: usize,
+    may_win: impl Fn(usize) -> bool,
+) -> Vec<Standing> {
     let standing = |(candidate, scores): (usize, &[Option<Score>])| {
         Some(Standing {
             candidate,
@@ -40,6 +44,9 @@ pub fn rank(scores: &[Option<Score>], folds: usize) -> Vec<Standing> {
     let configurations = zip((0..).step_by(folds), scores.chunks(folds));
     let mut standings = Vec::from_iter(configurations.filter_map(standing));
     standings.sort_by(|one, other| one.score.loss.total_cmp(&other.score.loss));
+    if let Some(place) = standings.iter().position(|one| may_win(one.candidate)) {
+        standings[..=place].rotate_right(1);
+    }
     if let [leader, others @ ..] = &mut standings[..] {
         for Standing {
             score,

@@ -4,17 +4,20 @@
 use std::fmt;
 use std::path::Path;
 
+use coordinator_core::budget::ValidatedEpoch;
 use coordinator_core::event::{FinishedEpoch, Outcome, Precision, StopReason};
 use report::assessment::Assessment;
+use report::leaderboard::ensemble_advice;
 use report::plots::{curves, grid};
 use report::timing::{SpeedUp, StepTime};
 use report::wording::Wording;
 use report::words;
+use rundir::study::StudyRecord;
 use rundir::surplus::JobSize;
 use rundir::tensorboard::{Axis, EntryValue};
 use rundir::{
-    CURVES, HUB_CONFIG, INPUTS, Job, LR_FINDER, LargeFile, MISTAKES, MODEL_CARD, PREDICTIONS,
-    Render, StoredRun, WARNINGS, Warnings,
+    CURVES, ENSEMBLE, HUB_CONFIG, INPUTS, Job, LR_FINDER, LargeFile, MISTAKES, MODEL_CARD,
+    PREDICTIONS, Render, StoredRun, WARNINGS, Warnings,
 };
 
 use super::model_card::Course;
@@ -185,8 +188,20 @@ impl Observers {
                 false => self.setup.run_dir.clone(),
             },
             files,
+            ensemble_advice: self.ensemble_advice(),
             size: JobSize::of(&self.setup.run_dir),
         });
+    }
+
+    /// Describes the ensemble that the study advises, unless the job has one already, or its winner has trained on.
+    fn ensemble_advice(&self) -> Option<String> {
+        let run_dir = &self.setup.run_dir;
+        let study = StudyRecord::read(run_dir).ok()??;
+        let winner = study.winner_figures()?;
+        let best = ValidatedEpoch::from(self.view.record.best()?);
+        let has_ensemble = study.ensemble.is_some() || run_dir.join(ENSEMBLE).exists();
+        ensemble_advice(&study, self.view.objective)
+            .filter(|_| !has_ensemble && winner.are_those_of(&best))
     }
 
     /// Whether the best validation loss is more than twice that of uniform guessing, or of predicting the mean.

@@ -232,7 +232,7 @@ fn interrupted() -> AttemptResult {
 }
 
 fn result_on_record(config: &RunConfig) -> Result<AttemptResult, Failure> {
-    Ok(match candidate::result(&config.run_dir)? {
+    Ok(match candidate::result(config)? {
         result @ CandidateResult::Finished(_) => (Ending::Finished, result),
         result => (Ending::Failed, result),
     })

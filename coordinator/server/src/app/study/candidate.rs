@@ -14,6 +14,7 @@ use rundir::study::{CandidateResult, Figures, StudyRecord};
 use rundir::{BEST_WEIGHTS, CONFIG, RunStore, StoreError, StoredRun};
 use tokio::task::block_in_place;
 
+use super::outputs::BestOutputs;
 use super::plan::Plan;
 use crate::app::continuation::ended;
 use crate::app::exit::Failure;
@@ -137,8 +138,9 @@ fn create(
     Ok(store)
 }
 
-/// Reads the result of the candidate whose run has ended in `directory`.
-pub(super) fn result(directory: &Path) -> Result<CandidateResult, Failure> {
+/// Reads the result of the candidate with this `config`, whose run has ended.
+pub(super) fn result(config: &RunConfig) -> Result<CandidateResult, Failure> {
+    let directory = &config.run_dir;
     let run = StoredRun::read(directory)?;
     let best = run.record.best().map(ValidatedEpoch::from);
     let Some(best) = best.filter(|best| best.scaled_loss.is_finite()) else {
@@ -160,6 +162,9 @@ pub(super) fn result(directory: &Path) -> Result<CandidateResult, Failure> {
         interval: headline.and_then(|(_, estimate)| estimate.interval),
         seconds: run.record.taken().as_secs_f64(),
         bytes: weights.map_or(0, |file| file.len()),
+        block_losses: BestOutputs::read(&run, config.layout.objective())
+            .map(|best| best.block_losses())
+            .unwrap_or_default(),
         warnings,
     }))
 }

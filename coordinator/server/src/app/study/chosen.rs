@@ -53,15 +53,17 @@ pub(super) fn adopt_trials(
 }
 
 fn study(request: &JobRequest, flags: &Given, decision: &Decision) -> Result<StudyRecord, Failure> {
-    let candidate = |choice: &Choice| {
+    let candidate = |(index, choice): (usize, &Choice)| {
         let config = load(request, flags.clone(), &choice.model, Some(choice))?.config;
-        Ok(CandidateRecord::new(
-            report::trials::candidate(choice),
-            config.candidate_settings(),
-        ))
+        let name = report::trials::candidate(choice);
+        Ok(CandidateRecord {
+            is_challenger: decision.is_challenger(index),
+            ..CandidateRecord::new(name, config.candidate_settings())
+        })
     };
     let candidates = decision
         .candidates()
+        .enumerate()
         .map(candidate)
         .collect::<Result<_, Failure>>()?;
     Ok(StudyRecord {

@@ -20,9 +20,11 @@ use rundir::record::JournalEntry;
 use rundir::study::{CandidateRecord, CandidateResult, StudyRecord};
 use rundir::{CONFIG, RunStore, StoreError, StoredRun};
 use tokio::sync::mpsc;
+use tokio::task::block_in_place;
 
 use super::candidate;
 use super::driver::{StudyDriver, event};
+use super::outputs::advise_ensemble;
 use super::plan::Plan;
 use super::publisher::Publisher;
 use crate::app::ending::{undo_if_refused, write_report};
@@ -152,6 +154,7 @@ impl Comparison {
                 .append(JournalEntry::RecipeChosen(decision.into()))?;
         }
         record.winner = Some(winner + 1);
+        record.ensemble_advice = block_in_place(|| advise_ensemble(&self.plan, record));
         publisher.store.write_study(record)?;
         let candidate = &self.plan.candidates[winner];
         // Remote workers are all welcome, but this machine needs to start only those of one candidate.

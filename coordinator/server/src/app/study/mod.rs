@@ -16,6 +16,7 @@ mod candidate;
 mod chosen;
 mod comparison;
 mod driver;
+mod outputs;
 mod plan;
 mod publisher;
 mod remote_workers;

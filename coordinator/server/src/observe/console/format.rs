@@ -60,6 +60,8 @@ pub struct Summary {
     pub demo: bool,
     /// A note on the visible GPUs that have no worker.
     pub unused_gpus: Option<String>,
+    /// What an ensemble of the study's candidates would gain and cost, if it is clearly better.
+    pub ensemble_advice: Option<String>,
     pub run_dir: PathBuf,
     pub files: Vec<String>,
     pub size: JobSize,
@@ -270,6 +272,8 @@ pub(super) fn decision(objective: Objective, decision: &Decision) -> String {
 pub(super) fn summary(summary: &Summary) -> String {
     let mut text = format!("\n{}\n", stopped(summary));
     let mut lines = results(summary);
+    let advice = summary.ensemble_advice.clone();
+    lines.extend(advice.map(|advice| ("as an ensemble".to_owned(), advice)));
     lines.push(("time".to_owned(), duration(summary.seconds)));
     let steps = summary.steps.map(|steps| steps.to_string());
     lines.extend(steps.map(|steps| ("training steps".to_owned(), steps)));
@@ -325,6 +329,9 @@ fn next(summary: &Summary) -> Vec<(String, &'static str)> {
     if summary.best_epoch.is_some() {
         let purpose = Wording::of(summary.objective).purpose;
         next.push((format!("predict {run} photo.jpg"), purpose));
+    }
+    if summary.ensemble_advice.is_some() {
+        next.push((format!("ensemble {run}"), "to predict with that ensemble"));
     }
     if summary.diverged && summary.best_epoch.is_some() {
         let again = "to train again with a tenth of the learning rates, because the loss is far worse than chance";

@@ -170,6 +170,7 @@ fn ended() -> Summary {
         program: "target/release/coordinator".to_owned(),
         demo: true,
         unused_gpus: None,
+        ensemble_advice: None,
         run_dir: "runs/one".into(),
         files: vec!["best.safetensors".to_owned()],
         size: rundir::surplus::JobSize {

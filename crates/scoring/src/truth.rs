@@ -1,0 +1,112 @@
+//! Scores any outputs for one set of images, as comparing and combining models requires.
+
+use protocol::{Objective, OutputStats, Targets};
+
+use crate::ensemble::Logits;
+use crate::predictions::Predictions;
+
+/// A model's outputs for the images of a validation set.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct ValidationOutputs {
+    pub samples: Vec<u32>,
+    /// The class of each sample. Without classes, it is empty.
+    pub labels: Vec<u32>,
+    /// The targets of each sample. With classes, it is empty.
+    pub targets: Vec<Targets>,
+    /// A row of logits or predicted numbers for each sample.
+    pub outputs: Vec<f32>,
+}
+
+/// The classes or the targets of some images. The methods take a row of outputs for each image.
+#[derive(Debug, Clone, Copy)]
+pub struct Truth<'a> {
+    pub objective: Objective,
+    pub labels: &'a [u32],
+    pub targets: &'a [Targets],
+    /// Without classes, the statistics of each output.
+    pub stats: &'a [OutputStats],
+}
+
+impl<'a> Truth<'a> {
+    fn logits(self, values: &'a [f32]) -> Option<Logits<'a>> {
+        let labels = self.labels;
+        self.objective
+            .has_classes()
+            .then_some(Logits { values, labels })
+    }
+
+    fn predictions(self, outputs: &'a [f32]) -> Predictions<'a> {
+        Predictions {
+            objective: self.objective,
+            samples: (0..).zip(self.targets).collect(),
+            outputs,
+        }
+    }
+
+    /// Returns the mean loss, for classes at the temperature that makes it lowest.
+    pub fn loss(self, outputs: &'a [f32]) -> f64 {
+        match self.logits(outputs) {
+            Some(logits) => logits.lowest_loss(),
+            None => self.predictions(outputs).loss(self.stats),
+        }
+    }
+
+    /// Returns the loss of each image. Their mean is [`Self::loss`].
+    pub fn image_losses(self, outputs: &'a [f32]) -> Vec<f64> {
+        match self.logits(outputs) {
+            Some(logits) => logits.lowest_image_losses(),
+            None => self.predictions(outputs).image_losses(self.stats),
+        }
+    }
+
+    pub fn headline(self, outputs: &'a [f32]) -> f64 {
+        match self.logits(outputs) {
+            Some(logits) => logits.accuracy(),
+            None => self
+                .predictions(outputs)
+                .evaluate(self.stats)
+                .headline()
+                .map_or(f64::NAN, |(_, estimate)| estimate.value),
+        }
+    }
+
+    /// Returns the temperature of classes, and the thresholds or margins of the other tasks.
+    pub fn calibrate(self, outputs: &'a [f32]) -> (f64, Vec<OutputStats>) {
+        match self.logits(outputs) {
+            Some(logits) => (logits.temperature(), Vec::new()),
+            None => {
+                let evaluation = self.predictions(outputs).calibrate(self.stats);
+                (1.0, evaluation.output_stats())
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_losses_of_the_images_average_to_the_loss_in_every_task() {
+        let rows = [[1.0, 0.0], [f32::NAN, 1.0], [0.0, 1.0]];
+        let stats = OutputStats {
+            std: 2.0,
+            ..OutputStats::default()
+        };
+        let outputs = [3.0, -1.0, 0.5, 2.0, 1.0, 0.0];
+        for objective in [
+            Objective::SingleLabel,
+            Objective::MultiLabel,
+            Objective::Regression,
+        ] {
+            let truth = Truth {
+                objective,
+                labels: &[0, 1, 1],
+                targets: &rows.map(|row| (0..).zip(row).collect()),
+                stats: &[stats; 2],
+            };
+            let mean = truth.image_losses(&outputs).iter().sum::<f64>() / 3.0;
+            assert!((mean - truth.loss(&outputs)).abs() < 1e-12, "{objective}");
+        }
+    }
+}

@@ -446,6 +446,43 @@ fn an_ensemble_takes_a_regression_probe_as_it_was_validated() {
     assert!((folder.evaluate(&ended.path(), &[]).0 / best - 1.0).abs() < 1e-3);
 }
 
+/// Probes at different image sizes make different mistakes, even with random weights.
+#[test]
+fn the_summary_advises_the_ensemble_that_the_command_then_builds() {
+    let folder = Folder::new("tiny");
+    let mut arguments = words(
+        "sweep --data=demo --recipe=probe --model=tiny --device=cpu --workers=2 --limit-per-class=60 \
+         --validation-fraction=0.7 --vary=image-size=44,48,52",
+    );
+    arguments.extend(METRICS);
+    arguments.push(folder.flags.last().unwrap());
+    let ended = Run::start_in(&folder.folder, &arguments).finish();
+    ended.assert_said(
+        0,
+        &[
+            "  as an ensemble  ",
+            "times the latency",
+            "to predict with that ensemble",
+        ],
+    );
+    assert_contains(&ended.text("report.html"), &["times the latency"]);
+
+    let study = ended.json("study.json");
+    for candidate in study["candidates"].as_array().unwrap() {
+        let result = &candidate["result"];
+        let blocks = result["block_losses"].as_array().unwrap().iter();
+        let sum: f64 = blocks.filter_map(Value::as_f64).sum();
+        assert!((sum - result["loss"].as_f64().unwrap()).abs() < 1e-5);
+    }
+    let mut command = coordinator();
+    folder.enter(command.arg("ensemble").arg(ended.path()));
+    let [built, _] = printed(&mut command, 0);
+    let (_, figures) = built.split_once("ensemble  validation loss ").unwrap();
+    let loss: f64 = figures.split(',').next().unwrap().parse().unwrap();
+    let advised = study["ensemble_advice"]["loss"].as_f64().unwrap();
+    assert!((loss - advised).abs() < 2e-3, "{advised}: {built}");
+}
+
 mod slow {
     use super::*;
 

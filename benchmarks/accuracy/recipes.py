@@ -113,9 +113,11 @@ def measure(job: Job, data: DataSet, given: argparse.Namespace) -> None:
             outcome = measure_peer(job.method, data, job.seed, given.state, given.weights)
         points = data.points(outcome.test, given.state)
         ensemble_points = data.points(outcome.ensemble, given.state) if outcome.ensemble else None
-        tested = [data.points(each["test"], given.state) for each in outcome.candidates if "test" in each]
-        regret = max(tested) - points if len(tested) > 1 else None
-        append(given.results, Result(job, points, processor(), outcome, ensemble_points, regret))
+        result = Result(job, points, processor(), outcome, ensemble_points)
+        by_loss = sorted((each for each in outcome.candidates if "test" in each), key=lambda each: each["loss"])
+        if len(tested := [data.points(each["test"], given.state) for each in by_loss]) > 1:
+            result = replace(result, regret=max(tested) - points, lowest_loss_regret=max(tested) - tested[0])
+        append(given.results, result)
         say(f"{job}: {points:.1f} points in {outcome.cpu_seconds:.0f} CPU s")
 
 

@@ -57,6 +57,8 @@ class Result:
     ensemble_points: float | None = None
     # The test points of the run's best candidate, less those of its winner. None unless several were tested.
     regret: float | None = None
+    # The regret if the lowest validation loss had won, without a paired test for challengers.
+    lowest_loss_regret: float | None = None
 
 
 def load(path: Path) -> list[Result]:

@@ -80,6 +80,7 @@ class Runner:
         study = json.loads((directory / "study.json").read_text())
         candidates = [{"name": each["name"], **each["result"]} for each in study["candidates"]]
         for number, candidate in enumerate(candidates, 1):
+            candidate.pop("block_losses", None)
             if number == study["winner"]:
                 candidate["test"] = winner_test
             elif "loss" in candidate:

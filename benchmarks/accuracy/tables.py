@@ -20,6 +20,7 @@ per cent, or 100 × (1 − MAE / MAE of predicting the training mean). Several s
 "Lead" is the difference to the better of the two timm peers, and "CPU" the ratio to both of them together.
 A mean has its standard error over the sets. "Ensemble" is the lead of the run's ensemble.
 "Regret" is the distance from the winner to the run's candidate with the best test result, if it has several.
+"By loss alone" is the regret if the lowest validation loss always won.
 "Gap" is the distance to the best stored method, of any revision and any cost."""
 
 # The name of a peer or flags of the coordinator, and the revision of the programs.
@@ -124,11 +125,17 @@ def run_columns(rows: list[Row], run: Method) -> list[list[str]]:
         for row in measured
         if (own := [each.regret for each in row.results[run] if each.regret is not None])
     }
+    by_loss = {
+        row.name: mean(own)
+        for row in measured
+        if (own := [each.lowest_loss_regret for each in row.results[run] if each.lowest_loss_regret is not None])
+    }
     return [
         score_column(f"`{run[0]}`", rows, run),
         figure_column("Lead", rows, leads, "+.1f", min),
         *([figure_column("Ensemble", rows, ensembles, "+.1f", min)] if ensembles else []),
         *([figure_column("Regret", rows, regrets, ".1f", max)] if regrets else []),
+        *([figure_column("By loss alone", rows, by_loss, ".1f", max)] if by_loss else []),
         figure_column("Gap", rows, {row.name: row.gap(run) for row in measured}, ".1f", max),
         figure_column("CPU", rows, ratios, ".2f", max),
         ["Choice", *(seeds_cell(row.results.get(run, [])) for row in rows), "", ""],

@@ -53,8 +53,9 @@ try {
     await shot("gone");
     await run.start(programs, ["--metrics-linger=600"]);
     await eventually("live", async () => (await text("link")) === "live");
+    // The page is live before the job has read its directory.
+    await eventually("the resume", async () => /Resumed/.test(await text("events")));
     assert.ok((await page.locator("#history tbody tr").count()) >= lines, "the curves have the earlier epochs");
-    assert.match(await text("events"), /Resumed/);
     await eventually("training", async () => (await text("state")) === "Training");
   });
   const real = await run.status();

@@ -174,7 +174,7 @@ fn constraints(given: &Given, config: &RunConfig, suits_probe: bool) -> Constrai
         may_probe: may_probe || only_probes,
         may_fine_tune: !only_probes,
         candidates: config.candidates,
-        // `--ensemble` is no setting, so the job adds it.
+        // `--ensemble` is not among the stored settings, so `JobRequest::run_spec` sets this.
         wants_ensemble: false,
         tunes_model: is_open("model"),
         tunes_lr: is_open("layer-lr"),

@@ -35,7 +35,7 @@ impl Devices {
 
 impl Sources {
     /// Returns the flags with a worker for every GPU in place of `--workers auto`. The candidates of a study keep all
-    /// of them busy, whatever their batch size. `stored` is the file of settings whose number a CPU keeps.
+    /// of them busy, whatever their batch size. On CPUs, a resumed run keeps the number in its `stored` settings.
     pub fn with_all_workers(mut self, stored: Option<PathBuf>) -> Result<Given, ConfigError> {
         let mut given = self.merged()?;
         if given.is("workers", "auto") {

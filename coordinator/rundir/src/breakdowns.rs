@@ -34,7 +34,7 @@ struct File {
 struct StoredOutputs {
     images: Vec<u32>,
     labels: Vec<u32>,
-    /// For each image, the outputs whose target is not 0, with that target. `None` stands for an unknown one.
+    /// The multi-label or regression targets, as sparse rows of column index and value. `None` is a missing value.
     targets: Vec<Vec<(u32, Option<f32>)>>,
     /// The rows of outputs as little-endian float32, in Base64.
     values: String,
@@ -55,7 +55,7 @@ impl From<&ValidationOutputs> for StoredOutputs {
 }
 
 impl StoredOutputs {
-    /// Returns `None` unless the parts fit each other, and a model with `width` outputs.
+    /// Returns `None` unless the values have the shape `[images, width]`, and each image has a valid class or targets.
     fn decode(self, width: usize) -> Option<ValidationOutputs> {
         let bytes = BASE64.decode(self.values.as_bytes()).ok()?;
         let count = self.images.len();

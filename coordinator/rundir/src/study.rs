@@ -115,7 +115,7 @@ pub struct Figures {
 }
 
 impl Figures {
-    /// Returns whether these figures describe `epoch`, as far as its loss tells. JSON may change a loss's last bits.
+    /// Returns whether this result has the validation loss of `epoch`, up to the rounding of parsing it from JSON.
     pub fn are_those_of(&self, epoch: &ValidatedEpoch) -> bool {
         (self.loss - epoch.scaled_loss).abs() <= 1e-12 * self.loss
     }

@@ -5,7 +5,8 @@
 
 use std::iter::zip;
 
-/// The number of blocks. Image `i` belongs to block `i % BLOCKS`, so each block has a share of every class.
+/// The number of blocks into which the test divides the validation images. Image `i` belongs to block `i % BLOCKS`,
+/// which spreads the consecutive images of a class over the blocks.
 const BLOCKS: usize = 32;
 /// The 95th percentile of Student's t-distribution for that many blocks.
 const T: f64 = 1.7;

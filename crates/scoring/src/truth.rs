@@ -13,7 +13,7 @@ pub struct ValidationOutputs {
     pub labels: Vec<u32>,
     /// The targets of each sample. With classes, it is empty.
     pub targets: Vec<Targets>,
-    /// A row of logits or predicted numbers for each sample.
+    /// The logits or the regression outputs, `[samples, outputs]` in row-major order.
     pub outputs: Vec<f32>,
 }
 

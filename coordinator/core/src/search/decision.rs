@@ -36,7 +36,7 @@ impl Decision {
     }
 
     /// Returns whether the candidate with this `index` is a challenger, which wins only with a clear lead. The first way
-    /// to fine-tune and the first probe are not: more than one small validation set speaks for them.
+    /// to fine-tune and the first probe are not, because the portfolio and the trials rank them highest.
     pub fn is_challenger(&self, index: usize) -> bool {
         let kinds = Vec::from_iter(self.candidates().map(|choice| choice.fine_tuning.is_some()));
         kinds[..index].contains(&kinds[index])

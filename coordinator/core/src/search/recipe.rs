@@ -169,7 +169,8 @@ impl Search<'_> {
         let probe = self.best_probe(probe, share * self.plan.budget.total)?;
         let spent = self.spent() + self.rest_of(&probe);
         let best_loss = self.score(&probe, TrialKind::CrossValidated)?.loss;
-        // The trials underrate fine-tuning, so a probe that is behind in them cannot win, unless the user's schedule fails.
+        // The trials underrate fine-tuning, so a probe that is behind in them is unlikely to win. It stays as a
+        // fallback if the user has set the learning rate or the epochs.
         let has_usual_schedule = self.constraints.tunes_lr && self.constraints.epochs.is_none();
         let is_pruned = self.plan.prunes()
             && has_usual_schedule

@@ -100,9 +100,9 @@ def on_white(file: Path) -> Image.Image:
     return Image.alpha_composite(Image.new("RGBA", image.size, "white"), image).convert("L")
 
 
-def numerals(source: Path) -> Parts:
+def numerals(source: Path, training_visits: int = 40) -> Parts:
     """Thai digits that visitors drew on a web page. The ten digits of a visit have the same file name, which ends in a
-    UUID. 40 visits train, and 35 others test. A visit with a blank drawing is left out."""
+    UUID. Some visits train, and 35 others test. A visit with a blank drawing is left out."""
     root = source / "data/raw/thai-handwriting-number.appspot.com"
     # The author's script names the visits whose drawings are not the digits that were asked for.
     script = (source / "src/thainumber.py").read_text()
@@ -114,6 +114,6 @@ def numerals(source: Path) -> Parts:
         if all(image.getextrema()[0] < 128 for image in digits.values()):
             # The file name is replaced, as it can begin with the visitor's age.
             samples += [(digit, f"{len(samples) // 10:02}.png", image) for digit, image in digits.items()]
-        if len(samples) == 750:
+        if len(samples) == 10 * (training_visits + 35):
             break
-    return samples[:400], samples[400:]
+    return samples[:-350], samples[-350:]

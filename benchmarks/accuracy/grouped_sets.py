@@ -12,9 +12,8 @@ from samples import Parts, Sample, by_class, image_folder, shuffled
 from tools import Failed
 
 
-def skin(source: Path) -> Parts:
-    """Dermoscopic images with seven diagnoses, one image per lesion. Each part has 19 % of the lesions of a diagnosis,
-    counting at most 900, which limits the naevi. The patients are not identified, so one may be in both parts."""
+def skin_lesions(source: Path) -> list[Sample]:
+    """One dermoscopic image of each lesion."""
     # The copy of the images lacks the table that assigns them to lesions.
     table = source.with_name("ML4CV") / "HAM10000_metadata.csv"
     if not table.is_file():
@@ -25,8 +24,14 @@ def skin(source: Path) -> Parts:
         # The other rows describe augmented images.
         if row["image_id"].startswith("ISIC_")
     }
+    return list(lesions.values())
+
+
+def skin(source: Path) -> Parts:
+    """Dermoscopic images with seven diagnoses, one image per lesion. Each part has 19 % of the lesions of a diagnosis,
+    counting at most 900, which limits the naevi. The patients are not identified, so one may be in both parts."""
     parts: Parts = ([], [])
-    for each in by_class(list(lesions.values())):
+    for each in by_class(skin_lesions(source)):
         for index, sample in enumerate(shuffled(each)[: 2 * round(0.19 * min(len(each), 900))]):
             parts[index % 2].append(sample)
     return parts

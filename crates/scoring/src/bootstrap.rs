@@ -4,7 +4,7 @@
 use protocol::SplitMix64;
 
 /// The 97.5th percentile of the standard normal distribution.
-const Z: f64 = 1.96;
+pub(crate) const Z: f64 = 1.96;
 /// The number of cells that all resamples together should not exceed, since a run waits for them before it ends.
 const CELLS: usize = 50_000_000;
 

@@ -7,6 +7,7 @@ mod bootstrap;
 mod classes;
 mod column;
 mod confusion;
+pub mod difference;
 mod doubts;
 pub mod ensemble;
 mod evaluation;

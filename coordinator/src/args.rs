@@ -22,6 +22,7 @@ use crate::given::SettingsArgs;
 use crate::health::HealthArgs;
 use crate::predict::PredictArgs;
 use crate::report::ReportArgs;
+use crate::review::ReviewArgs;
 use crate::runs::RunsArgs;
 use crate::shell::{CompletionsArgs, ManArgs};
 use crate::transfer::{DownloadArgs, UploadArgs};
@@ -176,6 +177,8 @@ pub enum Command {
     Ensemble(EnsembleArgs),
     /// Evaluate a run's best weights on its validation set or on other labelled images
     Evaluate(EvaluateArgs),
+    /// Write a page for correcting doubtful labels and labelling the most useful new images
+    Review(ReviewArgs),
     /// Predict the classes, labels or numbers of images with a run's best weights
     Predict(PredictArgs),
     /// Write the features of images as a NumPy array, from a run or a pretrained model

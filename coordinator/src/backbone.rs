@@ -1,14 +1,71 @@
 //! Prepares a pretrained model for the commands that compute its features without a run.
 
+mod reading;
+
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use coordinator::app::exit::Failure;
-use coordinator_config::{AutoWeights, RunConfig};
+use coordinator::app::request::JobRequest;
+use coordinator::app::weight_check;
+use coordinator_config::{AutoWeights, Given, RunConfig};
+use dataset::image_file::ImageFile;
 use settings::preprocessing::Preprocessing;
 use tempfile::NamedTempFile;
 
 use crate::error;
+
+/// The settings of training that choose a pretrained model and its input.
+#[derive(Clone, Copy)]
+pub(crate) struct Flags<'a> {
+    pub(crate) model: Option<&'a str>,
+    pub(crate) pretrained: Option<&'a str>,
+    pub(crate) image_size: Option<&'a str>,
+    pub(crate) bands: Option<&'a str>,
+    pub(crate) intensity_range: Option<&'a str>,
+}
+
+impl<'a> Flags<'a> {
+    /// Returns the name and the value of those that are set.
+    pub(crate) fn given(self) -> impl Iterator<Item = (&'static str, &'a str)> {
+        let all = [
+            ("model", self.model),
+            ("pretrained", self.pretrained),
+            ("image-size", self.image_size),
+            ("bands", self.bands),
+            ("intensity-range", self.intensity_range),
+        ];
+        all.into_iter()
+            .filter_map(|(key, value)| Some((key, value?)))
+    }
+
+    /// Resolves the flags of `command` as training does. Returns the settings and the checked weights.
+    pub(crate) fn resolve(
+        self,
+        command: &str,
+        images: &[ImageFile],
+        json: bool,
+    ) -> Result<(RunConfig, PathBuf), Failure> {
+        let mut given = Given::default();
+        // Without any data, the defaults would be those of the demo set.
+        given.set("data", "/dev/null");
+        // Nothing is trained, so no image size is too small for BatchNorm.
+        given.set("batch-norm", "frozen");
+        self.given().for_each(|(key, value)| given.set(key, value));
+        if self.bands.is_some() || self.intensity_range.is_some() {
+            let asked = JobRequest::load(None, None, given.clone())?.config;
+            reading::complete(&mut given, &asked.preprocessing, images)?;
+        }
+        let config = JobRequest::load(None, None, given)?.config;
+        let (None, Some(weights)) = (&config.selection, weights(&config, json)?) else {
+            return Err(Failure::usage(format!(
+                "{command} needs one pretrained model: name it with --model, such as convnext_tiny, or its weights with --pretrained"
+            )));
+        };
+        weight_check::check_backbone(config.training.model, &weights)?;
+        Ok((config, weights))
+    }
+}
 
 /// Returns the pretrained weights, if there are any, after downloading them if a run would.
 pub(crate) fn weights(config: &RunConfig, quiet: bool) -> Result<Option<PathBuf>, Failure> {

@@ -1,5 +1,7 @@
 //! `coordinator compare`: shows the results of several runs and the settings in which they differ.
 
+pub mod paired;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
@@ -13,6 +15,7 @@ use report::facts::settings;
 use report::plots::comparison::{self, Compared};
 use rundir::{CONFIG, StoreError, StoredRun, check_output, write_output};
 
+use crate::answers::WorkerArgs;
 use crate::output::{print, printable_path, table};
 use crate::runs::{figures, state, warnings};
 
@@ -29,10 +32,21 @@ pub struct CompareArgs {
     /// Overwrite the --output file if it exists
     #[arg(long)]
     pub force: bool,
+
+    /// Apply the best weights of two runs to the images that both have held out, with the labels of the second, and
+    /// print the change with its paired confidence interval
+    #[arg(long, conflicts_with = "output")]
+    pub paired: bool,
+
+    #[command(flatten)]
+    pub workers: WorkerArgs,
 }
 
 impl CompareArgs {
     pub fn run(self) -> Result<(), Failure> {
+        if self.paired {
+            return paired::run(&self.runs, &self.workers);
+        }
         if let Some(output) = &self.output {
             check_output(output, self.force)?;
         }

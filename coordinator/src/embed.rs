@@ -1,7 +1,5 @@
 //! `coordinator embed`: writes the pooled features of images as a NumPy array, and their paths as a CSV file.
 
-mod reading;
-
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::Read;
@@ -14,9 +12,7 @@ use common::inference::{Outcome, Response, Row};
 use common::marks::{Tally, causes};
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
-use coordinator::app::request::JobRequest;
-use coordinator::app::weight_check;
-use coordinator_config::{Device, Given, RunConfig};
+use coordinator_config::Device;
 use coordinator_core::words::count;
 use dataset::image_file::ImageFile;
 use dataset::manifest::Companions;
@@ -141,7 +137,14 @@ impl EmbedArgs {
         let (weights, _architecture) = match run {
             Some(weights) => (weights.path, None),
             None => {
-                let (config, weights) = self.resolve_model(&images.files, json)?;
+                let flags = backbone::Flags {
+                    model: self.model.as_deref(),
+                    pretrained: self.pretrained.as_deref(),
+                    image_size: self.image_size.as_deref(),
+                    bands: self.bands.as_deref(),
+                    intensity_range: self.intensity_range.as_deref(),
+                };
+                let (config, weights) = flags.resolve("embed", &images.files, json)?;
                 (weights, backbone::add_arguments(&config, &mut arguments)?)
             }
         };
@@ -156,39 +159,6 @@ impl EmbedArgs {
 
     fn sets_reading(&self) -> bool {
         self.bands.is_some() || self.intensity_range.is_some()
-    }
-
-    /// Resolves `--model` as training does. Returns the settings and the checked weights.
-    fn resolve_model(
-        &self,
-        images: &[ImageFile],
-        json: bool,
-    ) -> Result<(RunConfig, PathBuf), Failure> {
-        let mut given = Given::default();
-        // Without any data, the defaults would be those of the demo set.
-        given.set("data", "/dev/null");
-        // Nothing is trained, so no image size is too small for BatchNorm.
-        given.set("batch-norm", "frozen");
-        for (key, value) in [
-            ("model", &self.model),
-            ("pretrained", &self.pretrained),
-            ("image-size", &self.image_size),
-            ("bands", &self.bands),
-            ("intensity-range", &self.intensity_range),
-        ] {
-            value.iter().for_each(|value| given.set(key, value));
-        }
-        if self.sets_reading() {
-            let asked = JobRequest::load(None, None, given.clone())?.config;
-            reading::complete(&mut given, &asked.preprocessing, images)?;
-        }
-        let config = JobRequest::load(None, None, given)?.config;
-        let (None, Some(weights)) = (&config.selection, backbone::weights(&config, json)?) else {
-            let line = "embed needs one pretrained model: name it with --model, such as convnext_tiny, or its weights with --pretrained";
-            return Err(Failure::usage(line.to_owned()));
-        };
-        weight_check::check_backbone(config.training.model, &weights)?;
-        Ok((config, weights))
     }
 
     /// Runs the workers and writes their answers. Returns the number of rows.

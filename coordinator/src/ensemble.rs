@@ -1,25 +1,21 @@
 //! `coordinator ensemble`: combines the best candidates of a study into the model with which its run predicts.
 
-mod candidate;
+pub(crate) mod candidate;
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
 use candidate::{Scored, validated_model};
-use coordinator::app::ending::update_documents;
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
 use coordinator::app::find::{self, Needs};
-use coordinator::app::remote;
-use coordinator_config::{Given, MAX_ENSEMBLE, RunConfig};
+use coordinator_config::{Given, MAX_ENSEMBLE};
 use export::Ensemble;
 use input::text::printable;
-use mirror::{Ending, Intent, Session, WorkingCopy};
 use report::scores::{format_value, loss};
 use rundir::study::StudyRecord;
-use rundir::{CANDIDATES, ENSEMBLE, RunStore, exports};
+use rundir::{CANDIDATES, ENSEMBLE, exports};
 use scoring::ensemble::{CONTENDERS_PER_MEMBER, DEFAULT_SIZE, select};
 use scoring::{Metric, Truth};
 
@@ -27,11 +23,10 @@ use crate::answers::WorkerArgs;
 use crate::evaluate::samples::{CellArgs, Samples};
 use crate::output::{print, printable_path};
 use crate::predict::weights::Weights;
+use crate::run_change::{change_run, update_documents};
 
 const REFITTED: &str =
     "head has seen the validation images, and the checkpoint from before is gone";
-
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -168,8 +163,8 @@ fn contenders(run: &Path, size: u32) -> Result<(StudyRecord, Vec<usize>), Failur
 
 /// Writes or removes the ensemble of the run at `location`, which may be in a bucket.
 fn store(location: &Path, file: Option<Vec<u8>>) -> Result<(), Failure> {
-    let change = |directory: &Path| {
-        let store = RunStore::open(directory)?;
+    change_run(location, |store| {
+        let directory = store.root();
         if file.is_none() && !directory.join(ENSEMBLE).exists() {
             return Ok(store.remove(ENSEMBLE)?);
         }
@@ -183,28 +178,9 @@ fn store(location: &Path, file: Option<Vec<u8>>) -> Result<(), Failure> {
             || store.remove(ENSEMBLE),
             |file| store.write(ENSEMBLE, file),
         )?;
-        if let Err(error) = update_documents(&store) {
-            let error = printable(&error.to_string());
-            eprintln!("the report and the model card are outdated: {error}");
-        }
-        Ok::<_, Failure>(())
-    };
-    let Some(url) = remote::url(location)? else {
-        return change(location);
-    };
-    let say = |line: &str| eprintln!("{}", printable(line));
-    tokio::runtime::Runtime::new()
-        .map_err(Failure::internal)?
-        .block_on(async {
-            let session = Session::start(
-                WorkingCopy::new(&RunConfig::cache_dir(), &url),
-                Intent::Resume,
-                say,
-            )
-            .await?;
-            change(&session.directory())?;
-            Ok(session.finish(Ending::Upload(UPLOAD_TIMEOUT), say).await?)
-        })
+        update_documents(store);
+        Ok(())
+    })
 }
 
 fn summary(

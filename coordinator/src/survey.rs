@@ -4,7 +4,7 @@
 
 pub mod folds;
 mod list;
-mod pass;
+pub(crate) mod pass;
 mod targets;
 pub mod text;
 

@@ -1,4 +1,4 @@
-//! Dispatches `worker predict`, `worker embed` and `worker survey`, which run without a coordinator.
+//! Dispatches `worker predict`, `worker embed`, `worker review` and `worker survey`, which run without a coordinator.
 
 use std::ffi::OsString;
 
@@ -7,13 +7,14 @@ use common::command_line;
 use common::logging::report_fatal;
 
 use crate::predict::{self, PredictError};
-use crate::survey;
+use crate::{review, survey};
 
 /// Runs the subcommand and returns its exit code. Returns `None` if `arguments` name none.
 pub fn run(arguments: &[OsString]) -> Option<i32> {
     match arguments.get(1)?.to_str()? {
         "predict" => Some(done(arguments, predict::run)),
         "embed" => Some(done(arguments, predict::embed)),
+        "review" => Some(done(arguments, review::run)),
         "survey" => Some(done(arguments, survey::run)),
         _ => None,
     }

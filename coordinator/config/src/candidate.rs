@@ -42,6 +42,7 @@ impl RunConfig {
         }
         let loaded = Self::load(&Sources {
             flags,
+            corrections: self.resolved_corrections.clone(),
             ..Sources::default()
         })?;
         Ok(Self {

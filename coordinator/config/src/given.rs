@@ -1,12 +1,13 @@
 //! The raw values of settings, keyed by flag name, from one source or merged from all sources.
 
 use std::any::TypeId;
+use std::ffi::OsStr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use models::ImageSize;
 use models::bands::{Bands, IntensityRange};
 use models::preprocessing::Channels;
@@ -14,6 +15,8 @@ use serde::Deserialize;
 use settings::model::ModelParser;
 
 use super::{BrokenRule, ConfigError, RunConfig};
+
+const CORRECTIONS: &str = "corrections";
 
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(from = "toml::Table")]
@@ -204,6 +207,8 @@ impl Args for Given {
                 "auto" => Ok(()),
                 _ => settings::whole::<usize>(1..)(text).map(drop),
             }),
+            // Repeating another flag overrides it, which here would drop a person's work.
+            Some(CORRECTIONS) => flag.action(ArgAction::Append).num_args(1..),
             _ => flag,
         })
     }
@@ -221,7 +226,10 @@ impl FromArgMatches for Given {
             if matches.value_source(id) != Some(ValueSource::CommandLine) {
                 continue;
             }
-            let value = matches.get_raw(id).and_then(Iterator::last);
+            let value = matches.get_raw(id).and_then(|mut values| match id {
+                CORRECTIONS => Some(Vec::from_iter(values).join(OsStr::new(","))),
+                _ => values.next_back().map(OsStr::to_owned),
+            });
             let (Some(name), Some(value)) = (argument.get_long(), value) else {
                 continue;
             };

@@ -33,6 +33,9 @@ const TABLE: &[(&str, OnResume)] = &[
     // The paths may change, because the files themselves are compared with those of the run.
     ("data", Free),
     ("validation", Free),
+    ("unlabelled", Free),
+    // A resume uses the run's own copy, and compares the files with it.
+    ("corrections", Free),
     ("strict-data", Free),
     (
         "streaming",

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 use clap::Arg;
 
 /// The ids of the arguments, of any command, that take the URL of a bucket.
-const TAKE_URLS: [&str; 10] = [
+const TAKE_URLS: [&str; 12] = [
     "config",
+    "corrections",
     "data",
     "folder",
     "paths",
@@ -16,6 +17,7 @@ const TAKE_URLS: [&str; 10] = [
     "run",
     "run_dir",
     "runs",
+    "unlabelled",
     "validation",
 ];
 

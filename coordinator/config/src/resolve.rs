@@ -47,7 +47,8 @@ pub(super) fn resolve(
         demo(&mut given, &mut notes);
     }
     // Parsing validates the user's values. The automatic ones are resolved below.
-    let mut draft = given.read()?;
+    let read = reader(&given, sources)?;
+    let mut draft = read(&given)?;
     notes.extend(model_file::note(draft.training.model, &given));
     let auto_weights = initial_weights(&mut given, &draft, is_demo, sources, &mut notes);
     if draft.recipe.needs_pretrained() && !given.is_pretrained() && !asked.has("freeze") {
@@ -88,7 +89,7 @@ pub(super) fn resolve(
         // The range test is a single epoch, which `--head probe` would spend on the linear probe.
         given.set("head", "fitted");
     }
-    draft = given.read()?;
+    draft = read(&given)?;
     if !given.has("global-batch")
         && !given.has("recipe")
         && let Some(batch) = batch::choose(&draft, root, &mut notes)
@@ -100,7 +101,7 @@ pub(super) fn resolve(
     given.or("max-workers", &draft.workers.to_string());
     given.or("run-dir", &given.default_run_dir());
 
-    let mut config = given.read()?;
+    let mut config = read(&given)?;
     config.auto_weights = auto_weights;
     mark_asked(&mut config, &asked);
     config.open_exchange =
@@ -111,11 +112,33 @@ pub(super) fn resolve(
     Ok((config, notes))
 }
 
+/// Returns a function that parses settings and attaches the corrections, on which the number of images depends.
+fn reader(
+    given: &Given,
+    sources: &Sources,
+) -> Result<impl Fn(&Given) -> Result<RunConfig, ConfigError> + use<>, ConfigError> {
+    let corrections = match &sources.corrections {
+        None if given.has("corrections") => sources.stored_corrections()?,
+        resolved => resolved.clone(),
+    };
+    Ok(move |given: &Given| {
+        Ok(RunConfig {
+            resolved_corrections: corrections.clone(),
+            ..given.read()?
+        })
+    })
+}
+
 /// Records the settings for which it matters whether the user has `asked` for them or they have their default.
 fn mark_asked(config: &mut RunConfig, asked: &Given) {
     config.run_dir_asked = asked.has("run-dir");
     config.metrics_listen_asked = asked.has("metrics-listen");
-    let division = DivisionSetting::ALL.into_iter();
+    // Corrections keep the reviewed run's split whatever these settings say, and a note tells the user so.
+    let is_fixed = config
+        .resolved_corrections
+        .as_ref()
+        .is_some_and(|corrections| corrections.fixes_split());
+    let division = DivisionSetting::ALL.into_iter().filter(|_| !is_fixed);
     config.division_asked = division
         .filter(|setting| asked.has(setting.name()))
         .collect();

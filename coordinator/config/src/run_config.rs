@@ -12,6 +12,7 @@
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
@@ -19,6 +20,7 @@ use coordinator_core::run::{Cadence, Quarantine};
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::search::MAX_CANDIDATES;
 use coordinator_core::split::DivisionSetting;
+use dataset::manifest::corrections::Corrections;
 use settings::layout::Layout;
 use settings::preprocessing::Preprocessing;
 use settings::training::Training;
@@ -92,6 +94,17 @@ pub struct RunConfig {
     /// --data [default: a fraction of --data]
     #[arg(long, value_name = "DIR|FILE", help_heading = DATA)]
     pub validation: Option<PathBuf>,
+
+    /// CSV files of decisions from the page of `coordinator review`, separated by commas [default: none]
+    ///
+    /// They correct labels, leave out unusable images and add newly labelled ones, without changing --data. The
+    /// images keep the sets that they had in the reviewed run, with which this one is compared at its end
+    #[arg(long, value_name = "FILES", help_heading = DATA)]
+    pub corrections: Option<String>,
+
+    /// Folder, archive, shards or list with the images that --corrections adds [default: where they were reviewed]
+    #[arg(long, value_name = "DIR|FILE", help_heading = DATA)]
+    pub unlabelled: Option<PathBuf>,
 
     #[command(flatten)]
     pub layout: Layout,
@@ -416,6 +429,10 @@ pub struct RunConfig {
     /// Whether the weights of `--pretrained auto` still have to be downloaded, or are unavailable.
     #[arg(skip = AutoWeights::Settled)]
     pub auto_weights: AutoWeights,
+
+    /// What the decisions of `--corrections` change in the data.
+    #[arg(skip)]
+    pub resolved_corrections: Option<Arc<Corrections>>,
 
     /// The candidates of `--model auto` or `--recipe auto`, until one is chosen. Until then, the other fields
     /// hold the settings of the first candidate.

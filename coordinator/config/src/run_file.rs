@@ -11,9 +11,10 @@ use weight_files::named;
 const FIRST: &str = "# The effective settings of the run in ";
 /// The start of the header line that names the run's working directory. Older files lack this line.
 const FOLDER: &str = "# Relative paths are relative to ";
-const PATHS: [&str; 8] = [
+const PATHS: [&str; 9] = [
     "data",
     "validation",
+    "unlabelled",
     "pretrained",
     "worker-binary",
     "tls-cert",

@@ -4,9 +4,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use config::{Config, Environment, File, FileFormat, Source};
 use coordinator_core::search::Choice;
+use dataset::manifest::corrections::{self, Corrections};
 use settings::word;
 
 use super::given::FLAGS;
@@ -97,6 +99,8 @@ pub struct Sources {
     pub shared_weights: Option<PathBuf>,
     /// What `--recipe auto` has just chosen. It supplies the settings that no other source sets.
     pub choice: Option<Choice>,
+    /// What `--corrections` changes in the data of a new run. A stored run has its own beside its `file`.
+    pub corrections: Option<Arc<Corrections>>,
 }
 
 impl Sources {
@@ -108,7 +112,24 @@ impl Sources {
             root: PathBuf::new(),
             shared_weights: auto_weights::shared_folder(),
             choice: None,
+            corrections: None,
         }
+    }
+
+    /// Returns the corrections of the run whose settings are in `file`, if it has any.
+    pub fn stored_corrections(&self) -> Result<Option<Arc<Corrections>>, ConfigError> {
+        let path = self
+            .file
+            .as_ref()
+            .map(|file| file.with_file_name(corrections::FILE_NAME));
+        let Some(path) = path.filter(|path| path.exists()) else {
+            return Ok(None);
+        };
+        let read = std::fs::read(&path).and_then(|json| Ok(Corrections::from_json(&json)?));
+        let stored = read.map_err(|error| {
+            ConfigError::Source(format!("cannot read {}: {error}", path.display()))
+        })?;
+        Ok(Some(Arc::new(stored)))
     }
 
     /// Returns the settings that the sources give, without defaults.

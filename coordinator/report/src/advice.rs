@@ -66,7 +66,7 @@ impl Training {
     fn improvement(&self, suspects_resizing: bool) -> String {
         let step = match (self.setting("recipe"), self.setting("effort")) {
             (Some("auto"), Some("thorough")) => {
-                "look for wrong labels with `coordinator check --images`, or add images, cropped to what decides the label"
+                "look for wrong labels with `coordinator review RUN`, or add images, cropped to what decides the label"
             }
             (Some("auto"), _) => {
                 "try --effort thorough, which uses larger images and more backbones"

@@ -8,7 +8,7 @@ use coordinator_core::event::{FinishedEpoch, StopReason, TestFigures};
 use coordinator_core::split::MirroredClasses;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
-use rundir::{EarlierModel, MistakeImage, RunState, Split, StoreError, StoredRun};
+use rundir::{Comparison, EarlierModel, MistakeImage, RunState, Split, StoreError, StoredRun};
 use scoring::{Breakdown, Evaluation, Metric, Objective};
 
 use crate::duplicates::{Leaks, RunFiles};
@@ -113,6 +113,8 @@ pub struct Assessment {
     pub leaks: Leaks,
     /// The score of the initial weights, if an earlier run trained them.
     pub earlier: Option<(SetKind, EarlierModel)>,
+    /// The comparison with the run that was reviewed for this one.
+    pub since_review: Option<Comparison>,
     pub detection: Detection,
     /// Whether the best weights were fitted to the validation images after these had been evaluated.
     pub is_refitted: bool,
@@ -269,6 +271,7 @@ impl Assessment {
             .earlier_model()
             .unwrap_or_default()
             .map(|score| (compared, score));
+        assessment.since_review = run.comparison().unwrap_or_default();
         assessment.training = Some(Training::read(run, &split));
         assessment.names = split.classes;
         // After a sweep has grown, the journal may have warnings about an earlier winner.

@@ -36,7 +36,7 @@ pub const STYLE: &str = include_str!("html/page.css");
 pub const CHART: &str = include_str!("html/chart.js");
 const LOOK: &str = include_str!("html/report.css");
 const SCRIPT: &str = include_str!("html/report.js");
-const HEAD: &str = r#"<!doctype html>
+pub(crate) const HEAD: &str = r#"<!doctype html>
 <html lang="en">
 <head>
 <meta charset="utf-8">

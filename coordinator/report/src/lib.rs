@@ -11,6 +11,8 @@ pub mod leaderboard;
 mod mirrors;
 pub mod plots;
 pub mod remarks;
+pub mod review;
+pub mod rounds;
 pub mod scores;
 pub mod survey;
 pub mod timing;

@@ -5,6 +5,7 @@ use coordinator_core::words::{count, few};
 use scoring::{Doubt, FEW_PER_LABEL, Metric};
 
 use crate::assessment::{Assessment, Detection, EvaluatedSet, SetKind};
+use crate::rounds::{COMPARISON_TITLE, describe_comparison};
 use crate::scores::{format_number, format_value, percent};
 use crate::wording::Wording;
 
@@ -28,6 +29,9 @@ impl Assessment {
     /// Returns the warnings, what else limits the model or its figures, and the next step.
     pub fn remarks(&self) -> Vec<Remark> {
         let others = [
+            self.since_review
+                .as_ref()
+                .map(|comparison| (COMPARISON_TITLE, describe_comparison(comparison))),
             self.ensemble_size.map(|size| ("Ensemble", ensemble(size))),
             self.earlier_model().map(|text| ("Earlier model", text)),
             self.is_refitted.then(|| ("Refit", REFITTED.to_owned())),

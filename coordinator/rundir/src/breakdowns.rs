@@ -80,7 +80,11 @@ pub struct MistakeImage {
     pub image: u32,
     /// The probability of the predicted class or label, or the predicted number.
     pub probability: f32,
+    /// The image under its heat map.
     pub jpeg: String,
+    /// The image alone. It is absent if there is no heat map, and in runs of older versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plain: Option<String>,
 }
 
 impl MistakeImage {
@@ -90,6 +94,7 @@ impl MistakeImage {
             image,
             probability,
             jpeg,
+            plain: None,
         }
     }
 }

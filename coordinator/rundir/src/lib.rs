@@ -65,7 +65,7 @@ use rustix::fs::Access;
 pub use savepoint::Savepoint;
 use scoring::Breakdown;
 use serde::{Deserialize, Serialize};
-pub use stored::{EarlierModel, RunState, StoredRun, Warnings, run_directories};
+pub use stored::{Comparison, EarlierModel, RunState, StoredRun, Warnings, run_directories};
 
 pub const CONFIG: &str = "config.toml";
 pub const ARCHITECTURE: &str = models::graph::FILE_NAME;
@@ -73,6 +73,8 @@ pub const SPLIT: &str = "split.json";
 pub const LABELS: &str = "labels.txt";
 pub const FILES: &str = "files.jsonl";
 pub const INHERITED: &str = "inherited.json";
+pub const CORRECTIONS: &str = dataset::manifest::corrections::FILE_NAME;
+pub const COMPARISON: &str = "comparison.json";
 pub const METRICS: &str = "metrics.jsonl";
 pub const TEST: &str = "test.json";
 pub const EARLIER_MODEL: &str = "earlier-model.json";
@@ -96,7 +98,8 @@ pub const CANDIDATES: &str = "candidates";
 /// The settings of the linear probe that an older version of `--recipe auto` trained if its fine-tuning lost.
 pub const FALLBACK: &str = "fallback.toml";
 /// The files that a run may write before training starts, in addition to [`LOGS`].
-const LEFTOVERS: [&str; 10] = [
+const LEFTOVERS: [&str; 11] = [
+    CORRECTIONS,
     STUDY,
     ORIGINAL_SIZE,
     ARCHITECTURE,

@@ -4,10 +4,10 @@ use crate::checkpoints::CHECKPOINTS;
 use crate::journal::EVENTS;
 use crate::tensorboard::TENSORBOARD;
 use crate::{
-    ADDRESS, ARCHITECTURE, BAD_FILES, BEST_WEIGHTS, CHECKSUMS, CONFIG, CURVES, EARLIER_MODEL,
-    ENSEMBLE, EPOCHS, FALLBACK, FILES, HUB_CONFIG, INHERITED, INPUTS, LABELS, LOGS, LR_FINDER,
-    METRICS, MISTAKES, MODEL_CARD, ORIGINAL_SIZE, PREDICTIONS, REPORT, SPLIT, STUDY, TEST,
-    WARNINGS,
+    ADDRESS, ARCHITECTURE, BAD_FILES, BEST_WEIGHTS, CHECKSUMS, COMPARISON, CONFIG, CORRECTIONS,
+    CURVES, EARLIER_MODEL, ENSEMBLE, EPOCHS, FALLBACK, FILES, HUB_CONFIG, INHERITED, INPUTS,
+    LABELS, LOGS, LR_FINDER, METRICS, MISTAKES, MODEL_CARD, ORIGINAL_SIZE, PREDICTIONS, REPORT,
+    SPLIT, STUDY, TEST, WARNINGS,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,10 +36,10 @@ impl Role {
             Some(_) => Self::Foreign,
             None => match name {
                 CONFIG | EVENTS | METRICS | SPLIT | BEST_WEIGHTS => Self::Essential,
-                ARCHITECTURE | INHERITED | STUDY | FALLBACK => Self::Essential,
+                ARCHITECTURE | CORRECTIONS | INHERITED | STUDY | FALLBACK => Self::Essential,
                 CHECKSUMS | ADDRESS | FILES | BAD_FILES | ORIGINAL_SIZE => Self::Optional,
                 TEST | WARNINGS | MISTAKES | CURVES | PREDICTIONS | LR_FINDER => Self::Optional,
-                EARLIER_MODEL | ENSEMBLE | INPUTS => Self::Optional,
+                COMPARISON | EARLIER_MODEL | ENSEMBLE | INPUTS => Self::Optional,
                 MODEL_CARD | HUB_CONFIG | LABELS | REPORT => Self::Document,
                 _ => Self::Foreign,
             },

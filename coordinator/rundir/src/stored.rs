@@ -7,17 +7,19 @@ use std::path::{Path, PathBuf};
 use coordinator_core::event::{ListedFile, StopReason, TestFigures};
 use coordinator_core::warning::{Warning, WarningKind};
 use data_encoding::BASE64;
+use dataset::manifest::corrections::Corrections;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use scoring::Breakdown;
+use scoring::difference::Difference;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::journal::{EVENTS, lines_of};
 use super::{
-    BEST_WEIGHTS, CONFIG, EARLIER_MODEL, INHERITED, LOCK, Lineage, MISTAKES, MistakeImage,
-    ORIGINAL_SIZE, SPLIT, Split, StoreError, TEST, WARNINGS, breakdowns, epochs, files, header,
-    if_there, parse_if_there, read_if_there,
+    BEST_WEIGHTS, COMPARISON, CONFIG, CORRECTIONS, EARLIER_MODEL, INHERITED, LOCK, Lineage,
+    MISTAKES, MistakeImage, ORIGINAL_SIZE, SPLIT, Split, StoreError, TEST, WARNINGS, breakdowns,
+    epochs, files, header, if_there, parse_if_there, read_if_there,
 };
 use crate::record::{RunRecord, TestRecord};
 use crate::study::StudyRecord;
@@ -68,6 +70,18 @@ impl Warnings {
 pub struct EarlierModel {
     pub outputs: Vec<u32>,
     pub value: Option<f64>,
+}
+
+/// The contents of [`COMPARISON`]: how the best weights differ from those of the run that was reviewed for them.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Comparison {
+    /// The validation loss in the metadata of the best weights, which identifies them.
+    pub weights: String,
+    /// `test` or `validation`.
+    pub set: String,
+    pub images: usize,
+    #[serde(flatten)]
+    pub difference: Difference,
 }
 
 #[derive(Debug)]
@@ -124,6 +138,22 @@ impl StoredRun {
     /// Returns the images of the runs that trained the initial weights, or `None` if the run has recorded none.
     pub fn lineage(&self) -> Result<Option<Lineage>, StoreError> {
         self.parsed(INHERITED)
+    }
+
+    /// Returns what `--corrections` has changed in the run's data.
+    pub fn corrections(&self) -> Result<Option<Corrections>, StoreError> {
+        self.parsed(CORRECTIONS)
+    }
+
+    /// Returns the comparison with the reviewed run, unless this one has had other best weights since.
+    pub fn comparison(&self) -> Result<Option<Comparison>, StoreError> {
+        let stored: Option<Comparison> = self.parsed(COMPARISON)?;
+        Ok(stored.filter(|stored| stored.weights == self.weights_id()))
+    }
+
+    /// Returns the value of [`Comparison::weights`] for the best weights.
+    pub fn weights_id(&self) -> String {
+        weight_files::metadata(&self.path.join(BEST_WEIGHTS), "validation_loss").unwrap_or_default()
     }
 
     /// Returns the test metrics of the best weights. Those of earlier best weights, which a resumed run has

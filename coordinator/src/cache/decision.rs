@@ -9,8 +9,8 @@ pub(super) enum Action {
     /// Remove uploaded working copies, converted parquet files, interrupted downloads, and the CUDA libraries of other
     /// versions; with --run, the checkpoints that no resume needs
     Prune,
-    /// Also remove downloads, cached exports of PyTorch models and the demo set; with --run, the checkpoints of the
-    /// candidates that lost, which then cannot be resumed
+    /// Also remove downloads, cached features and exports of PyTorch models, and the demo set; with --run, the
+    /// checkpoints of the candidates that lost, which then cannot be resumed
     Clean,
 }
 
@@ -30,6 +30,8 @@ pub(super) enum Kind {
     },
     Demo,
     Parquet,
+    /// The features that reviews have computed.
+    Features,
     /// The images that a worker has downloaded. Only their folder's name tells, so it must be in a directory that
     /// `is_dedicated` to the cache.
     Images {
@@ -66,7 +68,9 @@ impl Kind {
         match self {
             Self::Weights | Self::Repository | Self::Export => Section::Weights,
             Self::Cuda { .. } => Section::Cuda,
-            Self::Demo | Self::Parquet | Self::Images { .. } | Self::Blocks => Section::Data,
+            Self::Demo | Self::Features | Self::Parquet | Self::Images { .. } | Self::Blocks => {
+                Section::Data
+            }
             Self::Copy => Section::Copies,
             Self::WorkingCopy => Section::WorkingCopies,
             Self::Fetched => Section::Fetched,

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bucket::cache::{BLOCKS, BUCKETS};
-use common::cache_dirs::{self, DEFAULT_CACHE, WEIGHTS, own_variable};
+use common::cache_dirs::{self, DEFAULT_CACHE, FEATURES, WEIGHTS, own_variable};
 use coordinator_config::{DEFAULT_DATA, DEFAULT_WEIGHTS};
 use fetch::{cuda, stored};
 use mirror::stored::{Purpose, StoredCopy};
@@ -151,6 +151,10 @@ impl Found {
         }
         self.each_in(&cache.join("images"), |name, file_type| {
             (is_hash(name, 16) && !file_type.is_file()).then_some(Kind::Images { is_dedicated })
+        });
+        self.files_in(&cache.join(FEATURES), Kind::Features, |name| {
+            name.split_once('.')
+                .is_some_and(|(key, extension)| is_hash(key, 16) && extension == FEATURES)
         });
         self.files_in(&cache.join("parquet"), Kind::Parquet, |name| {
             let ends = [".images", ".converted", ".partial", ".lock"];

@@ -101,7 +101,14 @@ pub(super) fn look(
             if let (Some(run), Some(split)) = (resumed, &split) {
                 same_files(split, run.files()?, &manifest).map_err(error::data)?;
             }
-            let found = divide(manifest, spec, split).map_err(error::data)?;
+            let mut found = divide(manifest, spec, split).map_err(error::data)?;
+            if source
+                .corrections
+                .as_ref()
+                .is_some_and(|corrections| corrections.reviewed.is_some())
+            {
+                found.method = "as the reviewed run has it".to_owned();
+            }
             found.manifest.check().map_err(error::data)?;
             (Some(found), None)
         }

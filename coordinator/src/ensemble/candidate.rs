@@ -38,9 +38,7 @@ impl Scored {
         samples: &Samples,
         workers: &WorkerArgs,
     ) -> Result<Self, Failure> {
-        let temporary = |error| error::worker(format!("cannot use a temporary file: {error}"));
-        let file = NamedTempFile::with_suffix(".safetensors").map_err(temporary)?;
-        std::fs::write(&file, model.to_bytes()).map_err(temporary)?;
+        let file = temporary_file(model)?;
 
         // The first batch warms the worker up, so at least one more is needed for the time.
         let count = samples.files.len().max(2 * BATCH_SIZE);
@@ -92,7 +90,7 @@ impl Scored {
 
 /// Reads a candidate's best weights. A probe gets back the head that has not been fitted to the validation images.
 /// Returns `None` if that head is gone.
-pub(super) fn validated_model(candidate: &Path) -> Result<Option<Trained>, Failure> {
+pub(crate) fn validated_model(candidate: &Path) -> Result<Option<Trained>, Failure> {
     let weights = find::best_weights(&find::existing(candidate, Needs::Weights)?)?;
     let mut model = Trained::read(&read_file(weights.clone())?).map_err(unusable(&weights))?;
     if weight_files::metadata(&weights, "refit").is_some() {
@@ -109,6 +107,13 @@ pub(super) fn validated_model(candidate: &Path) -> Result<Option<Trained>, Failu
             .map_err(unusable(&weights))?;
     }
     Ok(Some(model))
+}
+
+pub(crate) fn temporary_file(model: &Trained) -> Result<NamedTempFile, Failure> {
+    let failed = |error| error::worker(format!("cannot use a temporary file: {error}"));
+    let file = NamedTempFile::with_suffix(".safetensors").map_err(failed)?;
+    std::fs::write(&file, model.to_bytes()).map_err(failed)?;
+    Ok(file)
 }
 
 fn read_file(path: PathBuf) -> Result<Vec<u8>, StoreError> {

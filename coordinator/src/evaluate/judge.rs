@@ -6,7 +6,7 @@ use std::io;
 use common::inference::{InferenceRequest, Outcome, Prediction, Response, Score};
 use common::marks::{Mark, Tally};
 use coordinator::app::exit::Failure;
-use coordinator::observe::mistakes::image;
+use coordinator::observe::mistakes::with_heat_map;
 use dataset::image_file::ImageFile;
 use report::assessment::{EvaluatedSet, Example, SetKind};
 use rundir::MistakeImage;
@@ -194,8 +194,10 @@ impl Evaluator<'_> {
                 };
                 let (at, probability) =
                     (images.len() as u32, probability.unwrap_or(f64::NAN) as f32);
-                let pixels = answer.thumbnail;
-                let drawn = pixels.map(|pixels| image(at, probability, &pixels.0, SIZE));
+                let pixels = answer.thumbnail.zip(answer.plain_thumbnail);
+                let drawn = pixels.map(|(pixels, plain)| {
+                    with_heat_map(at, probability, [&pixels.0, &plain.0], SIZE)
+                });
                 images.push(drawn.transpose().map_err(io::Error::other)?);
                 Ok(())
             },

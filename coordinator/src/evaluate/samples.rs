@@ -1,13 +1,13 @@
 //! Selects the images to evaluate, with their labels.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::ValueEnum;
 use coordinator::app::exit::Failure;
 use coordinator::app::find::FindError;
 use coordinator::app::remote::mount_data;
-use coordinator_config::{RunConfig, resolve_path};
+use coordinator_config::RunConfig;
 use coordinator_core::split::Set;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::{count, few};
@@ -24,9 +24,7 @@ use settings::layout::{EmptyCells, MinusOne};
 
 use crate::error;
 use crate::predict::weights::companions_of;
-
-/// The value of the `data` setting that stands for the generated demo set.
-const DEMO: &str = "demo";
+use crate::run_data::{source, uncorrected_labels};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum SplitChoice {
@@ -112,7 +110,7 @@ impl Samples {
             split.train.append(&mut split.validation);
         }
         mount_data(data)?;
-        let mut own = source(&stored, data.is_none())?;
+        let mut own = source(&stored, None, data.is_none())?;
         own.layout = cells.applied_to(own.layout);
         let other = data.filter(|data| !same(data, &own.data));
         let companions = companions_of(&stored.path.join(BEST_WEIGHTS));
@@ -160,6 +158,7 @@ impl Samples {
         let objective = own.layout.objective();
         let has_copies = copies > 0 && chosen.is_some_and(|chosen| chosen != SplitChoice::Train);
         warnings.extend(has_copies.then(|| trained_warning(copies, manifest.files.len())));
+        warnings.extend(other.and_then(|_| uncorrected_labels(&own, &manifest)));
         let is_validation_set = other.is_none()
             && manifest.files.len() == split.validation.len()
             && manifest
@@ -314,29 +313,6 @@ fn recognize(manifest: &mut Manifest, run: &RunFiles, chosen: Option<SplitChoice
             usize::from(part == Part::Train && chosen.is_none_or(|chosen| chosen.has(file.part)));
     }
     copies
-}
-
-/// Returns the location of the run's own data. Data in a bucket is mounted if it `is_needed`.
-fn source(run: &StoredRun, is_needed: bool) -> Result<Source, Failure> {
-    let settings = report::facts::settings(run)?;
-    let there = |path: &str| PathBuf::from(resolve_path(&run.settings, &run.path, path));
-    let setting = |key: &str| settings.get(key).map(|path| there(path));
-    let Some(data) = setting("data").filter(|data| data.as_os_str() != DEMO) else {
-        let demo = RunConfig::demo_set(None);
-        let data = there(&demo.data.to_string_lossy());
-        if is_needed && !data.exists() {
-            return Err(error::data(format!(
-                "the demo set is not in {}: training with --data demo generates it again",
-                quoted(&data.to_string_lossy())
-            )));
-        }
-        return Ok(Source { data, ..demo });
-    };
-    let layout = settings::values::<Layout>(|key| settings.get(key).cloned());
-    let mut source = RunConfig::source_at(&data, settings::read(layout).map_err(error::data)?);
-    source.validation = setting("validation");
-    mount_data(source.paths().filter(|_| is_needed))?;
-    Ok(source)
 }
 
 fn same(one: &Path, other: &Path) -> bool {

@@ -7,10 +7,10 @@ use report::scores::{format_number, format_with_bounds};
 
 /// Returns the response without its thumbnail.
 pub(super) fn as_json(response: Response<Prediction>) -> String {
-    let thumbnail = None;
     // Serialising strings and finite numbers cannot fail.
     serde_json::to_string(&Response {
-        thumbnail,
+        thumbnail: None,
+        plain_thumbnail: None,
         ..response
     })
     .unwrap_or_default()

@@ -46,7 +46,7 @@ pub(super) struct Score {
 }
 
 /// Returns the maximum number of images whose features a pass computes, with the classes of `manifest`.
-pub(super) fn most_images(manifest: &Manifest) -> usize {
+pub(crate) fn most_images(manifest: &Manifest) -> usize {
     MOST.min(MOST_PROBABILITIES / manifest.classes.len().max(1))
 }
 

@@ -9,6 +9,8 @@ pub const CACHE_VARIABLE: &str = "FINETUNE_CACHE_DIR";
 pub const DEFAULT_CACHE: &str = "data";
 /// The folder of the pretrained weights in the user's cache.
 pub const WEIGHTS: &str = "weights";
+/// The folder of cached features in the cache directory, and the extension of its files.
+pub const FEATURES: &str = "features";
 
 /// Reads the environment of this process. Without `HOME`, the system knows the home directory.
 pub fn own_variable(name: &str) -> Option<OsString> {

@@ -68,6 +68,9 @@ pub struct Response<T> {
     /// With `--thumbnails`, a small square image with its heat map, as interleaved RGB bytes in row-major order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub thumbnail: Option<Bytes>,
+    /// The thumbnail without its heat map.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plain_thumbnail: Option<Bytes>,
 }
 
 /// The result for one image, or the reason why it has none, such as an unreadable file. The worker goes on with the

@@ -9,6 +9,7 @@ pub mod inference;
 pub mod keepalive;
 pub mod logging;
 pub mod marks;
+pub mod review;
 pub mod signals;
 pub mod socket;
 pub mod tls;

@@ -123,6 +123,14 @@ impl ImageFile {
         bucket::is_url(self.path())
     }
 
+    /// Returns the size in bytes, or `None` if there is no such file.
+    pub(crate) fn size(&self) -> Option<u64> {
+        match self {
+            Self::Plain(path) => storage::size(&to_path(path)),
+            Self::Archived(entry) => Some(entry.size),
+        }
+    }
+
     /// Returns all bytes of the image, of which there are at most [`MAX_BYTES`].
     pub fn read(&self) -> Result<Vec<u8>, ReadError> {
         match self {

@@ -2,6 +2,7 @@
 //! the memory that they need once decoded.
 
 mod archive;
+pub mod content_id;
 mod extension;
 pub mod image_file;
 pub mod machine_cache;

@@ -66,6 +66,7 @@ pub enum WarningKind {
     SuspectLabels,
     Targets,
     ConflictingLabels,
+    UnusedDecisions,
     UnlabelledRows,
     UndecodableClasses,
     UntrainedClasses,

@@ -37,7 +37,7 @@ fn the_test_accuracy_leads_and_copies_of_training_images_are_pointed_out() {
     run.assert_said(0, &[" % of 12 validation images (95 % CI "]);
     run.assert_said(0, &["; baseline 66.67 %)"]);
     let report = run.text("report.html");
-    let first = "<dl id=\"figures\">\n<div><dt>Test accuracy";
+    let first = "<div id=\"headline\"><dl>\n<div><dt>Test accuracy";
     assert_contains(&report, &[first, copies, ">frozen<", "~/photos"]);
     assert_lacks(&report, &["0.00e0", "op-5", home.path().to_str().unwrap()]);
     let [text, _] = run.ask("evaluate", &[CPU], 0);

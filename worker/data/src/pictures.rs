@@ -36,6 +36,39 @@ pub fn framed(image: &[u8], size: ImageSize, frame: ImageSize) -> Vec<u8> {
     padded(&scaled, fitted, frame, WHITE)
 }
 
+/// Returns a JPEG of `file` with the bands, the range and the framing of the model's input, but as sharp as `frame` and
+/// the file allow. It shrinks until it has at most `max_bytes`. Only pixels are encoded, and none of the file's metadata.
+pub fn as_seen(
+    file: &[u8],
+    preprocessing: Preprocessing,
+    frame: ImageSize,
+    max_bytes: usize,
+) -> Option<Vec<u8>> {
+    let original = decode::size(file, preprocessing).ok()?;
+    let longer_side = original.height.max(original.width);
+    let mut size = preprocessing
+        .image_size
+        .within(frame.map(|side| side.min(longer_side)));
+    loop {
+        let pixels = decode_bytes(file, Transform::plain(preprocessing.at(size))).ok()?;
+        let mut jpeg = Vec::new();
+        let encoder = Encoder::new(&mut jpeg, QUALITY);
+        encoder
+            .encode(
+                &pixels[..3 * size.area()],
+                size.width as u16,
+                size.height as u16,
+                ColorType::Rgb,
+            )
+            .ok()?;
+        if jpeg.len() <= max_bytes || size.area() == 1 {
+            return Some(jpeg);
+        }
+        let scale = 0.95 * (max_bytes as f64 / jpeg.len() as f64).sqrt();
+        size = size.map(|side| ((f64::from(side) * scale) as u32).max(1));
+    }
+}
+
 /// Returns a JPEG with a row for each of `files` that can be decoded, or no bytes if none can. The four columns show the
 /// file in its own proportions, the model's input, and two augmented inputs.
 pub fn inputs(files: &[Vec<u8>], transform: Transform, augmentation: Augmentation) -> Vec<u8> {
@@ -109,6 +142,20 @@ mod tests {
     use settings::augment::Augment;
 
     use super::*;
+
+    #[test]
+    fn a_picture_is_as_sharp_as_its_file_unless_that_takes_too_many_bytes() {
+        let noise =
+            (0..90_000_u32).map(|at| (at.wrapping_mul(at).wrapping_mul(2_654_435_761) >> 24) as u8);
+        let file = Vec::from_iter(b"P5 300 300 255\n".iter().copied().chain(noise));
+        let preprocessing = Transform::squash(32).preprocessing;
+        let picture = |max_bytes| as_seen(&file, preprocessing, 400.into(), max_bytes).unwrap();
+        assert_eq!(
+            decode::size(&picture(usize::MAX), preprocessing).unwrap(),
+            300.into()
+        );
+        assert!((2_000..=8_000).contains(&picture(8_000).len()));
+    }
 
     #[test]
     fn a_row_shows_the_file_its_input_and_its_augmented_inputs() {

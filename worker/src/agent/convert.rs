@@ -189,6 +189,7 @@ pub(super) fn predictions(all: Predictions) -> v1::Predictions {
         predicted: one.class,
         probability: one.probability,
         pixels: one.pixels,
+        plain: one.plain,
     };
     v1::Predictions {
         image_size: all.image_size,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dataset::machine_cache::{self, MachineCache};
+use dataset::manifest::corrections::Corrections;
 use dataset::manifest::{Companions, Manifest, Source};
 use proto::v1;
 
@@ -86,6 +87,8 @@ pub(super) async fn prepare(
                     .map_err(|refused| AgentError::Refused(refused.to_string()))?,
                 cache_dir: cli.cache_dir.clone(),
                 companions: Companions::Detected,
+                corrections: corrections(&sent)?,
+                unlabelled: sent.unlabelled.clone().map(Into::into),
             },
         },
     };
@@ -98,6 +101,7 @@ pub(super) async fn prepare(
         hold_timeout: Duration::from_secs(sent.hold_timeout_seconds.into()),
         otlp_endpoint: sent.otlp_endpoint.clone(),
         setup: Setup {
+            review_cache: sent.corrections.is_some().then(|| cli.cache_dir.clone()),
             settings: convert::settings(sent).map_err(AgentError::Refused)?,
             images,
             cache: Arc::clone(cache),
@@ -106,6 +110,16 @@ pub(super) async fn prepare(
         },
         warnings,
     })
+}
+
+fn corrections(sent: &v1::Settings) -> Result<Option<Arc<Corrections>>, AgentError> {
+    let parsed = sent
+        .corrections
+        .as_ref()
+        .map(|json| Corrections::from_json(json.as_bytes()).map(Arc::new));
+    parsed
+        .transpose()
+        .map_err(|error| AgentError::Refused(format!("the corrections cannot be read: {error}")))
 }
 
 async fn list(cli: &Cli, session: &Session) -> Result<Manifest, AgentError> {

@@ -98,6 +98,19 @@ impl Network {
         self
     }
 
+    pub fn model(&self) -> Model {
+        self.model
+    }
+
+    pub fn input_shape(&self) -> InputShape {
+        self.input
+    }
+
+    /// Returns the number of stages, all of which a linear probe freezes.
+    pub fn stage_count(&self) -> usize {
+        self.architecture.stages.len()
+    }
+
     pub fn convolution(&self) -> Convolution {
         self.convolution
     }

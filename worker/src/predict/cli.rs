@@ -35,6 +35,10 @@ pub struct PredictArgs {
     #[arg(long, conflicts_with = "thumbnails")]
     pub raw: bool,
 
+    /// Cache directory whose features --raw reuses
+    #[arg(long, value_name = "DIR", requires = "raw")]
+    pub cache_dir: Option<PathBuf>,
+
     #[command(flatten)]
     pub compute: ComputeArgs,
 }

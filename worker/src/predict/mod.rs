@@ -15,14 +15,15 @@ pub(crate) use cli::parse_model;
 pub use cli::{ComputeArgs, EmbedArgs, PredictArgs};
 use common::inference::{self, Bytes, Outcome, Prediction, Response, Row, Score};
 pub(crate) use inputs::{Reader, decode_all};
-use model::Trained;
-pub(crate) use model::{l2_normalize, pretrained};
+pub(crate) use model::{Trained, l2_normalize, pretrained};
 use serde_json::{Value, json};
 use tch::{Device, Kind, Tensor};
 use worker_data::cache::batch_shape;
 use worker_data::decode::decode_file;
+use worker_data::pictures::framed;
 use worker_data::{ImageFile, Normaliser, Transform};
 
+use crate::features::StoredFeatures;
 use crate::model::{Explained, Network, Statistics, no_grad};
 use crate::objective::activation_maps;
 use crate::trainer::cam_overlay::tile;
@@ -50,8 +51,8 @@ pub enum PredictError {
 }
 
 type FileRequest = inference::InferenceRequest<ImageFile>;
-/// The result for a readable image, and its thumbnail.
-type Answer = (Outcome<Value>, Option<Bytes>);
+/// The result for a readable image, and its thumbnails with and without the heat map.
+type Answer = (Outcome<Value>, Option<(Bytes, Bytes)>);
 
 /// Runs `worker predict`.
 pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
@@ -60,6 +61,10 @@ pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
     let trained = Trained::read(&arguments.weights, device)?;
     let members = [&trained].into_iter().chain(&trained.others);
     let readers = Vec::from_iter(members.map(Trained::reader));
+    let stored = arguments
+        .cache_dir
+        .as_ref()
+        .and_then(|folder| StoredFeatures::open(folder, &trained.model));
     serve(&readers, device, threads, |requests, batches| {
         let images = &batches[0];
         let others = other_outputs(&trained, &batches[1..])?;
@@ -71,9 +76,11 @@ pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
                 })
         };
         if arguments.raw {
-            return rows(&combined(
-                &trained.model.forward(images, Statistics::Running)?,
-            ));
+            let model = &trained.model;
+            return rows(&combined(&match &stored {
+                Some(stored) => model.classify(&stored.forward(model, images)?.flatten(1, -1)),
+                None => model.forward(images, Statistics::Running)?,
+            }));
         }
         let mut explained = trained.model.explain_outputs(images, |logits| {
             shown_outputs(&trained, requests, &combined(logits))
@@ -148,7 +155,7 @@ fn serve(
         };
         let mut answers = answers.into_iter();
         for (file, decoded) in files.iter().zip(decoded) {
-            let (outcome, thumbnail) = match &decoded {
+            let (outcome, thumbnails) = match &decoded {
                 Ok(_) => answers
                     .next()
                     .ok_or_else(|| PredictError::Compute("an image has no result".into()))?,
@@ -159,11 +166,13 @@ fn serve(
                     None,
                 ),
             };
+            let (thumbnail, plain_thumbnail) = thumbnails.unzip();
             let line = json!(Response {
                 path: file.path().to_owned(),
                 outcome,
                 warnings: decoded.map(|input| input.marks).unwrap_or_default(),
-                thumbnail
+                thumbnail,
+                plain_thumbnail
             });
             output.write_all(format!("{line}\n").as_bytes())?;
         }
@@ -178,7 +187,7 @@ fn next_batch(lines: impl Iterator<Item = io::Result<String>>) -> io::Result<Vec
     lines.take(BATCH_SIZE).map(request).collect()
 }
 
-type Failed = Box<dyn std::error::Error>;
+pub(crate) type Failed = Box<dyn std::error::Error>;
 
 pub(crate) fn normalized(
     pixels: &[u8],
@@ -279,7 +288,7 @@ fn answer_one(
         }
     };
     let thumbnail = match arguments.thumbnails {
-        Some(size) => thumbnail(
+        Some(size) => thumbnails(
             request.image(),
             trained.transform,
             size,
@@ -290,10 +299,16 @@ fn answer_one(
     Ok((outcome, thumbnail))
 }
 
-/// Returns a thumbnail of `size` pixels with the class activation map drawn over it, resized as in
+/// Returns thumbnails of `size` pixels with and without the class activation map, resized as in
 /// training. Returns `None` if the file can no longer be decoded.
-fn thumbnail(file: &ImageFile, transform: Transform, size: u32, cam: &Tensor) -> Option<Bytes> {
+fn thumbnails(
+    file: &ImageFile,
+    transform: Transform,
+    size: u32,
+    cam: &Tensor,
+) -> Option<(Bytes, Bytes)> {
     let fitted = transform.size().within(size.into());
     let pixels = decode_file(file, Transform::plain(transform.preprocessing.at(fitted))).ok()?;
-    tile(&pixels, fitted, cam, size).ok().map(Bytes)
+    let plain = framed(&pixels, fitted, size.into());
+    Some((Bytes(tile(&pixels, fitted, cam, size).ok()?), Bytes(plain)))
 }

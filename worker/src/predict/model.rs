@@ -19,18 +19,18 @@ use crate::model::{Network, weights};
 type Metadata = HashMap<String, String>;
 
 /// A trained model with its class names, preprocessing and calibration.
-pub(super) struct Trained {
-    pub(super) model: Network,
-    pub(super) objective: Objective,
+pub(crate) struct Trained {
+    pub(crate) model: Network,
+    pub(crate) objective: Objective,
     /// The names of the classes, labels or targets.
-    pub(super) classes: Vec<String>,
+    pub(crate) classes: Vec<String>,
     /// The threshold or margin of each label or target. Empty for classes.
     pub(super) outputs: Vec<OutputStats>,
     pub(super) transform: Transform,
     /// What the model was trained on. Older files do not say.
     profile: Option<Profile>,
     /// The divisor of the logits for temperature scaling; 1 if the file has none.
-    pub(super) temperature: f64,
+    pub(crate) temperature: f64,
     /// The unit-length feature centroid of each class, `[classes, features]`, and a threshold. An image is
     /// out-of-distribution if its cosine similarity to the nearest centroid is below the threshold.
     pub(super) centroids: Option<(Tensor, f64)>,
@@ -42,14 +42,14 @@ pub(super) struct Trained {
 
 impl Trained {
     /// Reads the `best.safetensors` or the `ensemble.safetensors` of a run.
-    pub(super) fn read(path: &Path, device: Device) -> Result<Self, PredictError> {
+    pub(crate) fn read(path: &Path, device: Device) -> Result<Self, PredictError> {
         Self::load(path, device).map_err(|reason| PredictError::Weights {
             path: path.display().to_string(),
             reason: reason.to_string(),
         })
     }
 
-    pub(super) fn reader(&self) -> Reader<'_> {
+    pub(crate) fn reader(&self) -> Reader<'_> {
         Reader {
             transform: self.transform,
             profile: self.profile.as_ref(),

@@ -26,15 +26,22 @@ pub(crate) fn tile(
     Ok(framed(&drawn, size, ImageSize::square(side)))
 }
 
-/// Darkens `image`, uint8 `[H, W, 3]`, where the class activation map `cam`, `[h, w]`, is low.
-fn cam_overlay(image: &Tensor, cam: &Tensor) -> Result<Tensor, TchError> {
+/// Scales a class activation map to the range from 0 to 1. Returns `None` if it is not worth drawing.
+pub(crate) fn brightness(cam: &Tensor) -> Result<Option<Tensor>, TchError> {
     let highest = cam.f_max()?.f_double_value(&[])?;
     if cam.size().iter().all(|side| *side < COARSEST) || highest.is_nan() || highest <= 0.0 {
-        return Ok(image.shallow_clone());
+        return Ok(None);
     }
-    let (height, width, _) = image.size3()?;
     // The square root keeps weak activations visible.
-    let light = cam.f_div_scalar(highest)?.f_clamp_min(0.0)?.f_sqrt()?;
+    Ok(Some(cam.f_div_scalar(highest)?.f_clamp_min(0.0)?.f_sqrt()?))
+}
+
+/// Darkens `image`, uint8 `[H, W, 3]`, where the class activation map `cam`, `[h, w]`, is low.
+fn cam_overlay(image: &Tensor, cam: &Tensor) -> Result<Tensor, TchError> {
+    let Some(light) = brightness(cam)? else {
+        return Ok(image.shallow_clone());
+    };
+    let (height, width, _) = image.size3()?;
     let light = light.f_unsqueeze(0)?.f_unsqueeze(0)?;
     let light = light.f_upsample_bicubic2d([height, width], false, None, None)?;
     let light = light.f_clamp(0.0, 1.0)?.f_view([height, width, 1])?;

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use models::Model;
-use protocol::{Activity, RetainedState};
+use protocol::{Activity, Precision, RetainedState};
 use worker_control::TrainError;
 use worker_data::Batches;
 
@@ -18,6 +18,7 @@ use super::link::{Download, Link, Outgoing, Scanned};
 use super::replica::Replica;
 use super::setup::{Settings, Setup};
 use super::{locality, processors};
+use crate::features::StoredFeatures;
 use crate::model::weights::Pretrained;
 
 pub(super) struct Context<'a> {
@@ -84,6 +85,15 @@ impl<'a> Context<'a> {
     ) -> Result<Batches, TrainError> {
         self.data
             .batches(lists, &self.compute, replica.image_kind())
+    }
+
+    /// Opens the features that a review has cached on disk, if `replica` is a linear probe that would compute the same.
+    pub(super) fn stored_features(&self, replica: &Replica) -> Option<StoredFeatures> {
+        let is_usable = replica.frozen_stages() == replica.model.stage_count()
+            && replica.precision() == Precision::Fp32
+            && self.compute.gpu().is_none();
+        let cache_dir = self.setup.review_cache.as_ref().filter(|_| is_usable)?;
+        StoredFeatures::open(cache_dir, &replica.model)
     }
 
     /// Reads the pretrained weights at `path`, or downloads them from the coordinator if this machine lacks them.

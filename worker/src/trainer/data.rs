@@ -310,7 +310,7 @@ fn select<T: Copy>(all: &[T], samples: &[u32]) -> Vec<T> {
 
 /// Lists the data if it is in a bucket. The coordinator has reached the store, so an outage is worth waiting for.
 fn mount(source: &Source, download_limit: Option<u64>) -> Result<(), TrainError> {
-    let paths = Vec::from_iter(source.paths());
+    let paths = Vec::from_iter(source.paths().chain(source.collections()));
     let give_up = Instant::now() + bucket::data::PATIENCE;
     loop {
         let Err(error) = bucket::data::mount(&paths, &source.cache_dir, download_limit) else {

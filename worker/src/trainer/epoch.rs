@@ -62,6 +62,7 @@ impl EpochRun {
         } else {
             cache.close();
         }
+        cache.stored = context.stored_features(replica);
         let augmentation = Augmentation::new(&settings.training, settings.seed, plan.epoch);
         let is_probe = plan.epoch == 1 && settings.training.head == Head::Probe;
         let is_changed = augmentation.is_some() && !is_probe;

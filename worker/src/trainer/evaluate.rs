@@ -15,6 +15,7 @@ use super::failure::{device, internal};
 use super::feature_cache::FeatureCache;
 use super::replica::Replica;
 use super::{calibration, frozen};
+use crate::features::StoredFeatures;
 use crate::model::no_grad;
 use crate::objective::Supervision;
 
@@ -241,10 +242,18 @@ pub(super) fn evaluate(
     chunk: &Chunk,
     images: &Tensor,
     batch_size: usize,
+    stored: Option<&StoredFeatures>,
 ) -> Result<ValidationSum, TrainError> {
+    let forward = |images: &Tensor| match stored {
+        Some(stored) => {
+            let features = stored.forward(&replica.model, images).map_err(internal)?;
+            replica.evaluate(replica.model.stage_count(), &features)
+        }
+        None => replica.evaluate(0, images),
+    };
     let (labels, chunks) = (labels_of(&chunk.samples, data)?, [header(chunk)]);
     let outputs = (images.split(batch_size as i64, 0).iter())
-        .map(|images| no_grad(|| replica.evaluate(0, images)))
+        .map(|images| no_grad(|| forward(images)))
         .collect::<Result<Vec<_>, _>>()?;
     let outputs = Tensor::cat(&outputs, 0).f_to_device(Device::Cpu);
     let outputs = outputs.map_err(internal)?;

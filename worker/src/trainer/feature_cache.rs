@@ -11,6 +11,7 @@ use worker_data::Records;
 
 use super::context::Context;
 use super::failure::environment;
+use crate::features::StoredFeatures;
 
 /// An upper bound on the bytes of the classifier's input for one image, among the backbones of `--recipe auto`.
 const POOLED_BYTES: usize = 8 << 10;
@@ -26,6 +27,8 @@ pub(super) struct FeatureCache {
     /// The shape and dtype of an output; `None` until the first is stored.
     layout: Option<(Vec<i64>, Kind)>,
     is_full: bool,
+    /// The features on disk that stand in for computing a missing output.
+    pub(super) stored: Option<StoredFeatures>,
 }
 
 #[derive(Debug, Default)]

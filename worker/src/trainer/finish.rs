@@ -10,6 +10,7 @@ use super::failure::internal;
 use super::link::{Download, Outgoing, Upload};
 use super::replica::Replica;
 use super::{evaluate, form, frozen, predict};
+use crate::features::StoredFeatures;
 use crate::model::weights;
 
 /// The best weights in a separate replica, which leaves the training state intact.
@@ -17,6 +18,7 @@ pub(super) struct BestModel {
     replica: Replica,
     /// The thresholds or prediction intervals that are stored with the weights.
     output_stats: Vec<OutputStats>,
+    stored: Option<StoredFeatures>,
 }
 
 impl BestModel {
@@ -38,6 +40,7 @@ impl BestModel {
         let stats = weight_files::metadata_in(&file[..], OutputStats::METADATA_KEY);
         let stats = serde_json::from_str(stats.as_deref().unwrap_or("[]"));
         Ok(Self {
+            stored: context.stored_features(&replica),
             replica,
             output_stats: stats.map_err(internal)?,
         })
@@ -84,7 +87,14 @@ impl BestModel {
         };
         Ok(ValidationSum {
             output_stats: self.output_stats.clone(),
-            ..evaluate::evaluate(best, &context.data, chunk, &images, batch_size)?
+            ..evaluate::evaluate(
+                best,
+                &context.data,
+                chunk,
+                &images,
+                batch_size,
+                self.stored.as_ref(),
+            )?
         })
     }
 }

@@ -5,6 +5,7 @@ use protocol::Precision;
 use tch::{Device, Tensor};
 use worker_control::TrainError;
 
+use super::failure::internal;
 use super::feature_cache::FeatureCache;
 use super::replica::Replica;
 use crate::model::no_grad;
@@ -49,7 +50,11 @@ pub(super) fn outputs(
     let missing: Vec<usize> = (0..rows.len()).filter(|at| rows[*at].is_none()).collect();
     let size = batch_size(replica, images, missing.len());
     for piece in missing.chunks(size) {
-        let computed = no_grad(|| replica.forward_frozen(&filled(images, piece, size)))?;
+        let batch = filled(images, piece, size);
+        let computed = match &cache.stored {
+            Some(stored) => stored.forward(&replica.model, &batch).map_err(internal)?,
+            None => no_grad(|| replica.forward_frozen(&batch))?,
+        };
         let computed = to_rows(&computed).narrow(0, 0, piece.len() as i64);
         let missing_samples: Vec<u32> = piece.iter().map(|at| samples[*at]).collect();
         cache.put(&missing_samples, &computed);

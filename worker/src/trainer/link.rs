@@ -173,6 +173,8 @@ pub struct Prediction {
     pub probability: f32,
     /// The image with its class activation map, as row-major RGB bytes.
     pub pixels: Vec<u8>,
+    /// The image alone.
+    pub plain: Vec<u8>,
 }
 
 #[derive(Debug)]

@@ -46,6 +46,7 @@ pub(super) fn predict(
             class,
             probability,
             pixels: tile(&image, size, &cam.get(place), side).map_err(internal)?,
+            plain: pictures::framed(&image, size, side.into()),
         });
     }
     // The picture is optional, so files that have gone since training are no error.

@@ -122,5 +122,7 @@ pub struct Setup {
     pub images: Images,
     pub cache: Arc<MachineCache>,
     pub cache_region: CacheRegion,
+    /// For a run with corrections, the cache directory, in which their review has left features.
+    pub review_cache: Option<PathBuf>,
     pub address: AdvertisedAddress,
 }

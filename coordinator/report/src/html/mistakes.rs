@@ -33,10 +33,21 @@ pub(super) fn section(results: &Assessment) -> Option<Section> {
         _ => "",
     };
     let mut body = Html::with_note(format!(
-        "{which} on {images}, the highest loss first. {}{origin} A large error may be an error in the data, so check \
-         these images.",
-        Wording::of(results.objective).heat_map
+        "{which} on {images}, the highest loss first. A large error may be an error in the data, so check these images."
     ));
+    let heat_map = format!("{}{origin}", Wording::of(results.objective).heat_map);
+    let mut thumbnails = set
+        .examples
+        .iter()
+        .filter_map(|example| example.thumbnail.as_ref());
+    match thumbnails.any(|thumbnail| thumbnail.plain.is_some()) {
+        true => body.add(
+            "<input type=\"checkbox\" id=\"heat-maps\"> <label class=\"note\" for=\"heat-maps\">Show heat maps. {}</label>\n",
+            &[&heat_map],
+        ),
+        // An older version stored each image only under its heat map.
+        false => body.note(heat_map),
+    };
     body.raw("<ol class=\"worst\">\n");
     for (mistake, example) in mistakes {
         body.push(item(results, mistake, example));
@@ -58,7 +69,9 @@ fn item(results: &Assessment, mistake: &Mistake, example: &Example) -> Html {
     let mut html = Html::default();
     html.raw("<li>");
     if let Some(thumbnail) = &example.thumbnail {
-        html.thumbnail(&wording.mistake(mistake, &results.names), &thumbnail.jpeg);
+        for jpeg in thumbnail.plain.iter().chain([&thumbnail.jpeg]) {
+            html.thumbnail(&wording.mistake(mistake, &results.names), jpeg);
+        }
     }
     let (value, truth, _) = (wording.caption)(mistake.predicted, mistake.truth.into(), None);
     let value = if wording.has_probabilities {

@@ -11,7 +11,7 @@ use scoring::Metric;
 
 use super::Section;
 use super::markup::Html;
-use crate::assessment::{Assessment, EvaluatedSet};
+use crate::assessment::{Assessment, EvaluatedSet, SetKind};
 use crate::facts::Report;
 use crate::remarks::{Remark, WARNING};
 use crate::scores::{format_value, qualifiers};
@@ -27,6 +27,8 @@ pub(super) struct Card {
     tone: Tone,
     story: String,
     figures: Vec<Figure>,
+    /// What the first figure means. With it, that figure stands alone, and the others are folded away.
+    meaning: Option<String>,
     remarks: Vec<Remark>,
 }
 
@@ -45,6 +47,11 @@ impl Card {
 
     /// Adds the headline metric of each set, the further metrics of the main one, and the remarks.
     fn results(&mut self, results: &Assessment) {
+        let has_warnings = results.warnings().iter().any(|warning| !warning.is_minor());
+        self.meaning = results
+            .sets
+            .iter()
+            .find_map(|set| meaning(set, has_warnings));
         let name = |set: &EvaluatedSet, metric: Metric| {
             format!("{} {}", words::capitalized(set.kind.name()), metric.title())
         };
@@ -114,18 +121,24 @@ pub(super) fn render(card: &Card, sections: &[Section]) -> Html {
     let mut html = Html::of(
         r#"<section class="card" id="now" data-tone="{}" aria-labelledby="state">
 <h2 id="state">{}</h2>
-<dl id="figures">
 "#,
         &[&card.tone.name(), &card.title],
     );
-    for (name, value, aside) in &card.figures {
-        html.add("<div><dt>{}</dt><dd>{}", &[name, value]);
-        for line in aside.split('\n') {
-            html.add("<span class=\"aside\">{}</span>", &[&line]);
-        }
-        html.raw("</dd></div>\n");
-    }
-    html.raw("</dl>\n");
+    match &card.meaning {
+        None => html.add("<dl id=\"figures\">\n{}</dl>\n", &[&figures(&card.figures)]),
+        Some(meaning) => html.add(
+            r#"<div id="headline"><dl>
+{}</dl><p>{}</p></div>
+<details><summary>Other figures</summary><dl id="figures">
+{}</dl></details>
+"#,
+            &[
+                &figures(&card.figures[..1]),
+                meaning,
+                &figures(&card.figures[1..]),
+            ],
+        ),
+    };
     if !card.remarks.is_empty() {
         html.raw("<ul class=\"remarks\">\n");
         for (title, text) in &card.remarks {
@@ -145,6 +158,45 @@ pub(super) fn render(card: &Card, sections: &[Section]) -> Html {
     }
     html.raw("</ul></nav>\n</section>\n");
     html
+}
+
+fn figures(figures: &[Figure]) -> Html {
+    let mut html = Html::default();
+    for (name, value, aside) in figures {
+        html.add("<div><dt>{}</dt><dd>{}", &[name, value]);
+        for line in aside.split('\n') {
+            html.add("<span class=\"aside\">{}</span>", &[&line]);
+        }
+        html.raw("</dd></div>\n");
+    }
+    html
+}
+
+/// Says in plain words what the headline metric of `set` measures, and how far its images can be trusted.
+fn meaning(set: &EvaluatedSet, has_warnings: bool) -> Option<String> {
+    let (metric, estimate) = set.evaluation.headline()?;
+    let measured = match metric {
+        Metric::Accuracy if (0.995..1.0).contains(&estimate.value) => {
+            "The model names the right class for more than 99 in 100 of these images.".to_owned()
+        }
+        Metric::Accuracy => format!("The model names the right class for {:.0} in 100 of these images.", 100.0 * estimate.value),
+        Metric::Mae => format!("On average, a prediction misses the true value by {}.", format_value(metric, estimate.value)),
+        _ => "This says how well the model ranks the images with a label above those without it, and 100 % is perfect.".to_owned(),
+    };
+    let images = match set.kind {
+        _ if has_warnings => " Read the warnings below before you expect this on new images.",
+        SetKind::Test => {
+            " The test images were held out from training and from the choice of the model, so expect about this on new images like them."
+        }
+        SetKind::CrossValidated => {
+            " Each image was predicted by a classifier that was fitted without it, so expect about this on new images from the same source."
+        }
+        SetKind::Validation => {
+            " The validation images have helped to choose the model, so expect a slightly worse result on new images like them."
+        }
+        SetKind::Other => "",
+    };
+    Some(measured + images)
 }
 
 fn heading(state: &RunState) -> (&'static str, Tone) {

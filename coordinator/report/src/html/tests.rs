@@ -39,6 +39,7 @@ fn judged() -> Assessment {
         image: 0,
         probability: 0.75,
         jpeg: format!("/9j/{HOSTILE}"),
+        plain: Some(format!("/9j/plain{HOSTILE}")),
     };
     let set = EvaluatedSet {
         examples: vec![example(Some(image)), example(None)],

@@ -177,8 +177,8 @@ pub(super) fn write_report(run_dir: &Path) -> anyhow::Result<()> {
     Ok(rundir::write_file(run_dir, REPORT, text.as_bytes())?)
 }
 
-/// Writes the model card and the report of a run that has ended again, because its ensemble has changed. A card that
-/// the user has edited stays.
+/// Writes the model card and the report of a run that has ended again, because its ensemble or its comparison has
+/// changed. A card that the user has edited stays.
 pub fn update_documents(store: &RunStore) -> anyhow::Result<()> {
     let run = StoredRun::read(store.root())?;
     let config = RunConfig::of_file(store.root().join(CONFIG))?.config;

@@ -46,7 +46,7 @@ pub fn of(config: &RunConfig) -> Lineage {
 }
 
 /// Returns whether a run has written the file `weights`, wherever that is now.
-pub(super) fn is_of_a_run(weights: &Path) -> bool {
+pub fn is_of_a_run(weights: &Path) -> bool {
     metadata(weights, "validation_loss").is_some()
 }
 

@@ -7,10 +7,22 @@ use models::bands::Declarations;
 use raster::survey::Choice;
 
 use crate::app::exit::Failure;
-use crate::app::{find, lineage, measurements};
+use crate::app::{corrections, find, lineage, measurements};
 
-/// Loads the settings of a new run, with the bands and the intensity range that its training images call for.
+/// Loads the settings of a new run, with its corrections.
 pub(super) fn new(mut sources: Sources) -> Result<Loaded, Failure> {
+    let Some(resolved) = corrections::of_new_run(&sources)? else {
+        return with_bands(sources);
+    };
+    sources.corrections = Some(resolved.corrections.into());
+    let mut loaded = with_bands(sources)?;
+    loaded.notes.splice(0..0, resolved.notes);
+    loaded.warnings.extend(resolved.warnings);
+    Ok(loaded)
+}
+
+/// Loads the settings with the bands and the intensity range that the training images call for.
+fn with_bands(mut sources: Sources) -> Result<Loaded, Failure> {
     let asked = sources.merged()?;
     let draft = with_earlier_model(sources.clone(), &asked)?;
     let choice = match with_earlier_bands(&sources, &asked) {
@@ -104,6 +116,7 @@ pub(super) fn resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConf
         file: Some(file),
         ..Sources::default()
     };
+    corrections::check_resume(&now)?;
     let asked = now.merged()?;
     keep_reading(&mut now.flags, &asked, &saved.merged()?);
     let is_auto = |key| asked.text(key).as_deref() == Some("auto");

@@ -5,6 +5,7 @@ mod amend;
 mod assemble;
 mod changed_data;
 mod continuation;
+pub mod corrections;
 pub mod ending;
 pub mod exit;
 pub mod exit_code;

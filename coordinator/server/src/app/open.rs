@@ -106,7 +106,7 @@ pub(super) fn start_from_split(
     })
 }
 
-/// Begins the journal of a new run, and stores the architecture of an exported model.
+/// Begins the journal of a new run, and stores its corrections and the architecture of an exported model.
 pub(super) fn begin(
     store: &RunStore,
     config: &RunConfig,
@@ -120,6 +120,9 @@ pub(super) fn begin(
     })?;
     if let Some(graph) = config.training.model.graph() {
         store.write(rundir::ARCHITECTURE, graph.json.as_bytes())?;
+    }
+    if let Some(corrections) = &config.resolved_corrections {
+        store.write(rundir::CORRECTIONS, corrections.to_json().as_bytes())?;
     }
     Ok(journal)
 }

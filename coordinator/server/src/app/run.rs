@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use common::logging::{self, LogTrace, Stderr};
 use common::trace::TraceId;
-use coordinator_config::{LogFormat, TrainArgs};
+use coordinator_config::{LogFormat, RunConfig, TrainArgs};
 use dataset::machine_cache::MachineCache;
 use input::text::printable;
 use mirror::Session;
@@ -29,16 +29,42 @@ use crate::observe::console::Progress;
 use crate::rpc::convert::WorkerSharing;
 use crate::rpc::dataset::Dataset;
 
+/// What the caller has to do once a job has ended successfully.
+#[derive(Debug, Default)]
+pub struct FollowUp {
+    /// The job's directory or URL.
+    pub run: PathBuf,
+    /// The size of the ensemble that it is to get.
+    pub ensemble: Option<u32>,
+    /// Its settings, if it is to be compared with the run that was reviewed for it.
+    pub comparison: Option<RunConfig>,
+}
+
+impl FollowUp {
+    fn of(request: &JobRequest) -> Self {
+        let config = &request.config;
+        let follows_review = config
+            .resolved_corrections
+            .as_ref()
+            .is_some_and(|corrections| corrections.reviewed.is_some());
+        Self {
+            run: bucket::cache::origin(&config.run_dir),
+            ensemble: request.ensemble,
+            comparison: (follows_review && !config.lr_finder).then(|| config.clone()),
+        }
+    }
+}
+
 /// Starts or resumes the run that `arguments` describe. `json` selects the log format until the settings are
-/// loaded. `ensemble` receives the run's directory or URL and the size of its ensemble, if it is to get one.
+/// loaded.
 pub async fn run(
     mut arguments: TrainArgs,
     json: bool,
-    ensemble: &mut Option<(PathBuf, u32)>,
+    follow_up: &mut FollowUp,
 ) -> Result<ExitCode, Failure> {
     let mut mirror = remote::open(&mut arguments, json).await?;
     let patience = arguments.upload_timeout;
-    let result = run_locally(arguments, json, &mut mirror, ensemble).await;
+    let result = run_locally(arguments, json, &mut mirror, follow_up).await;
     match mirror {
         Some(session) => remote::close(session, result, patience, json).await,
         None => result,
@@ -50,7 +76,7 @@ async fn run_locally(
     arguments: TrainArgs,
     json: bool,
     mirror: &mut Option<Session>,
-    ensemble: &mut Option<(PathBuf, u32)>,
+    follow_up: &mut FollowUp,
 ) -> Result<ExitCode, Failure> {
     let mut request = match JobRequest::of(arguments.clone())? {
         Startup::Run(request) => *request,
@@ -58,7 +84,9 @@ async fn run_locally(
             // A supervisor repeats the command, which may have been killed before its ensemble was written.
             let has_candidates =
                 mirror.is_some() || request.config.run_dir.join(CANDIDATES).exists();
-            *ensemble = wanted_ensemble(&request)
+            *follow_up = FollowUp::of(&request);
+            follow_up.ensemble = request
+                .ensemble
                 .filter(|_| has_candidates && !request.config.run_dir.join(ENSEMBLE).exists());
             if json {
                 logging::init(json, "info", Stderr).map_err(Failure::internal)?;
@@ -76,7 +104,7 @@ async fn run_locally(
     let level = if json { "info" } else { "warn" };
     let logs = logging::init(json, level, progress.log_writer()).map_err(Failure::internal)?;
     let performed = perform(&mut request, arguments, progress, &logs, mirror).await;
-    *ensemble = wanted_ensemble(&request);
+    *follow_up = FollowUp::of(&request);
     match performed {
         // Log the final error as JSON, like the lines before it.
         Err(failure) if json => {
@@ -85,13 +113,6 @@ async fn run_locally(
         }
         result => result,
     }
-}
-
-fn wanted_ensemble(request: &JobRequest) -> Option<(PathBuf, u32)> {
-    Some((
-        bucket::cache::origin(&request.config.run_dir),
-        request.ensemble?,
-    ))
 }
 
 async fn perform(

@@ -19,14 +19,28 @@ pub fn image(
     Ok(MistakeImage::new(sample, probability, &jpeg))
 }
 
+/// Like [`image`], for the `pixels` under a heat map and the `plain` ones. A coarse map is not drawn, so they may be equal.
+pub fn with_heat_map(
+    sample: u32,
+    probability: f32,
+    [pixels, plain]: [&[u8]; 2],
+    size: u16,
+) -> anyhow::Result<MistakeImage> {
+    let mut encoded = image(sample, probability, pixels, size)?;
+    if !plain.is_empty() && plain != pixels {
+        encoded.plain = Some(image(sample, probability, plain, size)?.jpeg);
+    }
+    Ok(encoded)
+}
+
 /// Returns the contents of the file [`MISTAKES`](rundir::MISTAKES): a JSON list of the images.
 pub fn encode(mistakes: &Predictions) -> anyhow::Result<Vec<u8>> {
     let size = u16::try_from(mistakes.image_size)?;
     let to_image = |prediction: &Prediction| {
-        image(
+        with_heat_map(
             prediction.sample,
             prediction.probability,
-            &prediction.pixels,
+            [&prediction.pixels, &prediction.plain],
             size,
         )
     };
@@ -48,6 +62,7 @@ mod tests {
                 sample: 7,
                 probability: 0.75,
                 pixels: [9, 99, 199].repeat(pixels),
+                plain: [99, 199, 255].repeat(pixels),
                 ..Prediction::default()
             }],
         };
@@ -55,6 +70,12 @@ mod tests {
         let images: Vec<MistakeImage> = serde_json::from_slice(&file).unwrap();
         assert_eq!((images[0].image, images[0].probability), (7, 0.75));
         assert!(images[0].jpeg.starts_with("/9j/"), "{images:?}");
+        assert!(
+            images[0]
+                .plain
+                .as_ref()
+                .is_some_and(|plain| *plain != images[0].jpeg)
+        );
         assert!(encode(&with_pixels(255)).is_err());
     }
 }

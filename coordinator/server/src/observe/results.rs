@@ -43,8 +43,10 @@ pub struct Prediction {
     pub predicted: u32,
     /// The probability of the predicted class or label, or the predicted number.
     pub probability: f32,
-    /// The image as RGB bytes in row-major order.
+    /// The image under its heat map, as RGB bytes in row-major order.
     pub pixels: Vec<u8>,
+    /// The image alone.
+    pub plain: Vec<u8>,
 }
 
 impl fmt::Debug for Predictions {

@@ -56,6 +56,36 @@ pub(super) fn by_pattern(manifest: &mut Manifest, pattern: &str, purpose: Purpos
     Ok(())
 }
 
+impl Manifest {
+    /// Returns the groups that `pattern` finds in the names of further `images`, or else in their paths. A group that
+    /// the manifest has keeps its number.
+    pub fn groups_of(&self, pattern: Option<&str>, images: &[&str]) -> Vec<Option<u32>> {
+        let Some(regex) = pattern.and_then(|pattern| Regex::new(pattern).ok()) else {
+            return vec![None; images.len()];
+        };
+        let name =
+            |path: &str| group(&regex, folder_and_name(path).1).or_else(|| group(&regex, path));
+        let known = self
+            .files
+            .iter()
+            .filter_map(|file| Some((name(&file.path)?, file.group?)));
+        let known: HashMap<String, u32> = known.collect();
+        let last = self.files.iter().filter_map(|file| file.group).max();
+        let first_new = last.map_or(0, |last| last + 1);
+        let mut new = Numbers::default();
+        let mut number = |name: String| {
+            known
+                .get(&name)
+                .copied()
+                .unwrap_or_else(|| first_new + new.of(name))
+        };
+        images
+            .iter()
+            .map(|path| name(path).map(&mut number))
+            .collect()
+    }
+}
+
 /// Returns the captured parts of `text`, or the whole match if the expression captures nothing.
 fn group(regex: &Regex, text: &str) -> Option<String> {
     let mut captures = regex.create_captures();

@@ -11,6 +11,7 @@
 
 mod arrays;
 mod channels;
+pub mod corrections;
 mod detection;
 mod dicom;
 mod error;
@@ -30,6 +31,7 @@ mod reading;
 mod request;
 mod selection;
 mod shards;
+mod source;
 mod suspects;
 mod table;
 mod targets;
@@ -40,7 +42,7 @@ mod unpacked;
 mod versions;
 mod walk;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -49,8 +51,8 @@ pub use crate::extension::Companions;
 pub use error::ManifestError;
 use error::Result;
 pub use form::exists;
+use input::file_name;
 use input::text::quoted;
-use input::{class_name, file_name};
 pub use list::is_list;
 use protocol::warning::Warning;
 pub use protocol::{DataFile, Part};
@@ -58,14 +60,14 @@ pub use reading::{ListReading, Reading};
 use request::{ListingRequest, Rules};
 pub use settings::layout::Layout;
 use sha2::{Digest, Sha256};
+pub use source::Source;
+pub use table::numbers::number as parse_number;
 pub use targets::cells::Cells;
 use task::Task;
 use tree::Tree;
 pub use unlabelled::{is_collection, list_images};
 pub use walk::SkippedFiles;
 
-use crate::archive::Format;
-use crate::extension::{is_image, is_photograph, may_be_dicom};
 use crate::image_file::{Archive, Extent, ImageFile, ReadError};
 use crate::storage;
 
@@ -98,199 +100,6 @@ impl Purpose {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Source {
-    /// A directory of class folders, a zip or tar file of one, WebDataset shards, parquet files, a list of
-    /// images, or a directory that holds one.
-    pub data: PathBuf,
-    /// A separate validation set, of the same kind as `data`.
-    pub validation: Option<PathBuf>,
-    /// The maximum number of images per class in each split, or `None` for all.
-    pub limit_per_class: Option<usize>,
-    pub layout: Layout,
-    /// The directory into which parquet files are converted.
-    pub cache_dir: PathBuf,
-    pub companions: Companions,
-}
-
-impl Source {
-    /// Lists the images for training, and checks the size limits.
-    pub fn read(&self) -> Result<Manifest> {
-        self.read_known("")
-    }
-
-    /// Like [`read`](Self::read), for a run that started on data with this `fingerprint`. If an older version
-    /// read the data differently, the result is the list that the run knows. A new run has an empty fingerprint.
-    pub fn read_known(&self, fingerprint: &str) -> Result<Manifest> {
-        let read = |rules| {
-            let manifest = self.read_as(Purpose::Training, rules, &[], true)?;
-            Ok(manifest.matching_fingerprint(fingerprint))
-        };
-        let is_known = |manifest: &Manifest| manifest.fingerprint() == fingerprint;
-        let manifest = match read(Rules::Current) {
-            current if fingerprint.is_empty() => current?,
-            current => first_known(current, &Rules::OLDER, read, is_known)?,
-        };
-        check(&self.data, &manifest)?;
-        Ok(manifest)
-    }
-
-    /// Lists the images for evaluating a run with these `classes`. If only the way in which an older version read
-    /// the data gives these classes, the data is read in that way. The labels or targets of the other objectives
-    /// start with `classes`, whether or not the data has them all. A class such as `1` is spelled as in `classes`.
-    pub fn read_with_classes(&self, classes: &[String]) -> Result<Manifest> {
-        self.read_to_evaluate(classes, false, |manifest| manifest.classes == classes)
-    }
-
-    /// Like [`read_with_classes`](Self::read_with_classes), for the run's own data, of which it knows these
-    /// `paths`. An older version may have given the same images other paths.
-    pub fn read_with_paths(&self, classes: &[String], paths: &[&String]) -> Result<Manifest> {
-        let is_known = |manifest: &Manifest| {
-            let listed: HashSet<&String> = manifest.files.iter().map(|file| &file.path).collect();
-            manifest.classes == classes && paths.iter().all(|path| listed.contains(path))
-        };
-        match self.read_to_evaluate(classes, true, is_known) {
-            Ok(manifest) if manifest.classes == classes => Ok(manifest),
-            _ => self.read_with_classes(classes),
-        }
-    }
-
-    fn read_to_evaluate(
-        &self,
-        known: &[String],
-        is_checked: bool,
-        is_known: impl Fn(&Manifest) -> bool,
-    ) -> Result<Manifest> {
-        let read = |rules| {
-            let mut manifest = self.read_as(Purpose::Evaluation, rules, known, is_checked)?;
-            let classes = manifest.class_names().len();
-            class_name::spell_like(known, &mut manifest.classes[..classes]);
-            Ok(manifest)
-        };
-        let older = match is_checked {
-            true => &Rules::OLDER,
-            false => Task::of(self.layout.objective()).older_rules,
-        };
-        match read(Rules::Current) {
-            // Older versions would take the training images without a word.
-            Err(error) if list::is_of_unknown_split(&error) => Err(error),
-            current => first_known(current, older, read, is_known),
-        }
-    }
-
-    fn read_as(
-        &self,
-        purpose: Purpose,
-        rules: Rules,
-        known: &[String],
-        is_checked: bool,
-    ) -> Result<Manifest> {
-        let manifest = self.checked(open::read(&ListingRequest {
-            source: self,
-            purpose,
-            rules,
-            known,
-            is_checked,
-        }))?;
-        manifest.check()?;
-        Ok(manifest)
-    }
-
-    pub fn paths(&self) -> impl Iterator<Item = &Path> {
-        [&self.data]
-            .into_iter()
-            .chain(&self.validation)
-            .map(PathBuf::as_path)
-    }
-
-    /// Returns `result`, unless a bucket has failed. Listing would take that for a damaged or irrelevant file.
-    fn checked<T>(&self, result: Result<T>) -> Result<T> {
-        self.paths().try_for_each(storage::check)?;
-        result
-    }
-
-    /// Converts parquet files into the cache directory now, which listing the images would otherwise do.
-    pub fn prepare(&self) -> Result<()> {
-        let mut paths = self.paths().filter(|path| !is_list(path));
-        self.checked(paths.try_for_each(|path| open::prepare(path, self)))
-    }
-
-    /// Mounts the objects that its lists name by URLs, so that child processes inherit them and keep their credentials.
-    /// Errors are left to those that list the images.
-    pub fn mount_listed(&self) {
-        if self.paths().any(list::may_name_objects) {
-            drop(self.read());
-        }
-    }
-
-    /// Whether the source has at least `images` images, judging by file names, rows or lines. This is
-    /// much faster than building the manifest, which is done only if a list or a setting may leave images out.
-    pub fn has(&self, images: usize) -> bool {
-        let holds_list = || {
-            let entries = storage::names(&self.data);
-            entries.is_ok_and(|mut all| all.any(|(name, _)| is_list(&self.data.join(name))))
-        };
-        let is_confirmed = || {
-            let all = Self {
-                limit_per_class: None,
-                ..self.clone()
-            };
-            all.read()
-                .map_or(true, |manifest| manifest.files.len() >= images)
-        };
-        self.may_have(images)
-            && (self.layout == Layout::default() && !holds_list() || is_confirmed())
-    }
-
-    /// Like [`has`](Self::has), but never builds the manifest, so images that a setting leaves out count too.
-    pub fn may_have(&self, images: usize) -> bool {
-        if !list::is_list(&self.data) || Format::named(&self.data).is_some() {
-            return match open::count(&self.data, images, &is_photograph) {
-                0 => open::count(&self.data, images, &is_image) == images,
-                photographs => photographs == images,
-            };
-        }
-        storage::read(&self.data).is_ok_and(|text| {
-            let lines = text.iter().filter(|byte| **byte == b'\n');
-            lines.take(images).count() == images
-        })
-    }
-
-    /// Whether all of the first images have the names of JPEG files, or lie in parquet files. This builds no manifest either.
-    pub fn seems_to_hold_photographs(&self) -> bool {
-        const ENOUGH: usize = 64;
-        if list::is_list(&self.data) && Format::named(&self.data).is_none() {
-            let start = ImageFile::Plain(file_name::to_text(self.data.as_os_str())).start(1 << 16);
-            let text = String::from_utf8_lossy(&start.unwrap_or_default()).to_lowercase();
-            let names =
-                |extensions: &[&str]| extensions.iter().any(|extension| text.contains(extension));
-            return names(&[".jpg", ".jpeg"]) && !names(&[".tif", ".dcm", ".dicom", ".npy"]);
-        }
-        let has_others = std::cell::Cell::new(false);
-        let counts = |name: &str| {
-            let is_jpeg = input::format::has_extension(name, &["jpg", "jpeg", "jfif"]);
-            has_others.set(has_others.get() || is_image(name) && !is_jpeg || may_be_dicom(name));
-            is_image(name)
-        };
-        open::count(&self.data, ENOUGH, &counts) > 0 && !has_others.get()
-    }
-}
-
-/// Returns `current`, unless only the rules of an older version give a known manifest.
-fn first_known(
-    current: Result<Manifest>,
-    older: &[Rules],
-    read: impl Fn(Rules) -> Result<Manifest>,
-    is_known: impl Fn(&Manifest) -> bool,
-) -> Result<Manifest> {
-    match current {
-        Ok(manifest) if is_known(&manifest) => Ok(manifest),
-        current => (older.iter())
-            .find_map(|rules| read(*rules).ok().filter(&is_known))
-            .map_or(current, Ok),
-    }
-}
-
 /// Returns all files with an image extension below `folder`, in bytewise order of the path. Other files are
 /// recorded in `found`.
 pub fn images_below(
@@ -315,10 +124,14 @@ pub struct Manifest {
     /// The directory for each path prefix. The first matching prefix applies.
     places: Vec<(String, PathBuf)>,
     archived: Archived,
+    /// The images that corrections have added from elsewhere, by their paths in the manifest.
+    added: HashMap<String, ImageFile>,
     /// Class names in bytewise order, or in the order of their numbers if shards number them. A label is a
     /// position in this list. For an objective without classes, these are the names of the labels or targets.
     pub classes: Vec<String>,
-    /// Every image, sorted by split, class, and bytewise order of the path or of the key in a shard. Only
+    /// Every image, sorted by split, class, and bytewise order of the path or of the key in a shard.
+    /// Corrected images keep their positions, and added images and classes follow the others.
+    /// Only
     /// [`retain`](Self::retain) may remove images, because their extents in archives are kept by index.
     pub files: Vec<DataFile>,
     /// Notes for the user about skipped files and suspicious layouts, one line for each kind.
@@ -365,6 +178,7 @@ impl Manifest {
         let mut manifest = Self {
             places,
             archived: Archived::default(),
+            added: HashMap::new(),
             classes,
             files: sorted(files),
             notes: Vec::new(),
@@ -373,6 +187,17 @@ impl Manifest {
         };
         manifest.add_notes(notes);
         manifest
+    }
+
+    /// Returns the manifest of data without labels, to which only corrections add images.
+    pub fn empty() -> Self {
+        Self::new(
+            "unlabelled images",
+            Vec::new(),
+            Vec::new(),
+            Vec::new(),
+            Notes::default(),
+        )
     }
 
     fn add_notes(&mut self, notes: impl IntoIterator<Item: Into<Note>>) {
@@ -532,13 +357,14 @@ impl Manifest {
 
     pub fn is_in_bucket(&self) -> bool {
         self.places.iter().any(|(_, folder)| bucket::is_url(folder))
+            || self.added.values().any(ImageFile::is_in_bucket)
     }
 
     /// Fails if a bucket has failed while images were read, whatever the caller has made of that.
     pub fn check(&self) -> Result<(), bucket::Error> {
-        self.places
-            .iter()
-            .try_for_each(|(_, folder)| storage::check(folder))
+        let folders = self.places.iter().map(|(_, folder)| folder.as_path());
+        let added = self.added.values().map(|image| Path::new(image.path()));
+        folders.chain(added).try_for_each(storage::check)
     }
 
     /// Returns the bytes of the image with this index. Any number of threads may call this at once.
@@ -550,6 +376,9 @@ impl Manifest {
     /// Returns the image with this index in a form that another process can read, or `None` if the index is
     /// out of range.
     pub fn image(&self, index: u32) -> Option<ImageFile> {
+        if let Some(image) = self.added.get(&self.files.get(index as usize)?.path) {
+            return Some(image.clone());
+        }
         let path = file_name::to_text(self.location(index)?.as_os_str());
         let Archived { archives, extents } = &self.archived;
         let size = self.files[index as usize].size;
@@ -563,6 +392,9 @@ impl Manifest {
     /// image in an archive cannot be opened: [`read`](Self::read) works for all images.
     pub fn location(&self, index: u32) -> Option<PathBuf> {
         let path = &self.files.get(index as usize)?.path;
+        if let Some(image) = self.added.get(path) {
+            return Some(file_name::to_path(image.path()).into_owned());
+        }
         let below = |(beginning, folder): &(String, PathBuf)| {
             let rest = path.strip_prefix(beginning.as_str())?;
             Some(folder.join(file_name::to_path(rest)))

@@ -23,8 +23,15 @@ const OF_A_RUN: [&str; 11] = [
 ];
 /// The first object of a run in a bucket.
 const MIRROR_INDEX: &str = "mirror.json";
-/// The extensions of weights, exported models and converted parquet files.
-const WRITTEN: [&str; 5] = ["safetensors", "pth", "onnx", "images", "converted"];
+/// The extensions of weights, exported models, converted parquet files and cached features.
+const WRITTEN: [&str; 6] = [
+    "safetensors",
+    "pth",
+    "onnx",
+    "images",
+    "converted",
+    "features",
+];
 /// The suffixes of such a file that is incomplete.
 const INCOMPLETE: [&str; 2] = [".part", ".partial"];
 /// The number of entries that are examined to find that a folder holds nothing but output.

@@ -87,6 +87,10 @@ impl Trial<'_> {
             cache = FeatureCache::of_model(context, self.settings.training.model)?;
             cache.select(self.replica.cache_key()?);
         }
+        // The other trials are timed.
+        cache.stored = caches
+            .then(|| context.stored_features(&self.replica))
+            .flatten();
         let extract = &mut |samples: &[u32], images: &Tensor| {
             frozen::features(&mut cache, &self.replica, samples, images)
         };

@@ -27,7 +27,17 @@ pub(in crate::app) fn add_candidates(
     let (asked, _) = divide_settings(
         &Sources::of_process(arguments.config.clone(), arguments.settings.clone()).merged()?,
     );
-    let (_, of_job) = divide_settings(&request.config.saved);
+    let (_, mut of_job) = divide_settings(&request.config.saved);
+    if of_job.has("corrections") {
+        of_job.set(
+            "corrections",
+            &request
+                .config
+                .run_dir
+                .join(rundir::CORRECTIONS)
+                .to_string_lossy(),
+        );
+    }
     // The candidates of an older version lack this setting, and further ones read their files alike.
     let is_older = |candidate: &CandidateRecord| !candidate.settings.contains_key("declarations");
     let reading = study

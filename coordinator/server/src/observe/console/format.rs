@@ -330,6 +330,10 @@ fn next(summary: &Summary) -> Vec<(String, &'static str)> {
         let purpose = Wording::of(summary.objective).purpose;
         next.push((format!("predict {run} photo.jpg"), purpose));
     }
+    if summary.best_epoch.is_some() && !summary.demo {
+        let purpose = "to correct doubtful labels, and with --unlabelled DIR to label the most useful new images";
+        next.push((format!("review {run}"), purpose));
+    }
     if summary.ensemble_advice.is_some() {
         next.push((format!("ensemble {run}"), "to predict with that ensemble"));
     }

@@ -117,6 +117,7 @@ pub fn predictions(bytes: &[u8]) -> Result<Upload, Status> {
         predicted: prediction.predicted,
         probability: prediction.probability,
         pixels: prediction.pixels,
+        plain: prediction.plain,
     };
     Ok(Upload::Predictions(Predictions {
         image_size: decoded.image_size,

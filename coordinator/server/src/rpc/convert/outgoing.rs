@@ -52,6 +52,11 @@ impl MessageContext {
         let settings = v1::Settings {
             data: config.data.describe(),
             validation: config.validation.as_ref().map(text),
+            corrections: config
+                .resolved_corrections
+                .as_ref()
+                .map(|corrections| corrections.to_json()),
+            unlabelled: config.unlabelled.as_ref().map(text),
             limit_per_class: config.limit_per_class.unwrap_or(0) as u32,
 
             pretrained: config.pretrained.as_ref().map(text),

@@ -136,6 +136,13 @@ fn with_lists(error: ManifestError, folder: &Path, lists: &[String]) -> Manifest
     }
 }
 
+/// Whether a file has the decisions of a review, which cover only some images and belong to `--corrections`.
+fn has_decisions(tree: &Tree, path: &Path) -> bool {
+    let start = tree.file(path).start(1024).unwrap_or_default();
+    let text = String::from_utf8_lossy(&start);
+    text.contains("decision") && text.contains("xxh3-")
+}
+
 fn is_held_out(list: &str) -> bool {
     split_of_list(list).is_some_and(|part| part != Part::Train)
 }
@@ -144,6 +151,7 @@ impl Candidates {
     fn of(finder: &mut Finder, folder: &Path, role: Role, request: &ListingRequest) -> Self {
         let mut names = Vec::new();
         list_files(finder.tree, folder, "", &mut names);
+        names.retain(|name| !has_decisions(finder.tree, &folder.join(to_path(name))));
         let is_conventional = |name: &String| CONVENTIONAL.contains(&folder_and_name(name).1);
         let (conventional, others): (Vec<_>, Vec<_>) = names.into_iter().partition(is_conventional);
         let mut found = Self::default();

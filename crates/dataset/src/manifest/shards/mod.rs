@@ -162,6 +162,7 @@ pub(super) fn read(
         "WebDataset shards"
     };
     let mut manifest = Manifest {
+        added: HashMap::new(),
         places,
         archived: Archived { archives, extents },
         classes,

@@ -29,7 +29,7 @@ pub(crate) fn is_unknown(cell: &str) -> bool {
 }
 
 /// Reads a finite number that stands alone, such as a folder's name. A single comma is a decimal comma.
-pub(crate) fn number(text: &str) -> Option<f32> {
+pub fn number(text: &str) -> Option<f32> {
     let [point, comma] = readings(text);
     if text.contains(',') {
         comma.or(point)

@@ -5,14 +5,14 @@ mod delimited;
 mod extremes;
 mod folders;
 pub(super) mod merge;
-mod strata;
+pub(super) mod strata;
 mod vectors;
 mod verbatim;
 
 use cells::Cells;
 use input::text::excerpt;
-use protocol::Targets;
 use protocol::warning::{Warning, WarningKind};
+use protocol::{Objective, Targets};
 
 use super::error::{ManifestError, Result, few, flawed};
 use super::{ListingRequest, Manifest, Purpose, trains};
@@ -63,6 +63,37 @@ pub(super) fn finish_numbers(manifest: &mut Manifest, request: &ListingRequest) 
     }
     strata::by_numbers(&mut manifest.files, manifest.classes.len());
     Ok(())
+}
+
+/// Checks that there is something to learn after corrections have changed the labels or the numbers.
+pub(super) fn check_corrected(manifest: &mut Manifest, request: &ListingRequest) -> Result<()> {
+    let objective = request.objective();
+    if objective.has_classes() {
+        return Ok(());
+    }
+    let constant = constant_outputs(manifest);
+    let [_, nouns] = objective.output_nouns();
+    let cause = format!(
+        "with --corrections, these {nouns} are the same in all training images: {}",
+        few(&constant)
+    );
+    let remedy = "label images in which they differ";
+    if manifest.classes.is_empty() {
+        return Err(ManifestError::Setting(format!(
+            "the decisions name no {nouns}: add some on the page"
+        )));
+    }
+    if constant.len() == manifest.classes.len()
+        || objective == Objective::Regression && !constant.is_empty()
+    {
+        return Err(ManifestError::Setting(format!("{cause}; {remedy}")));
+    }
+    manifest.add_notes(
+        constant
+            .first()
+            .map(|_| Warning::new(WarningKind::Targets, cause, remedy)),
+    );
+    check_size(manifest, request).map_err(ManifestError::Setting)
 }
 
 /// Refuses the flags that say what the cells of labels mean, in a task that has no such cells.

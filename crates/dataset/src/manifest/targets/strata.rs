@@ -10,11 +10,11 @@ use crate::manifest::trains;
 const FREQUENT: usize = 10;
 const MAX_BINS: usize = 10;
 
-pub(super) fn by_labels(files: &mut [DataFile], outputs: usize) {
+pub(crate) fn by_labels(files: &mut [DataFile], outputs: usize) {
     assign(files, combinations(files, &training(files), outputs));
 }
 
-pub(super) fn by_numbers(files: &mut [DataFile], outputs: usize) {
+pub(crate) fn by_numbers(files: &mut [DataFile], outputs: usize) {
     assign(files, quantile_bins(files, &training(files), outputs));
 }
 

@@ -1,4 +1,4 @@
-//! Completes `--bands` and `--intensity-range` of `embed --model` from a sample of the images, as a new run does.
+//! Completes `--bands` and `--intensity-range` of a pretrained model from a sample of the images, as a new run does.
 
 use coordinator::app::exit::Failure;
 use coordinator_config::Given;

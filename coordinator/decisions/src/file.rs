@@ -1,0 +1,255 @@
+//! Parses a CSV file of decisions, also after a spreadsheet has sorted it and saved it in its own way.
+
+use std::collections::BTreeMap;
+
+use csv::{ReaderBuilder, StringRecord};
+use dataset::content_id::ContentId;
+use dataset::manifest::corrections::{Origin, ReviewedRun};
+use dataset::manifest::parse_number;
+use input::class_name;
+use input::text::{excerpt, utf8};
+use protocol::Objective;
+
+/// The start of the heading of a regression target's column.
+const VALUE: &str = "value:";
+/// The number of lines at the start of a file among which its header lies.
+const TOP: usize = 10;
+
+#[derive(Debug)]
+pub struct DecisionFile {
+    pub name: String,
+    pub id: ContentId,
+    pub objective: Objective,
+    pub rows: Vec<Row>,
+}
+
+#[derive(Debug, PartialEq)]
+pub struct Row {
+    /// The file and the line, for messages.
+    pub place: String,
+    pub run: Option<ReviewedRun>,
+    pub origin: Option<Origin>,
+    pub(crate) id: ContentId,
+    pub(crate) image: String,
+    pub(crate) answer: Answer,
+    /// Whether the answer may name a class or a label that the data lacks.
+    pub(crate) is_new: bool,
+    /// The label that the page showed, unless the column has been deleted.
+    pub(crate) previous: Option<String>,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Answer {
+    Unusable,
+    Class(String),
+    Labels(Vec<String>),
+    Values(BTreeMap<String, f32>),
+}
+
+impl DecisionFile {
+    /// Parses the `bytes` of the file that messages call `name`.
+    pub fn parse(name: &str, bytes: &[u8]) -> Result<Self, String> {
+        if bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0") {
+            return Err(format!("{name} is a workbook: save it as `CSV UTF-8`"));
+        }
+        let text = utf8(bytes.to_vec());
+        let table = b",;\t".iter().find_map(|delimiter| {
+            let mut records = records(&text, *delimiter);
+            let header = records
+                .by_ref()
+                .take(TOP)
+                .find_map(|(_, record)| Header::of(record))?;
+            Some((header, records))
+        });
+        let (header, records) = table.ok_or_else(|| {
+            format!(
+                "{name} lacks one of the columns `id`, `decision` and `class`: --corrections takes a file that the page of \
+                 `coordinator review` has saved, and --data takes a list of labels"
+            )
+        })?;
+        let mut rows = Vec::new();
+        for (line, record) in records.filter(|(_, record)| *record != header.names) {
+            let place = format!("{name}, line {line}");
+            rows.extend(
+                header
+                    .row(&record, &place)
+                    .map_err(|what| format!("{place}: {what}"))?,
+            );
+        }
+        if rows.is_empty() {
+            return Err(format!(
+                "{name} has no decisions: decide on some images, and save it again"
+            ));
+        }
+        Ok(Self {
+            name: name.to_owned(),
+            id: ContentId::of(bytes),
+            objective: header.objective,
+            rows,
+        })
+    }
+}
+
+/// Returns the records that are not empty, each with its line.
+fn records(text: &[u8], delimiter: u8) -> impl Iterator<Item = (u64, StringRecord)> {
+    let reader = ReaderBuilder::new()
+        .has_headers(false)
+        .flexible(true)
+        .delimiter(delimiter)
+        .from_reader(text);
+    let numbered = reader.into_byte_records().flatten().map(|record| {
+        let (line, start) = record
+            .position()
+            .map_or((1, 0), |at| (at.line(), at.byte() as usize));
+        // The reader's position lies before the line breaks that precede a record.
+        let breaks = text[start..]
+            .iter()
+            .take_while(|byte| matches!(byte, b'\r' | b'\n'));
+        let line = line + breaks.filter(|byte| **byte == b'\n').count() as u64;
+        let cells = StringRecord::from_byte_record_lossy(record);
+        // Files that were joined with `cat` have a byte order mark before each header.
+        (
+            line,
+            StringRecord::from_iter(
+                cells
+                    .iter()
+                    .map(|cell| cell.trim_start_matches('\u{feff}').trim()),
+            ),
+        )
+    });
+    numbered.filter(|(_, record)| !record.iter().all(str::is_empty))
+}
+
+struct Header {
+    names: StringRecord,
+    objective: Objective,
+}
+
+impl Header {
+    fn of(names: StringRecord) -> Option<Self> {
+        let has = |wanted: &str| names.iter().any(|name| name.eq_ignore_ascii_case(wanted));
+        let objective = if has("class") {
+            Objective::SingleLabel
+        } else if has("labels") {
+            Objective::MultiLabel
+        } else {
+            names
+                .iter()
+                .any(|name| name.starts_with(VALUE))
+                .then_some(Objective::Regression)?
+        };
+        (has("id") && has("decision")).then_some(Self { names, objective })
+    }
+
+    /// Returns a cell without the apostrophe that keeps a spreadsheet from evaluating it.
+    fn cell<'a>(&self, record: &'a StringRecord, column: &str) -> Option<&'a str> {
+        let cell = record.get(
+            self.names
+                .iter()
+                .position(|name| name.eq_ignore_ascii_case(column))?,
+        )?;
+        Some(cell.strip_prefix('\'').unwrap_or(cell))
+    }
+
+    /// Returns `None` for an image that is skipped.
+    fn row(&self, record: &StringRecord, place: &str) -> Result<Option<Row>, String> {
+        let cell = |column| self.cell(record, column).unwrap_or_default();
+        if record
+            .iter()
+            .any(|cell| cell.contains('\n') && cell.contains("xxh3-"))
+        {
+            return Err(
+                "a cell begins with a quote that is not closed: close it, or remove it".to_owned(),
+            );
+        }
+        let id = ContentId::parse(cell("id")).ok_or_else(|| {
+            format!(
+                "`{}` is not the id of an image: leave the column `id` as the page wrote it",
+                excerpt(cell("id"))
+            )
+        })?;
+        let decision = cell("decision").to_lowercase();
+        let answer = match decision.as_str() {
+            "skipped" => return Ok(None),
+            "unusable" => Answer::Unusable,
+            "labelled" | "labeled" | "corrected" | "confirmed" | "new" => self.answer(record)?,
+            other => {
+                return Err(format!(
+                    "`{}` is not a decision: write labelled, corrected, confirmed, new, unusable or skipped",
+                    excerpt(other)
+                ));
+            }
+        };
+        let run = Some(cell("run")).filter(|run| !run.is_empty()).map(|run| {
+            let (location, id) = run.rsplit_once('#').unwrap_or((run, ""));
+            ReviewedRun {
+                id: id.to_owned(),
+                location: location.into(),
+            }
+        });
+        let origin = Some(cell("source")).filter(|source| !source.is_empty());
+        Ok(Some(Row {
+            place: place.to_owned(),
+            run,
+            origin: origin.map(|source| Origin {
+                collection: source.into(),
+                entry: cell("image").to_owned(),
+            }),
+            id,
+            image: cell("image").to_owned(),
+            answer,
+            is_new: decision == "new",
+            previous: self.cell(record, "previous").map(decoded).transpose()?,
+        }))
+    }
+
+    fn answer(&self, record: &StringRecord) -> Result<Answer, String> {
+        let text = |column| decoded(self.cell(record, column).unwrap_or_default());
+        let answer = match self.objective {
+            Objective::SingleLabel => Some(text("class")?)
+                .filter(|name| !name.is_empty())
+                .map(Answer::Class),
+            Objective::MultiLabel => {
+                let mut labels = class_name::split(&text("labels")?);
+                labels.retain(|label| !label.trim().is_empty());
+                Some(Answer::Labels(labels))
+            }
+            Objective::Regression => Some(self.values(record)?)
+                .filter(|values| !values.is_empty())
+                .map(Answer::Values),
+        };
+        answer.ok_or_else(|| {
+            "the label is empty: fill it in, or change the decision to skipped".to_owned()
+        })
+    }
+
+    fn values(&self, record: &StringRecord) -> Result<BTreeMap<String, f32>, String> {
+        let mut values = BTreeMap::new();
+        for (heading, cell) in self
+            .names
+            .iter()
+            .zip(record)
+            .filter(|(_, cell)| !cell.is_empty())
+        {
+            if let Some(name) = heading.strip_prefix(VALUE) {
+                let value = parse_number(cell).ok_or_else(|| {
+                    format!(
+                        "`{}` is not a number: format the column `{}` as numbers",
+                        excerpt(cell),
+                        excerpt(heading)
+                    )
+                })?;
+                values.insert(decoded(name)?, value);
+            }
+        }
+        Ok(values)
+    }
+}
+
+/// Refuses another encoding, which matters only in labels.
+fn decoded(cell: &str) -> Result<String, String> {
+    match cell.contains(char::REPLACEMENT_CHARACTER) {
+        true => Err("it is not valid UTF-8: save the file as `CSV UTF-8`".to_owned()),
+        false => Ok(cell.to_owned()),
+    }
+}

@@ -1,0 +1,126 @@
+//! Turns the decisions that a person has saved from the page of `coordinator review` into [`Corrections`].
+//!
+//! ```text
+//! CSV files ─▶ file ─▶ labels ─▶ merge ─▶ sides ─▶ Corrections
+//!              rows    checked   one decision     the split of the
+//!                      names     for each image   reviewed run
+//! ```
+//!
+//! Decisions name an image by its content, and corrections by its path in the data as it is now. Each error is one line
+//! for the user.
+
+mod data;
+mod file;
+mod labels;
+mod merge;
+mod sides;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashSet;
+
+use coordinator_core::event::ListedFile;
+use coordinator_core::split::Set;
+use coordinator_core::words::count;
+use data::Data;
+use dataset::manifest::Source;
+use dataset::manifest::corrections::{Corrections, ReviewedRun};
+pub use file::{DecisionFile, Row};
+use merge::Merge;
+use protocol::Objective;
+use protocol::warning::Warning;
+
+/// What the reviewed run hands on to the next round.
+pub struct EarlierRound {
+    pub run: ReviewedRun,
+    pub images: Vec<(ListedFile, Set)>,
+    /// The corrections with which it trained. They are empty in the first round.
+    pub corrections: Corrections,
+}
+
+#[derive(Debug)]
+pub struct Resolved {
+    pub corrections: Corrections,
+    pub notes: Vec<String>,
+    pub warnings: Vec<Warning>,
+}
+
+/// Applies the decisions of the `earlier` round and then those in `files` to the data of `source`.
+pub fn resolve(
+    files: &[DecisionFile],
+    earlier: Option<&EarlierRound>,
+    source: &Source,
+) -> Result<Resolved, String> {
+    let objective = source.layout.objective();
+    if let Some(file) = files.iter().find(|file| file.objective != objective) {
+        return Err(format!(
+            "{} has decisions for --task {}, but this run's task is {objective}",
+            file.name, file.objective
+        ));
+    }
+    let rows = Vec::from_iter(files.iter().flat_map(|file| &file.rows));
+    let data = Data::read(source, &rows, earlier)?;
+    let none = Corrections::default();
+    let inherited = earlier.map_or(&none, |earlier| &earlier.corrections);
+    let mut names = labels::Names::new(&data.manifest.classes, &inherited.new_outputs);
+    let proposed = names.decisions(files)?;
+
+    let mut merge = Merge::new(&data, objective);
+    merge.inherit(inherited, &names);
+    merge.add(&rows, proposed, earlier.map(|earlier| &earlier.run));
+    merge.locate(source, &rows)?;
+    let (decisions, mut warnings) = merge.finish();
+    warnings.extend(data.unused_labels(source, &rows, inherited));
+
+    let labels = decisions
+        .values()
+        .filter_map(|decision| decision.label.as_ref());
+    let mut corrections = Corrections {
+        reviewed: earlier.map(|earlier| earlier.run.clone()),
+        files: files.iter().map(|file| file.id).collect(),
+        is_data_unlabelled: data.is_unlabelled,
+        new_outputs: names.new_among(&HashSet::from_iter(labels.flat_map(|label| label.names()))),
+        decisions,
+        ..Corrections::default()
+    };
+    let mut notes = vec![summary(&corrections, objective)];
+    if !inherited.decisions.is_empty() {
+        notes[0] += " (all rounds together)";
+    }
+    if data.is_unlabelled {
+        notes.push("data: the images and their labels are those of the decisions alone".to_owned());
+    }
+    if let Some(earlier) = earlier {
+        notes.push(sides::keep(&mut corrections, earlier, &data, source)?);
+    }
+    Ok(Resolved {
+        corrections,
+        notes,
+        warnings,
+    })
+}
+
+/// Counts the decisions of all rounds by their effect.
+pub fn summary(corrections: &Corrections, objective: Objective) -> String {
+    let [mut corrected, mut confirmed, mut added, mut unusable] = [0; 4];
+    for decision in corrections.decisions.values() {
+        match &decision.label {
+            None => unusable += 1,
+            Some(_) if decision.origin.is_some() => added += 1,
+            Some(label) if label.text(objective) == decision.previous => confirmed += 1,
+            Some(_) => corrected += 1,
+        }
+    }
+    let mut line = format!(
+        "corrections: {} corrected, {confirmed} confirmed, {} added, {unusable} unusable",
+        count(corrected, "label"),
+        count(added, "image")
+    );
+    if !corrections.new_outputs.is_empty() {
+        line += &format!(
+            "; new: {}",
+            coordinator_core::words::few(&corrections.new_outputs)
+        );
+    }
+    line
+}

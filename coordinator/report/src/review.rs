@@ -1,0 +1,68 @@
+//! The page of `coordinator review`: one HTML file with its images, which works offline. Its content is JSON, from which
+//! the script builds the page with text nodes only, so no name can become markup.
+
+use serde::Serialize;
+
+use crate::html::{HEAD, STYLE};
+
+/// The parts share one scope, and each uses only those before it.
+const SCRIPT: [&str; 5] = [
+    include_str!("review/decisions.js"),
+    include_str!("review/csv.js"),
+    include_str!("review/session.js"),
+    include_str!("review/view.js"),
+    include_str!("review/controls.js"),
+];
+
+#[derive(Debug, Default, Serialize)]
+pub struct Page {
+    pub name: String,
+    pub task: &'static str,
+    /// The classes, labels or targets, and the threshold of each label.
+    pub names: Vec<String>,
+    pub thresholds: Vec<f64>,
+    /// The cells `run` and `source` of the decisions. Either may be empty.
+    pub run: String,
+    pub source: String,
+    /// The command that trains again, without its `--corrections`.
+    pub command: String,
+    /// What the learning curve says about more labels.
+    pub outlook: Option<String>,
+    pub suspects: Vec<Item>,
+    pub held_out: Vec<Item>,
+    pub unlabelled: Vec<Item>,
+    pub examples: Vec<Item>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Item {
+    pub id: String,
+    pub image: String,
+    /// The class or the labels, each with the value 1, or the known targets. `None` for an unlabelled image.
+    pub label: Option<Vec<(String, f32)>>,
+    /// The label as the decisions record it.
+    pub previous: String,
+    /// The picture in Base64.
+    pub jpeg: String,
+    /// Indices into the names, each with its probability or its predicted number.
+    pub predictions: Vec<(u32, f32)>,
+    pub heat_map: Vec<Vec<u8>>,
+    pub cluster: usize,
+}
+
+impl Page {
+    pub fn render(&self) -> String {
+        // Without `<`, no text can end the element or open a comment in it.
+        let content = serde_json::to_string(self)
+            .unwrap_or_default()
+            .replace('<', "\\u003c");
+        format!(
+            "{HEAD}review</title>\n<style>\n{STYLE}{}</style>\n</head>\n<body>\n{}\
+             <script id=\"content\" type=\"application/json\">{content}</script>\n\
+             <script type=\"module\">\n{}</script>\n</body>\n</html>\n",
+            include_str!("review/page.css"),
+            include_str!("review/page.html"),
+            SCRIPT.concat()
+        )
+    }
+}

@@ -1,0 +1,136 @@
+
+// Connects the buttons and the keys to the session. Each key presses a button, so both always do the same.
+
+const session = new Session(JSON.parse($("content").textContent));
+const view = new View(session);
+const KEYS = { x: "unusable", s: "skip", z: "undo", b: "back", h: "heat", g: "grid", d: "save" };
+/** The file that was last saved. */
+let saved;
+
+const currentCsv = () => toCsv(session.page, session.names, session.decisions.made());
+
+/** Performs an action, and leaves the focus where the next decision is typed. */
+function act(action) {
+  action();
+  $("search").value = "";
+  $("saved").hidden = saved === undefined || saved !== currentCsv();
+  view.draw();
+  const field = session.shown.length ? $("values").querySelector("input") : null;
+  const isFirst = session.shown.length && !session.names.length;
+  (field ?? $(isFirst ? "search" : "main")).focus({ preventScroll: true });
+  field?.select();
+}
+
+function save() {
+  saved = currentCsv();
+  const href = URL.createObjectURL(new Blob([saved], { type: "text/csv" }));
+  element("a", { href, download: fileName(saved) }).click();
+  $("command").textContent = `${session.page.command} --corrections ${fileName(saved)}`;
+  scrollTo(0, 0);
+}
+
+function setGrid(isGrid, item) {
+  session.isGrid = isGrid;
+  session.show(item);
+}
+
+const ACTIONS = {
+  accept: () => session.accept(),
+  unusable: () => session.decide("unusable"),
+  skip: () => session.decide("skipped"),
+  undo: () => session.undo(),
+  back: () => session.show(session.previous()),
+  heat: () => (view.showsHeatMap = !view.showsHeatMap),
+  grid: () => setGrid(!session.isGrid, session.shown[0]),
+  revisit: () => setGrid(false, session.items[0]),
+  continue: (queue) => (queue ? session.open(queue) : save()),
+  queues: (queue) => session.open(queue),
+  choices: (name) => session.choose(name),
+  save,
+};
+for (const [id, action] of Object.entries(ACTIONS)) {
+  $(id).addEventListener("click", ({ target }) => {
+    const button = target.closest("button");
+    if (button && !button.disabled) act(() => action(button.value));
+  });
+}
+
+$("tiles").addEventListener("click", ({ target }) => {
+  const tile = target.closest("button");
+  if (!tile) return;
+  const item = session.shown[tile.value];
+  if (!session.selected.delete(item)) session.selected.add(item);
+  tile.ariaPressed = session.selected.has(item);
+  view.drawAnswer();
+});
+for (const event of ["pointerover", "focusin"]) {
+  $("choices").addEventListener(event, ({ target }) => view.drawExamples(target.closest("button")?.value));
+}
+$("search").addEventListener("input", () => {
+  view.highlighted = 0;
+  view.drawChoices();
+});
+$("values").addEventListener("input", ({ target }) => {
+  const text = target.value.trim();
+  session.draft.set(target.name, text ? Number(text.replace(",", ".")) : null);
+  view.drawAnswer();
+});
+
+/** Returns what a key does in the search field, if it does not edit the text. */
+function searchKey({ key }) {
+  const move = (rows) => () => {
+    view.highlighted += rows;
+    view.drawChoices();
+  };
+  const take = () => $("choices").querySelector(".first")?.click();
+  const leave = () => {
+    act(() => {});
+    $("main").focus({ preventScroll: true });
+  };
+  return { ArrowDown: move(1), ArrowUp: move(-1), Enter: take, Escape: leave }[key];
+}
+
+/** Returns what an arrow key does in the grid. */
+function gridKey({ key, target }) {
+  const tiles = [...$("tiles").children];
+  const columns = tiles.filter((tile) => tile.offsetTop === tiles[0].offsetTop).length;
+  const offset = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -columns, ArrowDown: columns }[key];
+  return () => tiles[tiles.includes(target) ? tiles.indexOf(target) + offset : 0]?.focus();
+}
+
+/** Returns what a key does anywhere else. */
+function pageKey(event) {
+  const { key, code, target } = event;
+  const press = (button) => button && (() => event.repeat || button.click());
+  if (event.ctrlKey || event.metaKey) return press({ z: target.matches("input") ? null : $("undo"), s: $("save") }[key]);
+  if (key === "/") return () => $("search").focus();
+  if (key === "Enter") {
+    const isOnButton = target.matches("button") && !$("tiles").contains(target);
+    return isOnButton ? undefined : press($(session.shown.length ? "accept" : "continue"));
+  }
+  if (!target.matches("input") && session.shown.length) {
+    if (key.startsWith("Arrow") && session.isGrid) return gridKey(event);
+    // The position counts, because a French keyboard has its digits on Shift.
+    const digit = /^(?:Digit|Numpad)([1-9])$/.exec(code)?.[1];
+    if (digit) return press($("choices").children[digit - 1]);
+  }
+  return press($(KEYS[key.toLowerCase()]));
+}
+
+addEventListener("keydown", (event) => {
+  if (event.altKey || event.isComposing) return;
+  const action = event.target === $("search") ? searchKey(event) : pageKey(event);
+  if (!action) return;
+  event.preventDefault();
+  action();
+});
+addEventListener("storage", () => {
+  session.decisions.load();
+  view.drawProgress();
+});
+addEventListener("beforeunload", (event) => {
+  const { decisions } = session;
+  if (!decisions.isStored && decisions.made().length && saved !== currentCsv()) event.preventDefault();
+});
+
+act(() => {});

@@ -1,0 +1,43 @@
+
+// Writes the decisions as a CSV file that a spreadsheet can open and save without changing a name.
+
+/** Text that starts with a letter, but that a spreadsheet reads as a date or a boolean in some language. */
+const DATE = /^(jan|ene|gen|f[eé][bv]|m[aä]r|mrz|a[pbv]r|ma[giy]|mei|ju[iln]|giu|lug|a[gou]|se[pt]|o[cktu]t|nov|d[eéi][cz])\p{L}*\W*\d/iu;
+const BOOLEAN = /^(true|false|wahr|falsch|vrai|faux|verdade(i?)ro|falso|vero|(on)?waar|n\/?a|nan|null|none)$/i;
+
+/** Returns a cell of text. An apostrophe keeps it from being evaluated, and `--corrections` removes that again. */
+function textCell(text) {
+  const isSafe = /^(\p{L}|\/|$)/u.test(text) && !DATE.test(text) && !BOOLEAN.test(text);
+  const guarded = isSafe ? text : `'${text}`;
+  return /[",;\t\r\n]/.test(guarded) ? `"${guarded.replaceAll('"', '""')}"` : guarded;
+}
+
+/** Joins labels with `|`, as `coordinator predict` does. */
+function joinLabels(names) {
+  const escaped = names.map((name) => name.replace(/(\\*)\|/g, "$1$1\\|"));
+  return escaped.map((name, at) => (at + 1 < names.length ? name.replace(/\\+$/, "$&$&") : name)).join("|");
+}
+
+function toCsv(page, names, decisions) {
+  const [headings, cells] = {
+    "single-label": [["class"], (label) => [textCell(namesOf(label).join())]],
+    "multi-label": [["labels"], (label) => [textCell(joinLabels(namesOf(label)))]],
+    regression: [names.map((name) => textCell(`value:${name}`)), (label) => names.map((name) => new Map(label).get(name) ?? "")],
+  }[page.task];
+  const row = ({ image, verb, label, previous, id, source }) => [
+    textCell(image),
+    verb,
+    ...cells(label),
+    ...[previous, id, source, page.run].map(textCell),
+  ];
+  const rows = [["image", "decision", ...headings, "previous", "id", "source", "run"], ...decisions.map(row)];
+  // Without the byte order mark, Excel assumes a legacy encoding.
+  return "\ufeff" + rows.map((row) => row.join(",") + "\r\n").join("");
+}
+
+/** Names the file after its content. A browser would number a second download, and the command would read the first. */
+function fileName(csv) {
+  let hash = 0;
+  for (const character of csv) hash = (Math.imul(hash, 31) + character.codePointAt(0)) >>> 0;
+  return `decisions-${hash.toString(16).padStart(8, "0")}.csv`;
+}

@@ -1,0 +1,155 @@
+
+// What is on the screen, and what each action does to it. This part does not touch the document.
+
+const NUMBER_KEYS = 9;
+const GRID_SIZE = 12;
+
+class Session {
+  /** The images on the screen: one, those of a grid, or none at the end of a queue. */
+  shown = [];
+  /** Those of them that the next decision is about. */
+  selected = new Set();
+  /** The label that Enter gives them, from each name to its value. */
+  draft = new Map();
+  isGrid = false;
+
+  constructor(page) {
+    this.page = page;
+    const subject = page.run ? page.run.split("#").at(-1) : page.source;
+    this.decisions = new Decisions(`finetune review of ${page.task} ${subject}`);
+    this.queues = ["suspects", "unlabelled", "held_out"].filter((queue) => page[queue].length);
+    this.isGrid = !page.run && page.task !== "regression";
+    const last = this.queueOf(this.decisions.steps.at(-1)?.[0]);
+    this.open(last ?? this.queues[0] ?? "suspects");
+  }
+
+  get items() {
+    return this.page[this.queue];
+  }
+
+  /** The classes, labels or targets of the run, and then those that were added. */
+  get names() {
+    const decided = this.decisions.made().flatMap((decision) => namesOf(decision.label));
+    return [...new Set([...this.page.names, ...decided, ...this.draft.keys()])];
+  }
+
+  queueOf(decision) {
+    return this.queues.find((queue) => this.page[queue].some((item) => item.id === decision?.id));
+  }
+
+  undecided(queue = this.queue) {
+    return this.page[queue].filter((item) => !this.decisions.latest.has(item.id));
+  }
+
+  open(queue) {
+    this.queue = queue;
+    this.show(this.undecided()[0]);
+  }
+
+  /** Shows `item`, and in a grid those of the `candidates` that would get the same label. */
+  show(item, candidates = this.undecided()) {
+    const kind = (item) => JSON.stringify([item.cluster, this.proposal(item).toSorted()]);
+    const isAlike = (other) => other !== item && kind(other) === kind(item);
+    const others = item && this.isGrid ? candidates.filter(isAlike) : [];
+    this.shown = item ? [item, ...others].slice(0, GRID_SIZE) : [];
+    this.selected = new Set(this.shown);
+    this.draft = new Map(item ? this.proposal(item) : []);
+  }
+
+  /** Returns the label that an image has, or else the one that the model predicts. */
+  proposal(item) {
+    const { task, names, thresholds } = this.page;
+    const isLikely = ([output, probability], rank) => (task === "multi-label" ? probability >= thresholds[output] : rank === 0);
+    // A predicted number is never exactly right, so accepting it would only teach the model its own error.
+    const predicted = task === "regression" ? [] : item.predictions.filter(isLikely);
+    return this.decisions.latest.get(item.id)?.label ?? item.label ?? predicted.map(([output]) => [names[output], 1]);
+  }
+
+  /** Returns the model's value for each name, the most probable first. */
+  predictions() {
+    return new Map(this.shown[0].predictions.map(([output, value]) => [this.page.names[output], value]));
+  }
+
+  /** Returns the names on offer: the likely ones, or those that match `query` and then the query as a new name. */
+  choices(query) {
+    const all = this.names;
+    if (!query) {
+      const added = all.slice(this.page.names.length).slice(-2);
+      const likely = [...new Set([...this.predictions().keys(), ...all])];
+      const first = this.page.run ? likely.filter((name) => !added.includes(name)) : likely;
+      const keyed = this.page.run ? [...first.slice(0, NUMBER_KEYS - added.length), ...added] : first.slice(0, NUMBER_KEYS);
+      return [...new Set([...keyed, ...this.draft.keys()])];
+    }
+    const folded = (name) => name.normalize().trim().toLowerCase();
+    const rank = (name) => [name === query, folded(name) === folded(query), folded(name).startsWith(folded(query)), true].indexOf(true);
+    const found = all.filter((name) => folded(name).includes(folded(query))).sort((one, other) => rank(one) - rank(other));
+    const exists = found.length > 0 && rank(found[0]) < 2;
+    return [...found.slice(0, NUMBER_KEYS - 1), ...(exists ? [] : [query])];
+  }
+
+  /** Gives the selected images a class, or toggles a label or adds a target in the draft. */
+  choose(name) {
+    if (this.page.task === "single-label") this.decide("labelled", [[name, 1]]);
+    else if (this.page.task === "regression") this.draft.set(name, this.draft.get(name) ?? null);
+    else if (!this.draft.delete(name)) this.draft.set(name, 1);
+  }
+
+  /** Returns the draft as a label, or nothing if it cannot be accepted. An empty number is null, and a wrong one NaN. */
+  answer() {
+    const label = [...this.draft].filter(([, value]) => value !== null);
+    const isComplete = label.length > 0 || this.page.task === "multi-label";
+    return isComplete && label.every(([, value]) => Number.isFinite(Math.fround(value))) ? label : undefined;
+  }
+
+  /** Whether the image on the screen was found unusable, which Enter then leaves as it is. */
+  get staysUnusable() {
+    const [item] = this.shown;
+    return !this.isGrid && this.decisions.latest.get(item.id)?.verb === "unusable" && isSameLabel([...this.draft], this.proposal(item));
+  }
+
+  accept() {
+    if (this.staysUnusable) this.decide("skipped");
+    else this.decide("labelled", this.answer());
+  }
+
+  decide(verb, label) {
+    if (!this.selected.size) return;
+    const verbFor = (item) => {
+      if (namesOf(label).some((name) => !this.page.names.includes(name))) return "new";
+      if (!label || !item.label) return verb;
+      return isSameLabel(label, item.label) ? "confirmed" : "corrected";
+    };
+    // Skipping an image on a second pass leaves its decision as it is.
+    const items = [...this.selected].filter((item) => verb !== "skipped" || !this.decisions.latest.has(item.id));
+    const step = items.map((item) => {
+      const { id, image, previous } = item;
+      return { id, image, previous, source: item.label ? "" : this.page.source, verb: verbFor(item), label };
+    });
+    const isSecondPass = !this.isGrid && this.decisions.latest.has(this.shown[0].id);
+    if (step.length) this.decisions.change((steps) => steps.push(step));
+    const following = isSecondPass ? this.items[this.items.indexOf(this.shown[0]) + 1] : undefined;
+    const leftOut = this.shown.filter((item) => !this.selected.has(item));
+    if (leftOut.length) this.show(leftOut[0], leftOut);
+    else this.show(following ?? this.undecided()[0]);
+  }
+
+  undo() {
+    const [decision] = this.decisions.change((steps) => steps.pop()) ?? [];
+    this.queue = this.queueOf(decision) ?? this.queue;
+    this.show(this.items.find((item) => item.id === decision?.id) ?? this.shown[0]);
+  }
+
+  /** Returns the image before the one on the screen. */
+  previous() {
+    return this.items[(this.shown.length ? this.items.indexOf(this.shown[0]) : this.items.length) - 1];
+  }
+
+  /** Returns images that have the class or label `name`: the run's examples, and then those that were given it here. */
+  examples(name) {
+    const labelOf = (item) => (this.decisions.latest.get(item.id) ?? item).label;
+    const decided = this.queues.flatMap((queue) => this.page[queue]).filter((item) => this.decisions.latest.has(item.id));
+    const isShown = (item) => this.shown.some((shown) => shown.id === item.id);
+    const all = [...this.page.examples, ...decided].filter((item) => !isShown(item));
+    return all.map((item) => [item, new Map(labelOf(item)).get(name)]).filter(([, value]) => value !== undefined);
+  }
+}

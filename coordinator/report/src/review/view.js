@@ -1,0 +1,178 @@
+
+// Draws a session. Names enter the document only as text.
+
+const QUEUES = {
+  suspects: ["Doubtful labels", "The most doubtful come first, so stop once nearly all are right."],
+  unlabelled: ["New images", "The most useful come first, so you can stop at any time."],
+  held_out: ["Held-out labels", "These images measure the model, so its opinion is hidden. Please check them all."],
+};
+const GRID_HINT = "Click the images that do not belong, or use the arrow keys and Space. They come up next.";
+/** The share of the light that a heat map takes from a region without activation. */
+const SHADE = 0.7;
+
+const $ = (id) => document.getElementById(id);
+
+function element(tag, properties, ...children) {
+  const created = Object.assign(document.createElement(tag), properties);
+  created.append(...children);
+  return created;
+}
+
+const note = (text) => element("span", { className: "note" }, text);
+const source = (item) => `data:image/jpeg;base64,${item.jpeg}`;
+const counted = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
+
+class View {
+  showsHeatMap = false;
+  /** The position of the search result that Enter takes. */
+  highlighted = 0;
+
+  constructor(session) {
+    this.session = session;
+    const { name, task, outlook } = session.page;
+    this.task = task;
+    this.noun = { "single-label": "class", "multi-label": "label", regression: "target" }[task];
+    document.title = `${name} · review`;
+    $("name").textContent = `review of ${name}`;
+    $("outlook").textContent = outlook ? `More labels ${outlook}.` : "";
+    $("search").placeholder = $("search").ariaLabel = `${task === "regression" ? "Add" : "Search or add"} a ${this.noun} ( / )`;
+    $("picture").onload = () => this.drawHeatMap();
+  }
+
+  get query() {
+    return $("search").value.trim().normalize();
+  }
+
+  describe(label) {
+    const parts = label.map(([name, value]) => (this.task === "regression" ? `${name} = ${value}` : name));
+    return parts.join(", ") || "no label";
+  }
+
+  draw() {
+    const { shown, isGrid } = this.session;
+    this.drawProgress();
+    $("work").hidden = !shown.length;
+    $("finished").hidden = shown.length > 0;
+    $("unusable").disabled = $("skip").disabled = $("grid").disabled = !shown.length;
+    $("back").disabled = isGrid || !this.session.previous();
+    $("heat").disabled = isGrid || !shown[0]?.heat_map.length;
+    $("heat").ariaPressed = this.showsHeatMap;
+    $("grid").ariaPressed = isGrid;
+    if (!shown.length) return this.drawEnd();
+    this.drawImages();
+    this.drawValues();
+    this.drawAnswer();
+    this.drawChoices();
+  }
+
+  drawProgress() {
+    const { page, queues, decisions } = this.session;
+    const tab = (queue) => {
+      const progress = `${page[queue].length - this.session.undecided(queue).length} of ${page[queue].length}`;
+      return element("button", { value: queue, ariaPressed: queue === this.session.queue }, QUEUES[queue][0], note(progress));
+    };
+    $("queues").replaceChildren(...queues.map(tab));
+    $("tally").textContent = counted(decisions.made().length, "decision");
+    $("save").disabled = !decisions.made().length;
+    $("undo").disabled = !decisions.steps.length;
+    $("volatile").hidden = decisions.isStored;
+    const step = decisions.steps.at(-1);
+    const subject = step?.length === 1 ? step[0].image.split("/").at(-1) : counted(step?.length, "image");
+    $("status").textContent = step ? `Last: ${subject} → ${step[0].label ? this.describe(step[0].label) : step[0].verb}` : "";
+  }
+
+  drawEnd() {
+    const { queues, items, decisions } = this.session;
+    const next = queues.find((queue) => this.session.undecided(queue).length);
+    const skipped = items.filter((item) => decisions.latest.get(item.id)?.verb === "skipped").length;
+    $("remaining").textContent = `You decided on ${counted(items.length - skipped, "image")}, and skipped ${skipped}.`;
+    $("continue").value = next ?? "";
+    $("continue").replaceChildren(next ? `Continue with ${QUEUES[next][0].toLowerCase()}` : "Save decisions", element("kbd", {}, "Enter"));
+  }
+
+  drawImages() {
+    const { shown, selected, isGrid, queue, decisions, page } = this.session;
+    const [item] = shown;
+    $("single").hidden = isGrid;
+    const tile = (item, value) =>
+      element("button", { value, title: item.image, ariaPressed: selected.has(item) }, element("img", { src: source(item), alt: item.image }));
+    $("tiles").replaceChildren(...(isGrid ? shown.map(tile) : []));
+    $("picture").src = source(item);
+    $("file").textContent = item.image;
+    this.drawHeatMap();
+    const decision = decisions.latest.get(item.id);
+    const hint = page.run ? QUEUES[queue][1] : "These images cover the collection, and similar ones follow each other.";
+    $("question").textContent = item.label ? `Labelled: ${this.describe(item.label)}` : `What ${shown.length > 1 ? "are these" : "is this"}?`;
+    if (isGrid) $("hint").textContent = GRID_HINT;
+    else $("hint").textContent = decision ? `Your decision: ${decision.label ? this.describe(decision.label) : decision.verb}` : hint;
+  }
+
+  drawHeatMap() {
+    const rows = this.session.shown[0]?.heat_map ?? [];
+    const canvas = $("heat-map");
+    canvas.hidden = !this.showsHeatMap || !rows.length;
+    if (canvas.hidden) return;
+    const cells = element("canvas", { width: rows[0].length, height: rows.length });
+    const shades = Uint8ClampedArray.from(rows.flat().flatMap((light) => [0, 0, 0, SHADE * (255 - light)]));
+    cells.getContext("2d").putImageData(new ImageData(shades, cells.width), 0, 0);
+    canvas.width = $("picture").naturalWidth;
+    canvas.height = $("picture").naturalHeight;
+    canvas.getContext("2d").drawImage(cells, 0, 0, canvas.width, canvas.height);
+  }
+
+  drawValues() {
+    if (this.task !== "regression") return;
+    const { names, draft, isGrid } = this.session;
+    const predictions = this.session.predictions();
+    const field = (name) => {
+      const predicted = predictions.has(name) && !isGrid ? ` predicted: ${Number(predictions.get(name).toPrecision(4))}` : "";
+      const input = element("input", { name, value: draft.get(name) ?? "", autocomplete: "off" });
+      return element("label", {}, element("bdi", {}, name), note(predicted), input);
+    };
+    $("values").replaceChildren(...names.map(field));
+  }
+
+  drawAnswer() {
+    const { shown, selected, isGrid, staysUnusable } = this.session;
+    const label = this.session.answer();
+    const verb = label && shown[0].label && isSameLabel(label, shown[0].label) ? "Keep" : "Label as";
+    const lacking = this.task === "regression" ? "Enter a number" : "Choose or add a class";
+    const count = isGrid && label ? ` (${counted(selected.size, "image")})` : "";
+    $("answer").textContent = staysUnusable ? "Keep unusable" : (label ? `${verb} ${this.describe(label)}` : lacking) + count;
+    $("accept").disabled = !staysUnusable && (!label || !selected.size);
+  }
+
+  drawChoices() {
+    const { names, draft, isGrid } = this.session;
+    const predictions = this.session.predictions();
+    const choices = this.task === "regression" && !this.query ? [] : this.session.choices(this.query);
+    this.highlighted = Math.max(0, Math.min(this.highlighted, choices.length - 1));
+    const button = (name, at) => {
+      const choice = element("button", { value: name }, element("bdi", {}, name));
+      if (this.query) choice.classList.toggle("first", at === this.highlighted);
+      else if (at < NUMBER_KEYS) choice.prepend(element("kbd", {}, at + 1));
+      if (this.task === "multi-label") choice.ariaPressed = draft.has(name);
+      if (!names.includes(name)) choice.append(note(`new ${this.noun}`));
+      else if (predictions.has(name) && !isGrid && this.task !== "regression") choice.append(note(`${Math.round(100 * predictions.get(name))} %`));
+      if (choice.matches(".first")) choice.append(element("kbd", {}, "Enter"));
+      return choice;
+    };
+    $("choices").replaceChildren(...choices.map(button));
+    this.drawExamples(this.query ? choices[this.highlighted] : undefined);
+  }
+
+  /** Shows examples of the proposed class, and of the one that is `pointed` at or else of its strongest rival. */
+  drawExamples(pointed) {
+    const isNumeric = this.task === "regression";
+    const [proposed] = isNumeric ? [] : this.session.draft.keys();
+    const others = isNumeric ? this.session.names : this.session.predictions().keys();
+    const names = [...new Set([proposed, pointed, ...others])].filter((name) => name !== undefined);
+    const gallery = (name) => {
+      const examples = this.session.examples(name).slice(0, isNumeric ? 10 : 4).sort((one, other) => one[1] - other[1]);
+      const figure = ([item, value]) =>
+        element("figure", {}, element("img", { src: source(item), alt: item.image }), isNumeric ? element("figcaption", {}, value) : "");
+      return examples.length ? [element("h3", {}, "Examples of ", element("bdi", {}, name)), element("div", {}, ...examples.map(figure))] : [];
+    };
+    $("examples").replaceChildren(...names.slice(0, isNumeric ? 1 : 2).flatMap(gallery));
+  }
+}

@@ -1,0 +1,27 @@
+//! The flags of `worker review`.
+
+use std::path::PathBuf;
+
+use clap::Parser;
+
+use crate::predict::EmbedArgs;
+
+/// Chooses the images that a person should look at. `coordinator review` starts this command.
+#[derive(Debug, Parser)]
+#[command(name = "worker review", version)]
+pub struct ReviewArgs {
+    #[command(flatten)]
+    pub model: EmbedArgs,
+
+    /// Pretrained weights from which the run started, in the form that --pretrained takes
+    #[arg(long, value_name = "PATH")]
+    pub initial_weights: Option<String>,
+
+    /// Most images in a queue
+    #[arg(long, value_name = "N")]
+    pub count: usize,
+
+    /// Directory in which features are cached
+    #[arg(long, value_name = "DIR")]
+    pub cache_dir: PathBuf,
+}

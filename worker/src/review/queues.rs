@@ -1,0 +1,243 @@
+//! Fills the queues of a run's review from the features of its images.
+
+use std::collections::{HashMap, HashSet};
+
+use common::review::{Entry, Queues, Role};
+use protocol::{Objective, SplitMix64};
+use tch::{Device, Kind, Tensor};
+
+use super::audit::{Labelled, by_decreasing};
+use super::relations::Relations;
+use super::selection::{choose, uncertainty};
+use super::{Image, rows_of, values};
+use crate::predict::{Failed, Trained};
+
+/// The share of the training images that is shown, and of the held-out images for each of the two reasons.
+const SUSPECT_SHARE: f64 = 0.15;
+const HELD_OUT_SHARE: f64 = 0.075;
+/// A small data set still gets this many suspects.
+const MIN_SUSPECTS: usize = 10;
+/// The number of classes or labels that an image has probabilities for.
+const PREDICTIONS: i64 = 20;
+const EXAMPLES_PER_CLASS: usize = 4;
+const MAX_EXAMPLES: usize = 1000;
+/// The number of images whose outputs are held at once.
+const ROWS_AT_ONCE: usize = 1024;
+
+/// What is known about the images of a run.
+pub(super) struct Evidence<'a> {
+    pub(super) trained: &'a Trained,
+    pub(super) images: &'a [Image],
+    pub(super) relations: &'a Relations,
+    /// The features of the run's model, with a row for each image.
+    pub(super) features: &'a Tensor,
+    /// The readable training and validation images, and the readable test images.
+    pub(super) pooled: Vec<usize>,
+    pub(super) test: Vec<usize>,
+    pub(super) pretrained: PretrainedFeatures,
+}
+
+/// The features of the pooled images from a backbone that has not learned their labels by heart.
+pub(super) enum PretrainedFeatures {
+    /// The run is a linear probe, so they are its own.
+    Own,
+    Other(Tensor),
+    Unavailable,
+}
+
+impl Evidence<'_> {
+    /// Returns queues of at most `count` images, still without their pictures.
+    pub(super) fn queues(&self, count: usize) -> Result<Queues, Failed> {
+        let labelled = self.labelled(&self.pooled);
+        let own = rows_of(self.features, &self.pooled);
+        let mut outputs = labelled.second_opinion(&own)?;
+        let curve = match &self.pretrained {
+            PretrainedFeatures::Own => labelled.learning_curve(&own)?,
+            PretrainedFeatures::Other(features) => {
+                // A fine-tuned backbone knows the domain better, but has also learned some of the wrong labels.
+                outputs = (outputs + labelled.second_opinion(features)?) / 2.0;
+                labelled.learning_curve(features)?
+            }
+            PretrainedFeatures::Unavailable => None,
+        };
+        let mut doubts = labelled.doubts(&outputs);
+        doubts.extend(self.labelled(&self.test).doubts(&self.outputs(&self.test)));
+        let judged = [&self.pooled[..], &self.test].concat();
+        let ranked = by_decreasing(&doubts).into_iter();
+        let (held_out, train): (Vec<_>, Vec<_>) =
+            ranked.partition(|row| self.images[judged[*row]].role.is_held_out());
+
+        // A decision holds for every copy of a file, so one is shown, and the held-out ones are considered first.
+        let mut shown = HashSet::new();
+        let mut is_open = |row: &&usize| {
+            let image = &self.images[judged[**row]];
+            !image.is_confirmed && shown.insert(image.checksum)
+        };
+        let open = held_out
+            .iter()
+            .filter(&mut is_open)
+            .map(|row| (judged[*row], doubts[*row] > 0.0));
+        let blind = blind_sample(
+            open.collect(),
+            share(HELD_OUT_SHARE, held_out.len()).min(count.div_ceil(4)),
+        );
+        let suspects = train.iter().filter(is_open).take(
+            share(SUSPECT_SHARE, train.len())
+                .max(MIN_SUSPECTS)
+                .min(count),
+        );
+        Ok(Queues {
+            suspects: suspects
+                .map(|row| self.entry(judged[*row], &outputs.get(*row as i64)))
+                .collect(),
+            held_out: blind.into_iter().map(plain).collect(),
+            unlabelled: self.unlabelled(count),
+            examples: self.examples(
+                train
+                    .iter()
+                    .rev()
+                    .filter(|row| doubts[**row] < 0.0)
+                    .map(|row| judged[*row]),
+            ),
+            curve,
+            ..Queues::default()
+        })
+    }
+
+    fn unlabelled(&self, count: usize) -> Vec<Entry> {
+        let pool = &self.relations.offered;
+        let of_rows = |rows| {
+            Some(values(&uncertainty(
+                self.trained.objective,
+                &self.outputs(rows),
+            )?))
+        };
+        let doubts: Option<Vec<Vec<f32>>> = pool.chunks(ROWS_AT_ONCE).map(of_rows).collect();
+        let doubts = doubts.map(|parts| parts.concat());
+        let mut train = self.pooled.clone();
+        train.retain(|at| self.images[*at].role == Role::Train);
+        let chosen = choose(self.features, pool, doubts.as_deref(), &train, count);
+        chosen
+            .into_iter()
+            .map(|at| self.entry(at, &self.outputs(&[at]).get(0)))
+            .collect()
+    }
+
+    /// Takes the first few of the `trusted` images of each class or label, and one of each stratum of a regression.
+    fn examples(&self, trusted: impl Iterator<Item = usize>) -> Vec<Entry> {
+        let objective = self.trained.objective;
+        let wanted = match objective {
+            Objective::Regression => 1,
+            _ => (MAX_EXAMPLES / self.trained.classes.len()).clamp(1, EXAMPLES_PER_CLASS),
+        };
+        let mut counts: HashMap<u32, usize> = HashMap::new();
+        let is_needed = |at: &usize| {
+            let image = &self.images[*at];
+            let present = image
+                .targets
+                .iter()
+                .filter_map(|(output, value)| value.map(|_| *output));
+            let kinds = match objective {
+                Objective::MultiLabel => present.collect(),
+                _ => vec![image.label],
+            };
+            let mut is_needed = false;
+            for kind in kinds {
+                let count = counts.entry(kind).or_default();
+                is_needed |= *count < wanted;
+                *count += 1;
+            }
+            is_needed
+        };
+        trusted
+            .filter(is_needed)
+            .take(MAX_EXAMPLES)
+            .map(plain)
+            .collect()
+    }
+
+    /// Returns the calibrated outputs of the run's model for some images.
+    fn outputs(&self, images: &[usize]) -> Tensor {
+        let [weight, bias] = self
+            .trained
+            .model
+            .head()
+            .map(|part| part.to_device(Device::Cpu));
+        rows_of(self.features, images).linear(&weight, Some(bias)) / self.trained.temperature
+    }
+
+    fn entry(&self, image: usize, outputs: &Tensor) -> Entry {
+        let most_probable = |probabilities: Tensor| {
+            let (highest, indices) =
+                probabilities.topk(PREDICTIONS.min(outputs.numel() as i64), 0, true, true);
+            values(&indices)
+                .into_iter()
+                .map(|at| at as u32)
+                .zip(values(&highest))
+                .collect()
+        };
+        let mut predictions: Vec<(u32, f32)> = match self.trained.objective {
+            Objective::SingleLabel => most_probable(outputs.softmax(0, Kind::Float)),
+            Objective::MultiLabel => most_probable(outputs.sigmoid()),
+            Objective::Regression => (0..).zip(values(outputs)).collect(),
+        };
+        predictions.retain(|(_, value)| value.is_finite());
+        Entry {
+            predictions,
+            ..plain(image)
+        }
+    }
+
+    fn labelled(&self, rows: &[usize]) -> Labelled {
+        let images = rows.iter().map(|at| &self.images[*at]);
+        let cell = |(output, value): &(u32, Option<f32>)| (*output, value.unwrap_or(f32::NAN));
+        Labelled {
+            objective: self.trained.objective,
+            outputs: self.trained.classes.len(),
+            labels: images.clone().map(|image| image.label).collect(),
+            targets: images
+                .map(|image| image.targets.iter().map(cell).collect())
+                .collect(),
+            groups: rows.iter().map(|at| self.relations.groups[*at]).collect(),
+        }
+    }
+}
+
+pub(super) fn plain(image: usize) -> Entry {
+    Entry {
+        image,
+        ..Entry::default()
+    }
+}
+
+fn share(share: f64, images: usize) -> usize {
+    (share * images as f64).ceil() as usize
+}
+
+/// Mixes up to `each` disputed images with `each` random ones. `ranked` starts with the most doubtful image, and says
+/// whether each is disputed.
+fn blind_sample(mut ranked: Vec<(usize, bool)>, each: usize) -> Vec<usize> {
+    let disputed = ranked
+        .iter()
+        .take(each)
+        .take_while(|(_, is_disputed)| *is_disputed)
+        .count();
+    let mut random = SplitMix64::new(0);
+    random.shuffle(&mut ranked[disputed..]);
+    ranked.truncate(disputed + each);
+    random.shuffle(&mut ranked);
+    ranked.into_iter().map(|(image, _)| image).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disputed_held_out_images_hide_among_random_ones() {
+        let sample = blind_sample((0..1000).map(|image| (image, image < 6)).collect(), 10);
+        assert_eq!(sample.len(), 16);
+        assert!((0..6).all(|image| sample.contains(&image)), "{sample:?}");
+        assert!(sample[..6].iter().any(|image| *image > 100), "{sample:?}");
+    }
+}

@@ -257,6 +257,16 @@ fn dicom_files_train_with_a_warning_of_shared_patients_that_names_none() {
         ],
     );
     assert_lacks(&ended.output, &["DOEJANE"]);
+    let said = ended.ask("review", &[&flag("unlabelled", data.path())], 0);
+    assert_contains(
+        &said.concat(),
+        &["10 training images", "2 unreadable images"],
+    );
+    // These are the three ways in which Base64 spells the name.
+    assert_lacks(
+        &ended.text("review.html"),
+        &["RE9FSkFO", "RPRUpBTk", "ET0VKQU5"],
+    );
     for file in integration_tests::sorted(&ended.path())
         .into_iter()
         .filter(|path| path.is_file())

@@ -5,5 +5,6 @@ mod finished_size;
 mod input_profile;
 mod predict;
 mod predict_tasks;
+mod review;
 mod summary;
 mod warnings;

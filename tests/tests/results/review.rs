@@ -1,0 +1,398 @@
+//! Tests of `coordinator review` and of the runs that train with its decisions. `make page-test` drives the page itself.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use integration_tests::fake_gpu::FakeGpu;
+use integration_tests::tasks::{IMAGES, LISTS, coloured};
+use integration_tests::{
+    Ended, PATIENT, Run, SMALL, assert_contains, assert_lacks, assert_one_line, assert_succeeded,
+    coordinator, flag, printed, read, words,
+};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::training::backbones::write_weights;
+
+const UNLABELLED: usize = 20;
+const CLASSES: &str = "--data=classes.csv --test-fraction=0.2";
+
+/// A working directory with the lists of all three tasks, and further images in `inbox`.
+struct Project(TempDir);
+
+impl Project {
+    fn new() -> Self {
+        let project = Self(coloured(IMAGES));
+        let more = coloured(IMAGES + UNLABELLED);
+        fs::create_dir(project.path("inbox")).unwrap();
+        for name in (IMAGES..IMAGES + UNLABELLED).map(|number| format!("{number}.ppm")) {
+            fs::copy(more.path().join(&name), project.path("inbox").join(name)).unwrap();
+        }
+        let first_two_cells = |line: &str| Vec::from_iter(line.split(',').take(2)).join(",") + "\n";
+        let classes = String::from_iter(
+            read(project.path("labels.csv"))
+                .lines()
+                .map(first_two_cells),
+        );
+        fs::write(project.path("classes.csv"), classes.replace("red", "label")).unwrap();
+        fs::rename(
+            write_weights(project.0.path(), "resnet18"),
+            project.path("weights.safetensors"),
+        )
+        .unwrap();
+        project
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// Trains a linear probe, unless `flags` say otherwise.
+    fn train(&self, flags: &str) -> Ended {
+        let mut all = SMALL.to_vec();
+        all.retain(|flag| !flag.starts_with("--limit-per-class"));
+        all.extend(words(
+            "--model=resnet18 --pretrained=weights.safetensors --recipe=probe",
+        ));
+        Run::start_in(&self.0, &[all, words(flags)].concat()).finish()
+    }
+
+    fn start_again(&self, earlier: &Ended, flags: &[&str]) -> Run {
+        let config = flag("config", earlier.path().join("config.toml"));
+        Run::start_in(&self.0, &[&[config.as_str()], flags].concat())
+    }
+
+    /// Returns the summary and the content of the page.
+    fn review(&self, run: Option<&Ended>, flags: &str) -> (String, Value) {
+        let mut command = coordinator();
+        command
+            .current_dir(&self.0)
+            .arg("review")
+            .args(run.map(Ended::path));
+        let said = printed(
+            command
+                .args(words("--device=cpu --output=page.html --force"))
+                .args(words(flags)),
+            0,
+        );
+        (said.concat(), content(&self.path("page.html")))
+    }
+
+    /// Writes the file that the page would save. Each decision has an item, and the cells of its decision and its label.
+    fn save(&self, name: &str, page: &Value, heading: &str, decisions: &[(&Value, &str)]) {
+        let mut csv = format!("image,decision,{heading},previous,id,source,run\n");
+        for (item, cells) in decisions {
+            let source = if item["label"].is_null() {
+                text(&page["source"])
+            } else {
+                ""
+            };
+            let [image, previous, id] = ["image", "previous", "id"].map(|key| text(&item[key]));
+            csv += &format!(
+                "{image},{cells},{previous},{id},{source},{}\n",
+                text(&page["run"])
+            );
+        }
+        fs::write(self.path(name), csv).unwrap();
+    }
+}
+
+fn content(page: &Path) -> Value {
+    let html = read(page);
+    let (_, rest) = html.split_once("application/json\">").unwrap();
+    serde_json::from_str(rest.split_once("</script>").unwrap().0).unwrap()
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+fn images(queue: &Value) -> Vec<String> {
+    queue
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|item| text(&item["image"]).to_owned())
+        .collect()
+}
+
+fn sorted(mut paths: Vec<String>) -> Vec<String> {
+    paths.sort();
+    paths
+}
+
+#[test]
+fn a_second_round_keeps_the_split_and_is_compared_on_the_same_labels() {
+    let project = Project::new();
+    let first = project.train(CLASSES);
+    let held_out = [first.images("validation"), first.images("test")].concat();
+    fs::copy(project.path(&held_out[0]), project.path("inbox/copy.ppm")).unwrap();
+    let mut edited = fs::read(project.path(&held_out[1])).unwrap();
+    edited[100] ^= 1;
+    fs::write(project.path("inbox/edited.ppm"), edited).unwrap();
+    fs::write(project.path("inbox/broken.ppm"), "P6").unwrap();
+
+    let (said, page) = project.review(Some(&first), "--unlabelled=inbox");
+    assert_contains(
+        &said,
+        &[
+            "20 of 23; not offered: 2",
+            "broken.ppm",
+            "a quarter, a half",
+            "--corrections",
+        ],
+    );
+    assert_lacks(&images(&page["unlabelled"]).join(" "), &["copy", "edited"]);
+    assert!(
+        images(&page["suspects"])
+            .iter()
+            .all(|image| !held_out.contains(image))
+    );
+    let blind = page["held_out"].as_array().unwrap();
+    assert!(
+        blind
+            .iter()
+            .all(|item| item["predictions"][0].is_null() && item["heat_map"][0].is_null())
+    );
+
+    let tested = blind
+        .iter()
+        .find(|item| {
+            first
+                .images("test")
+                .iter()
+                .any(|path| item["image"] == **path)
+        })
+        .unwrap();
+    let flipped = if tested["previous"] == "0" {
+        "corrected,1"
+    } else {
+        "corrected,0"
+    };
+    project.save(
+        "a.csv",
+        &page,
+        "class",
+        &[(tested, flipped), (&page["suspects"][0], "unusable,")],
+    );
+    let kept = &page["suspects"][1];
+    let confirmed = format!("confirmed,{}", text(&kept["previous"]));
+    project.save(
+        "b.csv",
+        &page,
+        "class",
+        &[(&page["unlabelled"][0], "labelled,1"), (kept, &confirmed)],
+    );
+    let second = project
+        .start_again(&first, &words("--corrections a.csv --corrections b.csv"))
+        .finish();
+    second.assert_said(
+        0,
+        &[
+            "1 label corrected, 1 confirmed, 1 image added, 1 unusable",
+            "same 16 test images",
+        ],
+    );
+    for set in ["validation", "test"] {
+        assert_eq!(sorted(second.images(set)), sorted(first.images(set)));
+    }
+    let comparison = second.json("comparison.json");
+    assert_eq!(
+        comparison["after"],
+        second.json("test.json")["test_accuracy"]
+    );
+    let stored = first.json("test.json")["test_accuracy"].as_f64().unwrap();
+    assert_eq!(
+        (comparison["before"].as_f64().unwrap() - stored).abs(),
+        1.0 / 16.0
+    );
+    assert_contains(&second.text("report.html"), &["Since the review"]);
+
+    // The run has its own copy of the decisions, and the next review neither repeats them nor computes features.
+    fs::remove_file(project.path("a.csv")).unwrap();
+    assert_contains(&second.ask("evaluate", &["--part=all"], 0)[0], &["80 "]);
+    let (said, next) = project.review(Some(&second), "--unlabelled=inbox");
+    assert_contains(&said, &["19 of 23", "100 of 101 images"]);
+    assert!(!images(&next["suspects"]).contains(&text(&kept["image"]).to_owned()));
+    let partial = project
+        .start_again(&second, &["--corrections=b.csv"])
+        .finish();
+    partial.assert_said(0, &["2 decisions that this one lacks"]);
+    fs::copy(project.path("classes.csv"), project.path("moved.csv")).unwrap();
+    let other = second.ask("evaluate", &[&flag("data", project.path("moved.csv"))], 0);
+    assert_contains(&other.concat(), &["corrections differ for 2 images"]);
+    let weights = second.weights();
+    let refused = second
+        .resume_in(&project.0, &["--corrections=b.csv", "--epochs=2"])
+        .wait();
+    refused.assert_said(2, &["a resume cannot change the labels"]);
+
+    fs::remove_dir_all(project.path("data/features")).unwrap();
+    assert!(project.start_again(&refused, &[]).finish().weights() == weights);
+}
+
+#[test]
+fn a_kill_and_remote_workers_change_no_bit_of_a_second_round() {
+    let project = Project::new();
+    let first = project.train("--data=classes.csv --recipe=notebook --model=tiny --pretrained=none --epochs=4 --patience=4");
+    let archived = std::process::Command::new("tar")
+        .current_dir(&project.0)
+        .args(words("cf inbox.tar --remove-files inbox"))
+        .status();
+    assert!(archived.unwrap().success());
+    let (_, page) = project.review(Some(&first), "--unlabelled=inbox.tar");
+    project.save(
+        "a.csv",
+        &page,
+        "class",
+        &[
+            (&page["unlabelled"][0], "new,other"),
+            (&page["suspects"][0], "new,other"),
+        ],
+    );
+    let expected = project
+        .start_again(&first, &["--corrections=a.csv"])
+        .finish();
+    assert_eq!(expected.text("labels.txt"), "0\n1\nother\n");
+
+    let mut remote = project.start_again(&first, &[&["--corrections=a.csv"], PATIENT].concat());
+    let worker = remote.join(&[
+        "--data=coordinator",
+        &flag("cache-dir", project.path("remote")),
+    ]);
+    assert!(remote.finish().weights() == expected.weights());
+    assert_succeeded([worker]);
+
+    let mut killed = project.start_again(&first, &["--corrections=a.csv"]);
+    killed.until_written("split.json");
+    let killed = killed.kill_all();
+    fs::remove_file(project.path("a.csv")).unwrap();
+    let resumed = killed.resume(&[]).finish();
+    assert!(resumed.weights() == expected.weights());
+    assert_eq!(
+        resumed.json("comparison.json"),
+        expected.json("comparison.json")
+    );
+}
+
+#[test]
+fn labels_and_numbers_are_reviewed_and_reach_every_candidate_of_a_sweep() {
+    let project = Project::new();
+    let cases = [
+        ("red,green,blue", "labels", "new,red|wet", "map"),
+        ("mass,offset", "value:mass", "labelled,1500", "mae"),
+    ];
+    for ((task, list), (columns, heading, cells, metric)) in LISTS.into_iter().zip(cases) {
+        let first = project.train(&format!(
+            "--task={task} --data={list} --label-column={columns}"
+        ));
+        let (_, page) = project.review(Some(&first), "--unlabelled=inbox --count=5");
+        assert_eq!(
+            [&page["suspects"], &page["unlabelled"]].map(|queue| images(queue).len()),
+            [5, 5]
+        );
+        project.save(
+            "a.csv",
+            &page,
+            heading,
+            &[
+                (&page["unlabelled"][0], cells),
+                (&page["suspects"][0], cells),
+            ],
+        );
+        let config = flag("config", first.path().join("config.toml"));
+        let sweep = Run::start_in(
+            &project.0,
+            &[
+                "sweep",
+                &config,
+                "--vary=image-size=32,33",
+                "--corrections=a.csv",
+            ],
+        )
+        .finish();
+        assert_eq!(sweep.images("train").len(), first.images("train").len() + 1);
+        assert_eq!(
+            sweep.text("candidates/2/corrections.json"),
+            sweep.text("corrections.json")
+        );
+        let comparison = sweep.json("comparison.json");
+        let validated = first.column(&format!("validation_{metric}"))[0];
+        assert!(
+            (comparison["before"].as_f64().unwrap() / validated - 1.0).abs() < 1e-3,
+            "{comparison} {validated}"
+        );
+    }
+}
+
+#[test]
+fn a_folder_without_labels_gets_a_first_batch_and_then_a_run() {
+    let project = Project::new();
+    let (_, page) = project.review(
+        None,
+        "inbox --count=14 --model=resnet18 --pretrained=weights.safetensors --image-size=32",
+    );
+    let items = page["unlabelled"].as_array().unwrap().iter();
+    project.save(
+        "a.csv",
+        &page,
+        "class",
+        &Vec::from_iter(items.zip(["new,a", "new,b"].into_iter().cycle())),
+    );
+    let first = project.train("--data=inbox --corrections=a.csv");
+    assert_eq!(
+        first.images("train").len() + first.images("validation").len(),
+        14
+    );
+    let (_, next) = project.review(Some(&first), "--unlabelled=inbox");
+    assert_eq!(images(&next["unlabelled"]).len(), 6);
+    assert!(
+        images(&next["unlabelled"])
+            .iter()
+            .all(|image| !images(&page["unlabelled"]).contains(image))
+    );
+
+    fs::create_dir(project.path("empty")).unwrap();
+    for (folder, cause) in [("empty", "holds no images"), ("absent", "is no folder")] {
+        assert_one_line(
+            &first.ask("review", &[&flag("unlabelled", project.path(folder))], 3)[1],
+            cause,
+        );
+    }
+}
+
+#[test]
+fn a_round_runs_on_several_gpus() {
+    let Some(gpu) = FakeGpu::new() else { return };
+    let project = Project::new();
+    let first = project
+        .train("--data=classes.csv --recipe=notebook --model=tiny --pretrained=none --epochs=1");
+    let mut command = coordinator();
+    gpu.prepare_to_compute(&mut command, "0");
+    printed(
+        command
+            .current_dir(&project.0)
+            .arg("review")
+            .arg(first.path())
+            .args(words("--unlabelled=inbox --device=cuda")),
+        0,
+    );
+    let page = content(&first.path().join("review.html"));
+    project.save(
+        "a.csv",
+        &page,
+        "class",
+        &[(&page["unlabelled"][0], "labelled,1")],
+    );
+    let flags = [
+        &flag("config", first.path().join("config.toml")),
+        "--corrections=a.csv",
+        "--device=cuda",
+        "--workers=2",
+    ];
+    let second = Run::start_with(&flags, |command| {
+        gpu.prepare_to_compute(command.current_dir(&project.0), "0,1")
+    })
+    .finish();
+    second.assert_said(0, &["1 image added", "same 16 validation images"]);
+}

@@ -203,17 +203,18 @@ PAGE_TEST := playwright-core@1.65.1 axe-core@4.14.1
 NPM := npm install --silent --no-audit --no-fund --no-save --prefix
 
 .PHONY: page-test
-page-test: setup ## Test the coordinator's page in Chromium during a real run
+page-test: setup ## Test the live page and the review page in Chromium with real runs
 	@for tool in node npm $${CHROMIUM:-chromium}; do \
 	    command -v "$$tool" >/dev/null 2>&1 || { \
 	        echo "missing: $$tool; on Debian or Ubuntu: apt install nodejs npm chromium" >&2; exit 1; }; \
 	done
 	cargo build $(TESTED)
 	$(NPM) $(TARGET)/page-test $(PAGE_TEST)
-	PAGE_TEST_MODULES="$(abspath $(TARGET)/page-test)" \
+	export PAGE_TEST_MODULES="$(abspath $(TARGET)/page-test)" \
 	PAGE_TEST_SCREENSHOTS="$(abspath $(TARGET)/page-test/screenshots)" \
-	COORDINATOR="$(abspath $(TARGET)/release/coordinator)" WORKER="$(abspath $(TARGET)/release/worker)" \
-	    node tests/observability/page/test.mjs
+	COORDINATOR="$(abspath $(TARGET)/release/coordinator)" WORKER="$(abspath $(TARGET)/release/worker)"; \
+	node tests/observability/page/test.mjs; \
+	node tests/observability/page/review.mjs
 
 .PHONY: observability
 observability: setup ## Test alerts and dashboards with a real Prometheus and real runs (PYTHON=)

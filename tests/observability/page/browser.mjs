@@ -1,6 +1,7 @@
 // Chromium with an empty profile, and a page that records errors: messages on the console,
 // violations of the content security policy, and requests to other servers.
 
+import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
@@ -50,4 +51,26 @@ async function fromDisk(page) {
     const name = new URL(route.request().url()).pathname.slice(1) || "index.html";
     await route.fulfill({ path: join(process.env.PAGE_FILES, name) });
   });
+}
+
+export const PHONE = { width: 390, height: 844 };
+
+export const shot = (page, name) => page.screenshot({ path: join(process.env.PAGE_TEST_SCREENSHOTS, `${name}.png`), fullPage: true });
+
+/** Takes a screenshot; checks that nothing is wider than the window, and that axe finds nothing. */
+export async function check(page, name) {
+  await new Promise((resume) => setTimeout(resume, 300));
+  await shot(page, name);
+  const surplus = await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth);
+  assert.ok(surplus <= 0, `${name} is ${surplus} pixels too wide`);
+  // Not as a script element, which the content security policy of the page refuses.
+  await page.evaluate(modules("axe-core").source);
+  const { violations } = await page.evaluate(() => window.axe.run());
+  const found = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html).join(" ")}`);
+  assert.deepEqual(found, [], name);
+}
+
+export async function step(what, check) {
+  await check();
+  console.log(`  ${what}`);
 }

@@ -3,17 +3,12 @@
 // and axe finds no accessibility violation. A screenshot of each state is saved.
 
 import assert from "node:assert/strict";
-import { mkdirSync } from "node:fs";
-import { join } from "node:path";
 
-import { launch, modules, open } from "./browser.mjs";
+import { PHONE, check, launch, open, shot as shotOf, step } from "./browser.mjs";
 import { Run, eventually } from "./run.mjs";
 import { HOSTILE, states } from "./states.mjs";
 
 const programs = { coordinator: process.env.COORDINATOR, worker: process.env.WORKER };
-const screenshots = process.env.PAGE_TEST_SCREENSHOTS;
-const PHONE = { width: 390, height: 844 };
-mkdirSync(screenshots, { recursive: true });
 
 const run = new Run();
 const browser = await launch();
@@ -22,7 +17,7 @@ try {
   const { page, errors } = await open(browser, run.url);
   await page.goto(run.url);
   const text = (id) => page.locator(`#${id}`).textContent();
-  const shot = (name, from = page) => from.screenshot({ path: join(screenshots, `${name}.png`), fullPage: true });
+  const shot = (name, from = page) => shotOf(from, name);
 
   await step("values change while the run trains", async () => {
     await eventually("live", async () => (await text("link")) === "live");
@@ -136,29 +131,11 @@ try {
   });
 
   assert.deepEqual(errors, [], "errors of the page");
-  console.log(`ok; the screenshots are in ${screenshots}`);
-
-  /** Takes a screenshot; checks that nothing is wider than the window, and that axe finds nothing. */
-  async function check(page, name) {
-    await new Promise((resume) => setTimeout(resume, 300));
-    await shot(name, page);
-    const surplus = await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth);
-    assert.ok(surplus <= 0, `${name} is ${surplus} pixels too wide`);
-    // Not as a script element, which the content security policy of the page refuses.
-    await page.evaluate(modules("axe-core").source);
-    const { violations } = await page.evaluate(() => window.axe.run());
-    const found = violations.map(({ id, nodes }) => `${id}: ${nodes.map((node) => node.html).join(" ")}`);
-    assert.deepEqual(found, [], name);
-  }
+  console.log(`ok; the screenshots are in ${process.env.PAGE_TEST_SCREENSHOTS}`);
 } catch (error) {
   console.error(run.output);
   throw error;
 } finally {
   await browser.close();
   run.stop();
-}
-
-async function step(what, check) {
-  await check();
-  console.log(`  ${what}`);
 }

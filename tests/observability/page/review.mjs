@@ -1,0 +1,219 @@
+// The page of `coordinator review` in a browser, from a first run to a second, for each task and without a run.
+// The decisions are made with the keyboard. A screenshot of each state is saved, and axe checks it.
+
+import assert from "node:assert/strict";
+import { execSync } from "node:child_process";
+import { createHash } from "node:crypto";
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import { pathToFileURL } from "node:url";
+
+import { PHONE, check, launch, open, step } from "./browser.mjs";
+
+/** A class is the brightest channel of its images. The names must stay text in the page and in a spreadsheet. */
+const CLASSES = ["007", "=1+1", "<img src=x onerror=alert(1)>"];
+const NEW_CLASS = 'Käfer, "</script>"';
+const SMALL = "--model=tiny --image-size=96 --batch-size=8 --epochs=2";
+
+const folder = mkdtempSync(join(tmpdir(), "review-"));
+const env = { ...process.env, PATH: `${dirname(process.env.COORDINATOR)}:${process.env.PATH}`, FINETUNE_METRICS_LISTEN: "127.0.0.1:0" };
+const shell = (command) => execSync(`${command} --device=cpu 2>&1`, { cwd: folder, env, encoding: "utf8" });
+const read = (name) => readFileSync(join(folder, name), "utf8");
+
+function writeImage(path, channel) {
+  const noise = createHash("sha512").update(path).digest();
+  const level = (_, at) => (at % 3 === channel ? 150 : 0) + (noise[8 * Math.floor(at / 1536) + Math.floor((at % 192) / 24)] % 100);
+  mkdirSync(dirname(join(folder, path)), { recursive: true });
+  writeFileSync(join(folder, path), Buffer.concat([Buffer.from("P6 64 64 255\n"), Uint8Array.from({ length: 3 * 64 * 64 }, level)]));
+}
+
+function writeData() {
+  let list = "path,level,a|b,c\n";
+  for (let number = 0; number < 60; number++) {
+    const channel = number % 3;
+    const path = `photos/${number < 45 ? "train" : "val"}/${CLASSES[channel]}/${number}.ppm`;
+    writeImage(path, channel);
+    list += `${path},${10 * channel},${Number(channel === 0)},${Number(channel < 2)}\n`;
+    if (number < 24) writeImage(`inbox/@${channel}-${number}.ppm`, channel);
+  }
+  writeImage(`photos/train/${CLASSES[0]}/wrong.ppm`, 1);
+  writeFileSync(join(folder, "list.csv"), list);
+}
+
+const browser = await launch();
+let page, errors, context;
+const text = (id) => page.locator(`#${id}`).textContent();
+const type = (typed) => page.keyboard.type(typed);
+
+async function press(...keys) {
+  for (const key of keys) await page.keyboard.press(key);
+}
+
+async function visit(file, options) {
+  assert.deepEqual(errors ?? [], []);
+  const url = pathToFileURL(join(folder, file)).href;
+  ({ page, errors, context } = await open(browser, url, { viewport: { width: 1280, height: 800 }, ...options }));
+  await page.goto(url);
+}
+
+const openQueue = (queue) => page.locator(`#queues [value=${queue}]`).press("Enter");
+
+/** Saves the decisions, and runs the command that the page prints. Returns the labels by image, and the file. */
+async function saveAndTrain(run, flags = "") {
+  const [download] = await Promise.all([page.waitForEvent("download"), press("d")]);
+  await download.saveAs(join(folder, download.suggestedFilename()));
+  const said = shell(`${await text("command")} --run-dir=${run} ${flags}`);
+  const { decisions } = JSON.parse(read(`${run}/corrections.json`));
+  const labels = Object.fromEntries(Object.entries(decisions).map(([path, { label }]) => [path.replace(/^unlabelled\//, ""), label]));
+  return { labels, said, csv: read(download.suggestedFilename()) };
+}
+
+try {
+  writeData();
+  shell(`coordinator --data=photos --run-dir=first --pretrained=none ${SMALL}`);
+  shell("coordinator review first --unlabelled=inbox");
+  await visit("first/review.html");
+  const expected = {};
+
+  await step("the wrong label comes first, with examples and a heat map, and a number key corrects it", async () => {
+    assert.equal(await text("file"), `train/${CLASSES[0]}/wrong.ppm`);
+    assert.equal(await page.locator("#examples img").count(), 8);
+    assert.ok(await page.locator("#heat-map").isHidden());
+    await check(page, "review-suspect");
+    await press("h");
+    assert.ok(await page.locator("#heat-map").isVisible());
+    await check(page, "review-heat-map");
+    expected[await text("file")] = CLASSES[1];
+    await press("h", "1");
+  });
+
+  await step("an image is skipped or unusable, and undo takes that back", async () => {
+    await press("s");
+    const file = await text("file");
+    await press("2", "z");
+    assert.equal(await text("file"), file);
+    expected[file] = null;
+    await press("x", "b", "Enter");
+  });
+
+  await step("the search finds a class and adds one", async () => {
+    await openQueue("unlabelled");
+    expected[await text("file")] = CLASSES[2];
+    await type("/ONERR");
+    await check(page, "review-search");
+    await press("Enter");
+    expected[await text("file")] = NEW_CLASS;
+    await type(`/${NEW_CLASS}\n`);
+    expected[await text("file")] = NEW_CLASS;
+    await press("4");
+  });
+
+  await step("a grid labels all its images but the one that is taken out", async () => {
+    await press("g", "ArrowRight", "ArrowRight", "Space");
+    await check(page, "review-grid");
+    const titles = (pressed) => page.locator(`#tiles [aria-pressed=${pressed}]`).evaluateAll((tiles) => tiles.map((tile) => tile.title));
+    const [leftOut] = await titles(false);
+    for (const file of await titles(true)) expected[file] = CLASSES[0];
+    await type("/007\n");
+    assert.deepEqual(await titles(true), [leftOut]);
+    await press("g");
+  });
+
+  await step("progress survives closing the tab", async () => {
+    const before = [await text("queues"), await text("tally"), await text("file")];
+    const url = page.url();
+    await page.close();
+    page = await context.newPage();
+    page.on("pageerror", (error) => errors.push(String(error)));
+    await page.goto(url);
+    await page.reload();
+    assert.deepEqual([await text("queues"), await text("tally"), await text("file")], before);
+  });
+
+  await step("held-out images show nothing of the model", async () => {
+    await openQueue("held_out");
+    assert.doesNotMatch(await text("choices"), /%/);
+    assert.ok(await page.locator("#heat").isDisabled());
+    await check(page, "review-held-out");
+    while (await page.locator("#work").isVisible()) {
+      const file = await text("file");
+      expected[file] = file.split("/")[1];
+      await press("Enter");
+    }
+    await check(page, "review-finished");
+  });
+
+  await step("the printed command trains with exactly these decisions", async () => {
+    const { labels, said, csv } = await saveAndTrain("second");
+    await check(page, "review-saved");
+    assert.deepEqual(labels, expected);
+    assert.doesNotMatch(csv, /(^|,)"?[=@\d]/m);
+    assert.match(said, /since the review: .* on the same 15 validation images/);
+    assert.deepEqual(read("second/labels.txt").split("\n"), [...CLASSES.toSorted(), NEW_CLASS, ""]);
+  });
+
+  await step("the report leads with one figure, and shows its mistakes without heat maps at first", async () => {
+    shell("coordinator evaluate first --part=train --report=mistakes.html");
+    await visit("mistakes.html");
+    assert.equal(await page.locator("#now dd:visible").count(), 1);
+    const images = page.locator(".worst li:has(img + img)").first().locator("img");
+    const visible = async () => [await images.first().isVisible(), await images.last().isVisible()];
+    assert.deepEqual(await visible(), [true, false]);
+    await page.locator("#heat-maps").check();
+    assert.deepEqual(await visible(), [false, true]);
+  });
+
+  await step("the page fits a phone, and says so if it cannot keep the progress", async () => {
+    await visit("first/review.html", { viewport: PHONE, hasTouch: true, colorScheme: "dark" });
+    await check(page, "review-phone");
+    await page.evaluate(() => {
+      Storage.prototype.setItem = () => {
+        throw new DOMException("The storage is full.", "QuotaExceededError");
+      };
+    });
+    await page.locator("#accept").tap();
+    await page.locator("#grid").tap();
+    assert.equal(await text("tally"), "1 decision");
+    assert.ok(await page.locator("#volatile").isVisible());
+    await check(page, "review-phone-grid");
+  });
+
+  await step("several labels are toggled, and a number is typed", async () => {
+    shell(`coordinator --data=list.csv --task=multi-label --label-column='a|b,c' --run-dir=labels --pretrained=none ${SMALL}`);
+    shell("coordinator review labels");
+    await visit("labels/review.html");
+    while (await page.locator("#choices [aria-pressed=true]").count()) await page.locator("#choices [aria-pressed=true]").first().click();
+    await type("/a|b\n/wet\n");
+    await check(page, "review-multi-label");
+    await press("Enter");
+    assert.deepEqual(Object.values((await saveAndTrain("labels-2")).labels), [{ "a|b": 1, c: 0, wet: 1 }]);
+
+    shell(`coordinator --data=list.csv --task=regression --label-column=level --run-dir=numbers --pretrained=none ${SMALL}`);
+    shell("coordinator review numbers");
+    await visit("numbers/review.html");
+    await type("-\n");
+    assert.equal(await text("tally"), "0 decisions");
+    await type("2,5");
+    await check(page, "review-regression");
+    await press("Enter");
+    assert.deepEqual(Object.values((await saveAndTrain("numbers-2")).labels), [{ level: -2.5 }]);
+  });
+
+  await step("without a run, each grid has similar images", async () => {
+    shell("coordinator review --unlabelled=inbox --model=tiny --pretrained=first --image-size=32");
+    await visit("review.html");
+    await check(page, "review-first-batch");
+    await press("Escape");
+    while (await page.locator("#work").isVisible()) await type(`/kind ${(await text("file"))[1]}\n`);
+    const { labels } = await saveAndTrain("start", "--recipe=probe");
+    assert.equal(Object.entries(labels).filter(([file, label]) => label === `kind ${file[1]}`).length, 24);
+  });
+  assert.deepEqual(errors, []);
+} catch (error) {
+  console.error(errors, error.stdout);
+  throw error;
+} finally {
+  await browser.close();
+  rmSync(folder, { recursive: true });
+}

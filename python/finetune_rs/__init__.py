@@ -14,6 +14,7 @@ from .embedding import embed
 from .errors import CommandError, DataError, ExportError, FinetuneError, ResultWarning, SettingsError, StopTraining
 from .models import export_model
 from .predictor import MultiLabelPrediction, Prediction, RegressionPrediction, UnreadableImage
+from .reviewing import review
 from .run import Run
 from .training import sweep, train
 from .warning_records import WarningRecord
@@ -37,6 +38,7 @@ __all__ = [
     "WarningRecord",
     "embed",
     "export_model",
+    "review",
     "sweep",
     "train",
 ]

@@ -11,12 +11,12 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, overload
 
-from . import buckets, candidates, embedding, forks, history, inputs, models, programs, warning_records
+from . import buckets, candidates, embedding, forks, history, inputs, models, programs, reviewing, warning_records
 from .candidates import Candidate
 from .errors import DataError, FinetuneError
 from .history import Callback, Metrics
 from .images import is_single, read
-from .keywords import EmbedOptions, EvaluateOptions, ExportOptions, PredictOptions, ResumeSettings
+from .keywords import EmbedOptions, EvaluateOptions, ExportOptions, PredictOptions, ResumeSettings, ReviewOptions
 from .predictor import Prediction, Predictor, prediction
 from .process import Command
 from .programs import StrPath, switches
@@ -87,6 +87,15 @@ class Run:
         return warning_records.read(self.path)
 
     @property
+    def comparison(self) -> dict[str, Any] | None:
+        """For a run with `corrections`, the main metric `before` and `after` them, and the `interval` of the change."""
+        file = self.path / "comparison.json"
+        if not file.is_file():
+            return None
+        stored = dict(json.loads(file.read_text(encoding="utf-8")))
+        return stored if stored.pop("weights") == models.metadata(self._weights()).get("validation_loss") else None
+
+    @property
     def classes(self) -> list[str]:
         """The names of the classes, labels or targets, in the order of the model's outputs."""
         return list(json.loads(models.metadata(self._weights())["classes"]))
@@ -112,6 +121,17 @@ class Run:
         results = dict(json.loads("\n".join(_output(self._command("evaluate", given)))))
         warning_records.issue(map(warning_records.parse, results["warning_records"]), stacklevel=2)
         return results
+
+    @with_keywords(ReviewOptions)
+    def review(
+        self, unlabelled: StrPath | None = None, output: StrPath | None = None, **options: Unpack[ReviewOptions]
+    ) -> Path:
+        """Writes the page for correcting doubtful labels and labelling the most useful of the `unlabelled` images.
+
+        Returns its path. `train(config=run.path / "config.toml", corrections=FILE)` trains with the saved decisions.
+        """
+        default = reviewing.PAGE if self.url else self.path / reviewing.PAGE
+        return reviewing.write_page([self.url or str(self.path)], unlabelled, output or default, options)
 
     @with_keywords(ExportOptions)
     def export(self, output: StrPath, **options: Unpack[ExportOptions]) -> Path:

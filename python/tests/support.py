@@ -1,6 +1,7 @@
 """Settings and helpers of the tests."""
 
 import contextlib
+import csv
 import json
 import os
 import time
@@ -45,3 +46,17 @@ def wait_until(condition):
 def end_reason(run):
     events = map(json.loads, (run.path / "events.jsonl").read_text().splitlines())
     return [event["reason"] for event in events if event["event"] == "ended"][-1]
+
+
+def review_content(page):
+    return json.loads(Path(page).read_text().split('application/json">')[1].split("</script>")[0])
+
+
+def save_decisions(file, content, items, labels):
+    """Writes the file that the review page with this content saves for a class of each of the items."""
+    with open(file, "w", newline="") as opened:
+        writer = csv.writer(opened)
+        writer.writerow(["image", "decision", "class", "id", "source", "run"])
+        for item, label in zip(items, labels, strict=False):
+            source = "" if item["label"] else content["source"]
+            writer.writerow([item["image"], "new", label, item["id"], source, content["run"]])

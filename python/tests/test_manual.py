@@ -19,7 +19,8 @@ import safetensors.torch
 import timm
 import torch
 import torchvision
-from support import COLOURS
+from PIL import Image
+from support import COLOURS, review_content, save_decisions
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 BLOCK = re.compile(r"^```(sh|python)\n(.*?)^```", re.MULTILINE | re.DOTALL)
@@ -130,6 +131,10 @@ def write_data(folder, photos):
             (folder / name / COLOURS[label]).mkdir(parents=True, exist_ok=True)
             values = np.random.default_rng([label, number]).normal(50 * label, 100, shape)
             np.save(folder / name / COLOURS[label] / str(number), values)
+    (folder / "inbox").mkdir()
+    for number in range(4):
+        noise = np.random.default_rng(number).integers(256, size=(40, 40, 3), dtype=np.uint8)
+        Image.fromarray(noise).save(folder / f"inbox/{number}.png")
     shutil.copyfile(images[0][2], folder / "photo.jpg")
     for name, header, cells in (
         ("labels.csv", ["label"], lambda label, number: [COLOURS[label]]),
@@ -181,5 +186,8 @@ def test_the_examples_of_a_page_run(page, workplace, monkeypatch):
         print(code)
         if language == "sh":
             subprocess.run(["sh", "-e", "-c", code], check=True)
+            if code.startswith("coordinator review runs/TIME"):
+                content = review_content("runs/TIME/review.html")
+                save_decisions("decisions.csv", content, content["unlabelled"], COLOURS)
         else:
             exec(compile(code, str(page), "exec"), variables)  # noqa: S102

@@ -27,6 +27,7 @@ VALUE_TYPES = {
     "float": "ALPHA DECAY DEGREES EPSILON FACTOR FRACTION LOSS LR NORM P",
     "str": "IP:PORT LOSSES:SECONDS Ns REGEX TIME URL",
     "StrPath": "DIR FILE FILE.html PATH RUN",
+    "StrPath | Sequence[StrPath]": "FILES",
     "str | Sequence[str]": "GLOB GROUPS SIZES",
     "str | Sequence[float]": "LOW:HIGH R,G,B",
     "str | Sequence[int]": "BANDS HxW",
@@ -118,11 +119,13 @@ def generate() -> str:
         ("TrainSettings", "Settings", "The keywords of `train`.", options("train", "resume", "folds")),
         ("ResumeSettings", "Settings", "The keywords of `Run.resume`.", inputs),
     ]
+    without_run = ("task", "model", "pretrained", "image_size", "bands", "intensity_range")
     for command, members in {
         "evaluate": options("evaluate", "data", "json"),
         "export": options("export", "output"),
         "predict": [*options("predict", "json", "output", "grid", "force"), threads],
         "embed": options("embed", "output", "model", "pretrained", "image_size", "bands", "intensity_range"),
+        "review": options("review", "output", "unlabelled", *without_run),
     }.items():
         classes.append((f"{command.title()}Options", "TypedDict", f"The keywords of `Run.{command}`.", members))
     of_model = [
@@ -131,6 +134,8 @@ def generate() -> str:
         if keyword.name in ("pretrained", "image_size", "bands", "intensity_range")
     ]
     classes.append(("ModelEmbedOptions", "EmbedOptions", "The keywords of `embed`.", of_model))
+    of_first_batch = [keyword for keyword in options("review") if keyword.name in without_run]
+    classes.append(("FirstReviewOptions", "ReviewOptions", "The keywords of `review`.", of_first_batch))
     return HEADER + "".join(typed_dict(*arguments) for arguments in classes)
 
 

@@ -45,6 +45,14 @@ bench-duplicates: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Count missed and fals
 	$(BUILD)
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/accuracy/duplicates.py --programs $(TARGET)/release $(DATA)
 
+# SETS= has names from benchmarks/accuracy/pools.py. PYTHON= has scikit-learn and cleanlab.
+.PHONY: bench-labelling
+bench-labelling: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Count the labels that a review saves, and the wrong ones that it finds (SOURCES= SETS= PYTHON=)
+	cargo build $(TESTED) --bins --example labelling
+	$(if $(PYTHON),,$(BENCH)/bin/pip install --quiet --disable-pip-version-check -r benchmarks/accuracy/requirements.txt)
+	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/accuracy/labelling.py --programs $(TARGET)/release \
+	    --sources "$(or $(SOURCES),data)" --state $(TARGET)/recipes $(if $(SETS),--sets $(SETS))
+
 # CI does not run this.
 .PHONY: model-sweep
 model-sweep: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Export and train a model of each timm architecture (PYTHON= ARGS=)

@@ -45,6 +45,7 @@ nav:
           - guides/data.md
           - guides/scientific-images.md
           - guides/checking-data.md
+          - guides/more-labels.md
           - guides/large-data.md
       - Training:
           - guides/multi-label.md
@@ -84,6 +85,7 @@ nav:
       - Data:
           - reference/data-formats.md
           - reference/preprocessing.md
+          - reference/reviews.md
           - reference/caches.md
       - Training:
           - reference/models.md

@@ -23,6 +23,11 @@ class Settings(TypedDict, total=False):
     validation: Any | None
     """Validation set: a folder, archive, shards or list of the same kind and with the same classes as --data.
     Command-line default: a fraction of --data."""
+    corrections: StrPath | Sequence[StrPath] | None
+    """CSV files of decisions from the page of `coordinator review`, separated by commas. Command-line default: none."""
+    unlabelled: StrPath | None
+    """Folder, archive, shards or list with the images that --corrections adds. Command-line default: where they were
+    reviewed."""
     task: Literal["single-label", "multi-label", "regression"] | None
     """What the model predicts for an image: one class, any number of labels, or numbers. Command-line default:
     single-label."""
@@ -390,6 +395,19 @@ class EmbedOptions(TypedDict, total=False):
     """Do not fail because some images cannot be read."""
 
 
+class ReviewOptions(TypedDict, total=False):
+    """The keywords of `Run.review`."""
+
+    count: int | None
+    """Most images in each queue, up to 1000. Command-line default: `120`."""
+    force: bool | None
+    """Overwrite the --output file if it exists."""
+    worker_binary: StrPath | None
+    """Path of the worker program. Command-line default: `worker` next to this program."""
+    device: Literal["auto", "cpu", "cuda"] | None
+    """Device on which the workers run the model. Command-line default: `auto`."""
+
+
 class ModelEmbedOptions(EmbedOptions, total=False):
     """The keywords of `embed`."""
 
@@ -402,3 +420,20 @@ class ModelEmbedOptions(EmbedOptions, total=False):
     intensity_range: str | Sequence[float] | Literal["auto", "none", "per-image"] | None
     """Values that become black and white for --model, as in training. Command-line default: with --bands, estimated
     from the images."""
+
+
+class FirstReviewOptions(ReviewOptions, total=False):
+    """The keywords of `review`."""
+
+    task: Literal["single-label", "multi-label", "regression"] | None
+    """Without a run: what the images are labelled with. Command-line default: single-label."""
+    model: StrPath | None
+    """Without a run: the pretrained model that tells which images are similar. Command-line default: convnext_tiny."""
+    pretrained: StrPath | bool | None
+    """Without a run: the weights of --model. Command-line default: as in training."""
+    image_size: int | str | Sequence[int] | None
+    """Without a run: the input size of the model. Command-line default: as in training."""
+    bands: str | Sequence[int] | Literal["auto", "rgb", "all"] | None
+    """Without a run: the bands that the model gets, as in training. Command-line default: auto."""
+    intensity_range: str | Sequence[float] | Literal["auto", "none", "per-image"] | None
+    """Without a run: the values that become black and white, as in training. Command-line default: auto."""

@@ -93,8 +93,10 @@ mod tests {
                  _coordinator coordinator \"${{COMP_WORDS[-1]}}\" \"${{COMP_WORDS[-2]}}\"; echo \"${{COMPREPLY[@]}}\"",
                 completions(Cli::command(), Shell::Bash)
             );
+            // The script is too long for an argument.
+            std::fs::write(folder.path().join("ask.sh"), ask).unwrap();
             let mut bash = std::process::Command::new("bash");
-            let output = bash.args(["-c", &ask]).current_dir(folder.path()).output();
+            let output = bash.arg("ask.sh").current_dir(folder.path()).output();
             String::from_utf8(output.unwrap().stdout).unwrap()
         };
         for command in ["predict", "evaluate", "compare", "export", "report"] {

@@ -135,7 +135,7 @@ fn an_evaluation_begins_with_the_mistakes() {
     assert!(!document.contains("<script>alert"));
     assert_eq!(
         ids(&document).join(" "),
-        "main now state figures mistakes mistakes-title outputs outputs-title confusion confusion-title"
+        "main now state headline figures mistakes mistakes-title heat-maps outputs outputs-title confusion confusion-title"
     );
 }
 
@@ -163,7 +163,11 @@ fn a_run_says_what_it_was_and_a_mistake_without_an_image_is_named() {
         assert!(document.contains(said), "{said}");
     }
     assert_eq!(document.matches("class=\"file\">data/").count(), 2);
-    assert_eq!(document.matches("src=\"data:image/jpeg").count(), 1);
+    assert_eq!(
+        document.matches("src=\"data:image/jpeg").count(),
+        2,
+        "with and without its heat map"
+    );
     let document = render(&report(&[], None));
     assert!(!document.contains("id=\"curves\"") && !document.contains("id=\"outputs\""));
     assert!(!render(&report(&[0.5], None)).contains("id=\"curves\""));
@@ -231,7 +235,8 @@ fn a_small_matrix_leads_and_frozen_groups_share_a_column() {
     let document = render(&report);
     assert!(document.contains(">stem to block2</th>") && document.contains(">head</th>"));
     assert_eq!(document.matches(">frozen</td>").count(), 2);
-    assert!(document.find("scroll matrix").unwrap() < document.find("<details>").unwrap());
+    let (_, confusion) = document.split_once("id=\"confusion\"").unwrap();
+    assert!(confusion.find("scroll matrix").unwrap() < confusion.find("<details>").unwrap());
     assert!(document.contains("<code>coordinator predict</code>"));
 }
 

@@ -2,9 +2,12 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::path::Path;
 
+use integration_tests::tasks::coloured;
 use integration_tests::{coordinator, events, printed, sorted, two_classes, words};
 
+use crate::results::review::content;
 use crate::training::backbones::write_weights;
 
 /// Returns the arguments of each `coordinator` command in the section of the README with this heading.
@@ -19,6 +22,22 @@ fn commands(heading: &str) -> Vec<Vec<&'static str>> {
     Vec::from_iter(lines.map(|line| words(line.split(" # ").next().unwrap())))
 }
 
+/// Stands in for a person who leaves out one image on the page of the newest run.
+fn save_a_decision(here: &Path) {
+    let page = content(
+        &sorted(&here.join("runs"))
+            .pop()
+            .unwrap()
+            .join("review.html"),
+    );
+    let (id, run) = (&page["suspects"][0]["id"], &page["run"]);
+    fs::write(
+        here.join("decisions.csv"),
+        format!("decision,class,id,run\nunusable,,{id},{run}\n"),
+    )
+    .unwrap();
+}
+
 /// Runs the README's commands with these environment `variables`, on small images. Random weights stand in for the
 /// pretrained weights of `models`, so nothing is downloaded.
 fn run_the_commands(models: &[&str], variables: &[(&str, &str)]) {
@@ -27,6 +46,8 @@ fn run_the_commands(models: &[&str], variables: &[(&str, &str)]) {
     symlink(photos.path(), here.join("photos")).unwrap();
     let photo = &sorted(&sorted(photos.path())[0])[0];
     fs::copy(photo, here.join("photo.jpg")).unwrap();
+    let inbox = coloured(3);
+    symlink(inbox.path(), here.join("inbox")).unwrap();
     for model in models {
         write_weights(here, model);
     }
@@ -39,18 +60,22 @@ fn run_the_commands(models: &[&str], variables: &[(&str, &str)]) {
             ("FINETUNE_GRACE", "300"),
         ]);
         let output = printed(command.envs(variables.iter().copied()), 0).concat();
+        if arguments[0] == "review" {
+            save_a_decision(here);
+        }
         if arguments.contains(&"auto") {
             for line in ["metrics: ", "page: ", "data: "] {
                 assert_eq!(output.matches(line).count(), 1, "{line}in {output}");
             }
         }
     }
-    let [selected, resumed] = &sorted(&here.join("runs"))[..] else {
-        panic!("the README starts two runs");
+    let [selected, resumed, corrected] = &sorted(&here.join("runs"))[..] else {
+        panic!("the README starts three runs");
     };
     assert!(!events(selected, "recipe_chosen").is_empty());
     assert!(!events(resumed, "resumed").is_empty());
-    assert!(resumed.join("model.onnx").is_file());
+    assert!(corrected.join("comparison.json").is_file());
+    assert!(corrected.join("model.onnx").is_file());
 }
 
 #[test]

@@ -5,6 +5,6 @@ mod finished_size;
 mod input_profile;
 mod predict;
 mod predict_tasks;
-mod review;
+pub(crate) mod review;
 mod summary;
 mod warnings;

@@ -97,7 +97,7 @@ impl Project {
     }
 }
 
-fn content(page: &Path) -> Value {
+pub(crate) fn content(page: &Path) -> Value {
     let html = read(page);
     let (_, rest) = html.split_once("application/json\">").unwrap();
     serde_json::from_str(rest.split_once("</script>").unwrap().0).unwrap()
@@ -122,7 +122,7 @@ fn sorted(mut paths: Vec<String>) -> Vec<String> {
 }
 
 #[test]
-fn a_second_round_keeps_the_split_and_is_compared_on_the_same_labels() {
+fn held_out_images_are_reviewed_blindly_and_their_copies_are_not_offered() {
     let project = Project::new();
     let first = project.train(CLASSES);
     let held_out = [first.images("validation"), first.images("test")].concat();
@@ -154,16 +154,17 @@ fn a_second_round_keeps_the_split_and_is_compared_on_the_same_labels() {
             .iter()
             .all(|item| item["predictions"][0].is_null() && item["heat_map"][0].is_null())
     );
+}
 
-    let tested = blind
-        .iter()
-        .find(|item| {
-            first
-                .images("test")
-                .iter()
-                .any(|path| item["image"] == **path)
-        })
-        .unwrap();
+#[test]
+fn a_second_round_keeps_the_split_and_is_compared_on_the_same_labels() {
+    let project = Project::new();
+    let first = project.train(CLASSES);
+    let (_, page) = project.review(Some(&first), "--unlabelled=inbox");
+    let blind = page["held_out"].as_array().unwrap();
+    let test_set = first.images("test");
+    let is_tested = |item: &&Value| test_set.iter().any(|path| item["image"] == **path);
+    let tested = blind.iter().find(is_tested).unwrap();
     let flipped = if tested["previous"] == "0" {
         "corrected,1"
     } else {
@@ -212,7 +213,7 @@ fn a_second_round_keeps_the_split_and_is_compared_on_the_same_labels() {
     fs::remove_file(project.path("a.csv")).unwrap();
     assert_contains(&second.ask("evaluate", &["--part=all"], 0)[0], &["80 "]);
     let (said, next) = project.review(Some(&second), "--unlabelled=inbox");
-    assert_contains(&said, &["19 of 23", "100 of 101 images"]);
+    assert_contains(&said, &["19 of 20", "99 of 99 images"]);
     assert!(!images(&next["suspects"]).contains(&text(&kept["image"]).to_owned()));
     let partial = project
         .start_again(&second, &["--corrections=b.csv"])

@@ -13,6 +13,7 @@ pub mod ensemble;
 mod error;
 pub mod evaluate;
 pub mod export;
+pub mod follow_up;
 mod foreign_flags;
 pub mod given;
 pub mod health;

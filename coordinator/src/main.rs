@@ -4,14 +4,13 @@ use std::process::ExitCode as ProcessExit;
 
 use clap::CommandFactory;
 use common::logging::report_fatal;
-use common::signals::StopRequests;
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
 use coordinator::app::run::{FollowUp, run};
 use coordinator_cli::args::{Cli, Command};
 use coordinator_cli::check::check;
 use coordinator_cli::survey::folds;
-use coordinator_cli::{cache, compare, download, ensemble, log_format, start_worker};
+use coordinator_cli::{cache, download, follow_up, log_format, start_worker};
 use coordinator_config::TrainArgs;
 
 fn main() -> ProcessExit {
@@ -75,38 +74,10 @@ fn train(arguments: TrainArgs, json: bool) -> Result<ExitCode, Failure> {
     let flags = arguments.settings.clone();
     let mut follow_up = FollowUp::default();
     let code = block_on(run(arguments, json, &mut follow_up), json)?;
-    if code != ExitCode::Success {
-        return Ok(code);
+    match code {
+        ExitCode::Success => follow_up::run(follow_up, &flags),
+        _ => Ok(code),
     }
-    if let Some(config) = follow_up.comparison {
-        let run = follow_up.run.clone();
-        if !completes(move || compare::paired::after_training(&run, &config))
-            .map_err(Failure::internal)?
-        {
-            return Ok(ExitCode::Interrupted);
-        }
-    }
-    match follow_up.ensemble {
-        Some(size) => Err(ensemble::continue_with(&follow_up.run, size, &flags)),
-        None => Ok(code),
-    }
-}
-
-/// Performs `work` until a signal asks to stop, and returns whether it has ended. After a job, signals no longer
-/// terminate the process.
-fn completes(work: impl FnOnce() + Send + 'static) -> std::io::Result<bool> {
-    tokio::runtime::Runtime::new()?.block_on(async {
-        let mut requests = StopRequests::watch()?;
-        let (done, ended) = tokio::sync::oneshot::channel();
-        std::thread::spawn(move || {
-            work();
-            done.send(())
-        });
-        tokio::select! {
-            _ = ended => Ok(true),
-            _ = requests.next_is_first() => Ok(false),
-        }
-    })
 }
 
 /// Runs an asynchronous command. A failure is reported before the runtime waits for its remaining tasks.

@@ -13,7 +13,7 @@ use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::{count, few};
 use dataset::image_file::ImageFile;
 use dataset::manifest::{
-    CATEGORIES, Companions, Layout, Manifest, ManifestError, Part, Source, is_list,
+    CATEGORIES, Companions, DataFile, Layout, Manifest, ManifestError, Part, Source, is_list,
 };
 use dataset::storage::{self, canonicalize};
 use input::text::{printable, quoted};
@@ -159,12 +159,10 @@ impl Samples {
         let has_copies = copies > 0 && chosen.is_some_and(|chosen| chosen != SplitChoice::Train);
         warnings.extend(has_copies.then(|| trained_warning(copies, manifest.files.len())));
         warnings.extend(other.and_then(|_| uncorrected_labels(&own, &manifest)));
+        let validates = |file: &DataFile| file.part == Part::Validation;
         let is_validation_set = other.is_none()
             && manifest.files.len() == split.validation.len()
-            && manifest
-                .files
-                .iter()
-                .all(|file| file.part == Part::Validation);
+            && manifest.files.iter().all(validates);
         let mut samples = Self {
             classes: split.classes,
             title,

@@ -46,35 +46,46 @@ pub(super) struct Inventory {
     group_warning: Option<Warning>,
 }
 
+fn check_reviewable(data: &RunData) -> Result<(), Failure> {
+    let RunData {
+        manifest,
+        source,
+        gone,
+        ..
+    } = data;
+    // A held-out image that is missing could be offered for training.
+    if *gone > 0 {
+        return Err(error::data(format!(
+            "{} of the run cannot be found in {}: restore the files, or train on the data as it is now, and review that run",
+            count(*gone, "image"),
+            Vec::from_iter(
+                source
+                    .paths()
+                    .chain(source.collections())
+                    .map(printable_path)
+            )
+            .join(" or ")
+        )));
+    }
+    if manifest.files.len() > most_images(manifest) {
+        return Err(error::data(format!(
+            "the run has {} labelled images, and a review takes at most {}: review a run with --limit-per-class",
+            manifest.files.len(),
+            most_images(manifest)
+        )));
+    }
+    Ok(())
+}
+
 impl Inventory {
     pub(super) fn of_run(data: &RunData) -> Result<Self, Failure> {
         let RunData {
             manifest,
             source,
             split,
-            gone,
+            ..
         } = data;
-        // A held-out image that is missing could be offered for training.
-        if *gone > 0 {
-            return Err(error::data(format!(
-                "{} of the run cannot be found in {}: restore the files, or train on the data as it is now, and review that run",
-                count(*gone, "image"),
-                Vec::from_iter(
-                    source
-                        .paths()
-                        .chain(source.collections())
-                        .map(printable_path)
-                )
-                .join(" or ")
-            )));
-        }
-        if manifest.files.len() > most_images(manifest) {
-            return Err(error::data(format!(
-                "the run has {} labelled images, and a review takes at most {}: review a run with --limit-per-class",
-                manifest.files.len(),
-                most_images(manifest)
-            )));
-        }
+        check_reviewable(data)?;
         let decisions = source
             .corrections
             .iter()

@@ -102,11 +102,8 @@ pub(super) fn extract(model: Model<'_>, images: &[&Image]) -> Result<Extracted, 
                 .as_mut()
                 .filter(|_| !is_unlabelled || input.marks.is_empty())
             {
-                let _ = cache.put(
-                    images[at].checksum ^ reading,
-                    input_key(&inputs.get(row)),
-                    &record,
-                );
+                let file_key = images[at].checksum ^ reading;
+                let _ = cache.put(file_key, input_key(&inputs.get(row)), &record);
             }
             extracted.set(at, record);
         }

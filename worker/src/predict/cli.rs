@@ -35,6 +35,10 @@ pub struct PredictArgs {
     #[arg(long, conflicts_with = "thumbnails")]
     pub raw: bool,
 
+    /// Report the normalised input tensors, channels first, instead of running the model
+    #[arg(long, conflicts_with_all = ["raw", "thumbnails"])]
+    pub inputs: bool,
+
     /// Cache directory whose features --raw reuses
     #[arg(long, value_name = "DIR", requires = "raw")]
     pub cache_dir: Option<PathBuf>,

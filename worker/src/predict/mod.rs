@@ -67,6 +67,9 @@ pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
         .and_then(|folder| StoredFeatures::open(folder, &trained.model));
     serve(&readers, device, threads, |requests, batches| {
         let images = &batches[0];
+        if arguments.inputs {
+            return rows(&images.f_flatten(1, -1)?);
+        }
         let others = other_outputs(&trained, &batches[1..])?;
         let combined = |own: &Tensor| {
             others

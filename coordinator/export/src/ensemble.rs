@@ -39,16 +39,7 @@ impl Ensemble {
             .chain(others)
             .map(weighted)
             .collect::<Result<Vec<_>, ExportError>>()?;
-        let (_, first) = &mut members[0];
-        let (key, value) = match first.objective {
-            Objective::SingleLabel => ("temperature", temperature.to_string()),
-            _ => (
-                OutputStats::METADATA_KEY,
-                serde_json::json!(outputs).to_string(),
-            ),
-        };
-        first.weights.metadata.insert(key.to_owned(), value);
-        first.outputs = outputs.to_vec();
+        members[0].1.set_calibration(temperature, outputs);
         Ok(Self { members })
     }
 

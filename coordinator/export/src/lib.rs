@@ -129,6 +129,19 @@ impl Trained {
         Ok(stored.filter(|value| *value > 0.0).unwrap_or(1.0))
     }
 
+    /// Replaces the temperature of classes, or the thresholds or margins of the other tasks.
+    pub fn set_calibration(&mut self, temperature: f64, outputs: &[OutputStats]) {
+        let (key, value) = match self.objective {
+            Objective::SingleLabel => ("temperature", temperature.to_string()),
+            _ => (
+                OutputStats::METADATA_KEY,
+                serde_json::json!(outputs).to_string(),
+            ),
+        };
+        self.weights.metadata.insert(key.to_owned(), value);
+        self.outputs = outputs.to_vec();
+    }
+
     /// The decision threshold of each label as a logit. Unlike a probability, it does not round to 0 or 1 in float32.
     fn logit_thresholds(&self) -> Vec<f32> {
         let logit = |output: &OutputStats| {

@@ -1,5 +1,7 @@
 //! `coordinator export`: writes the best weights of a run as ONNX, safetensors or a standalone HTML page.
 
+mod int8;
+
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
@@ -9,7 +11,8 @@ use coordinator::app::exit_code::ExitCode;
 use coordinator::app::exporter;
 use coordinator::app::find::{self, Needs};
 use coordinator::observe::About;
-use export::{Dtype, Ensemble, Interface, Trained};
+use export::{Dtype, Ensemble, ExportError, Interface, Trained};
+use int8::Int8Mode;
 use report::facts::name;
 use report::html::STYLE;
 use rundir::{BEST_WEIGHTS, ENSEMBLE, StoreError, check_output, write_output};
@@ -30,8 +33,8 @@ pub struct ExportArgs {
     #[arg(long, value_enum)]
     pub format: Option<Format>,
 
-    /// Output file [default: model.onnx, model.safetensors or model.html in the run directory; --raw and
-    /// --half add suffixes, as in model-raw-half.onnx]
+    /// Output file [default: model.onnx, model.safetensors or model.html in the run directory; --raw,
+    /// --half and --int8 add suffixes, as in model-raw-half.onnx]
     #[arg(long, short, value_name = "FILE")]
     pub output: Option<PathBuf>,
 
@@ -40,6 +43,16 @@ pub struct ExportArgs {
     /// ViT. Not for html
     #[arg(long)]
     pub half: bool,
+
+    /// Quantise the ONNX model to a quarter of its size, and measure it on the validation set. Fails if it loses more
+    /// than 1 point of accuracy or mAP, or adds 2 % to a regression error.
+    /// Needs the run's images, and Python with onnx and onnxruntime
+    #[arg(long, conflicts_with = "half")]
+    pub int8: bool,
+
+    /// What to quantise. The file is then written even if it loses too much [default: the first mode that is accurate]
+    #[arg(long, value_enum, value_name = "MODE", requires = "int8")]
+    pub int8_mode: Option<Int8Mode>,
 
     /// Export the ONNX model without preprocessing: it takes normalised tensors and returns logits
     #[arg(long)]
@@ -110,6 +123,7 @@ impl ExportArgs {
             (_, true, Format::Html) => {
                 Some("--half is for onnx and safetensors: the HTML export has 8-bit weights")
             }
+            _ if self.int8 && format != Format::Onnx => Some("--int8 is for --format onnx"),
             _ => None,
         };
         if let Some(message) = refused {
@@ -123,19 +137,16 @@ impl ExportArgs {
         let dtype = if self.half { Dtype::F16 } else { Dtype::F32 };
         let model = find::model(&run)?;
         if model.ends_with(ENSEMBLE) {
-            if format == Format::Onnx && !self.raw {
+            if format == Format::Onnx && !self.raw && !self.int8 {
                 return self.export_ensemble(&model, dtype, &output);
             }
             eprintln!(
-                "this file has only the winner: the run's ensemble is exported as ONNX without --raw"
+                "this file has only the winner: the run's ensemble is exported as ONNX without --raw or --int8"
             );
         }
         let path = find::best_weights(&run)?;
-        let unusable =
-            |error| Failure::new(ExitCode::Weights, format!("{} {error}", path.display()));
-        let trained = Trained::read(&read(path.clone())?).map_err(unusable)?;
-        let needs_python = trained.is_exported() && format == Format::Onnx;
-        if needs_python && self.half {
+        let trained = Trained::read(&read(path.clone())?).map_err(unusable(&path))?;
+        if trained.is_exported() && format == Format::Onnx && self.half {
             let message = "an exported model has no ONNX file in fp16: leave out --half";
             return Err(Failure::usage(message.to_owned()));
         }
@@ -145,14 +156,16 @@ impl ExportArgs {
             Interface::Images
         };
         let file = match format {
-            Format::Onnx => trained.to_onnx(interface, dtype),
-            Format::Safetensors => trained.to_safetensors(dtype),
-            Format::Html => trained.to_html(&name(&run), STYLE).map(String::into_bytes),
+            Format::Onnx if self.int8 => {
+                return self.export_int8(&run, trained, interface, &output);
+            }
+            Format::Onnx => to_onnx(&trained, &path, interface, dtype)?,
+            Format::Safetensors => trained.to_safetensors(dtype).map_err(unusable(&path))?,
+            Format::Html => trained
+                .to_html(&name(&run), STYLE)
+                .map_err(unusable(&path))?
+                .into_bytes(),
         };
-        let mut file = file.map_err(unusable)?;
-        if needs_python {
-            file = with_backbone(&file, &path)?;
-        }
         write_output(&output, &file, self.force)?;
         let extension = output.extension().unwrap_or_default();
         if extension == "pt" || extension == "pth" {
@@ -164,10 +177,37 @@ impl ExportArgs {
         print(&format!("{}: {summary}\n", printable_path(output)))
     }
 
+    fn export_int8(
+        &self,
+        run: &Path,
+        trained: Trained,
+        interface: Interface,
+        output: &Path,
+    ) -> Result<(), Failure> {
+        let (file, verdict) = int8::quantize(run, trained, interface, self.int8_mode)?;
+        print(&verdict.describe())?;
+        let is_written = verdict.loss().is_none() || self.int8_mode.is_some();
+        if is_written {
+            write_output(output, &file, self.force)?;
+        }
+        let output = printable_path(output);
+        let Some(loss) = verdict.loss() else {
+            return print(&format!(
+                "{output}: {:.1} MB, the last model of this table\n",
+                file.len() as f64 / 1e6
+            ));
+        };
+        let line = match is_written {
+            true => format!("{loss}; {output} is written only because of --int8-mode"),
+            false => {
+                format!("{loss}, so no file is written: --int8-mode writes one despite this error")
+            }
+        };
+        Err(Failure::new(ExitCode::Weights, line))
+    }
+
     fn export_ensemble(&self, path: &Path, dtype: Dtype, output: &Path) -> Result<(), Failure> {
-        let unusable =
-            |error| Failure::new(ExitCode::Weights, format!("{} {error}", path.display()));
-        let ensemble = Ensemble::read(&read(path.to_owned())?).map_err(unusable)?;
+        let ensemble = Ensemble::read(&read(path.to_owned())?).map_err(unusable(path))?;
         let refuse = |what: &str| {
             Err(Failure::usage(format!(
                 "{what}; export one of the run's candidates instead"
@@ -176,7 +216,7 @@ impl ExportArgs {
         if ensemble.members().any(Trained::is_exported) {
             return refuse("an ensemble with your own models has no ONNX file");
         }
-        let file = ensemble.to_onnx(dtype).map_err(unusable)?;
+        let file = ensemble.to_onnx(dtype).map_err(unusable(path))?;
         if file.len() > i32::MAX as usize {
             return refuse("the ensemble exceeds the 2 GB of an ONNX file");
         }
@@ -200,7 +240,8 @@ impl ExportArgs {
     fn output(&self, run: &Path) -> PathBuf {
         let raw = if self.raw { "-raw" } else { "" };
         let half = if self.half { "-half" } else { "" };
-        let name = format!("model{raw}{half}.{}", settings::word(&self.format()));
+        let int8 = if self.int8 { "-int8" } else { "" };
+        let name = format!("model{raw}{half}{int8}.{}", settings::word(&self.format()));
         self.output.clone().unwrap_or_else(|| run.join(name))
     }
 }
@@ -219,14 +260,29 @@ fn protect_weights(run: &Path, output: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Has the Python package translate the backbone of an exported model, and put it in its place in the file `onnx`.
-fn with_backbone(onnx: &[u8], weights: &Path) -> Result<Vec<u8>, Failure> {
+pub(crate) fn unusable(path: &Path) -> impl Fn(ExportError) -> Failure {
+    move |error| Failure::new(ExitCode::Weights, format!("{} {error}", path.display()))
+}
+
+/// Returns the ONNX file. For an exported model, the Python package translates the backbone in the file `weights`.
+fn to_onnx(
+    trained: &Trained,
+    weights: &Path,
+    interface: Interface,
+    dtype: Dtype,
+) -> Result<Vec<u8>, Failure> {
+    let onnx = trained
+        .to_onnx(interface, dtype)
+        .map_err(unusable(weights))?;
+    if !trained.is_exported() {
+        return Ok(onnx);
+    }
     let temporary = |error| error::worker(format!("cannot use a temporary file: {error}"));
     let file = tempfile::NamedTempFile::with_suffix(".onnx").map_err(temporary)?;
     std::fs::write(&file, onnx).map_err(temporary)?;
     let arguments = ["onnx".as_ref(), weights, file.path()].map(Path::as_os_str);
     let purpose = "the ONNX export of this model";
-    exporter::run(purpose, "onnx onnxscript", &arguments)?;
+    exporter::run("exporter", purpose, "onnx onnxscript", &arguments)?;
     std::fs::read(&file).map_err(temporary)
 }
 

@@ -350,6 +350,10 @@ class ExportOptions(TypedDict, total=False):
     """Output format. Command-line default: from the extension of --output, otherwise onnx."""
     half: bool | None
     """Store the weights in fp16, which halves the file size."""
+    int8: bool | None
+    """Quantise the ONNX model to a quarter of its size, and measure it on the validation set."""
+    int8_mode: Literal["full", "partial", "weights"] | None
+    """What to quantise. Command-line default: the first mode that is accurate."""
     raw: bool | None
     """Export the ONNX model without preprocessing: it takes normalised tensors and returns logits."""
     force: bool | None

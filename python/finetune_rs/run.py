@@ -136,7 +136,9 @@ class Run:
     @with_keywords(ExportOptions)
     def export(self, output: StrPath, **options: Unpack[ExportOptions]) -> Path:
         """Writes the model to an `.onnx`, `.safetensors` or `.html` file, with the options of `coordinator export`."""
-        _output(self._command("export", {"output": output, **options}))
+        lines = _output(self._command("export", {"output": output, **options}))
+        if options.get("int8"):
+            print(*lines, sep="\n")
         return Path(output)
 
     # `Any` stands for the predictions of the other tasks, so that single-label code needs no `isinstance`.

@@ -11,7 +11,7 @@ pub const PREVIOUS: &str = "previous-exports";
 
 const SAFETENSORS: &str = "model.safetensors";
 /// The default file names of `coordinator export`, and the ensemble, which contains the best weights.
-const NAMES: [&str; 8] = [
+const NAMES: [&str; 10] = [
     ENSEMBLE,
     SAFETENSORS,
     "model-half.safetensors",
@@ -19,6 +19,8 @@ const NAMES: [&str; 8] = [
     "model-half.onnx",
     "model-raw.onnx",
     "model-raw-half.onnx",
+    "model-int8.onnx",
+    "model-raw-int8.onnx",
     "model.html",
 ];
 

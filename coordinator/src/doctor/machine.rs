@@ -26,7 +26,6 @@ pub(super) fn describe(visible: &[String]) -> Vec<(&'static str, String)> {
         [system.release(), system.machine()].map(|text| text.to_string_lossy());
     let distribution = field("/etc/os-release", "PRETTY_NAME", '=');
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let processor = field("/proc/cpuinfo", "model name", ':');
     let mut facts = vec![
         ("finetune", env!("CARGO_PKG_VERSION").to_owned()),
         ("libtorch", PINS.build.clone()),
@@ -36,7 +35,7 @@ pub(super) fn describe(visible: &[String]) -> Vec<(&'static str, String)> {
         ),
         (
             "processor",
-            format!("{processor}, {}", count(cores, "core")),
+            format!("{}, {}", processor(), count(cores, "core")),
         ),
         ("shared memory", shared_memory()),
     ];
@@ -57,6 +56,10 @@ pub(super) fn describe(visible: &[String]) -> Vec<(&'static str, String)> {
     variables.sort();
     facts.extend(variables.into_iter().map(|set| ("variable", set)));
     facts
+}
+
+pub(crate) fn processor() -> String {
+    field("/proc/cpuinfo", "model name", ':')
 }
 
 fn describe_gpu(gpu: &Gpu) -> String {

@@ -5,12 +5,11 @@ use std::time::Instant;
 
 use common::inference::{Outcome, Response};
 use coordinator::app::exit::Failure;
-use coordinator::app::exit_code::ExitCode;
 use coordinator::app::find::{self, Needs};
 use coordinator::app::remote;
 use coordinator_config::RunConfig;
 use coordinator_core::event::Position;
-use export::{ExportError, Trained};
+use export::Trained;
 use mirror::read::{self, Part};
 use rundir::{Checkpoints, StoreError};
 use tempfile::NamedTempFile;
@@ -18,6 +17,7 @@ use tempfile::NamedTempFile;
 use crate::answers::{BATCH_SIZE, WorkerArgs, ask_rows};
 use crate::error;
 use crate::evaluate::samples::Samples;
+use crate::export::unusable;
 use crate::predict::weights::Weights;
 
 pub(super) struct Scored {
@@ -118,8 +118,4 @@ pub(crate) fn temporary_file(model: &Trained) -> Result<NamedTempFile, Failure> 
 
 fn read_file(path: PathBuf) -> Result<Vec<u8>, StoreError> {
     std::fs::read(&path).map_err(|source| StoreError::Read { path, source })
-}
-
-fn unusable(path: &Path) -> impl Fn(ExportError) -> Failure {
-    move |error| Failure::new(ExitCode::Weights, format!("{} {error}", path.display()))
 }

@@ -29,7 +29,11 @@ PACKAGE = ROOT / "python" / "finetune_rs"
 # Only Python code uses the installed torch, and this is the oldest under which the exporter works. Never require
 # nvidia-* packages: each torch pins its own. torch warns on import without NumPy, and the exporter writes safetensors.
 DEPENDENCIES = ["torch>=2.8", "numpy", "safetensors"]
-EXTRAS = {"timm": ["timm", "torchvision"], "hf": ["datasets[vision]", "transformers"], "onnx": ["onnx", "onnxscript"]}
+EXTRAS = {
+    "timm": ["timm", "torchvision"],
+    "hf": ["datasets[vision]", "transformers"],
+    "onnx": ["onnx", "onnxruntime", "onnxscript"],
+}
 EXTRAS["all"] = [name for names in EXTRAS.values() for name in names]
 # The licence of libgomp, which torch's wheel holds without declaring it.
 LIBGOMP = "GPL-3.0-or-later WITH GCC-exception-3.1"

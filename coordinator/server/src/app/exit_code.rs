@@ -13,7 +13,7 @@ pub enum ExitCode {
     Usage = 2,
     /// the data set is missing or unusable, has changed, or differs between workers
     Data = 3,
-    /// the weights are missing, damaged or do not match the model
+    /// the weights are missing, damaged or do not match the model, or lose too much in int8
     Weights = 4,
     /// a listening address cannot be bound
     Address = 5,

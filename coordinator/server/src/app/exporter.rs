@@ -25,9 +25,14 @@ fn interpreter() -> PathBuf {
     found.unwrap_or_else(|| "python3".into())
 }
 
-/// Runs one command of the exporter. `purpose` starts an error message, and `packages` are those that the command
-/// needs in addition to the exporter's own.
-pub fn run(purpose: &str, packages: &str, arguments: &[&OsStr]) -> Result<(), Failure> {
+/// Runs a `module` of the package. `purpose` starts an error message, and `packages` are those that the command
+/// needs in addition to the package's own.
+pub fn run(
+    module: &str,
+    purpose: &str,
+    packages: &str,
+    arguments: &[&OsStr],
+) -> Result<(), Failure> {
     let python = interpreter();
     let missing = |cause: &str| {
         let line = format!(
@@ -39,7 +44,10 @@ pub fn run(purpose: &str, packages: &str, arguments: &[&OsStr]) -> Result<(), Fa
     };
     let mut command = Command::new(&python);
     bucket::withhold_credentials(&mut command);
-    command.args(["-m", "finetune_rs.exporter"]).args(arguments);
+    command
+        .args(["-m", &format!("finetune_rs.{module}")])
+        .args(arguments);
+    command.env("ORT_DISABLE_TELEMETRY", "1");
     let output = command
         .stdin(Stdio::null())
         .output()

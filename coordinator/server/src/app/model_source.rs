@@ -158,7 +158,12 @@ fn export(
         }
         let mut arguments = vec!["model".as_ref(), model.as_ref(), file.as_os_str()];
         arguments.extend(options.iter().map(OsStr::new));
-        exporter::run(&format!("--model {model}"), packages, &arguments)?;
+        exporter::run(
+            "exporter",
+            &format!("--model {model}"),
+            packages,
+            &arguments,
+        )?;
     }
     Ok(file.to_string_lossy().into_owned())
 }

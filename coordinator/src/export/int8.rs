@@ -1,0 +1,122 @@
+//! `coordinator export --int8`: quantises the backbone, and measures what that costs on the validation set.
+//!
+//! A worker preprocesses the images, the Python package quantises and runs the model with ONNX Runtime, and
+//! [`verdict`] judges the outputs. The head stays in float32, so a probe that has been refitted to the validation images
+//! is measured with its earlier head, and is written with its final one.
+
+mod drift;
+mod quantizer;
+mod verdict;
+
+use std::path::Path;
+
+use clap::ValueEnum;
+use coordinator::app::exit::Failure;
+use coordinator::app::find;
+use dataset::content_id::ContentId;
+use export::{Dtype, Interface, Trained};
+use quantizer::Quantizer;
+use scoring::Truth;
+pub(super) use verdict::Verdict;
+
+use super::to_onnx;
+use crate::doctor::processor;
+use crate::ensemble::candidate::validated_model;
+use crate::error;
+use crate::evaluate::samples::{CellArgs, Samples, SplitChoice};
+use crate::output::print;
+use crate::predict::weights::Weights;
+
+const CALIBRATION_IMAGES: usize = 64;
+const VALIDATION_IMAGES: usize = 1000;
+
+/// The modes, in the order in which they are tried.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Int8Mode {
+    /// Weights and activations of all layers
+    Full,
+    /// Weights and activations, except those of the first fifth of the layers and of depthwise convolutions
+    Partial,
+    /// Only the stored weights of the layers of `partial`. The model computes in float32
+    Weights,
+}
+
+/// Tries the `named` mode, or each one until it is good enough. Returns the ONNX file of the last one, with the verdict.
+pub(super) fn quantize(
+    run: &Path,
+    mut trained: Trained,
+    interface: Interface,
+    named: Option<Int8Mode>,
+) -> Result<(Vec<u8>, Verdict), Failure> {
+    let quantizer = Quantizer::new()?;
+    let weights = Weights::find(&find::best_weights(run)?)?;
+    // A model that has no such file is refused before the work.
+    trained
+        .to_onnx(interface, Dtype::F32)
+        .map_err(super::unusable(&weights.path))?;
+    let validated = validated_model(&bucket::cache::origin(run))?.ok_or_else(|| {
+        error::data(
+            "--int8 cannot be measured: the head has seen the validation images, and the checkpoint from before is \
+             gone; train again with --refit=false",
+        )
+    })?;
+    let training = sample(run, SplitChoice::Train, CALIBRATION_IMAGES)?;
+    let validation = sample(run, SplitChoice::Validation, VALIDATION_IMAGES)?;
+    let float = to_onnx(&validated, &weights.path, Interface::Tensors, Dtype::F32)?;
+    quantizer.store_inputs(&weights, &training, &validation)?;
+    let truth = Truth {
+        objective: weights.objective,
+        labels: &Vec::from_iter(validation.files.iter().map(|(_, label)| *label)),
+        targets: &validation.targets,
+        stats: &weights.outputs,
+    };
+    let float = quantizer.measure_float(&float)?;
+    let mut verdict = Verdict::new(truth, &float, processor()).map_err(error::data)?;
+    let mut mode = named.unwrap_or(Int8Mode::Full);
+    loop {
+        verdict.add(mode, truth, &float, &quantizer.measure(mode)?);
+        match Int8Mode::value_variants().get(mode as usize + 1) {
+            Some(next) if named.is_none() && !verdict.is_faithful() => mode = *next,
+            _ => break,
+        }
+    }
+    if weight_files::metadata(&weights.path, "refit").is_some() {
+        print(
+            "These figures are of the probe before its refit. The file has the refitted head.\n",
+        )?;
+    }
+    let temperature = trained
+        .temperature()
+        .map_err(super::unusable(&weights.path))?;
+    let drift = verdict.drift();
+    trained.set_calibration(
+        drift.temperature(temperature),
+        &drift.stats(&weights.outputs),
+    );
+    let file = to_onnx(&trained, &weights.path, interface, Dtype::F32)?;
+    Ok((quantizer.insert(mode, &file)?, verdict))
+}
+
+/// Returns a reproducible random sample of at `most` so many images of a set.
+fn sample(run: &Path, set: SplitChoice, most: usize) -> Result<Samples, Failure> {
+    fn drawn<T: Clone>(all: &[T], most: usize) -> Vec<T> {
+        let mut order = Vec::from_iter(0..all.len());
+        order.sort_by_cached_key(|at| ContentId::of(&at.to_le_bytes()));
+        order.iter().take(most).map(|at| all[*at].clone()).collect()
+    }
+    let samples = Samples::of(run, None, Some(set), &CellArgs::default()).map_err(|failure| {
+        // Only `evaluate` has that flag.
+        let cause = failure
+            .message
+            .replace("name the data with --data", "restore the files");
+        Failure::new(
+            failure.code,
+            format!("--int8 reads the run's images: {cause}"),
+        )
+    })?;
+    Ok(Samples {
+        files: drawn(&samples.files, most),
+        targets: drawn(&samples.targets, most),
+        ..samples
+    })
+}

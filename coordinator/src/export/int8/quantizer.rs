@@ -1,0 +1,115 @@
+//! Exchanges files with the Python module `finetune_rs.int8`, which documents them.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+
+use common::inference::{Bytes, Outcome, Row};
+use coordinator::app::exit::Failure;
+use coordinator::app::exporter;
+use coordinator_config::Device;
+use tempfile::TempDir;
+
+use super::Int8Mode;
+use super::verdict::Measured;
+use crate::answers::{WorkerArgs, ask_rows};
+use crate::error;
+use crate::evaluate::samples::Samples;
+use crate::output::print;
+use crate::predict::weights::Weights;
+
+pub(super) struct Quantizer {
+    folder: TempDir,
+}
+
+fn failed(error: io::Error) -> Failure {
+    error::worker(format!(
+        "cannot use a temporary file: {error}; TMPDIR selects its folder"
+    ))
+}
+
+impl Quantizer {
+    /// Fails if a Python package is missing.
+    pub(super) fn new() -> Result<Self, Failure> {
+        let quantizer = Self {
+            folder: tempfile::tempdir().map_err(failed)?,
+        };
+        quantizer.call(&["check"])?;
+        Ok(quantizer)
+    }
+
+    fn path(&self, name: &str, extension: &str) -> PathBuf {
+        self.folder.path().join(name).with_extension(extension)
+    }
+
+    fn call(&self, command: &[&str]) -> Result<(), Failure> {
+        let mut arguments = vec![self.folder.path().as_os_str()];
+        arguments.extend(command.iter().map(std::ffi::OsStr::new));
+        exporter::run("int8", "--int8", "onnx onnxruntime", &arguments)
+    }
+
+    /// Has a worker write the tensors that the model with these `weights` gets for the images.
+    pub(super) fn store_inputs(
+        &self,
+        weights: &Weights,
+        calibration: &Samples,
+        validation: &Samples,
+    ) -> Result<(), Failure> {
+        let workers = WorkerArgs {
+            workers: NonZeroUsize::MIN,
+            device: Device::Cpu,
+            worker_binary: None,
+        };
+        for (name, samples) in [("calibration", calibration), ("validation", validation)] {
+            let mut file = File::create(self.path(name, "f32")).map_err(failed)?;
+            let images = Vec::from_iter(samples.files.iter().map(|(image, _)| image));
+            let mut failure = None;
+            ask_rows(
+                &workers,
+                &weights.arguments(&["--inputs"]),
+                &images,
+                |response| {
+                    failure = failure.take().or_else(|| match response.outcome {
+                        Outcome::Done(row) => file.write_all(&row.bytes.0).map_err(failed).err(),
+                        Outcome::Failed { error } => {
+                            Some(error::data(format!("{}: {error}", response.path)))
+                        }
+                    });
+                    Ok(())
+                },
+            )?;
+            failure.map_or(Ok(()), Err)?;
+        }
+        Ok(())
+    }
+
+    /// Measures the `model` without preprocessing, from which the modes then start.
+    pub(super) fn measure_float(&self, model: &[u8]) -> Result<Measured, Failure> {
+        fs::write(self.path("float", "onnx"), model).map_err(failed)?;
+        self.measure_named("float")
+    }
+
+    pub(super) fn measure(&self, mode: Int8Mode) -> Result<Measured, Failure> {
+        self.measure_named(&settings::word(&mode))
+    }
+
+    fn measure_named(&self, name: &str) -> Result<Measured, Failure> {
+        print(&format!("measuring: {name}\n"))?;
+        self.call(&["measure", name])?;
+        let bytes = Bytes(fs::read(self.path(name, "f32")).map_err(failed)?);
+        let seconds = fs::read_to_string(self.path(name, "txt")).map_err(failed)?;
+        Ok(Measured {
+            outputs: Row { bytes }.values().collect(),
+            bytes: self.path(name, "onnx").metadata().map_err(failed)?.len(),
+            seconds: seconds.parse().map_err(Failure::internal)?,
+        })
+    }
+
+    /// Returns the ONNX `file` with the backbone that was measured in this `mode`.
+    pub(super) fn insert(&self, mode: Int8Mode, file: &[u8]) -> Result<Vec<u8>, Failure> {
+        fs::write(self.path("export", "onnx"), file).map_err(failed)?;
+        self.call(&["insert", &settings::word(&mode)])?;
+        fs::read(self.path("export", "onnx")).map_err(failed)
+    }
+}

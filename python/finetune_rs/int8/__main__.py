@@ -1,0 +1,85 @@
+"""The commands that the coordinator runs. The last line of standard error explains a failure.
+
+    FOLDER check           fails if a package is missing
+    FOLDER measure MODE    writes MODE.onnx, its outputs as MODE.f32, and its seconds per image as MODE.txt
+    FOLDER insert MODE     replaces the backbone of export.onnx by that of MODE.onnx
+
+FOLDER has the model without preprocessing as float.onnx, and its inputs as calibration.f32 and validation.f32.
+"""
+
+import sys
+import time
+from pathlib import Path
+
+import numpy as np
+import onnx
+import onnxruntime
+
+from .backbone import FEATURES, INPUT, backbone_input, drop_preprocessing, replace_backbone
+from .modes import Images, quantize
+
+
+def read_images(file: Path, model: onnx.ModelProto) -> Images:
+    """Returns batches of one image each."""
+    shape = [axis.dim_value for axis in model.graph.input[0].type.tensor_type.shape.dim[1:]]
+    return np.memmap(file, "<f4", "r").reshape(-1, 1, *shape)
+
+
+def load(model: Path | bytes) -> onnxruntime.InferenceSession:
+    options = onnxruntime.SessionOptions()
+    options.intra_op_num_threads = 1
+    return onnxruntime.InferenceSession(model, options, providers=["CPUExecutionProvider"])
+
+
+def measure(folder: Path, mode: str) -> None:
+    model = onnx.load(folder / "float.onnx")
+    file = folder / f"{mode}.onnx"
+    if mode != "float":
+        quantize(model, mode, read_images(folder / "calibration.f32", model), file)
+    session = load(file)
+    outputs, seconds = [], []
+    for image in read_images(folder / "validation.f32", model):
+        inputs = {INPUT: np.array(image)}
+        # The thread's own time leaves out other load on the machine.
+        start = time.thread_time()
+        outputs.append(session.run(None, inputs)[0])
+        seconds.append(time.thread_time() - start)
+    np.array(outputs, "<f4").tofile(file.with_suffix(".f32"))
+    file.with_suffix(".txt").write_text(str(np.median(seconds)))
+
+
+def features(file: Path, tensors: onnx.ValueInfoProto, images: Images) -> Images:
+    model = onnx.load(file)
+    drop_preprocessing(model.graph, tensors)
+    session = load(model.SerializeToString())
+    return np.array([session.run([FEATURES], {backbone_input(model.graph): np.array(image)}) for image in images])
+
+
+def insert(folder: Path, mode: str) -> None:
+    """Also checks that the written file loads, and computes the features of the measured one."""
+    written, measured = folder / "export.onnx", folder / f"{mode}.onnx"
+    model, quantized = onnx.load(written), onnx.load(measured)
+    replace_backbone(model.graph, quantized.graph)
+    model.metadata_props.add(key="int8", value=mode)
+    onnx.save(model, written)
+    load(written)
+    images = read_images(folder / "validation.f32", quantized)[:8]
+    found, expected = (features(file, quantized.graph.input[0], images) for file in (written, measured))
+    if np.linalg.norm(found - expected) > 1e-3 * np.linalg.norm(expected):
+        sys.exit("the complete file differs from the measured model; try another --int8-mode")
+
+
+def main() -> None:
+    match sys.argv[1:]:
+        case [_, "check"]:
+            pass
+        case [folder, "measure", mode]:
+            measure(Path(folder), mode)
+        case [folder, "insert", mode]:
+            insert(Path(folder), mode)
+        case _:
+            sys.exit("the package and the coordinator are of different versions")
+
+
+if __name__ == "__main__":
+    main()

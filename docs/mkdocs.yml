@@ -58,6 +58,7 @@ nav:
           - guides/evaluation.md
           - guides/prediction.md
           - guides/export.md
+          - guides/small-models.md
       - Clusters:
           - guides/distributed.md
           - guides/docker.md

@@ -252,6 +252,15 @@ export-test: setup $(UV) ## Check exported models with onnx and onnxruntime, als
 	$(CACHING_TOOLS) $(EXPORT)/bin/python tests/export/main.py --programs $(TARGET)/release && \
 	$(CACHING_TOOLS) $(EXPORT)/bin/python tests/export/families.py --programs $(TARGET)/release Exports RectangleExports
 
+LITERT := $(abspath $(TARGET))/litert-test/venv
+
+# CI does not run this, because the converter needs Python 3.12 as python3.
+.PHONY: litert-test
+litert-test: setup $(UV) ## Convert a run of each model family to LiteRT, and compare with predict
+	cargo build $(TESTED)
+	$(call install,$(LITERT),onnx2tf==2.6.9 pillow==13.0.0 safetensors==0.8.0)
+	PATH="$(LITERT)/bin:$$PATH" $(CACHING_TOOLS) python tests/export/families.py --programs $(TARGET)/release LiteRT
+
 # CI does not run this. PYTHON= names an installation that has timm.
 .PHONY: timm-test
 timm-test: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Load a run of each model family in timm, and compare with predict (PYTHON=)

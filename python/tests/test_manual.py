@@ -34,7 +34,9 @@ PAGES = [
     if page.stem not in TESTED_ELSEWHERE
 ]
 # An example with one of these needs GPUs, other machines, a bucket or another project's program.
-CANNOT_RUN = re.compile(r"--device cuda|no.spawn|http://HOST|s3://|^(torchrun|tensorboard|wandb|mlflow|import mlflow)")
+CANNOT_RUN = re.compile(
+    r"--device cuda|no.spawn|http://HOST|s3://|^(onnx2tf|torchrun|tensorboard|wandb|mlflow|import mlflow)"
+)
 
 SHORT_RUNS = {
     "FINETUNE_DEVICE": "cpu",

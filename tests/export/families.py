@@ -1,11 +1,12 @@
 """Compares `coordinator predict` with other programs, for one model of each family.
 
 `make export-test` runs the class Exports, which checks the ONNX file and the HTML page. `make timm-test` runs the
-class Timm, which loads the run directory in timm.
+class Timm, which loads the run directory in timm. `make litert-test` runs the class LiteRT.
 """
 
 import json
 import os
+import sys
 import unittest
 from dataclasses import dataclass
 from pathlib import Path
@@ -175,6 +176,26 @@ class RectangleExports(Exports):
 
     height, width = 42, 98
     models = ALL_LAYERS
+
+
+class LiteRT(FamilyTest):
+    """The conversion of docs/guides/small-models.md agrees with `coordinator predict`."""
+
+    def check(self, model: str, case: Case) -> None:
+        from ai_edge_litert.interpreter import Interpreter  # type: ignore[import-not-found]
+
+        file, folder = case.directory / "model.onnx", case.directory / "litert"
+        run(self.programs / "coordinator", "export", case.directory, "--raw", f"--output={file}")
+        run(sys.executable, "-m", "onnx2tf", "-i", file, "-o", folder, "-b", "1")
+        predict = Interpreter(str(folder / "model_float32.tflite")).get_signature_runner()
+        images = ((self.pixels / 255 - [0.485, 0.456, 0.406]) / [0.229, 0.224, 0.225]).astype(np.float32)
+        odds = np.exp(np.concatenate([predict(input=image[None])["logits"] for image in images]) / TEMPERATURE)
+        self.assert_close(model, odds / odds.sum(1, keepdims=True), case.probabilities)
+
+    def test_float32(self) -> None:
+        for model, case in self.cases.items():
+            with self.subTest(model):
+                self.check(model, case)
 
 
 class Timm(FamilyTest):

@@ -44,13 +44,14 @@ pub struct ExportArgs {
     #[arg(long)]
     pub half: bool,
 
-    /// Quantise the ONNX model to a quarter of its size, and measure it on the validation set. Fails if it loses more
+    /// Quantise the ONNX model to 25 to 40 % of its size, and measure it on the validation set. Fails if it loses more
     /// than 1 point of accuracy or mAP, or adds 2 % to a regression error.
     /// Needs the run's images, and Python with onnx and onnxruntime
     #[arg(long, conflicts_with = "half")]
     pub int8: bool,
 
-    /// What to quantise. The file is then written even if it loses too much [default: the first mode that is accurate]
+    /// What to quantise. The file is then written even if the command fails for its loss
+    /// [default: the first mode that is accurate]
     #[arg(long, value_enum, value_name = "MODE", requires = "int8")]
     pub int8_mode: Option<Int8Mode>,
 
@@ -141,7 +142,7 @@ impl ExportArgs {
                 return self.export_ensemble(&model, dtype, &output);
             }
             eprintln!(
-                "this file has only the winner: the run's ensemble is exported as ONNX without --raw or --int8"
+                "this file has only the winner: for the run's ensemble, export as ONNX without --raw and --int8"
             );
         }
         let path = find::best_weights(&run)?;

@@ -351,7 +351,7 @@ class ExportOptions(TypedDict, total=False):
     half: bool | None
     """Store the weights in fp16, which halves the file size."""
     int8: bool | None
-    """Quantise the ONNX model to a quarter of its size, and measure it on the validation set."""
+    """Quantise the ONNX model to 25 to 40 % of its size, and measure it on the validation set."""
     int8_mode: Literal["full", "partial", "weights"] | None
     """What to quantise. Command-line default: the first mode that is accurate."""
     raw: bool | None

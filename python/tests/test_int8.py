@@ -3,6 +3,8 @@
 import json
 import re
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import numpy as np
@@ -15,7 +17,7 @@ from PIL import Image
 from safetensors import safe_open
 from safetensors.numpy import load_file, save_file
 from sklearn import metrics
-from support import COLOURS, TINY
+from support import COLOURS, TINY, wait_until
 
 import finetune_rs as ft
 
@@ -117,3 +119,21 @@ def test_a_missing_package_is_named(run):
     Path("onnxruntime.py").write_text("raise ModuleNotFoundError(\"No module named 'onnxruntime'\")")
     with pytest.raises(ft.FinetuneError, match="--int8 needs Python .* onnx onnxruntime"):
         run.export("int8.onnx", int8=True)
+
+
+def test_moved_images_get_a_remedy_that_the_command_has(photos):
+    run = ft.train(shutil.copytree(photos, "photos"), **TINY)
+    Path("photos").rename("moved")
+    with pytest.raises(ft.DataError, match="photos`; restore them, or link to their new place$"):
+        run.export("int8.onnx", int8=True)
+
+
+def test_a_killed_export_leaves_no_copies_of_the_images(finished_run, tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setenv("FINETUNE_PYTHON", sys.executable)
+    command = ["coordinator", "export", finished_run, "--int8", "--output=int8.onnx"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as export:
+        assert export.stdout.readline() == b"measuring: float\n"
+        (images,) = tmp_path.glob("*/validation.f32")
+        export.kill()
+    wait_until(lambda: not images.parent.exists())

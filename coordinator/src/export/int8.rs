@@ -105,10 +105,12 @@ fn sample(run: &Path, set: SplitChoice, most: usize) -> Result<Samples, Failure>
         order.iter().take(most).map(|at| all[*at].clone()).collect()
     }
     let samples = Samples::of(run, None, Some(set), &CellArgs::default()).map_err(|failure| {
-        // Only `evaluate` has that flag.
-        let cause = failure
-            .message
-            .replace("name the data with --data", "restore the files");
+        // This command has no --data, so a remedy with that flag is replaced.
+        let advised = failure.message.split_once("--data");
+        let cause = match advised.and_then(|(start, _)| start.rsplit_once([':', ';'])) {
+            Some((cause, _)) => format!("{cause}; restore them, or link to their new place"),
+            None => failure.message,
+        };
         Failure::new(
             failure.code,
             format!("--int8 reads the run's images: {cause}"),

@@ -7,7 +7,10 @@
 FOLDER has the model without preprocessing as float.onnx, and its inputs as calibration.f32 and validation.f32.
 """
 
+import os
 import sys
+import tempfile
+import threading
 import time
 from pathlib import Path
 
@@ -69,7 +72,17 @@ def insert(folder: Path, mode: str) -> None:
         sys.exit("the complete file differs from the measured model; try another --int8-mode")
 
 
+def exit_without(folder: str) -> None:
+    """The folder disappears when the coordinator is killed."""
+    while os.path.exists(folder):
+        time.sleep(0.2)
+    os._exit(1)
+
+
 def main() -> None:
+    # The quantiser writes copies of the model.
+    tempfile.tempdir = sys.argv[1]
+    threading.Thread(target=exit_without, args=[sys.argv[1]], daemon=True).start()
     match sys.argv[1:]:
         case [_, "check"]:
             pass

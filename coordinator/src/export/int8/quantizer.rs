@@ -3,7 +3,9 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::num::NonZeroUsize;
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
 
 use common::inference::{Bytes, Outcome, Row};
 use coordinator::app::exit::Failure;
@@ -21,6 +23,8 @@ use crate::predict::weights::Weights;
 
 pub(super) struct Quantizer {
     folder: TempDir,
+    /// Removes the folder, with its copies of the user's images, if this process is killed. It waits for its input to close.
+    _cleaner: Option<Child>,
 }
 
 fn failed(error: io::Error) -> Failure {
@@ -32,8 +36,16 @@ fn failed(error: io::Error) -> Failure {
 impl Quantizer {
     /// Fails if a Python package is missing.
     pub(super) fn new() -> Result<Self, Failure> {
+        let folder = tempfile::tempdir().map_err(failed)?;
+        let cleaner = Command::new("sh")
+            .args(["-c", "read line; rm -rf -- \"$0\""])
+            .arg(folder.path())
+            .stdin(Stdio::piped())
+            .process_group(0)
+            .spawn();
         let quantizer = Self {
-            folder: tempfile::tempdir().map_err(failed)?,
+            folder,
+            _cleaner: cleaner.ok(),
         };
         quantizer.call(&["check"])?;
         Ok(quantizer)

@@ -153,10 +153,11 @@ impl Verdict {
             1,
         );
         text += &format!(
-            "Measured on {}, one at a time and without preprocessing, in ONNX Runtime on one thread of {}.\n\
-             The deviation is the error of the outputs, relative to their spread over the images.\n",
+            "Measured on {} in ONNX Runtime. The time is that of one preprocessed image on one thread of {}.\n\
+             The deviation is the error of the outputs, relative to their spread; above {} %, a safer mode is preferred.\n",
             count(self.images, "validation image"),
-            self.processor
+            self.processor,
+            100.0 * MAX_DEVIATION
         );
         if self.drift().deviation() > MAX_DEVIATION {
             text += "The deviation is large, so the model may lose more on other images.\n";

@@ -47,7 +47,7 @@ impl Names {
         }
         let mut decisions = Vec::new();
         for file in files {
-            // A label that only another person has added was not on offer.
+            // A label that only another file adds was not on this file's page, so it is unknown here, and not negative.
             let added = declared(file).filter_map(|(name, _)| self.known(name).ok());
             let offered = BTreeSet::from_iter(of_run.iter().cloned().chain(added));
             for row in &file.rows {

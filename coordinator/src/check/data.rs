@@ -105,7 +105,7 @@ pub(super) fn look(
             if source
                 .corrections
                 .as_ref()
-                .is_some_and(|corrections| corrections.reviewed.is_some())
+                .is_some_and(|corrections| corrections.fixes_split())
             {
                 found.method = "as the reviewed run has it".to_owned();
             }

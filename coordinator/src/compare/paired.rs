@@ -181,7 +181,7 @@ fn compare(
 
 struct Outputs {
     weights: Weights,
-    /// The outputs for each image. An unreadable one has none.
+    /// The logits or regression values of each image. The row of an unreadable image is empty.
     rows: Vec<Vec<f32>>,
 }
 

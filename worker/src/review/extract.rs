@@ -13,7 +13,7 @@ use crate::model::Statistics;
 use crate::predict::{Failed, decode_all, normalized};
 
 pub(super) struct Extracted {
-    /// A row for each image, on the CPU. It is zero for an unreadable one.
+    /// The pooled features `[images, width]`, on the CPU. The row of an unreadable image is all zeros.
     pub(super) features: Tensor,
     /// `None` for an unreadable image.
     pub(super) signatures: Vec<Option<Signature>>,

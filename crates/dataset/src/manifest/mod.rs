@@ -130,9 +130,8 @@ pub struct Manifest {
     /// position in this list. For an objective without classes, these are the names of the labels or targets.
     pub classes: Vec<String>,
     /// Every image, sorted by split, class, and bytewise order of the path or of the key in a shard.
-    /// Corrected images keep their positions, and added images and classes follow the others.
-    /// Only
-    /// [`retain`](Self::retain) may remove images, because their extents in archives are kept by index.
+    /// `--corrections` relabels images in place, and appends newly labelled ones.
+    /// Only [`retain`](Self::retain) may remove images, because their extents in archives are kept by index.
     pub files: Vec<DataFile>,
     /// Notes for the user about skipped files and suspicious layouts, one line for each kind.
     pub notes: Vec<String>,

@@ -84,7 +84,7 @@ def sounds(source: Path) -> Parts:
     return parts
 
 
-def erythrocytes(source: Path) -> Parts:
+def erythrocytes(source: Path, training_crops: int = 50) -> Parts:
     """Ten forms of red blood cells, with 50 training and 40 test crops of 64 px each. The labelled cell is in the
     centre. Runs of consecutive micrographs share their stain and lighting, and the test begins with a new run at
     number 390. The repository does not identify the patients, so one may be in both parts."""
@@ -98,6 +98,6 @@ def erythrocytes(source: Path) -> Parts:
                 parts[int(file.stem) >= 390].append((RED_CELLS[kind], f"{file.stem}-{index}.png", (file, box)))
     train, test = (
         [(label, name, Image.open(file).crop(box)) for label, name, (file, box) in of_each_class(part, most)]
-        for part, most in zip(parts, (50, 40))
+        for part, most in zip(parts, (training_crops, 40))
     )
     return train, test

@@ -27,6 +27,13 @@ impl Corrections {
             })?,
         };
         self.apply(&mut manifest, request.source)?;
+        if let Some(distillation) = &self.distillation {
+            if request.objective().has_classes() {
+                remove_untrained_classes(&mut manifest);
+            }
+            distillation.apply(self, &mut manifest, request)?;
+            return Ok(manifest);
+        }
         if request.purpose == Purpose::Training {
             self.check_images(&manifest)?;
             targets::check_corrected(&mut manifest, request)?;
@@ -74,7 +81,7 @@ impl Corrections {
         Ok(())
     }
 
-    fn part_of(&self, path: &str) -> Part {
+    pub(super) fn part_of(&self, path: &str) -> Part {
         if self.validation.contains(path) {
             Part::Validation
         } else if self.test.contains(path) {

@@ -1,14 +1,16 @@
-//! The changes that a review makes to a data set: other labels, images that are left out, and further images.
+//! The changes that a review or a teacher makes to a data set: other labels, images that are left out, and further images.
 //!
 //! The crate `decisions` derives them from the user's CSV files, once for each run. The run stores them and sends them
 //! to its workers, so every process lists the same images whatever becomes of those files.
 
 mod apply;
+mod distillation;
 mod locate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+pub use distillation::{Distillation, SoftTargets, UnlabelledImage};
 use input::class_name;
 pub use locate::locate;
 use protocol::{Objective, Targets};
@@ -34,6 +36,9 @@ pub struct Corrections {
     /// The paths of the held-out images. If there are validation images, all others train.
     pub validation: BTreeSet<String>,
     pub test: BTreeSet<String>,
+    /// For a student, what its teacher adds. The decisions are then those with which the teacher has trained.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub distillation: Option<Distillation>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -133,8 +138,13 @@ impl Corrections {
     /// Returns the collections from which images are added.
     pub fn collections(&self) -> BTreeSet<&Path> {
         let origins = self.decisions.values().filter_map(Decision::addition);
+        let taught = self
+            .distillation
+            .iter()
+            .filter_map(|distillation| distillation.collection.as_deref());
         origins
             .map(|(_, origin)| origin.collection.as_path())
+            .chain(taught)
             .collect()
     }
 }

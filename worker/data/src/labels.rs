@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use protocol::OutputStats;
+use protocol::{Objective, OutputStats, Targets};
 use tch::Tensor;
 
 use super::{DataError, Manifest};
@@ -18,6 +18,8 @@ pub enum Labels {
     /// The manifest's targets, standardized if there are statistics for that. A batch is float32 `[B, outputs]`, with
     /// NaN for what is not known.
     Targets(Arc<Manifest>, Option<Arc<[OutputStats]>>),
+    /// A teacher's probabilities or numbers, with the statistics of each output. A batch is float32 `[B, outputs]`.
+    Soft(Objective, Arc<[Targets]>, Arc<[OutputStats]>),
 }
 
 impl Labels {
@@ -25,6 +27,7 @@ impl Labels {
         match self {
             Self::Classes(classes) => classes.len(),
             Self::Targets(manifest, _) => manifest.files.len(),
+            Self::Soft(_, rows, _) => rows.len(),
         }
     }
 
@@ -34,6 +37,7 @@ impl Labels {
             * match self {
                 Self::Classes(_) => 8,
                 Self::Targets(manifest, _) => 4 * manifest.classes.len() as u64,
+                Self::Soft(_, _, stats) => 4 * stats.len() as u64,
             }
     }
 
@@ -53,21 +57,87 @@ impl Labels {
                 Ok(Tensor::f_from_slice(&Vec::from_iter(labels))?)
             }
             Self::Targets(manifest, stats) => {
-                let width = manifest.classes.len();
-                let mut values = vec![0.0; samples.len() * width];
-                for (row, &sample) in values.chunks_mut(width).zip(samples) {
-                    for (output, value) in manifest.files[sample as usize].targets.iter() {
-                        row[output as usize] = value;
-                    }
-                    for (value, stats) in row.iter_mut().zip(stats.as_deref().unwrap_or_default()) {
-                        *value = ((f64::from(*value) - stats.mean) / stats.std) as f32;
-                    }
-                    if is_bad(sample) {
-                        row.fill(f32::NAN);
-                    }
-                }
-                Ok(Tensor::f_from_slice(&values)?.f_view([samples.len() as i64, width as i64])?)
+                let row = |&sample: &u32| {
+                    (!is_bad(sample)).then(|| &manifest.files[sample as usize].targets)
+                };
+                dense(
+                    samples.iter().map(row),
+                    manifest.classes.len(),
+                    stats.as_deref(),
+                    f32::NAN,
+                )
+            }
+            Self::Soft(objective, rows, stats) => {
+                let row = |&sample: &u32| (!is_bad(sample)).then(|| &rows[sample as usize]);
+                let standardization = (*objective == Objective::Regression).then_some(&stats[..]);
+                // Cross-entropy has no mask, but probabilities that are all 0 have no loss.
+                let ignored = if objective.has_classes() {
+                    0.0
+                } else {
+                    f32::NAN
+                };
+                dense(
+                    samples.iter().map(row),
+                    stats.len(),
+                    standardization,
+                    ignored,
+                )
             }
         }
+    }
+}
+
+/// Returns sparse `rows` as a matrix. A missing row is filled with `ignored`.
+fn dense<'a>(
+    rows: impl ExactSizeIterator<Item = Option<&'a Targets>>,
+    width: usize,
+    standardization: Option<&[OutputStats]>,
+    ignored: f32,
+) -> Result<Tensor, DataError> {
+    let shape = [rows.len() as i64, width as i64];
+    let mut values = vec![0.0; rows.len() * width];
+    for (row, targets) in values.chunks_mut(width).zip(rows) {
+        let Some(targets) = targets else {
+            row.fill(ignored);
+            continue;
+        };
+        for (output, value) in targets.iter() {
+            row[output as usize] = value;
+        }
+        for (value, stats) in row.iter_mut().zip(standardization.unwrap_or_default()) {
+            *value = ((f64::from(*value) - stats.mean) / stats.std) as f32;
+        }
+    }
+    Ok(Tensor::f_from_slice(&values)?.f_view(shape)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn soft_targets_are_standardized_only_for_regression_and_masked_as_each_loss_needs() {
+        let rows: Arc<[Targets]> = [[(0, 1.0)], [(1, 0.75)]].map(Targets::from_iter).into();
+        let stats = OutputStats {
+            mean: 0.25,
+            std: 0.5,
+            ..OutputStats::default()
+        };
+        let batches = Objective::ALL.map(|objective| {
+            let batch = Labels::Soft(objective, rows.clone(), [stats; 2].into())
+                .batch(&[1, 0], |sample| sample == 0);
+            format!(
+                "{:?}",
+                Vec::<f32>::try_from(batch.unwrap().view([-1])).unwrap()
+            )
+        });
+        assert_eq!(
+            batches,
+            [
+                "[0.0, 0.75, 0.0, 0.0]",
+                "[0.0, 0.75, NaN, NaN]",
+                "[-0.5, 1.0, NaN, NaN]"
+            ]
+        );
     }
 }

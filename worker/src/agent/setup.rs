@@ -70,6 +70,7 @@ pub(super) async fn prepare(
     let data = cli.data.as_deref().unwrap_or(&sent.data);
     let limit = sent.limit_per_class;
     let limit_per_class = (limit > 0).then_some(limit as usize);
+    let corrections = corrections(&sent)?;
     let images = match (data, sent.data.as_str()) {
         ("demo", _) | (FROM_COORDINATOR, "demo") => Images::Demo {
             folder: cli.cache_dir.join("demo"),
@@ -87,7 +88,7 @@ pub(super) async fn prepare(
                     .map_err(|refused| AgentError::Refused(refused.to_string()))?,
                 cache_dir: cli.cache_dir.clone(),
                 companions: Companions::Detected,
-                corrections: corrections(&sent)?,
+                corrections: corrections.clone(),
                 unlabelled: sent.unlabelled.clone().map(Into::into),
             },
         },
@@ -101,6 +102,7 @@ pub(super) async fn prepare(
         hold_timeout: Duration::from_secs(sent.hold_timeout_seconds.into()),
         otlp_endpoint: sent.otlp_endpoint.clone(),
         setup: Setup {
+            distillation: corrections.and_then(|corrections| corrections.distillation.clone()),
             review_cache: sent.corrections.is_some().then(|| cli.cache_dir.clone()),
             settings: convert::settings(sent).map_err(AgentError::Refused)?,
             images,

@@ -68,7 +68,7 @@ impl Loss {
 
     /// Returns these samples' contribution to the mean loss of the global batch, float32 `[]`. `share` is one
     /// sample's fraction of that batch. `logits` are float32 `[N, classes]`. `labels` are int64 class indices
-    /// `[N]` or, for mixed images, float32 class probabilities `[N, classes]`. Without classes, they are the targets,
+    /// `[N]` or, for mixed images and soft targets, float32 class probabilities `[N, classes]`. Without classes, they are the targets,
     /// and the mean is over the outputs too.
     pub fn part(&self, logits: &Tensor, labels: &Tensor, share: f64) -> Tensor {
         if let Some(elementwise) = &self.elementwise {

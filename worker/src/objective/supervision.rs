@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use dataset::manifest::corrections::Distillation;
 use scoring::{Metric, Objective, OutputStats, Predictions};
 use settings::training::{ClassWeights, Training};
 use tch::{Device, Kind, Tensor};
@@ -12,6 +13,8 @@ pub(crate) struct Supervision {
     pub(crate) objective: Objective,
     /// What the loss compares the outputs with.
     pub(crate) labels: Labels,
+    /// What a student trains on instead.
+    pub(crate) soft_targets: Option<Labels>,
     /// The class or the stratum of each image.
     pub(crate) strata: Arc<[u32]>,
     /// The mean and the standard deviation of each target.
@@ -20,7 +23,11 @@ pub(crate) struct Supervision {
 }
 
 impl Supervision {
-    pub(crate) fn new(objective: Objective, manifest: &Arc<Manifest>) -> Self {
+    pub(crate) fn new(
+        objective: Objective,
+        manifest: &Arc<Manifest>,
+        distillation: Option<&Distillation>,
+    ) -> Self {
         let strata: Arc<[u32]> = manifest.files.iter().map(|file| file.label).collect();
         let stats: Arc<[_]> =
             scoring::standardization(&manifest.files, manifest.classes.len()).into();
@@ -31,7 +38,15 @@ impl Supervision {
                 Labels::Targets(Arc::clone(manifest), Some(Arc::clone(&stats)))
             }
         };
+        let soft_targets = distillation.map(|distillation| {
+            Labels::Soft(
+                objective,
+                distillation.targets_of(&manifest.files).into(),
+                Arc::clone(&stats),
+            )
+        });
         Self {
+            soft_targets,
             objective,
             labels,
             strata,

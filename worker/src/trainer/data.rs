@@ -53,7 +53,11 @@ impl Data {
         let file = setup.cache.images.try_clone().map_err(environment)?;
         let (transform, region) = (setup.settings.transform, &setup.cache_region);
         Ok(Self {
-            supervision: Supervision::new(setup.settings.objective, &manifest),
+            supervision: Supervision::new(
+                setup.settings.objective,
+                &manifest,
+                setup.distillation.as_ref(),
+            ),
             cache: Cache::open(
                 file,
                 &region.owner,
@@ -218,6 +222,29 @@ impl Data {
     ) -> Result<Batches, TrainError> {
         let labels = self.supervision.labels.clone();
         let loader = Loader::new(images, labels, batches, device, kind);
+        loader.map(Batches::Loaded).map_err(internal)
+    }
+
+    /// Like [`load`](Self::load), but a student gets its soft targets.
+    pub(super) fn load_for_training(
+        &self,
+        images: worker_data::Images,
+        batches: Vec<Vec<u32>>,
+        device: Device,
+        kind: Kind,
+    ) -> Result<Batches, TrainError> {
+        let Supervision {
+            labels,
+            soft_targets,
+            ..
+        } = &self.supervision;
+        let loader = Loader::new(
+            images,
+            soft_targets.as_ref().unwrap_or(labels).clone(),
+            batches,
+            device,
+            kind,
+        );
         loader.map(Batches::Loaded).map_err(internal)
     }
 

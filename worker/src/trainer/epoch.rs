@@ -67,13 +67,13 @@ impl EpochRun {
         let is_probe = plan.epoch == 1 && settings.training.head == Head::Probe;
         let is_changed = augmentation.is_some() && !is_probe;
         let steps = batches(plan, false);
-        let training = if is_changed {
-            // Augmentation runs on the CPU, even if the validation images are on the GPU.
+        let training = if is_changed || data.supervision.soft_targets.is_some() {
+            // These batches are made on the CPU, even if the validation images are on the GPU.
             let (lists, kind) = (batches(plan, augmentation.mixes()), replica.image_kind());
             let classes = data.manifest.classes.len() as u32;
             let images = data.cache.share(compute.threads);
             let images = Augmented::new(images, augmentation, plan.completed, classes);
-            data.load(Images::Augmented(images), lists, compute.device, kind)?
+            data.load_for_training(Images::Augmented(images), lists, compute.device, kind)?
         } else {
             context.batches(replica, steps.clone())?
         };

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dataset::machine_cache::MachineCache;
+use dataset::manifest::corrections::Distillation;
 use dataset::manifest::{Manifest, Source};
 use protocol::{Objective, Precision};
 pub use settings::training::{BatchNorm, Training};
@@ -124,5 +125,7 @@ pub struct Setup {
     pub cache_region: CacheRegion,
     /// For a run with corrections, the cache directory, in which their review has left features.
     pub review_cache: Option<PathBuf>,
+    /// The soft targets, if the run is a student.
+    pub distillation: Option<Distillation>,
     pub address: AdvertisedAddress,
 }

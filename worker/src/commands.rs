@@ -1,4 +1,4 @@
-//! Dispatches `worker predict`, `worker embed`, `worker review` and `worker survey`, which run without a coordinator.
+//! Dispatches the subcommands, such as `worker predict`, which run without a coordinator.
 
 use std::ffi::OsString;
 
@@ -15,6 +15,8 @@ pub fn run(arguments: &[OsString]) -> Option<i32> {
         "predict" => Some(done(arguments, predict::run)),
         "embed" => Some(done(arguments, predict::embed)),
         "review" => Some(done(arguments, review::run)),
+        "teach" => Some(done(arguments, review::teach::run)),
+        "latency" => Some(done(arguments, predict::latency::run)),
         "survey" => Some(done(arguments, survey::run)),
         _ => None,
     }

@@ -12,6 +12,7 @@
 //! those with a prediction are also the output of `coordinator predict --json`.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use data_encoding::BASE64;
 use protocol::warning::Warning;
@@ -133,6 +134,20 @@ pub enum Prediction {
     Numbers {
         values: BTreeMap<String, f64>,
         intervals: BTreeMap<String, Option<[f64; 2]>>,
+    },
+}
+
+/// A line of input for `worker latency`, which answers with the seconds that the model takes for one image.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum LatencyRequest {
+    /// The path of a run's weights.
+    Trained(PathBuf),
+    Backbone {
+        /// The name of a built-in model, or the architecture of an exported one as JSON.
+        model: String,
+        weights: Option<PathBuf>,
+        /// The channels, the height and the width of the input.
+        input: [u32; 3],
     },
 }
 

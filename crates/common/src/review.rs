@@ -7,7 +7,8 @@ use protocol::warning::Warning;
 use scoring::difference::Difference;
 use serde::{Deserialize, Serialize};
 
-use crate::inference::{Bytes, Unreadable};
+use crate::inference::{Bytes, Row, Unreadable};
+use crate::marks::Mark;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ReviewImage<File> {
@@ -82,4 +83,16 @@ pub struct LearningCurve {
     pub labels: usize,
     pub with_quarter: f64,
     pub last_doubling: Difference,
+}
+
+/// A line of output from `worker teach`, which takes the same input as a review.
+#[derive(Serialize, Deserialize)]
+pub enum TeacherLine {
+    /// As in [`ReviewLine::Progress`].
+    Progress(usize, usize),
+    Unreadable(Unreadable),
+    /// How an unlabelled image differs from the training images.
+    Marked(usize, Vec<Mark>),
+    /// The calibrated logits or the numbers of an image on which the student may train.
+    Outputs(usize, Row),
 }

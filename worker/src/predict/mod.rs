@@ -6,6 +6,7 @@
 
 mod cli;
 mod inputs;
+pub mod latency;
 mod model;
 mod outputs;
 

@@ -35,9 +35,9 @@ pub(crate) struct Trained {
     /// out-of-distribution if its cosine similarity to the nearest centroid is below the threshold.
     pub(super) centroids: Option<(Tensor, f64)>,
     /// The factor of this model's outputs in an ensemble, and otherwise 1.
-    pub(super) weight: f64,
+    pub(crate) weight: f64,
     /// The further members, if this is the first of an ensemble.
-    pub(super) others: Vec<Self>,
+    pub(crate) others: Vec<Self>,
 }
 
 impl Trained {

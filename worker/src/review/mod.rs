@@ -15,6 +15,7 @@ mod pictures;
 mod queues;
 mod relations;
 pub mod selection;
+pub mod teach;
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -48,10 +49,7 @@ struct Model<'a> {
 pub fn run(arguments: &ReviewArgs) -> Result<(), PredictError> {
     let flags = &arguments.model;
     let device = flags.compute.select_device()?;
-    let mut images: Vec<Image> = Vec::new();
-    for line in io::stdin().lines() {
-        images.push(serde_json::from_str(&line?).map_err(io::Error::from)?);
-    }
+    let images = read_images()?;
     let with = |network: &Network, reader: Reader<'_>, trained: Option<&Trained>| {
         let model = Model {
             network,
@@ -84,11 +82,21 @@ pub fn run(arguments: &ReviewArgs) -> Result<(), PredictError> {
             with(&trained.model, trained.reader(), Some(&trained))
         }
     };
-    let queues = queues.map_err(|error| match error.downcast() {
+    Ok(say(&ReviewLine::Done(Box::new(queues.map_err(fatal)?)))?)
+}
+
+fn read_images() -> io::Result<Vec<Image>> {
+    io::stdin()
+        .lines()
+        .map(|line| Ok(serde_json::from_str(&line?)?))
+        .collect()
+}
+
+fn fatal(error: Failed) -> PredictError {
+    match error.downcast() {
         Ok(error) => *error,
         Err(error) => PredictError::Compute(error.to_string()),
-    })?;
-    Ok(say(&ReviewLine::Done(Box::new(queues)))?)
+    }
 }
 
 fn review(
@@ -194,7 +202,7 @@ fn first_batch(features: &Tensor, pool: &[usize], count: usize) -> Queues {
     }
 }
 
-fn say(line: &ReviewLine) -> io::Result<()> {
+fn say(line: &impl serde::Serialize) -> io::Result<()> {
     let mut output = io::stdout().lock();
     writeln!(output, "{}", serde_json::to_string(line)?)?;
     output.flush()

@@ -1,0 +1,83 @@
+//! `worker latency`: times the forward pass of models on one image and one CPU thread.
+
+use std::io::{self, Write};
+
+use clap::Parser;
+use common::inference::LatencyRequest;
+use models::{ImageSize, InputShape, Model};
+use rustix::time::{ClockId, clock_gettime};
+use tch::{Device, Kind, Tensor};
+
+use super::{ComputeArgs, Failed, PredictError, Trained, pretrained};
+use crate::model::{Network, Statistics, no_grad};
+use crate::trainer::setup::DeviceChoice;
+
+/// Between these numbers of passes, timing ends once it has taken [`ENOUGH_SECONDS`].
+const PASSES: [usize; 2] = [3, 21];
+const ENOUGH_SECONDS: f64 = 0.3;
+
+/// Times the models that the lines of standard input name. The coordinator starts this command.
+#[derive(Debug, Parser)]
+#[command(name = "worker latency", version)]
+pub struct LatencyArgs {}
+
+pub fn run(_: &LatencyArgs) -> Result<(), PredictError> {
+    let device = ComputeArgs {
+        device: DeviceChoice::Cpu,
+        threads: 1,
+    }
+    .select_device()?;
+    for line in io::stdin().lines() {
+        let network = load(
+            serde_json::from_str(&line?).map_err(io::Error::from)?,
+            device,
+        )?;
+        let seconds = no_grad(|| median_seconds(&network))
+            .map_err(|error| PredictError::Compute(error.to_string()))?;
+        writeln!(io::stdout(), "{seconds}")?;
+    }
+    Ok(())
+}
+
+fn load(request: LatencyRequest, device: Device) -> Result<Network, PredictError> {
+    match request {
+        LatencyRequest::Trained(weights) => Ok(Trained::read(&weights, device)?.model),
+        LatencyRequest::Backbone {
+            model,
+            weights,
+            input: [channels, height, width],
+        } => {
+            let model = Model::named(&model)
+                .map_or_else(|| Model::import(&model), Ok)
+                .map_err(PredictError::Compute)?;
+            let input = InputShape {
+                channels: channels as usize,
+                size: ImageSize { height, width },
+            };
+            match weights {
+                Some(path) => pretrained(model, input, &path.to_string_lossy(), device),
+                None => Ok(Network::new(model, input, 1, device, 0)),
+            }
+        }
+    }
+}
+
+fn median_seconds(network: &Network) -> Result<f64, Failed> {
+    let shape = network.input_shape().channels_last(1);
+    let image = Tensor::f_randn(shape, (Kind::Float, Device::Cpu))?.permute([0, 3, 1, 2]);
+    let [fewest, most] = PASSES;
+    let mut times = Vec::new();
+    while times.len() < fewest || times.len() < most && times.iter().sum::<f64>() < ENOUGH_SECONDS {
+        let start = thread_seconds();
+        drop(network.forward(&image, Statistics::Running)?);
+        times.push(thread_seconds() - start);
+    }
+    times.sort_by(f64::total_cmp);
+    Ok(times[times.len() / 2])
+}
+
+/// The thread's own time leaves out other load on the machine.
+fn thread_seconds() -> f64 {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    time.tv_sec as f64 + 1e-9 * time.tv_nsec as f64
+}

@@ -32,6 +32,8 @@ class Candidate:
     """Why it has failed, if it has."""
     warning_records: tuple[WarningRecord, ...] = ()
     """The reasons not to take its figures at face value."""
+    latency: float | None = None
+    """The seconds for one image on one CPU thread, once a study with local workers has ended."""
 
 
 def read(directory: Path, location: str) -> list[Candidate]:
@@ -62,5 +64,6 @@ def _result(result: dict[str, Any] | None) -> dict[str, Any]:
         **{key: result[key] for key in ("loss", "seconds", "bytes")},
         "metric": math.nan if result["metric"] is None else result["metric"],
         "interval": result["interval"] and tuple(result["interval"]),
+        "latency": result.get("latency", {}).get("seconds"),
         "warning_records": tuple(map(parse, result.get("warnings", []))),
     }

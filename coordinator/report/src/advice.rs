@@ -14,6 +14,15 @@ const NEARLY_PERFECT: f64 = 0.98;
 const NEW_IMAGES: &str =
     "measure the model on images from another source, with `coordinator evaluate RUN --data DIR`";
 
+impl Assessment {
+    /// Whether these are the results of a run with `--teacher`.
+    pub fn is_of_student(&self) -> bool {
+        self.training
+            .as_ref()
+            .is_some_and(|training| training.setting("teacher").is_some())
+    }
+}
+
 impl Training {
     /// Returns the next thing to try, as a clause that starts in lower case.
     pub(crate) fn next_step(&self, results: &Assessment) -> String {
@@ -47,7 +56,7 @@ impl Training {
                 .any(|warning| warning.kind.is_about_data() && !warning.is_minor())
         {
             return format!("correct the data as the warnings say, or {NEW_IMAGES}");
-        } else if sets().all(|set| set.evaluation.has_few_images()) {
+        } else if !results.is_of_student() && sets().all(|set| set.evaluation.has_few_images()) {
             "hold out more images with --validation-fraction, or score all of them with --folds 5"
         } else if is_perfect {
             NEW_IMAGES
@@ -65,6 +74,9 @@ impl Training {
     /// anything, or its images are far from square, their resizing is the first suspect.
     fn improvement(&self, suspects_resizing: bool) -> String {
         let step = match (self.setting("recipe"), self.setting("effort")) {
+            _ if self.setting("teacher").is_some() => {
+                "if the student is behind its teacher, train a new one with more --unlabelled images, more --epochs or a larger --image-size"
+            }
             (Some("auto"), Some("thorough")) => {
                 "look for wrong labels with `coordinator review RUN`, or add images, cropped to what decides the label"
             }

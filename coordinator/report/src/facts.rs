@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use coordinator_config::Given;
 use models::Model;
 use rundir::study::StudyRecord;
+use rundir::trade_off::MeasuredModel;
 use rundir::{BAD_FILES, CONFIG, CURVES, INPUTS, PREDICTIONS, Split, StoreError, StoredRun};
 use scoring::Objective;
 
@@ -17,6 +18,7 @@ pub struct Report {
     pub(super) settings: BTreeMap<String, String>,
     pub(super) split: Option<Split>,
     pub(super) study: Option<StudyRecord>,
+    pub(super) trade_off: Vec<MeasuredModel>,
     pub(super) skipped: usize,
     pub(super) assessment: Option<Assessment>,
     pub(super) curves: Option<Vec<u8>>,
@@ -57,6 +59,7 @@ impl Report {
             predictions: run.file(PREDICTIONS)?,
             inputs: run.file(INPUTS)?,
             split: run.split()?,
+            trade_off: run.trade_off().models,
             study: run.study()?,
             run,
         })

@@ -16,6 +16,7 @@ mod overview;
 mod repeat;
 mod survey;
 mod timing;
+mod trade_off;
 mod trials;
 mod workers;
 
@@ -61,6 +62,7 @@ impl Section {
 pub fn render(report: &Report) -> String {
     let results = report.assessment.as_ref();
     let sections = [
+        trade_off::section(report),
         results.and_then(mistakes::section),
         report.inputs.as_deref().map(inputs::section),
         results.and_then(confusion::section),

@@ -8,10 +8,11 @@ use rundir::study::{CandidateRecord, CandidateResult, StudyRecord};
 use scoring::{Metric, Objective};
 
 use crate::scores::{DASH, duration, format_interval, format_value, heading, loss};
+use crate::trade_off::{latency_note, milliseconds};
 use crate::words::bytes;
 
 /// A row of the leaderboard, in the order of its columns.
-pub type Row = [String; 8];
+pub type Row = Vec<String>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leaderboard {
@@ -21,11 +22,6 @@ pub struct Leaderboard {
     pub notes: Vec<String>,
     /// One sentence for each kind of warning that a finished candidate has, ordered by its likely effect.
     pub warnings: Vec<String>,
-}
-
-/// Returns whether a column holds numbers.
-pub fn is_numeric(column: usize) -> bool {
-    (2..=6).contains(&column)
 }
 
 impl Leaderboard {
@@ -76,11 +72,37 @@ impl Leaderboard {
             "Result",
         ];
         Self {
-            columns: columns.map(str::to_owned),
+            columns: columns.map(str::to_owned).into(),
             rows: ranked.chain(others).collect(),
             notes: notes(study, objective, standings.len()),
             warnings: warnings(study, &standings),
         }
+    }
+
+    /// Adds a column with the latencies, if the `study` has measured them. `/status` keeps its columns without it.
+    #[must_use]
+    pub fn with_latencies(mut self, study: &StudyRecord) -> Self {
+        let standings = study.standings();
+        let latency = |place: usize| {
+            study.candidates[standings.get(place)?.candidate]
+                .figures()?
+                .latency
+                .as_ref()
+        };
+        if let Some(first) = latency(0) {
+            let column = self.columns.len() - 1;
+            self.columns.insert(column, "Latency".to_owned());
+            for (place, row) in self.rows.iter_mut().enumerate() {
+                row.insert(column, latency(place).map_or(DASH.to_owned(), milliseconds));
+            }
+            self.notes.push(latency_note([first]));
+        }
+        self
+    }
+
+    /// Returns whether a column holds numbers.
+    pub fn is_numeric(&self, column: usize) -> bool {
+        (2..self.columns.len() - 1).contains(&column)
     }
 
     /// Formats the rows in aligned columns, followed by the notes and the warnings.
@@ -93,7 +115,7 @@ impl Leaderboard {
                 .map(|row| row[column].chars().count())
                 .fold(0, usize::max);
             for (line, row) in lines.iter_mut().zip(&rows) {
-                *line += &match is_numeric(column) {
+                *line += &match self.is_numeric(column) {
                     true => format!("{:>width$}  ", row[column]),
                     false => format!("{:<width$}  ", row[column]),
                 };
@@ -118,7 +140,7 @@ fn row(study: &StudyRecord, first: usize, figures: [String; 5], result: String) 
         folds => format!("{} to {}", first + 1, first + folds),
     };
     let [metric, interval, loss, time, size] = figures;
-    [
+    vec![
         numbers,
         printable(&study.candidates[first].name),
         metric,

@@ -16,6 +16,7 @@ pub mod rounds;
 pub mod scores;
 pub mod survey;
 pub mod timing;
+pub mod trade_off;
 pub mod trials;
 pub mod wording;
 pub mod words;

@@ -31,6 +31,7 @@ mod stored;
 pub mod study;
 pub mod surplus;
 pub mod tensorboard;
+pub mod trade_off;
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -75,6 +76,9 @@ pub const FILES: &str = "files.jsonl";
 pub const INHERITED: &str = "inherited.json";
 pub const CORRECTIONS: &str = dataset::manifest::corrections::FILE_NAME;
 pub const COMPARISON: &str = "comparison.json";
+/// The settings of the student that follows this run.
+pub const STUDENT: &str = "student.json";
+pub const TRADE_OFF: &str = "trade-off.json";
 pub const METRICS: &str = "metrics.jsonl";
 pub const TEST: &str = "test.json";
 pub const EARLIER_MODEL: &str = "earlier-model.json";
@@ -98,7 +102,8 @@ pub const CANDIDATES: &str = "candidates";
 /// The settings of the linear probe that an older version of `--recipe auto` trained if its fine-tuning lost.
 pub const FALLBACK: &str = "fallback.toml";
 /// The files that a run may write before training starts, in addition to [`LOGS`].
-const LEFTOVERS: [&str; 11] = [
+const LEFTOVERS: [&str; 12] = [
+    STUDENT,
     CORRECTIONS,
     STUDY,
     ORIGINAL_SIZE,

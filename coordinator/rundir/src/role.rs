@@ -7,7 +7,7 @@ use crate::{
     ADDRESS, ARCHITECTURE, BAD_FILES, BEST_WEIGHTS, CHECKSUMS, COMPARISON, CONFIG, CORRECTIONS,
     CURVES, EARLIER_MODEL, ENSEMBLE, EPOCHS, FALLBACK, FILES, HUB_CONFIG, INHERITED, INPUTS,
     LABELS, LOGS, LR_FINDER, METRICS, MISTAKES, MODEL_CARD, ORIGINAL_SIZE, PREDICTIONS, REPORT,
-    SPLIT, STUDY, TEST, WARNINGS,
+    SPLIT, STUDENT, STUDY, TEST, TRADE_OFF, WARNINGS,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,10 +36,12 @@ impl Role {
             Some(_) => Self::Foreign,
             None => match name {
                 CONFIG | EVENTS | METRICS | SPLIT | BEST_WEIGHTS => Self::Essential,
-                ARCHITECTURE | CORRECTIONS | INHERITED | STUDY | FALLBACK => Self::Essential,
+                ARCHITECTURE | CORRECTIONS | INHERITED | STUDENT | STUDY | FALLBACK => {
+                    Self::Essential
+                }
                 CHECKSUMS | ADDRESS | FILES | BAD_FILES | ORIGINAL_SIZE => Self::Optional,
                 TEST | WARNINGS | MISTAKES | CURVES | PREDICTIONS | LR_FINDER => Self::Optional,
-                COMPARISON | EARLIER_MODEL | ENSEMBLE | INPUTS => Self::Optional,
+                COMPARISON | EARLIER_MODEL | ENSEMBLE | INPUTS | TRADE_OFF => Self::Optional,
                 MODEL_CARD | HUB_CONFIG | LABELS | REPORT => Self::Document,
                 _ => Self::Foreign,
             },

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use coordinator_core::event::{ListedFile, StopReason, TestFigures};
 use coordinator_core::warning::{Warning, WarningKind};
 use data_encoding::BASE64;
-use dataset::manifest::corrections::Corrections;
+use dataset::manifest::corrections::{Corrections, Distillation};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use scoring::Breakdown;
@@ -116,6 +116,24 @@ impl StoredRun {
         self.parsed(SPLIT)
     }
 
+    /// Like [`split`](Self::split), but without the unlabelled images on which a student has trained.
+    pub fn labelled_split(&self) -> Result<Option<Split>, StoreError> {
+        let mut split = self.split()?;
+        if let Some((split, distillation)) = split.as_mut().zip(self.distillation()?) {
+            split
+                .train
+                .retain(|path| distillation.labelled.contains_key(path));
+        }
+        Ok(split)
+    }
+
+    /// Returns what the run's teacher has handed to it, if the run is a student.
+    pub fn distillation(&self) -> Result<Option<Distillation>, StoreError> {
+        Ok(self
+            .corrections()?
+            .and_then(|corrections| corrections.distillation))
+    }
+
     /// Returns the study that has chosen this run's model or is still doing so, if there is one.
     pub fn study(&self) -> Result<Option<StudyRecord>, StoreError> {
         StudyRecord::read(&self.path)
@@ -198,7 +216,10 @@ impl StoredRun {
         weight_files::metadata(&self.path.join(BEST_WEIGHTS), "refit").is_some()
     }
 
-    fn parsed<T: DeserializeOwned>(&self, name: &'static str) -> Result<Option<T>, StoreError> {
+    pub(crate) fn parsed<T: DeserializeOwned>(
+        &self,
+        name: &'static str,
+    ) -> Result<Option<T>, StoreError> {
         parse_if_there(&self.path.join(name), |text| serde_json::from_slice(&text))
     }
 

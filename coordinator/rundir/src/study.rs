@@ -12,6 +12,7 @@ use scoring::paired::is_clearly_lower;
 use serde::{Deserialize, Serialize};
 
 use crate::record::number_or_null;
+use crate::trade_off::Latency;
 use crate::{RunStore, STUDY, Split, StoreError, parse_if_there};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -106,6 +107,9 @@ pub struct Figures {
     pub seconds: f64,
     /// The size of the candidate's `best.safetensors`, in bytes.
     pub bytes: u64,
+    /// It is measured once all candidates have ended, if the coordinator's machine has workers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub latency: Option<Latency>,
     /// The losses for a [paired test](scoring::paired). There are none if the candidate has stored no outputs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub block_losses: Vec<f64>,

@@ -2,6 +2,7 @@
 
 use protocol::{Objective, OutputStats, Targets};
 
+use crate::Accuracy;
 use crate::ensemble::Logits;
 use crate::predictions::Predictions;
 
@@ -67,6 +68,23 @@ impl<'a> Truth<'a> {
                 .evaluate(self.stats)
                 .headline()
                 .map_or(f64::NAN, |(_, estimate)| estimate.value),
+        }
+    }
+
+    /// Returns the 95 % confidence interval of [`Self::headline`].
+    pub fn headline_interval(self, outputs: &'a [f32]) -> Option<[f64; 2]> {
+        match self.logits(outputs) {
+            Some(logits) => Some(
+                Accuracy::from_fraction(logits.accuracy(), self.labels.len() as u64).interval(),
+            ),
+            None => {
+                self.predictions(outputs)
+                    .evaluate(self.stats)
+                    .bootstrap()
+                    .headline()?
+                    .1
+                    .interval
+            }
         }
     }
 

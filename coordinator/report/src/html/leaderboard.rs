@@ -3,20 +3,21 @@
 use super::Section;
 use super::markup::{Cell, Html};
 use crate::facts::Report;
-use crate::leaderboard::{Leaderboard, is_numeric};
+use crate::leaderboard::Leaderboard;
 
 pub(super) fn section(report: &Report) -> Option<Section> {
-    let board = Leaderboard::new(report.study.as_ref()?, report.objective, |_| None);
+    let study = report.study.as_ref()?;
+    let board = Leaderboard::new(study, report.objective, |_| None).with_latencies(study);
     // The table cannot be sorted, so the numbers need no keys.
-    let cell = |(column, text)| match is_numeric(column) {
+    let cell = |(column, text)| match board.is_numeric(column) {
         true => Cell::number(text, 0.0),
         false => Cell::word(text),
     };
     let mut body = Html::with_note(board.notes.join(" "));
     let rows = board
         .rows
-        .into_iter()
-        .map(|row| row.into_iter().enumerate().map(cell).collect());
+        .iter()
+        .map(|row| row.iter().enumerate().map(cell).collect());
     body.table("Candidates", &board.columns, rows, false);
     for warning in &board.warnings {
         body.add(

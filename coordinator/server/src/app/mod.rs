@@ -14,6 +14,7 @@ mod fallback;
 pub mod find;
 mod foreign_rank;
 mod job;
+pub mod latency;
 pub mod lineage;
 mod load;
 mod measurements;

@@ -8,7 +8,7 @@ use coordinator_core::event::FinishedEpoch;
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::words::count;
 use report::assessment::SetKind;
-use report::leaderboard::{Leaderboard, is_numeric};
+use report::leaderboard::Leaderboard;
 use report::scores::{self, LISTED, descriptor, epoch_metrics};
 use report::wording::Wording;
 use report::words::{self, EventDescription};
@@ -44,7 +44,7 @@ pub struct About {
 pub fn leaderboard(board: &Leaderboard, shown: Option<usize>) -> Value {
     json!({
         "columns": board.columns,
-        "numeric": Vec::from_iter((0..board.columns.len()).map(is_numeric)),
+        "numeric": Vec::from_iter((0..board.columns.len()).map(|column| board.is_numeric(column))),
         "rows": board.rows,
         "notes": ([&board.notes[..], &board.warnings].concat().join(" ")),
         "shown": shown.map(|index| index + 1),

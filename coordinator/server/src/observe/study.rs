@@ -177,7 +177,7 @@ impl StudyObservers {
 
     pub fn print_leaderboard(&mut self, study: &StudyRecord) {
         self.progress.clear();
-        let board = Leaderboard::new(study, self.objective, |_| None);
+        let board = Leaderboard::new(study, self.objective, |_| None).with_latencies(study);
         self.progress.say(&format!("\n{}\n", board.text()));
     }
 

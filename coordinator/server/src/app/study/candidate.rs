@@ -162,6 +162,7 @@ pub(super) fn result(config: &RunConfig) -> Result<CandidateResult, Failure> {
         interval: headline.and_then(|(_, estimate)| estimate.interval),
         seconds: run.record.taken().as_secs_f64(),
         bytes: weights.map_or(0, |file| file.len()),
+        latency: None,
         block_losses: BestOutputs::read(&run, config.layout.objective())
             .map(|best| best.block_losses())
             .unwrap_or_default(),

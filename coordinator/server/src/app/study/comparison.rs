@@ -31,6 +31,7 @@ use crate::app::ending::{undo_if_refused, write_report};
 use crate::app::exit::Failure;
 use crate::app::exit_code::ExitCode;
 use crate::app::job::Job;
+use crate::app::latency;
 use crate::app::open::OpenedRun;
 use crate::app::request::JobRequest;
 use crate::app::servers::Servers;
@@ -155,6 +156,7 @@ impl Comparison {
         }
         record.winner = Some(winner + 1);
         record.ensemble_advice = block_in_place(|| advise_ensemble(&self.plan, record));
+        block_in_place(|| add_latencies(&self.plan, record));
         publisher.store.write_study(record)?;
         let candidate = &self.plan.candidates[winner];
         // Remote workers are all welcome, but this machine needs to start only those of one candidate.
@@ -245,6 +247,32 @@ impl Comparison {
             ));
         }
         stored
+    }
+}
+
+/// Times each distinct model while the machine is idle. No choice depends on that, so a failure is only logged.
+fn add_latencies(plan: &Plan, record: &mut StudyRecord) {
+    let Some(program) = &plan.job.worker_program else {
+        return;
+    };
+    let mut requests = Vec::new();
+    let mut finished = Vec::new();
+    for (candidate, planned) in record.candidates.iter_mut().zip(&plan.candidates) {
+        if let Some(CandidateResult::Finished(figures)) = &mut candidate.result {
+            let request =
+                latency::of_backbone(&planned.config, planned.config.preprocessing.image_size);
+            let earlier = requests.iter().position(|other| *other == request);
+            finished.push((figures, earlier.unwrap_or(requests.len())));
+            requests.extend(earlier.is_none().then_some(request));
+        }
+    }
+    match latency::measure(program, &requests) {
+        Ok(latencies) => {
+            for (figures, index) in finished {
+                figures.latency = Some(latencies[index].clone());
+            }
+        }
+        Err(failure) => tracing::info!("{}", failure.message),
     }
 }
 

@@ -330,7 +330,11 @@ fn next(summary: &Summary) -> Vec<(String, &'static str)> {
         let purpose = Wording::of(summary.objective).purpose;
         next.push((format!("predict {run} photo.jpg"), purpose));
     }
-    if summary.best_epoch.is_some() && !summary.demo {
+    let is_student = summary
+        .results
+        .as_ref()
+        .is_some_and(Assessment::is_of_student);
+    if summary.best_epoch.is_some() && !summary.demo && !is_student {
         let purpose = "to correct doubtful labels, and with --unlabelled DIR to label the most useful new images";
         next.push((format!("review {run}"), purpose));
     }

@@ -1,6 +1,6 @@
 //! `coordinator export`: writes the best weights of a run as ONNX, safetensors or a standalone HTML page.
 
-mod int8;
+pub(crate) mod int8;
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -20,6 +20,7 @@ use rundir::{BEST_WEIGHTS, ENSEMBLE, StoreError, check_output, write_output};
 use crate::error;
 use crate::latest::note_skipped_run;
 use crate::output::{output_folder, print, printable_path};
+use crate::run_change::record_measurements;
 
 #[derive(Debug, Clone, clap::Args)]
 // A fixed width keeps a narrow terminal from wrapping the lines of the Python example.
@@ -145,8 +146,7 @@ impl ExportArgs {
                 "this file has only the winner: for the run's ensemble, export as ONNX without --raw and --int8"
             );
         }
-        let path = find::best_weights(&run)?;
-        let trained = Trained::read(&read(path.clone())?).map_err(unusable(&path))?;
+        let (path, trained) = best_model(&run)?;
         if trained.is_exported() && format == Format::Onnx && self.half {
             let message = "an exported model has no ONNX file in fp16: leave out --half";
             return Err(Failure::usage(message.to_owned()));
@@ -185,8 +185,12 @@ impl ExportArgs {
         interface: Interface,
         output: &Path,
     ) -> Result<(), Failure> {
-        let (file, verdict) = int8::quantize(run, trained, interface, self.int8_mode)?;
+        let (file, verdict) = int8::quantize(run, trained, interface, self.int8_mode, u64::MAX)?;
         print(&verdict.describe())?;
+        // An export only reads a run in a bucket.
+        if !bucket::is_url(bucket::cache::origin(run)) {
+            record_measurements(run, &verdict.measurements());
+        }
         let is_written = verdict.loss().is_none() || self.int8_mode.is_some();
         if is_written {
             write_output(output, &file, self.force)?;
@@ -261,12 +265,19 @@ fn protect_weights(run: &Path, output: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Returns the path and the contents of a run's best weights.
+pub(crate) fn best_model(run: &Path) -> Result<(PathBuf, Trained), Failure> {
+    let path = find::best_weights(run)?;
+    let trained = Trained::read(&read(path.clone())?).map_err(unusable(&path))?;
+    Ok((path, trained))
+}
+
 pub(crate) fn unusable(path: &Path) -> impl Fn(ExportError) -> Failure {
     move |error| Failure::new(ExitCode::Weights, format!("{} {error}", path.display()))
 }
 
 /// Returns the ONNX file. For an exported model, the Python package translates the backbone in the file `weights`.
-fn to_onnx(
+pub(crate) fn to_onnx(
     trained: &Trained,
     weights: &Path,
     interface: Interface,

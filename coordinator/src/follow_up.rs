@@ -1,41 +1,57 @@
-//! The commands that follow a successful job: the comparison with the reviewed run, and the ensemble.
+//! The commands that follow a successful job: the comparison with the reviewed run, the student of a teacher, the
+//! delivery of a small model, and the ensemble.
 
 use common::signals::StopRequests;
 use coordinator::app::exit::Failure;
 use coordinator::app::exit_code::ExitCode;
 use coordinator::app::run::FollowUp;
-use coordinator_config::Given;
+use coordinator_config::TrainArgs;
 
 use crate::compare::paired::after_training;
 use crate::ensemble;
+use crate::small::{delivery, stages};
 
-/// `flags` are those with which the job was started.
-pub fn run(follow_up: FollowUp, flags: &Given) -> Result<ExitCode, Failure> {
+/// `arguments` are those with which the job was started.
+pub fn run(follow_up: FollowUp, arguments: &TrainArgs) -> Result<ExitCode, Failure> {
     if let Some(config) = follow_up.comparison {
         let run = follow_up.run.clone();
-        if !completes(move || after_training(&run, &config)).map_err(Failure::internal)? {
+        if until_signal(move || after_training(&run, &config))
+            .map_err(Failure::internal)?
+            .is_none()
+        {
             return Ok(ExitCode::Interrupted);
         }
     }
+    stages::continue_with_student(&follow_up.run, arguments)?;
+    if let Some(config) = follow_up.small_model {
+        let run = follow_up.run.clone();
+        match until_signal(move || delivery::run(&run, &config)).map_err(Failure::internal)? {
+            Some(delivered) => delivered?,
+            None => return Ok(ExitCode::Interrupted),
+        }
+    }
     match follow_up.ensemble {
-        Some(size) => Err(ensemble::continue_with(&follow_up.run, size, flags)),
+        Some(size) => Err(ensemble::continue_with(
+            &follow_up.run,
+            size,
+            &arguments.settings,
+        )),
         None => Ok(ExitCode::Success),
     }
 }
 
-/// Performs `work` until a signal asks to stop, and returns whether it has ended. After a job, signals no longer
+/// Performs `work` until a signal asks to stop, and returns its result if it has ended. After a job, signals no longer
 /// terminate the process.
-fn completes(work: impl FnOnce() + Send + 'static) -> std::io::Result<bool> {
+fn until_signal<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> std::io::Result<Option<T>> {
     tokio::runtime::Runtime::new()?.block_on(async {
         let mut requests = StopRequests::watch()?;
         let (done, ended) = tokio::sync::oneshot::channel();
-        std::thread::spawn(move || {
-            work();
-            done.send(())
-        });
+        std::thread::spawn(move || done.send(work()));
         tokio::select! {
-            _ = ended => Ok(true),
-            _ = requests.next_is_first() => Ok(false),
+            result = ended => result.map(Some).map_err(std::io::Error::other),
+            _ = requests.next_is_first() => Ok(None),
         }
     })
 }

@@ -28,6 +28,7 @@ mod run_change;
 mod run_data;
 pub mod runs;
 pub mod shell;
+pub mod small;
 pub mod start_worker;
 pub mod survey;
 pub mod transfer;

@@ -10,7 +10,7 @@ use coordinator::app::run::{FollowUp, run};
 use coordinator_cli::args::{Cli, Command};
 use coordinator_cli::check::check;
 use coordinator_cli::survey::folds;
-use coordinator_cli::{cache, download, follow_up, log_format, start_worker};
+use coordinator_cli::{cache, download, follow_up, log_format, small, start_worker};
 use coordinator_config::TrainArgs;
 
 fn main() -> ProcessExit {
@@ -62,20 +62,20 @@ fn execute(command: Command, json: bool) -> Result<ProcessExit, Failure> {
         Command::Health(arguments) => return Ok(arguments.run()),
         Command::Check(arguments) => block_on(check(*arguments), json)?,
         Command::Sweep(arguments) => train((*arguments).into(), json)?,
-        Command::Train(arguments) => match arguments.folds {
-            Some(count) => folds::cross_validate(*arguments, count, json)?,
-            None => train(*arguments, json)?,
-        },
+        Command::Train(arguments) => train(*arguments, json)?,
     };
     Ok(code.into())
 }
 
-fn train(arguments: TrainArgs, json: bool) -> Result<ExitCode, Failure> {
-    let flags = arguments.settings.clone();
+fn train(mut arguments: TrainArgs, json: bool) -> Result<ExitCode, Failure> {
+    small::prepare(&mut arguments, json)?;
+    if let Some(count) = arguments.folds {
+        return folds::cross_validate(arguments, count, json);
+    }
     let mut follow_up = FollowUp::default();
-    let code = block_on(run(arguments, json, &mut follow_up), json)?;
+    let code = block_on(run(arguments.clone(), json, &mut follow_up), json)?;
     match code {
-        ExitCode::Success => follow_up::run(follow_up, &flags),
+        ExitCode::Success => follow_up::run(follow_up, &arguments),
         _ => Ok(code),
     }
 }

@@ -3,14 +3,16 @@
 //! `inventory` lists the images, a `worker review` process chooses among them, and `content` turns its queues into the
 //! page and the summary. The page saves a CSV file, which `--corrections` reads.
 
+mod checks;
 mod content;
-mod inventory;
+pub(crate) mod inventory;
 
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use checks::{check_reviewable, check_unlabelled};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use common::review::{Queues, ReviewLine};
 use coordinator::app::corrections::{lasting, reviewed};
@@ -138,9 +140,10 @@ impl ReviewArgs {
         check_output(&output, force)?;
 
         let data = RunData::of(&run, self.unlabelled.as_deref())?;
+        check_reviewable(&data)?;
         let mut inventory = Inventory::of_run(&data)?;
         if let Some(collection) = &self.unlabelled {
-            inventory.add_unlabelled(collection, companions_of(&weights.path))?;
+            inventory.add_unlabelled(collection, companions_of(&weights.path), check_unlabelled)?;
             inventory.add_groups(&data);
         }
         let settings = report::facts::settings(&run)?;
@@ -187,7 +190,7 @@ impl ReviewArgs {
             .bands
             .or(flags.intensity_range)
             .map_or(Companions::Detected, |_| Companions::Kept);
-        inventory.add_unlabelled(collection, companions)?;
+        inventory.add_unlabelled(collection, companions, check_unlabelled)?;
         flags.model.get_or_insert(DEFAULT_MODEL);
         flags.bands.get_or_insert("auto");
         let files = Vec::from_iter(
@@ -252,7 +255,7 @@ impl ReviewArgs {
             .to_string();
         content::fill(&mut page, &mut queues, &inventory);
         write_output(output, page.render().as_bytes(), force)?;
-        print_warnings(&[inventory.warnings(), queues.warnings.clone()].concat());
+        print_warnings(&[inventory.warnings("review"), queues.warnings.clone()].concat());
         print(&content::summary(&page, &queues, &inventory, output))
     }
 

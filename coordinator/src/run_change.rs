@@ -9,6 +9,7 @@ use coordinator_config::RunConfig;
 use input::text::printable;
 use mirror::{Ending, Intent, Session, WorkingCopy};
 use rundir::RunStore;
+use rundir::trade_off::MeasuredModel;
 
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -27,6 +28,18 @@ pub(crate) fn change_run(
         change(&RunStore::open(&session.directory())?)?;
         Ok(session.finish(Ending::Upload(UPLOAD_TIMEOUT), say).await?)
     })
+}
+
+/// Adds `models` to the run's report. They have been printed too, so a failure is only reported.
+pub(crate) fn record_measurements(location: &Path, models: &[MeasuredModel]) {
+    let stored = change_run(location, |store| {
+        store.add_measurements(models)?;
+        update_documents(store);
+        Ok(())
+    });
+    if let Err(failure) = stored {
+        eprintln!("the figures are not stored in the run: {}", failure.message);
+    }
 }
 
 pub(crate) fn update_documents(store: &RunStore) {

@@ -27,24 +27,36 @@ pub(crate) struct RunData {
     pub(crate) manifest: Manifest,
     /// The number of the run's images that are no longer in their places.
     pub(crate) gone: usize,
+    /// The paths of the images in the data that the run has not used.
+    pub(crate) unused: Vec<String>,
 }
 
 impl RunData {
     /// `unlabelled` is a further place in which to look for the images that the run's corrections add.
     pub(crate) fn of(run: &StoredRun, unlabelled: Option<&Path>) -> Result<Self, Failure> {
-        let source = source(run, unlabelled, true)?;
-        let split = run.split()?.unwrap_or_default();
+        Self::at(run, source(run, unlabelled, true)?)
+    }
+
+    pub(crate) fn at(run: &StoredRun, source: Source) -> Result<Self, Failure> {
+        let split = run.labelled_split()?.unwrap_or_default();
         let held_out = Vec::from_iter(split.validation.iter().chain(&split.test));
         let mut manifest = source
             .read_with_paths(&split.classes, &held_out)
             .map_err(error::data)?;
         let gone = split.assign(&mut manifest.files).len();
+        let unused = manifest
+            .files
+            .iter()
+            .filter(|file| file.part == Part::Any)
+            .map(|file| file.path.clone())
+            .collect();
         manifest.retain(|file| file.part != Part::Any);
         Ok(Self {
             source,
             split,
             manifest,
             gone,
+            unused,
         })
     }
 }
@@ -104,9 +116,21 @@ pub(crate) fn source(
     source.unlabelled = unlabelled
         .map(Path::to_owned)
         .or_else(|| setting("unlabelled"));
-    source.corrections = run.corrections()?.map(Into::into);
+    let mut corrections = run.corrections()?;
+    // Only the training of a student needs its unlabelled images.
+    if let Some(distillation) = corrections
+        .as_mut()
+        .and_then(|corrections| corrections.distillation.as_mut())
+    {
+        distillation.collection = None;
+    }
+    source.corrections = corrections.map(Into::into);
     mount_data(source.paths().filter(|_| is_needed))?;
-    if let Some(corrections) = source.corrections.as_ref().filter(|_| is_needed) {
+    if let Some(corrections) = source
+        .corrections
+        .as_ref()
+        .filter(|corrections| is_needed && !corrections.collections().is_empty())
+    {
         mount_collections(source.unlabelled.as_deref(), corrections.collections())?;
     }
     Ok(source)

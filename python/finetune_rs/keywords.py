@@ -26,8 +26,7 @@ class Settings(TypedDict, total=False):
     corrections: StrPath | Sequence[StrPath] | None
     """CSV files of decisions from the page of `coordinator review`, separated by commas. Command-line default: none."""
     unlabelled: StrPath | None
-    """Folder, archive, shards or list with the images that --corrections adds. Command-line default: where they were
-    reviewed."""
+    """Folder, archive, shards or list of images without labels. Command-line default: none."""
     task: Literal["single-label", "multi-label", "regression"] | None
     """What the model predicts for an image: one class, any number of labels, or numbers. Command-line default:
     single-label."""
@@ -109,6 +108,12 @@ class Settings(TypedDict, total=False):
     candidates: int | None
     """Number of models that --recipe auto trains and compares. Command-line default: by the trials and --effort, and
     more for idle workers."""
+    teacher: StrPath | None
+    """Finished run whose model or ensemble this run distils into a smaller one. Command-line default: none."""
+    max_model_size: float | None
+    """Largest size of the ONNX file that the run then exports, in MB. Command-line default: no limit."""
+    max_latency: float | None
+    """Longest time that the model may take for one image, in milliseconds. Command-line default: no limit."""
     pretrained: StrPath | bool | None
     """Initial weights: a file, a run, or `none`. Command-line default: auto."""
     epochs: int | None

@@ -32,9 +32,12 @@ pub(super) fn is_set(given: &Given, key: &str) -> bool {
     given.text(key).is_some_and(|value| value != "auto")
 }
 
-/// Whether the settings ask for `--recipe auto`, and leave it something to choose.
+/// Whether the settings ask for `--recipe auto`, and leave it something to choose. A student runs no trials, because they
+/// would score its pseudo-labels.
 pub(super) fn is_open(given: &Given) -> bool {
-    given.is("recipe", "auto") && !SEARCHED.iter().all(|key| is_set(given, key))
+    given.is("recipe", "auto")
+        && !given.has("teacher")
+        && !SEARCHED.iter().all(|key| is_set(given, key))
 }
 
 /// Returns what `--recipe auto` has to choose for the network of remote workers, if the `asked` settings leave it no trials

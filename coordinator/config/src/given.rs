@@ -39,7 +39,7 @@ impl Given {
         self.0.get(key).map(value_text)
     }
 
-    pub(super) fn is(&self, key: &str, text: &str) -> bool {
+    pub fn is(&self, key: &str, text: &str) -> bool {
         self.text(key).is_some_and(|own| own == text)
     }
 
@@ -67,7 +67,7 @@ impl Given {
     }
 
     /// Sets `key` unless it already has a value, and returns whether it was set.
-    pub(super) fn or(&mut self, key: &str, text: &str) -> bool {
+    pub fn or(&mut self, key: &str, text: &str) -> bool {
         let free = !self.has(key);
         if free {
             self.set(key, text);
@@ -76,7 +76,7 @@ impl Given {
     }
 
     /// Whether `--pretrained` names a file or a run.
-    pub(super) fn names_weights(&self) -> bool {
+    pub fn names_weights(&self) -> bool {
         self.has("pretrained") && !self.is("pretrained", "auto") && !self.is("pretrained", "none")
     }
 

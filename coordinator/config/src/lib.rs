@@ -43,11 +43,11 @@ pub use error::{BrokenRule, ConfigError};
 pub use given::{Given, value_text};
 pub use listed::Setting;
 use models::{ImageSize, Model};
-pub use on_resume::is_amendable;
+pub use on_resume::{decides_split, is_amendable};
 pub use paths::check_path;
 pub use preset::transfer_default;
 pub use run_config::{METRICS_LISTEN, RunConfig};
-pub use run_file::resolve_path;
+pub use run_file::{PATH_SETTINGS, resolve_path};
 pub use selection::Selection;
 use settings::training::{BatchNorm, GradientCompression};
 use sources::Origins;
@@ -80,6 +80,11 @@ impl RunConfig {
     /// The number of workers that the run should have, including spares.
     pub fn wanted_workers(&self) -> usize {
         self.workers + self.spares
+    }
+
+    /// Whether `--max-model-size` or `--max-latency` is set.
+    pub fn has_limits(&self) -> bool {
+        self.max_model_size.or(self.max_latency).is_some()
     }
 
     pub fn local_workers(&self) -> usize {

@@ -25,6 +25,7 @@ use OnResume::{Fixed, Free, Limit, Training};
 
 const SAMPLES: &str = "it determines the images in each batch";
 const INPUT: &str = "the weights were trained with it";
+const LIMIT: &str = "the model was chosen for it";
 const BEST: &str = "it decided which epoch was the best, whose weights are kept";
 
 /// The resume rule for the settings of data, model and recipe, and for others that results depend on. The
@@ -36,6 +37,10 @@ const TABLE: &[(&str, OnResume)] = &[
     ("unlabelled", Free),
     // A resume uses the run's own copy, and compares the files with it.
     ("corrections", Free),
+    // A resume uses the stored soft targets.
+    ("teacher", Free),
+    ("max-model-size", Fixed(LIMIT)),
+    ("max-latency", Fixed(LIMIT)),
     ("strict-data", Free),
     (
         "streaming",
@@ -111,7 +116,7 @@ pub fn is_amendable(key: &str) -> bool {
 }
 
 /// Returns whether the setting `key` decides which images a study has, and how they are split.
-pub(super) fn decides_split(key: &str) -> bool {
+pub fn decides_split(key: &str) -> bool {
     // The candidates of a study get the split that its first seed has drawn.
     !["seed", "global-batch"].contains(&key)
         && (on_resume(key) == Fixed(SAMPLES) || key == "streaming")

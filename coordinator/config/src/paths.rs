@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Arg;
 
 /// The ids of the arguments, of any command, that take the URL of a bucket.
-const TAKE_URLS: [&str; 12] = [
+const TAKE_URLS: [&str; 13] = [
     "config",
     "corrections",
     "data",
@@ -17,6 +17,7 @@ const TAKE_URLS: [&str; 12] = [
     "run",
     "run_dir",
     "runs",
+    "teacher",
     "unlabelled",
     "validation",
 ];

@@ -118,7 +118,7 @@ fn reader(
     sources: &Sources,
 ) -> Result<impl Fn(&Given) -> Result<RunConfig, ConfigError> + use<>, ConfigError> {
     let corrections = match &sources.corrections {
-        None if given.has("corrections") => sources.stored_corrections()?,
+        None if given.has("corrections") || given.has("teacher") => sources.stored_corrections()?,
         resolved => resolved.clone(),
     };
     Ok(move |given: &Given| {
@@ -138,7 +138,9 @@ fn mark_asked(config: &mut RunConfig, asked: &Given) {
         .resolved_corrections
         .as_ref()
         .is_some_and(|corrections| corrections.fixes_split());
-    let division = DivisionSetting::ALL.into_iter().filter(|_| !is_fixed);
+    let division = DivisionSetting::ALL
+        .into_iter()
+        .filter(|_| !is_fixed && config.teacher.is_none());
     config.division_asked = division
         .filter(|setting| asked.has(setting.name()))
         .collect();

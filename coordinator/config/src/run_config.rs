@@ -28,8 +28,8 @@ use settings::{above_zero, below_one, between, not_negative, whole};
 
 use super::values::{
     Balance, DataParallel, DataSource, Device, Effort, LogFormat, LrInterval, LrSchedule, OrNone,
-    Precision, Preset, SplitMethod, Streaming, address, cadence, mebibytes, quarantine, samples,
-    seconds, time, weights,
+    Precision, Preset, SplitMethod, Streaming, address, cadence, mebibytes, positive, quarantine,
+    samples, seconds, time, weights,
 };
 use super::{AutoWeights, Given, Selection, batch, layer_lr, preset};
 
@@ -102,8 +102,10 @@ pub struct RunConfig {
     #[arg(long, value_name = "FILES", help_heading = DATA)]
     pub corrections: Option<String>,
 
-    /// Folder, archive, shards or list with the images that --corrections adds [default: where they were reviewed]
-    #[arg(long, value_name = "DIR|FILE", help_heading = DATA)]
+    /// Folder, archive, shards or list of images without labels [default: none]
+    ///
+    /// A student trains on them too; see --teacher. With --corrections, it names the new place of the images that those add
+    #[arg(long, alias = "unlabeled", value_name = "DIR|FILE", help_heading = DATA)]
     pub unlabelled: Option<PathBuf>,
 
     #[command(flatten)]
@@ -167,6 +169,27 @@ pub struct RunConfig {
     /// probe. The validation loss chooses the winner. Settings that you fix can leave fewer that differ
     #[arg(long, value_name = "N", value_parser = whole::<usize>(1..=MAX_CANDIDATES as u64), help_heading = RECIPE)]
     pub candidates: Option<usize>,
+
+    /// Finished run whose model or ensemble this run distils into a smaller one [default: none]
+    ///
+    /// The student takes the teacher's data and split, and also trains on the images of --unlabelled. By default, it is
+    /// MobileNetV3 with --recipe auto, which then runs no trials
+    #[arg(long, value_name = "RUN", help_heading = RECIPE)]
+    pub teacher: Option<PathBuf>,
+
+    /// Largest size of the ONNX file that the run then exports, in MB [default: no limit]
+    ///
+    /// The file is quantised to int8 if float32 is too large. A limit makes --recipe auto the default, which trains a
+    /// teacher and then a student if its usual models do not fit
+    #[arg(long, value_name = "MB", value_parser = positive, help_heading = RECIPE)]
+    pub max_model_size: Option<f64>,
+
+    /// Longest time that the model may take for one image, in milliseconds [default: no limit]
+    ///
+    /// It is measured on one CPU thread of this machine, without preprocessing, and sets the student's image size.
+    /// Otherwise it works like --max-model-size
+    #[arg(long, value_name = "MS", value_parser = positive, help_heading = RECIPE)]
+    pub max_latency: Option<f64>,
 
     /// Initial weights: a file, a run, or `none` [default: auto]
     ///
@@ -430,7 +453,7 @@ pub struct RunConfig {
     #[arg(skip = AutoWeights::Settled)]
     pub auto_weights: AutoWeights,
 
-    /// What the decisions of `--corrections` change in the data.
+    /// What the decisions of `--corrections`, and a teacher, change in the data.
     #[arg(skip)]
     pub resolved_corrections: Option<Arc<Corrections>>,
 

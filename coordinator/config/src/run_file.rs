@@ -11,7 +11,8 @@ use weight_files::named;
 const FIRST: &str = "# The effective settings of the run in ";
 /// The start of the header line that names the run's working directory. Older files lack this line.
 const FOLDER: &str = "# Relative paths are relative to ";
-const PATHS: [&str; 9] = [
+/// The settings whose values are paths.
+pub const PATH_SETTINGS: [&str; 9] = [
     "data",
     "validation",
     "unlabelled",
@@ -22,7 +23,7 @@ const PATHS: [&str; 9] = [
     "tls-ca",
     "token-file",
 ];
-/// The values of [`PATHS`] settings that are keywords rather than paths.
+/// The values of [`PATH_SETTINGS`] settings that are keywords rather than paths.
 const WORDS: [&str; 3] = ["demo", "auto", "none"];
 
 /// Returns the header comment of a run's `config.toml`. The run directory appears only in this comment,
@@ -45,7 +46,7 @@ pub(super) fn overrides(text: &str, settings: &toml::Table, run: &Path) -> toml:
     if !text.starts_with(FIRST) {
         return overrides;
     }
-    for key in PATHS {
+    for key in PATH_SETTINGS {
         if let Some(path) = settings.get(key).and_then(toml::Value::as_str) {
             let there = resolve_path(text, run, path).into();
             overrides.insert(key.to_owned(), there);

@@ -234,6 +234,14 @@ pub(super) fn cadence(text: &str) -> Result<Cadence, &'static str> {
     cadence.ok_or("must be epoch, auto, a number of steps like 50, or of seconds like 30s")
 }
 
+pub(super) fn positive(text: &str) -> Result<f64, String> {
+    let number = text
+        .parse()
+        .ok()
+        .filter(|number: &f64| number.is_finite() && *number > 0.0);
+    number.ok_or_else(|| "must be a number above 0, without a unit".to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -107,7 +107,12 @@ pub(super) fn look(
                 .as_ref()
                 .is_some_and(|corrections| corrections.fixes_split())
             {
-                found.method = "as the reviewed run has it".to_owned();
+                let origin = if config.teacher.is_some() {
+                    "teacher"
+                } else {
+                    "reviewed run"
+                };
+                found.method = format!("as the {origin} has it");
             }
             found.manifest.check().map_err(error::data)?;
             (Some(found), None)

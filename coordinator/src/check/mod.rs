@@ -18,7 +18,7 @@ use coordinator::app::request::JobRequest;
 use coordinator::app::reserved::Reserved;
 use coordinator::app::spec;
 use coordinator::app::weight_check;
-use coordinator_config::{DEFAULT_RUNS, RunConfig, Setting};
+use coordinator_config::{DEFAULT_RUNS, RunConfig, Setting, Sources};
 use coordinator_core::words::count;
 use mirror::WorkingCopy;
 use report::survey::Survey;
@@ -26,7 +26,7 @@ use serde::Serialize;
 
 use crate::args::CheckArgs;
 use crate::output::{print, printable_path};
-use crate::{backbone, survey};
+use crate::{backbone, small, survey};
 
 #[derive(Debug, Serialize)]
 struct Report {
@@ -46,6 +46,9 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     let resume = resume.map(|name| find::run(name, Needs::Progress));
     let config = arguments.config.as_deref().map(remote::config_file);
     let (config, settings) = (config.transpose()?, arguments.settings.clone());
+    if resume.is_none() {
+        small::refuse_in_check(&Sources::of_process(config.clone(), settings.clone()))?;
+    }
     let mut request = JobRequest::load(config, resume.transpose()?, settings)?;
     let resumed = request.resumed()?;
     let url = remote::url(&request.config.run_dir)?;

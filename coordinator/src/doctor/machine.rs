@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use coordinator::app::latency::processor;
 use coordinator::launcher::driver::{self, Gpu};
 use coordinator_core::words::count;
 use fetch::cuda::PINS;
@@ -56,10 +57,6 @@ pub(super) fn describe(visible: &[String]) -> Vec<(&'static str, String)> {
     variables.sort();
     facts.extend(variables.into_iter().map(|set| ("variable", set)));
     facts
-}
-
-pub(crate) fn processor() -> String {
-    field("/proc/cpuinfo", "model name", ':')
 }
 
 fn describe_gpu(gpu: &Gpu) -> String {

@@ -13,7 +13,6 @@ use coordinator::launcher::{Placement, prepare_libtorch, worker_program};
 use coordinator_core::words::count;
 use input::text::printable;
 
-pub(crate) use self::machine::processor;
 use self::trainer::{Setup, Trainer};
 use self::verdict::{Check, MIXED_PRECISION, ROUNDING, Trained};
 use crate::output::print;

@@ -93,6 +93,22 @@ pub(crate) struct Samples {
     pub(crate) is_validation_set: bool,
 }
 
+/// Returns the sets of the run's images. For named data, the training set has all that the weights have seen.
+fn split_of(run: &StoredRun, is_data_named: bool) -> Result<rundir::Split, Failure> {
+    let split = if is_data_named {
+        run.split()?
+    } else {
+        run.labelled_split()?
+    };
+    let mut split = split.ok_or_else(|| FindError::NoWeights {
+        run: run.path.clone(),
+    })?;
+    if is_data_named && run.is_refitted() {
+        split.train.append(&mut split.validation);
+    }
+    Ok(split)
+}
+
 impl Samples {
     /// Selects the `chosen` split of `data`, or of the run's own data set if `data` is `None`. The default is
     /// every image outside the training set for `data`, and the validation set for the run's own data.
@@ -103,12 +119,7 @@ impl Samples {
         cells: &CellArgs,
     ) -> Result<Self, Failure> {
         let stored = StoredRun::read(run)?;
-        let run = run.to_owned();
-        let mut split = stored.split()?.ok_or(FindError::NoWeights { run })?;
-        if data.is_some() && stored.is_refitted() {
-            // The weights have been fitted to the validation images too.
-            split.train.append(&mut split.validation);
-        }
+        let split = split_of(&stored, data.is_some())?;
         mount_data(data)?;
         let mut own = source(&stored, None, data.is_none())?;
         own.layout = cells.applied_to(own.layout);

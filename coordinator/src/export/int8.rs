@@ -13,6 +13,7 @@ use std::path::Path;
 use clap::ValueEnum;
 use coordinator::app::exit::Failure;
 use coordinator::app::find;
+use coordinator::app::latency::processor;
 use dataset::content_id::ContentId;
 use export::{Dtype, Interface, Trained};
 use quantizer::Quantizer;
@@ -20,7 +21,6 @@ use scoring::Truth;
 pub(super) use verdict::Verdict;
 
 use super::to_onnx;
-use crate::doctor::processor;
 use crate::ensemble::candidate::validated_model;
 use crate::error;
 use crate::evaluate::samples::{CellArgs, Samples, SplitChoice};
@@ -29,6 +29,8 @@ use crate::predict::weights::Weights;
 
 const CALIBRATION_IMAGES: usize = 64;
 const VALIDATION_IMAGES: usize = 1000;
+/// The room that the preprocessing and the metadata may add to a measured model.
+const INTERFACE_BYTES: u64 = 100_000;
 
 /// The modes, in the order in which they are tried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -41,14 +43,21 @@ pub enum Int8Mode {
     Weights,
 }
 
-/// Tries the `named` mode, or each one until it is good enough. Returns the ONNX file of the last one, with the verdict.
-pub(super) fn quantize(
+/// Fails if a Python package is missing. `purpose` says what needs it.
+pub(crate) fn check_packages(purpose: &str) -> Result<(), Failure> {
+    Quantizer::new(purpose).map(drop)
+}
+
+/// Tries the `named` mode, or each one until it is good enough and within `max_bytes`. Returns the ONNX file of the last
+/// one, with the verdict.
+pub(crate) fn quantize(
     run: &Path,
     mut trained: Trained,
     interface: Interface,
     named: Option<Int8Mode>,
+    max_bytes: u64,
 ) -> Result<(Vec<u8>, Verdict), Failure> {
-    let quantizer = Quantizer::new()?;
+    let quantizer = Quantizer::new("--int8")?;
     let weights = Weights::find(&find::best_weights(run)?)?;
     // A model that has no such file is refused before the work.
     trained
@@ -74,9 +83,11 @@ pub(super) fn quantize(
     let mut verdict = Verdict::new(truth, &float, processor()).map_err(error::data)?;
     let mut mode = named.unwrap_or(Int8Mode::Full);
     loop {
-        verdict.add(mode, truth, &float, &quantizer.measure(mode)?);
+        let measured = quantizer.measure(mode)?;
+        verdict.add(mode, truth, &float, &measured);
+        let is_good = verdict.is_faithful() && measured.bytes + INTERFACE_BYTES <= max_bytes;
         match Int8Mode::value_variants().get(mode as usize + 1) {
-            Some(next) if named.is_none() && !verdict.is_faithful() => mode = *next,
+            Some(next) if named.is_none() && !is_good => mode = *next,
             _ => break,
         }
     }

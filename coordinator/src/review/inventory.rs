@@ -1,4 +1,4 @@
-//! Lists the images of a review, each with the id by which a decision names it.
+//! Lists the images of a review or of a student, each with the id by which a decision names it.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -20,25 +20,21 @@ use crate::error;
 use crate::output::printable_path;
 use crate::predict::images::ImageArgs;
 use crate::run_data::RunData;
-use crate::survey::pass::most_images;
 
-/// The features of this many images take 1.5 to 4 GB.
-const MAX_UNLABELLED: usize = 500_000;
-
-pub(super) struct Image {
-    pub(super) request: ReviewImage<ImageFile>,
-    pub(super) id: ContentId,
+pub(crate) struct Image {
+    pub(crate) request: ReviewImage<ImageFile>,
+    pub(crate) id: ContentId,
     /// Its path in the data or in its collection.
-    pub(super) name: String,
+    pub(crate) name: String,
 }
 
 #[derive(Default)]
-pub(super) struct Inventory {
-    pub(super) images: Vec<Image>,
-    pub(super) collection: Option<PathBuf>,
+pub(crate) struct Inventory {
+    pub(crate) images: Vec<Image>,
+    pub(crate) collection: Option<PathBuf>,
     /// The number of images in that collection, and of those that repeat a file or were decided on before.
-    pub(super) unlabelled: usize,
-    pub(super) repeated: usize,
+    pub(crate) unlabelled: usize,
+    pub(crate) repeated: usize,
     /// The images that have a label or a decision.
     known: HashSet<ContentId>,
     /// The path and the error of each image that is skipped.
@@ -46,46 +42,14 @@ pub(super) struct Inventory {
     group_warning: Option<Warning>,
 }
 
-fn check_reviewable(data: &RunData) -> Result<(), Failure> {
-    let RunData {
-        manifest,
-        source,
-        gone,
-        ..
-    } = data;
-    // A held-out image that is missing could be offered for training.
-    if *gone > 0 {
-        return Err(error::data(format!(
-            "{} of the run cannot be found in {}: restore the files, or train on the data as it is now, and review that run",
-            count(*gone, "image"),
-            Vec::from_iter(
-                source
-                    .paths()
-                    .chain(source.collections())
-                    .map(printable_path)
-            )
-            .join(" or ")
-        )));
-    }
-    if manifest.files.len() > most_images(manifest) {
-        return Err(error::data(format!(
-            "the run has {} labelled images, and a review takes at most {}: review a run with --limit-per-class",
-            manifest.files.len(),
-            most_images(manifest)
-        )));
-    }
-    Ok(())
-}
-
 impl Inventory {
-    pub(super) fn of_run(data: &RunData) -> Result<Self, Failure> {
+    pub(crate) fn of_run(data: &RunData) -> Result<Self, Failure> {
         let RunData {
             manifest,
             source,
             split,
             ..
         } = data;
-        check_reviewable(data)?;
         let decisions = source
             .corrections
             .iter()
@@ -141,10 +105,12 @@ impl Inventory {
         Ok(inventory)
     }
 
-    pub(super) fn add_unlabelled(
+    /// `check_count` may refuse the number of images before they are read.
+    pub(crate) fn add_unlabelled(
         &mut self,
         collection: &Path,
         companions: Companions,
+        check_count: impl FnOnce(usize) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         mount_data([collection])?;
         if !exists(collection) || !(is_dir(collection) || is_collection(collection)) {
@@ -161,12 +127,7 @@ impl Inventory {
         let files = listing.list(&[], companions)?.files;
         self.collection = Some(collection.to_owned());
         self.unlabelled = files.len();
-        if files.len() > MAX_UNLABELLED {
-            return Err(error::data(format!(
-                "--unlabelled has {} images, and a review takes at most {MAX_UNLABELLED}: give a list of a random sample",
-                files.len()
-            )));
-        }
+        check_count(files.len())?;
         for (_, id, file) in self.identify(files)? {
             if !self.known.insert(id) {
                 self.repeated += 1;
@@ -188,7 +149,7 @@ impl Inventory {
     }
 
     /// Gives the unlabelled images the groups that the run's pattern finds in their names.
-    pub(super) fn add_groups(&mut self, data: &RunData) {
+    pub(crate) fn add_groups(&mut self, data: &RunData) {
         let Some(origin) = &data.manifest.reading.groups_from else {
             return;
         };
@@ -243,7 +204,7 @@ impl Inventory {
     }
 
     /// Records the images that the worker could not decode. Fails if those are all the unlabelled ones.
-    pub(super) fn add_unreadable(&mut self, failed: &[Unreadable]) -> Result<(), Failure> {
+    pub(crate) fn add_unreadable(&mut self, failed: &[Unreadable]) -> Result<(), Failure> {
         let is_unlabelled = |at: &usize| self.images[*at].request.role == Role::Unlabelled;
         let sent = (0..self.images.len()).filter(is_unlabelled).count();
         let lost = failed
@@ -269,10 +230,10 @@ impl Inventory {
         }
     }
 
-    pub(super) fn warnings(&self) -> Vec<Warning> {
+    pub(crate) fn warnings(&self, subject: &str) -> Vec<Warning> {
         let skipped = self.unreadable.first().map(|example| {
             let cause = format!(
-                "the review skips {}: {example}",
+                "the {subject} skips {}: {example}",
                 count(self.unreadable.len(), "unreadable image")
             );
             Warning::new(

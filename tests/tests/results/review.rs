@@ -14,14 +14,14 @@ use tempfile::TempDir;
 
 use crate::training::backbones::write_weights;
 
-const UNLABELLED: usize = 20;
+pub(crate) const UNLABELLED: usize = 20;
 const CLASSES: &str = "--data=classes.csv --test-fraction=0.2";
 
 /// A working directory with the lists of all three tasks, and further images in `inbox`.
-struct Project(TempDir);
+pub(crate) struct Project(pub(crate) TempDir);
 
 impl Project {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let project = Self(coloured(IMAGES));
         let more = coloured(IMAGES + UNLABELLED);
         fs::create_dir(project.path("inbox")).unwrap();
@@ -43,12 +43,12 @@ impl Project {
         project
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
     /// Trains a linear probe, unless `flags` say otherwise.
-    fn train(&self, flags: &str) -> Ended {
+    pub(crate) fn train(&self, flags: &str) -> Ended {
         let mut all = SMALL.to_vec();
         all.retain(|flag| !flag.starts_with("--limit-per-class"));
         all.extend(words(
@@ -57,7 +57,7 @@ impl Project {
         Run::start_in(&self.0, &[all, words(flags)].concat()).finish()
     }
 
-    fn start_again(&self, earlier: &Ended, flags: &[&str]) -> Run {
+    pub(crate) fn start_again(&self, earlier: &Ended, flags: &[&str]) -> Run {
         let config = flag("config", earlier.path().join("config.toml"));
         Run::start_in(&self.0, &[&[config.as_str()], flags].concat())
     }

@@ -29,10 +29,22 @@ fn refused(line: impl ToString) -> Failure {
 /// Returns the corrections that `sources` ask for. The `config.toml` of a run repeats that run's own.
 pub(super) fn of_new_run(sources: &Sources) -> Result<Option<Resolved>, Failure> {
     let asked = sources.merged()?;
+    if asked.has("teacher") {
+        // A student gets them from its teacher, or from the run that it repeats.
+        return mount(
+            &asked,
+            sources
+                .stored_corrections()?
+                .unwrap_or_default()
+                .collections(),
+        )
+        .map(|()| None);
+    }
     let Some(names) = asked.text(SETTING) else {
-        let line = "--unlabelled images train only once they have labels: label some with `coordinator review RUN \
-                    --unlabelled DATA`, and give its decisions as --corrections";
-        return match asked.has("unlabelled") {
+        let line = "--unlabelled images train only once they have labels: have --teacher RUN label them, or label some \
+                    with `coordinator review RUN --unlabelled DATA`, and give its decisions as --corrections";
+        let has_limits = asked.has("max-model-size") || asked.has("max-latency");
+        return match asked.has("unlabelled") && !has_limits {
             true => Err(Failure::usage(line.to_owned())),
             false => Ok(None),
         };

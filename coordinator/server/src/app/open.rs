@@ -49,9 +49,10 @@ impl OpenedRun {
 pub(super) fn open(
     request: &mut JobRequest,
     store: Option<RunStore>,
+    student_plan: Option<&str>,
 ) -> Result<OpenedRun, Failure> {
     let (Some(from), Some(store)) = (&request.resume, store) else {
-        return create(request);
+        return create(request, student_plan);
     };
     let opened = resume(
         store,
@@ -127,7 +128,7 @@ pub(super) fn begin(
     Ok(journal)
 }
 
-fn create(request: &mut JobRequest) -> Result<OpenedRun, Failure> {
+fn create(request: &mut JobRequest, student_plan: Option<&str>) -> Result<OpenedRun, Failure> {
     let config = &mut request.config;
     if !config.run_dir_asked {
         config.run_dir = claim(&config.run_dir)?;
@@ -142,6 +143,9 @@ fn create(request: &mut JobRequest) -> Result<OpenedRun, Failure> {
     }
     if let Some(study) = &request.study {
         store.write_study(study)?;
+    }
+    if let Some(plan) = student_plan {
+        store.write(rundir::STUDENT, plan.as_bytes())?;
     }
     // Write `config.toml` last, because its presence marks a complete run directory.
     store.write(CONFIG, config.to_toml().as_bytes())?;

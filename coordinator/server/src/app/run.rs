@@ -38,6 +38,8 @@ pub struct FollowUp {
     pub ensemble: Option<u32>,
     /// Its settings, if it is to be compared with the run that was reviewed for it.
     pub comparison: Option<RunConfig>,
+    /// Its settings, if it is a student or has limits, so that its model is to be measured.
+    pub small_model: Option<RunConfig>,
 }
 
 impl FollowUp {
@@ -47,7 +49,9 @@ impl FollowUp {
             .resolved_corrections
             .as_ref()
             .is_some_and(|corrections| corrections.reviewed.is_some());
+        let is_small = config.teacher.is_some() || config.has_limits();
         Self {
+            small_model: (is_small && !config.lr_finder).then(|| config.clone()),
             run: bucket::cache::origin(&config.run_dir),
             ensemble: request.ensemble,
             comparison: (follows_review && !config.lr_finder).then(|| config.clone()),
@@ -150,7 +154,7 @@ async fn perform(
             console.say(line)
         })?;
     }
-    let opened = open::open(request, store)?;
+    let opened = open::open(request, store, arguments.student_plan.as_deref())?;
     request.changes.iter().for_each(|note| console.say(note));
     let trace = TraceId::of_run(&opened.run_id);
     logs.set(trace);
@@ -205,6 +209,10 @@ fn resolve_candidates(
         }
         _ => head = weights::prepare(request, arguments.clone(), console)?,
     }
+    if let (Some(corrections), None) = (&arguments.taught, &request.resume) {
+        request.config.resolved_corrections = Some(Arc::clone(corrections));
+    }
+    request.warnings.extend_from_slice(&arguments.warnings);
     for note in &request.notes {
         console.say_once(note.clone());
     }

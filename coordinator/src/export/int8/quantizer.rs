@@ -22,6 +22,8 @@ use crate::output::print;
 use crate::predict::weights::Weights;
 
 pub(super) struct Quantizer {
+    /// What the error about a missing package says needs it.
+    purpose: String,
     folder: TempDir,
     /// Removes the folder, with its copies of the user's images, if this process is killed. It waits for its input to close.
     _cleaner: Option<Child>,
@@ -35,7 +37,7 @@ fn failed(error: io::Error) -> Failure {
 
 impl Quantizer {
     /// Fails if a Python package is missing.
-    pub(super) fn new() -> Result<Self, Failure> {
+    pub(super) fn new(purpose: &str) -> Result<Self, Failure> {
         let folder = tempfile::tempdir().map_err(failed)?;
         let cleaner = Command::new("sh")
             .args(["-c", "read line; rm -rf -- \"$0\""])
@@ -44,6 +46,7 @@ impl Quantizer {
             .process_group(0)
             .spawn();
         let quantizer = Self {
+            purpose: purpose.to_owned(),
             folder,
             _cleaner: cleaner.ok(),
         };
@@ -58,7 +61,7 @@ impl Quantizer {
     fn call(&self, command: &[&str]) -> Result<(), Failure> {
         let mut arguments = vec![self.folder.path().as_os_str()];
         arguments.extend(command.iter().map(std::ffi::OsStr::new));
-        exporter::run("int8", "--int8", "onnx onnxruntime", &arguments)
+        exporter::run("int8", &self.purpose, "onnx onnxruntime", &arguments)
     }
 
     /// Has a worker write the tensors that the model with these `weights` gets for the images.

@@ -2,10 +2,11 @@
 
 use coordinator_core::words::count;
 use report::scores::{format_value, percent};
+use rundir::trade_off::{Latency, MeasuredModel};
 use scoring::{Metric, Truth};
 
-use super::Int8Mode;
 use super::drift::Drift;
+use super::{Int8Mode, VALIDATION_IMAGES};
 use crate::output::table;
 
 /// The largest accepted loss of accuracy or of mean average precision.
@@ -29,6 +30,7 @@ pub(super) struct Measured {
 struct Row {
     name: String,
     value: f64,
+    interval: Option<[f64; 2]>,
     drift: Drift,
     bytes: u64,
     seconds: f64,
@@ -53,6 +55,9 @@ impl Row {
             } else {
                 f64::NAN
             },
+            interval: is_finite
+                .then(|| truth.headline_interval(&own.outputs))
+                .flatten(),
             drift: Drift::new(truth, &float.outputs, &own.outputs),
             bytes: own.bytes,
             seconds: own.seconds,
@@ -134,6 +139,33 @@ impl Verdict {
         (!is_within).then(|| {
             format!("int8 takes the {metric} from {before} to {after} on {images}, {excess}")
         })
+    }
+
+    /// Returns the figures of all models for the run's report.
+    pub(crate) fn measurements(&self) -> Vec<MeasuredModel> {
+        let sample =
+            (self.images == VALIDATION_IMAGES).then(|| format!(", on {} images", self.images));
+        let measured = |row: &Row| MeasuredModel {
+            name: format!(
+                "export: {}{}",
+                row.name,
+                sample.as_deref().unwrap_or_default()
+            ),
+            metric: row.value,
+            interval: row.interval,
+            test: None,
+            bytes: row.bytes,
+            latency: Latency {
+                seconds: row.seconds,
+                processor: self.processor.clone(),
+                runtime: "ONNX Runtime".to_owned(),
+            },
+        };
+        [&self.float]
+            .into_iter()
+            .chain(&self.tried)
+            .map(measured)
+            .collect()
     }
 
     /// Returns a table of all models, and the remarks about the last one.

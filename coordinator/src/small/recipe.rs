@@ -1,0 +1,208 @@
+//! The settings that a student has unless the user sets them. docs/reference/benchmarks.md says what they rest on.
+
+use std::collections::BTreeMap;
+
+use coordinator_config::{Given, RunConfig};
+use models::{ImageSize, Model};
+
+const MODEL: &str = "mobilenetv3_large_100";
+const FROZEN: &str = "stem,blocks.0,blocks.1,blocks.2";
+/// The image sizes to choose from, as the side of a square of the same area.
+pub(super) const SIDES: [u32; 6] = [224, 192, 160, 128, 96, 64];
+/// The side up to which a student gets twice the resolution that the files or its teacher have. With a stride of 32, it
+/// learns little from small images.
+const UPSCALED_SIDE: u32 = 128;
+/// A rectangle's sides are multiples of this, unless the model has patches.
+const SIDE_STEP: u32 = 16;
+
+/// The steps of 32 images that `--effort normal` trains for, as far as [`EPOCHS`] allows.
+const STEPS: f64 = 600.0;
+const EPOCHS: [f64; 2] = [4.0, 30.0];
+
+const AUGMENTATION: [&str; 5] = ["augment", "crop-scale", "hflip", "vflip", "affine-degrees"];
+
+pub(super) fn choose_model(settings: &mut Given) {
+    settings.or("recipe", "auto");
+    if settings.is("model", Model::AUTO) || !settings.has("model") && !settings.names_weights() {
+        settings.set("model", MODEL);
+    }
+}
+
+/// Adds what `--recipe auto` would otherwise choose by trials, for this many training `images`. `augmented` are the
+/// settings with which the teacher has augmented its images.
+pub(super) fn add_defaults(
+    settings: &mut Given,
+    augmented: Option<&BTreeMap<String, String>>,
+    images: usize,
+    are_epochs_varied: bool,
+) {
+    if !settings.is("recipe", "auto") {
+        return;
+    }
+    // The soft targets are smooth already.
+    settings.or("label-smoothing", "0");
+    if !settings.is("augment", "none") {
+        for key in AUGMENTATION {
+            // Nothing has shown that the labels survive a flip or a rotation, unless the teacher has used it.
+            let unproven = AUGMENTATION[2..].contains(&key).then_some("0");
+            if let Some(value) = augmented
+                .and_then(|teacher| teacher.get(key))
+                .map(String::as_str)
+                .or(unproven)
+            {
+                settings.or(key, value);
+            }
+        }
+    }
+    let effort = match settings.text("effort").as_deref() {
+        Some("quick") => 0.5,
+        Some("thorough") => 5.0,
+        _ => 1.0,
+    };
+    let epochs = effort * (32.0 * STEPS / images as f64).clamp(EPOCHS[0], EPOCHS[1]);
+    settings.or("epochs", &epochs.round().to_string());
+    // As in the auto recipe, the weights settle only in the last fifth of the schedule.
+    if let Some(Ok(epochs)) = settings.text("epochs").map(|text| text.parse::<u32>())
+        && !(are_epochs_varied || settings.has("patience") || settings.has("min-delta"))
+    {
+        settings.or("early-stopping-start", &(epochs - epochs / 5).to_string());
+    }
+}
+
+/// Freezes the first stages of the default model, which take half of a step and do not gain from so short a training.
+/// They train if their weights are random, or have been adapted to further bands. `draft` is what `settings` resolve to.
+pub(super) fn freeze_first_stages(settings: &mut Given, draft: &RunConfig) {
+    if draft.training.model.name() != MODEL
+        || draft.pretrained.is_none()
+        || !settings.is("recipe", "auto")
+    {
+        return;
+    }
+    if draft.preprocessing.channels() <= 3 && settings.or("freeze", FROZEN) {
+        settings.or("freeze-batch-norm", "true");
+    } else if !settings.has("freeze-batch-norm") {
+        // With batch statistics in these stages, the model can learn its training images and yet validate at chance.
+        settings.or("batch-norm", "frozen");
+    }
+}
+
+/// Returns the image sizes that a student may have, the largest first. There is at least one. They have the proportions
+/// of the `teacher`'s, and at most the area of a square with the side `largest`. `draft` is what `settings` resolve to.
+pub(super) fn image_sizes(
+    settings: &Given,
+    draft: &RunConfig,
+    teacher: ImageSize,
+    file_side: u32,
+    largest: u32,
+) -> Vec<ImageSize> {
+    let model = draft.training.model;
+    if settings.has("image-size")
+        || draft.training.image_size_schedule.last.is_some()
+        || model.graph().is_some()
+    {
+        return vec![draft.preprocessing.image_size];
+    }
+    let seen = teacher.side().min(file_side);
+    let most = seen
+        .max(UPSCALED_SIDE.min(2 * seen))
+        .min(largest)
+        .max(SIDES[SIDES.len() - 1]);
+    let step = model.patch_size().unwrap_or(SIDE_STEP);
+    let shortest = 32_u32.next_multiple_of(step);
+    let scaled = |side: u32| {
+        let short =
+            (teacher.height.min(teacher.width) * side / teacher.side() / step * step).max(shortest);
+        let long = if teacher.is_square() {
+            short
+        } else {
+            side * side / short / step * step
+        };
+        match teacher.height <= teacher.width {
+            true => ImageSize::new(short, long),
+            false => ImageSize::new(long, short),
+        }
+    };
+    SIDES
+        .into_iter()
+        .filter(|side| *side <= most)
+        .map(scaled)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn defaults(asked: &str, augmented: Option<&BTreeMap<String, String>>, images: usize) -> Given {
+        let mut settings = toml::from_str(asked).unwrap();
+        choose_model(&mut settings);
+        add_defaults(&mut settings, augmented, images, false);
+        settings
+    }
+
+    #[test]
+    fn a_student_flips_only_as_its_teacher_or_the_user_says() {
+        let flips = |settings: Given| {
+            ["hflip", "vflip"].map(|key| settings.text(key).unwrap().parse::<f64>().unwrap())
+        };
+        let teacher = BTreeMap::from([("hflip".to_owned(), "0.5".to_owned())]);
+        assert_eq!(flips(defaults("", None, 100)), [0.0, 0.0]);
+        assert_eq!(flips(defaults("", Some(&teacher), 100)), [0.5, 0.0]);
+        assert_eq!(
+            flips(defaults("hflip = 0\nvflip = 0.5", Some(&teacher), 100)),
+            [0.0, 0.5]
+        );
+    }
+
+    #[test]
+    fn only_pretrained_stages_of_the_default_model_are_frozen() {
+        let freezes = |asked: &str| {
+            let mut settings = defaults(asked, None, 100);
+            let model = settings.text("model").unwrap_or(MODEL.to_owned());
+            freeze_first_stages(
+                &mut settings,
+                &RunConfig::with(&format!("model = '{model}'\ndata = 'photos'\n{asked}"))
+                    .unwrap()
+                    .config,
+            );
+            settings.is("freeze", FROZEN)
+        };
+        assert!(freezes("pretrained = 'weights.pth'"));
+        assert!(!freezes("pretrained = 'none'"));
+        assert!(!freezes("pretrained = 'weights.pth'\nbands = 'all:5'"));
+    }
+
+    #[test]
+    fn the_epochs_follow_the_images_and_the_effort() {
+        let epochs = |asked, images| defaults(asked, None, images).text("epochs");
+        assert_eq!(
+            [50, 1600, 90_000].map(|images| epochs("", images).unwrap()),
+            ["30", "12", "4"]
+        );
+        assert_eq!(epochs("effort = 'thorough'", 1600).unwrap(), "60");
+        assert_eq!(epochs("recipe = 'notebook'", 1600), None);
+    }
+
+    #[test]
+    fn the_largest_size_follows_the_teacher_the_files_and_the_limit() {
+        let largest = |model: &str, teacher: &str, file_side, limit| {
+            let draft = RunConfig::with(&format!("model = '{model}'"))
+                .unwrap()
+                .config;
+            image_sizes(
+                &Given::default(),
+                &draft,
+                teacher.parse().unwrap(),
+                file_side,
+                limit,
+            )[0]
+            .to_string()
+        };
+        assert_eq!(largest(MODEL, "448", 1000, 1000), "224");
+        assert_eq!(largest(MODEL, "224", 1000, 160), "160");
+        assert_eq!(largest(MODEL, "224", 64, 1000), "128");
+        assert_eq!(largest(MODEL, "64", 28, 1000), "64");
+        assert_eq!(largest(MODEL, "64x768", 1000, 96), "32x288");
+        assert_eq!(largest("vit_small_patch14_dinov2", "224", 1000, 160), "154");
+    }
+}

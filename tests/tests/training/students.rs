@@ -1,0 +1,397 @@
+//! Tests of `--teacher`, `--max-model-size` and `--max-latency`. `python/tests/test_students.py` has a limit that needs int8.
+
+use std::fs;
+
+use integration_tests::fake_gpu::FakeGpu;
+use integration_tests::tasks::LISTS;
+use integration_tests::{
+    Ended, METRICS, PATIENT, Run, assert_contains, assert_lacks, assert_one_line, assert_succeeded,
+    coordinator, flag, printed, read, words,
+};
+use serde_json::{Value, json};
+
+use crate::data::measurements::arrays;
+use crate::results::review::{Project, UNLABELLED};
+use crate::training::backbones::write_weights;
+
+const CLASSES: &str = "--data=classes.csv --test-fraction=0.2";
+const STUDENT: &str = "--model=tiny --image-size=32 --lr=1e-3 --global-batch=16 --epochs=4 --device=cpu --precision=fp32 \
+    --threads-per-worker=1 --unlabelled=inbox";
+
+fn start(project: &Project, teacher: &Ended, flags: &[&str]) -> Run {
+    Run::start_in(
+        &project.0,
+        &[
+            &words(STUDENT),
+            METRICS,
+            &[flag("teacher", teacher.path()).as_str()],
+            flags,
+        ]
+        .concat(),
+    )
+}
+
+fn unlabelled(student: &Ended) -> Vec<Value> {
+    student.json("corrections.json")["distillation"]["unlabelled"]
+        .as_array()
+        .unwrap()
+        .clone()
+}
+
+/// Returns the soft target of the first output for an unlabelled image, and what the teacher predicts for that image.
+fn target_and_prediction(project: &Project, teacher: &Ended, student: &Ended) -> (f64, Value) {
+    let image = &unlabelled(student)[0];
+    let path = project.path("inbox").join(image["entry"].as_str().unwrap());
+    let [line, _] = teacher.ask("predict", &["--json", path.to_str().unwrap()], 0);
+    let first = image["targets"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|pair| pair[0] == 0);
+    (
+        first.map_or(0.0, |pair| pair[1].as_f64().unwrap()),
+        serde_json::from_str(&line).unwrap(),
+    )
+}
+
+#[test]
+fn a_student_keeps_the_split_and_sees_no_copy_of_a_held_out_image() {
+    let project = Project::new();
+    let teacher = project.train(&format!("{CLASSES} --refit"));
+    fs::copy(
+        project.path(&teacher.images("validation")[0]),
+        project.path("inbox/copy.ppm"),
+    )
+    .unwrap();
+    let mut edited = fs::read(project.path(&teacher.images("test")[0])).unwrap();
+    edited[100] ^= 1;
+    fs::write(project.path("inbox/edited.ppm"), &edited).unwrap();
+    fs::write(project.path("inbox/broken.ppm"), "P6").unwrap();
+    fs::write(project.path("later.ppm"), edited).unwrap();
+    fs::write(
+        project.path("classes.csv"),
+        read(project.path("classes.csv")) + "later.ppm,0\n",
+    )
+    .unwrap();
+
+    let student = start(&project, &teacher, &["--seed=7"]).finish();
+    student.assert_said(
+        0,
+        &[
+            "20 unlabelled; left out are 3",
+            "broken.ppm",
+            "leaves out 1 labelled image",
+            "teacher: resnet18",
+            "student: tiny",
+        ],
+    );
+    for set in ["validation", "test"] {
+        let [mut own, mut inherited] = [&student, &teacher].map(|run| run.images(set));
+        own.sort();
+        inherited.sort();
+        assert_eq!(own, inherited);
+    }
+    let labelled = teacher.images("train").len();
+    assert_eq!(student.images("train").len(), labelled + UNLABELLED);
+    assert_lacks(
+        &student.text("corrections.json"),
+        &["copy", "edited", "later"],
+    );
+    assert_contains(
+        &student.text("report.html"),
+        &["Accuracy against latency", "1. teacher: resnet18"],
+    );
+    assert_one_line(
+        &student.ask("review", &[], 2)[1],
+        "a student has its teacher's labels",
+    );
+
+    fs::remove_dir_all(project.path("inbox")).unwrap();
+    assert_contains(
+        &student.ask("evaluate", &["--part=train"], 0)[0],
+        &[&format!("{labelled} evaluation images")],
+    );
+}
+
+#[test]
+fn the_refitted_head_does_not_teach_and_the_loss_is_that_of_the_soft_targets() {
+    let project = Project::new();
+    let [plain, refitted] =
+        ["false", "true"].map(|refit| project.train(&format!("{CLASSES} --refit={refit}")));
+    let [student, other] =
+        [&plain, &refitted].map(|teacher| start(&project, teacher, &["--augment=none"]).finish());
+    assert!(plain.weights() != refitted.weights());
+    assert!(student.weights() == other.weights());
+    let (target, predicted) = target_and_prediction(&project, &plain, &student);
+    let place = usize::from(predicted["classes"][0] != "0");
+    assert!((predicted["probabilities"][place].as_f64().unwrap() - target).abs() < 1e-4);
+
+    // The cross-entropy with a uniform target is at least ln 2, whereas the classes themselves are easy.
+    let mut stored = student.json("corrections.json");
+    stored["distillation"]["unlabelled"] = json!([]);
+    for row in stored["distillation"]["labelled"]
+        .as_object_mut()
+        .unwrap()
+        .values_mut()
+    {
+        *row = json!([[0, 0.5], [1, 0.5]]);
+    }
+    fs::write(student.path().join("corrections.json"), stored.to_string()).unwrap();
+    let uniform = project
+        .start_again(&student, &["--epochs=8", "--patience=8"])
+        .finish();
+    assert!(student.column("train_loss")[3] < 0.6);
+    assert!(
+        uniform
+            .column("train_loss")
+            .iter()
+            .all(|loss| *loss > 0.693)
+    );
+
+    let image = &plain.images("train")[0];
+    let rows = [0, 1].map(|class| format!("\n{image},{class}"));
+    let list = read(project.path("classes.csv"));
+    let class = usize::from(list.contains(&rows[1]));
+    fs::write(
+        project.path("classes.csv"),
+        list.replace(&rows[class], &rows[1 - class]),
+    )
+    .unwrap();
+    project
+        .start_again(&other, &[])
+        .wait()
+        .assert_said(3, &["than the soft targets were made for"]);
+}
+
+#[test]
+fn kills_remote_workers_and_a_deleted_teacher_change_no_bit() {
+    let project = Project::new();
+    let teacher = project.train(CLASSES);
+    let flags = words("--workers=2 --epochs=8 --mixup=0.2 --rejoin-timeout=170");
+    let expected = start(&project, &teacher, &flags).finish();
+
+    let mut remote = start(&project, &teacher, &[&flags, PATIENT].concat());
+    let workers = [
+        remote.join(&[
+            "--data=coordinator",
+            &flag("cache-dir", project.path("remote")),
+        ]),
+        remote.join_in(&project.0),
+    ];
+    assert!(remote.finish().weights() == expected.weights());
+    assert_succeeded(workers);
+
+    let mut killed = start(&project, &teacher, &flags);
+    killed.until("an epoch", |run| run.epochs() > 0);
+    killed.lose_worker(0);
+    killed.until("further epochs", |run| run.epochs() > 3);
+    let killed = killed.kill_all();
+    let refused = killed.resume(&[&flag("teacher", expected.path())]).wait();
+    refused.assert_said(2, &["cannot change the teacher"]);
+    drop(teacher);
+    assert!(project.start_again(&expected, &[]).finish().weights() == expected.weights());
+    fs::rename(project.path("inbox"), project.path("moved")).unwrap();
+    let resumed = refused
+        .resume(&[&flag("unlabelled", project.path("moved"))])
+        .finish();
+    assert!(resumed.weights() == expected.weights());
+}
+
+#[test]
+fn labels_and_numbers_are_taught_to_every_student_of_a_sweep() {
+    let project = Project::new();
+    for ((task, list), (columns, first)) in LISTS.into_iter().zip([
+        ("red,green,blue", "probabilities"),
+        ("mass,offset", "values"),
+    ]) {
+        let teacher = project.train(&format!(
+            "--task={task} --data={list} --label-column={columns}"
+        ));
+        let flags = [
+            &["sweep", "--vary=seed=1,2"],
+            &words(STUDENT)[..],
+            METRICS,
+            &["--epochs=8"],
+        ]
+        .concat();
+        let sweep = Run::start_in(
+            &project.0,
+            &[&flags[..], &[flag("teacher", teacher.path()).as_str()]].concat(),
+        )
+        .finish();
+        sweep.assert_said(0, &["Latency  Result", "on one thread of"]);
+        assert_eq!(
+            sweep.text("candidates/2/corrections.json"),
+            sweep.text("corrections.json")
+        );
+        assert_eq!(
+            sweep.json("trade-off.json")["models"]
+                .as_array()
+                .unwrap()
+                .len(),
+            3
+        );
+        let (target, predicted) = target_and_prediction(&project, &teacher, &sweep);
+        let predicted = predicted[first][sweep.text("labels.txt").lines().next().unwrap()]
+            .as_f64()
+            .unwrap();
+        assert!(
+            (predicted - target).abs() < 1e-4 * (1.0 + target),
+            "{predicted} {target}"
+        );
+        let losses = sweep.column("validation_loss");
+        assert!(losses[7] < 0.45, "{task}: {losses:?}");
+    }
+}
+
+#[test]
+fn a_student_reads_the_bands_of_its_teacher() {
+    let project = Project::new();
+    let data = arrays();
+    let further = project.path("arrays");
+    fs::create_dir(&further).unwrap();
+    for class in 0..2 {
+        fs::rename(
+            data.path().join(format!("train/{class}/0.npy")),
+            further.join(format!("{class}.npy")),
+        )
+        .unwrap();
+    }
+    let teacher = Run::on_data(data.path(), &["--bands=all", "--limit-per-class=15"]);
+    let student = start(&project, &teacher, &["--unlabelled=arrays", "--epochs=1"]).finish();
+    assert_eq!(unlabelled(&student).len(), 2);
+    let settings = teacher.text("config.toml");
+    let range = settings
+        .lines()
+        .find(|line| line.starts_with("intensity-range"))
+        .unwrap();
+    assert_contains(&student.text("config.toml"), &["all:5", range]);
+    start(&project, &teacher, &[]).wait().assert_said(
+        3,
+        &["20 of 20 sampled unlabelled images are unreadable or of another kind"],
+    );
+}
+
+#[test]
+fn a_student_trains_on_several_gpus() {
+    let Some(gpu) = FakeGpu::new() else { return };
+    let project = Project::new();
+    let teacher = project
+        .train("--data=classes.csv --recipe=notebook --model=tiny --pretrained=none --epochs=1");
+    let named = flag("teacher", teacher.path());
+    let own = words("--workers=2 --epochs=2 --augment=none --lr=1e-4");
+    let flags = [
+        &words(STUDENT),
+        METRICS,
+        &own,
+        &[named.as_str(), "--device=cuda"],
+    ]
+    .concat();
+    let on_gpus = Run::start_with(&flags, |command| {
+        gpu.prepare_to_compute(command.current_dir(&project.0), "0,1")
+    })
+    .finish();
+    let on_cpus = start(&project, &teacher, &own).finish();
+    let [found, expected] = [&on_gpus, &on_cpus].map(|run| run.column("train_loss")[1]);
+    assert!((found - expected).abs() < 1e-3, "{found} {expected}");
+}
+
+#[test]
+fn what_cannot_work_is_refused_in_one_line_before_a_run_exists() {
+    let project = Project::new();
+    let teacher = project.train(CLASSES);
+    fs::create_dir(project.path("empty")).unwrap();
+    fs::write(
+        project.path("other.csv"),
+        "path,label\ninbox/80.ppm,a\ninbox/81.ppm,b\n",
+    )
+    .unwrap();
+    for (flags, code, cause) in [
+        ("--teacher=absent", 6, "absent is not a run directory"),
+        ("--data=other.csv", 3, "or train a teacher on other.csv"),
+        ("--task=regression", 2, "leave out --task regression"),
+        ("--test-fraction=0.5", 2, "its teacher's labels and split"),
+        ("--unlabelled=empty", 3, "holds no images"),
+        ("--folds=3", 2, "cannot be cross-validated"),
+        ("--head=probe", 2, "add --head random"),
+        (
+            "--max-model-size=0.1",
+            2,
+            "even in int8: raise --max-model-size",
+        ),
+        ("--max-model-size=1", 8, "onnxruntime"),
+        ("--max-latency=1e-9", 2, "raise --max-latency"),
+    ] {
+        let mut command = coordinator();
+        command
+            .current_dir(&project.0)
+            .env("FINETUNE_PYTHON", "/absent")
+            .args(words(STUDENT));
+        let said = printed(
+            command
+                .arg(flag("teacher", teacher.path()))
+                .args(words(flags)),
+            code,
+        );
+        assert_one_line(&said[1], cause);
+        assert!(!project.path("runs").exists());
+    }
+}
+
+#[test]
+fn a_limit_trains_a_teacher_and_its_student_and_resumes_in_either() {
+    let project = Project::new();
+    let weights = flag("pretrained", write_weights(project.0.path(), "tiny"));
+    // The teacher has no other backbone.
+    write_weights(project.0.path(), "efficientnet_b0");
+    let flags = [
+        &words(STUDENT),
+        METRICS,
+        &words(CLASSES),
+        &[
+            weights.as_str(),
+            "--epochs=8",
+            "--effort=quick",
+            "--max-latency=1e5",
+        ],
+    ]
+    .concat();
+    let mut run = Run::start_with(&flags, |command| {
+        command
+            .current_dir(&project.0)
+            .env("HF_HUB_OFFLINE", "1")
+            .env("FINETUNE_MAX_MODEL_SIZE", "3");
+    });
+    let teacher = format!("{}-teacher", run.path().display());
+    run.until("the teacher's split", |_| {
+        fs::exists(format!("{teacher}/split.json")).unwrap()
+    });
+    let refused = run.kill_all().resume(&["--epochs=3"]).wait();
+    refused.assert_said(
+        2,
+        &["--epochs cannot change before the student has started"],
+    );
+    let mut run = refused.resume_with(&flags, |command| {
+        command.current_dir(&project.0).env("HF_HUB_OFFLINE", "1");
+    });
+    run.until("an epoch of the student", |run| run.epochs() > 0);
+    let student = run.kill_all().resume_in(&project.0, &flags).finish();
+    student.assert_said(0, &["teacher: efficientnet_b0", "model.onnx: 2.8 MB"]);
+    assert_lacks(
+        &read(format!("{teacher}/config.toml")),
+        &["max-model-size", "tiny"],
+    );
+    assert_eq!(unlabelled(&student).len(), UNLABELLED);
+
+    let repeated = project.start_again(&student, &[]).finish();
+    assert!(repeated.weights() == student.weights());
+    fs::remove_file(repeated.path().join("model.onnx")).unwrap();
+    assert!(
+        repeated
+            .resume(&[])
+            .finish()
+            .path()
+            .join("model.onnx")
+            .exists()
+    );
+}

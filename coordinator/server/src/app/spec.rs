@@ -167,6 +167,11 @@ pub fn run_spec(config: &RunConfig) -> RunSpec {
                 .pretrained
                 .as_deref()
                 .is_some_and(super::lineage::is_of_a_run),
+        unlabelled: config
+            .resolved_corrections
+            .as_ref()
+            .and_then(|corrections| corrections.distillation.as_ref())
+            .map_or(0, |distillation| distillation.unlabelled.len()),
         validation_chunk: VALIDATION_CHUNK,
         seed: config.seed,
         search: search(config),

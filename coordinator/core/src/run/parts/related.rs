@@ -84,6 +84,19 @@ impl<'a> RelatedImages<'a> {
         groups
     }
 
+    /// Removes the duplicates of held-out images among the last `unlabelled` files from the training set. The teacher
+    /// has left out most of them, but a search that knows the pseudo-labels finds a few more.
+    pub(super) fn withhold_unlabelled(&self, split: &mut Split, unlabelled: usize) {
+        if let Some(duplicates) = self.duplicates.as_ref().filter(|_| unlabelled > 0) {
+            let mut copies = self.joined(&duplicates.pairs());
+            let held_out = BTreeSet::from_iter(split.held_out().map(|at| copies.of(*at)));
+            let labelled = self.files.len().saturating_sub(unlabelled) as u32;
+            split
+                .train
+                .retain(|at| *at < labelled || !held_out.contains(&copies.of(*at)));
+        }
+    }
+
     /// Reports the groups and the near duplicates that have images in the training set and in another set.
     pub(super) fn across(&self, split: &Split, origin: SplitOrigin) -> Vec<SplitNote> {
         let near = self.duplicates.as_ref().and_then(|duplicates| {

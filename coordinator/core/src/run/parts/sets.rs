@@ -113,6 +113,7 @@ impl Files<'_> {
                 return Err(DataError::EmptyPart { part });
             }
         }
+        related.withhold_unlabelled(&mut split, spec.unlabelled);
         let trained: Vec<Labelled> = split.train.iter().map(|at| self.labelled(*at)).collect();
         notes.extend(related.across(&split, origin));
         notes.extend(earlier.across(&split, origin));
@@ -270,6 +271,21 @@ mod tests {
         assert_eq!(files.undecodable(&[0, 1, 3, 4]), Some(note));
         assert_eq!(files.undecodable(&[0, 2, 4, 3]), None);
         assert_eq!(files.undecodable(&[4, 5]), None);
+    }
+
+    #[test]
+    fn an_unlabelled_duplicate_of_a_held_out_image_does_not_train() {
+        let all = files(&[&DIVIDED[..], &[(Part::Train, 0, 2)]].concat());
+        let found = Duplicates {
+            copies: vec![(0, 5), (7, 9), (1, 10)],
+            ..Duplicates::default()
+        };
+        let spec = RunSpec {
+            unlabelled: 2,
+            ..spec(1, 0)
+        };
+        let sets = insects(&all).divide_with(&spec, Some(&found)).unwrap();
+        assert_eq!(sets.split.train, [0, 1, 2, 3, 4, 10]);
     }
 
     #[test]

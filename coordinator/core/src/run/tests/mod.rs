@@ -44,6 +44,7 @@ pub(crate) fn spec(workers: usize, local_ranks: u32) -> RunSpec {
         division_asked: Vec::new(),
         inherited: UsedImages::default(),
         has_earlier_model: false,
+        unlabelled: 0,
         balance: false,
         exchange: Default::default(),
         network: crate::run::NetworkTiming::Report,

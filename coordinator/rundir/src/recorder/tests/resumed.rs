@@ -42,6 +42,7 @@ fn spec() -> RunSpec {
         inherited: Default::default(),
         division_asked: Vec::new(),
         has_earlier_model: false,
+        unlabelled: 0,
         balance: false,
         objective: Default::default(),
         balance_classes: false,

@@ -85,7 +85,11 @@ pub(crate) fn quantize(
     loop {
         let measured = quantizer.measure(mode)?;
         verdict.add(mode, truth, &float, &measured);
-        let is_good = verdict.is_faithful() && measured.bytes + INTERFACE_BYTES <= max_bytes;
+        let fits = measured.bytes + INTERFACE_BYTES <= max_bytes;
+        if !fits {
+            print("this mode leaves too little room within --max-model-size\n")?;
+        }
+        let is_good = verdict.is_faithful() && fits;
         match Int8Mode::value_variants().get(mode as usize + 1) {
             Some(next) if named.is_none() && !is_good => mode = *next,
             _ => break,

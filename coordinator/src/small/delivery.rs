@@ -9,6 +9,7 @@ use coordinator::app::exit_code::ExitCode;
 use coordinator::app::find::{self, Needs};
 use coordinator_config::{LogFormat, RunConfig};
 use export::{Dtype, Interface};
+use models::Model;
 use report::assessment::{Assessment, SetKind};
 use report::trade_off::{self, latency_note, milliseconds};
 use rundir::trade_off::{Latency, MeasuredModel};
@@ -124,8 +125,10 @@ fn figures(role: &str, run: &StoredRun, latency: Latency) -> Option<MeasuredMode
     let headline = |kind| Some(assessment.set(kind)?.evaluation.headline()?.1);
     let validation = headline(SetKind::Validation)?;
     let weights = run.path.join(BEST_WEIGHTS);
-    let [model, size] = ["model", "image_size"]
-        .map(|key| weight_files::metadata(&weights, key).unwrap_or_default());
+    // The oldest runs name no model.
+    let model =
+        weight_files::metadata(&weights, "model").unwrap_or(Model::default().name().to_owned());
+    let size = weight_files::metadata(&weights, "image_size")?;
     Some(MeasuredModel {
         name: format!("{role}: {model}, {size} px"),
         metric: validation.value,

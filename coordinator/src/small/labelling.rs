@@ -150,7 +150,8 @@ pub(super) fn label(
         .into_iter()
         .chain(marked)
         .chain(inventory.warnings("student"))
-        .chain(teacher.new_images()?);
+        .chain(teacher.new_images()?)
+        .chain(teacher.weakness()?);
     Ok((
         corrections,
         one_per_kind(warnings.map(|warning| warning.map_text(printable))),
@@ -158,7 +159,7 @@ pub(super) fn label(
 }
 
 fn summary(distillation: &Distillation, inventory: &Inventory) -> Result<String, Failure> {
-    const CAUSES: &str = "copies of other images, in a held-out group, or unusable";
+    const CAUSES: &str = "near duplicates of other images, in a held-out group, or unusable";
     let labelled = count(distillation.labelled.len(), "labelled image");
     let used = distillation.unlabelled.len();
     Ok(match (&inventory.collection, inventory.unlabelled - used) {

@@ -74,7 +74,7 @@ pub(super) fn largest_that_fits(
             .map(|bytes| (10.0 * megabytes(config, outputs, bytes)).ceil() / 10.0);
         if megabytes(config, outputs, INT8_BYTES) > limit {
             return Err(Failure::usage(format!(
-                "{model} takes about {smallest} MB even in int8: raise --max-model-size {limit}, or name a smaller --model"
+                "{model} takes about {smallest} MB even in int8: raise --max-model-size above {limit}, or name a smaller --model"
             )));
         }
         int8::check_packages(&format!("int8, for a --max-model-size below {float},"))?;
@@ -110,7 +110,7 @@ pub(super) fn largest_that_fits(
     );
     if fitting.is_none() {
         return Err(Failure::usage(format!(
-            "{measured}: raise --max-latency {limit}, or name a smaller --model or --image-size"
+            "{measured}: raise --max-latency above {limit}, or name a smaller --model or --image-size"
         )));
     }
     say(json, &format!("latency: {measured}"));

@@ -194,6 +194,23 @@ impl Teacher {
         Ok((new > 0 && self.config.limit_per_class.is_none()).then(|| warning.with_count(new)))
     }
 
+    /// Returns a warning if the teacher's own run has found it no better than a model that ignores the images.
+    pub(super) fn weakness(&self) -> Result<Option<Warning>, Failure> {
+        let own = self
+            .run
+            .warnings()?
+            .unwrap_or_default()
+            .into_iter()
+            .find(|warning| warning.kind == WarningKind::NotAboveBaseline);
+        Ok(own.map(|own| {
+            Warning::new(
+                WarningKind::SuspectLabels,
+                format!("the teacher may have nothing to teach: {}", own.cause),
+                "train a better teacher first",
+            )
+        }))
+    }
+
     pub(super) fn image_size(&self) -> ImageSize {
         self.config.preprocessing.image_size
     }

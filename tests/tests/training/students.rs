@@ -101,6 +101,7 @@ fn a_student_keeps_the_split_and_sees_no_copy_of_a_held_out_image() {
         &student.text("report.html"),
         &["Accuracy against latency", "1. teacher: resnet18"],
     );
+    assert_contains(&student.text("model-card.md"), &["distilled"]);
     assert_one_line(
         &student.ask("review", &[], 2)[1],
         "a student has its teacher's labels",
@@ -276,8 +277,9 @@ fn a_student_reads_the_bands_of_its_teacher() {
 fn a_student_trains_on_several_gpus() {
     let Some(gpu) = FakeGpu::new() else { return };
     let project = Project::new();
-    let teacher = project
-        .train("--data=classes.csv --recipe=notebook --model=tiny --pretrained=none --epochs=1");
+    let teacher = project.train(
+        "--data=classes.csv --recipe=notebook --model=tiny --pretrained=none --epochs=1 --lr=1e-9",
+    );
     let named = flag("teacher", teacher.path());
     let own = words("--workers=2 --epochs=2 --augment=none --lr=1e-4");
     let flags = [
@@ -292,6 +294,7 @@ fn a_student_trains_on_several_gpus() {
     })
     .finish();
     let on_cpus = start(&project, &teacher, &own).finish();
+    on_cpus.assert_said(0, &["the teacher may have nothing to teach"]);
     let [found, expected] = [&on_gpus, &on_cpus].map(|run| run.column("train_loss")[1]);
     assert!((found - expected).abs() < 1e-3, "{found} {expected}");
 }

@@ -232,6 +232,13 @@ fn beginning(report: &Report) -> String {
     let Some(split) = &report.split else {
         return format!("{model} was to be trained from {weights} on {data}.");
     };
+    let taught = match ["teacher", "unlabelled"].map(|key| report.setting(key)) {
+        [None, _] => String::new(),
+        [Some(teacher), None] => format!(" Its teacher was {teacher}."),
+        [Some(teacher), Some(images)] => format!(
+            " Its teacher was {teacher}, and the training images include those of {images}, which have no labels."
+        ),
+    };
     let skipped = match report.skipped {
         0 => String::new(),
         skipped => format!(
@@ -240,7 +247,7 @@ fn beginning(report: &Report) -> String {
         ),
     };
     format!(
-        "{model} was trained from {weights} on {} with {} from {data}, and validated on {} others.{skipped}",
+        "{model} was trained from {weights} on {} with {} from {data}, and validated on {} others.{taught}{skipped}",
         count(split.train.len(), "image"),
         report.objective.format_outputs(split.classes.len()),
         split.validation.len(),

@@ -137,8 +137,14 @@ impl About {
     }
 
     fn summary(&self, results: &Assessment, course: Course) -> String {
+        let taught = match results.is_of_student() {
+            true => {
+                " It was distilled from another model, and any unlabelled images count among those."
+            }
+            false => "",
+        };
         let text = format!(
-            "# {}\n\n{} fine-tuned on {}: {}, {} training images.\n\n{}",
+            "# {}\n\n{} fine-tuned on {}: {}, {} training images.{taught}\n\n{}",
             escaped(&self.name),
             self.model.title(),
             escaped(&self.data),

@@ -14,6 +14,7 @@ from .programs import failure, flags
 
 Metrics = dict[str, float]
 Callback = Callable[[Metrics], object]
+TEACHER_SUFFIX = "-teacher"
 
 
 def read(directory: Path) -> list[Metrics]:
@@ -55,10 +56,22 @@ def follow(
         if buckets.is_url(run) and (code := command.exit_code) and code in buckets.NOT_UPLOADED:
             raise failure("coordinator", code, "\n".join(command.stderr)) from None
     except KeyboardInterrupt:
-        if (directory / "config.toml").is_file():
-            print(f"To continue in Python, call Run({str(run)!r}).resume().", file=sys.stderr)
+        has_started = (directory / "config.toml").is_file()
+        name = str(run) if has_started else f"{run}{TEACHER_SUFFIX}"
+        if has_started or Path(name, "student.json").is_file():
+            print(f"To continue in Python, call Run({name!r}).resume().", file=sys.stderr)
         raise
     warning_records.issue(warning_records.read(directory), stacklevel=3)
+
+
+def awaited_student(run: Path | str, records: Path) -> Path | str | None:
+    """Returns the place of the student for which `run` was started as a teacher, unless that has finished an epoch."""
+    if not (str(run).endswith(TEACHER_SUFFIX) and (records / "student.json").is_file()):
+        return None
+    name = str(run).removesuffix(TEACHER_SUFFIX)
+    student = Path(name) if isinstance(run, Path) else name
+    directory = student if isinstance(student, Path) else buckets.records(student)
+    return None if directory and _lines(directory) else student
 
 
 def _lines(directory: Path) -> list[bytes]:

@@ -104,9 +104,16 @@ class Run:
     def resume(
         self, *, on_epoch: Callback | None = None, verbose: bool = True, **settings: Unpack[ResumeSettings]
     ) -> Self:
-        """Continues from the last checkpoint, and returns this run. A larger `epochs` continues a finished run."""
+        """Continues from the last checkpoint, and returns this run. A larger `epochs` continues a finished run.
+
+        If a limit has made this run a teacher whose student is still to come, this object becomes the student.
+        """
         self.close()
         run = self.url or self.path
+        if student := history.awaited_student(run, self._records()):
+            history.follow(student, {**self._with_files(settings), "resume": student}, on_epoch, verbose)
+            vars(self).update(vars(Run(student)))
+            return self
         try:
             history.follow(run, {**self._with_files(settings), "resume": run}, on_epoch, verbose)
         finally:

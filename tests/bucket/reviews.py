@@ -6,16 +6,22 @@ import shutil
 from scenarios import JOB, STORE, Data, Scenario, store, undisturbed
 
 
+def upload_photos_and_inbox(test: Scenario) -> str:
+    """Returns the key of a folder with 24 labelled images and 8 further ones."""
+    images, key = test.folder / f"{test.name}-images", f"data/{test.name}"
+    classes = sorted(path for path in (undisturbed(JOB).parent / "data/demo").glob("*/*") if path.is_dir())
+    for source in classes[:2]:
+        for number, image in enumerate(sorted(source.iterdir())[:16]):
+            folder = images / ("photos" if number < 12 else "inbox") / source.name
+            folder.mkdir(parents=True, exist_ok=True)
+            shutil.copy(image, folder)
+    store().upload(images, key)
+    return key
+
+
 class Reviews(Scenario):
     def test_each_step_of_a_round_runs_on_a_new_machine(self) -> None:
-        images, key = self.folder / f"{self.name}-images", f"data/{self.name}"
-        classes = sorted(path for path in (undisturbed(JOB).parent / "data/demo").glob("*/*") if path.is_dir())
-        for source in classes[:2]:
-            for number, image in enumerate(sorted(source.iterdir())[:16]):
-                folder = images / ("photos" if number < 12 else "inbox") / source.name
-                folder.mkdir(parents=True, exist_ok=True)
-                shutil.copy(image, folder)
-        store().upload(images, key)
+        key = upload_photos_and_inbox(self)
         data, second = f"{STORE.URL}/{key}", f"{self.url}-second"
         self.machine().run(*Data.JOB, f"--data={data}/photos", f"--run-dir={self.url}")
 

@@ -53,6 +53,14 @@ bench-labelling: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Count the labels that 
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/accuracy/labelling.py --programs $(TARGET)/release \
 	    --sources "$(or $(SOURCES),data)" --state $(TARGET)/recipes $(if $(SETS),--sets $(SETS))
 
+# SETS= has names from benchmarks/accuracy/unlabelled_sets.py.
+.PHONY: bench-students
+bench-students: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare a student of 5 MB with its teacher, and with training on the labels alone (SOURCES= SETS= PYTHON=)
+	$(BUILD)
+	$(TARGET)/release/coordinator fetch weights --model auto --data-dir data
+	$(WITH_PACKAGE) benchmarks/accuracy/students.py --programs $(TARGET)/release \
+	    --sources "$(or $(SOURCES),data)" --state $(TARGET)/recipes $(if $(SETS),--sets $(SETS))
+
 # CI does not run this.
 .PHONY: model-sweep
 model-sweep: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Export and train a model of each timm architecture (PYTHON= ARGS=)

@@ -92,6 +92,7 @@ nav:
           - reference/models.md
           - reference/exported-models.md
           - reference/recipes.md
+          - reference/students.md
           - reference/tasks.md
       - Results:
           - reference/run-directory.md

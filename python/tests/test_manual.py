@@ -56,6 +56,8 @@ PAGE_VARIABLES = {
     "large-data": FEW_IMAGES,
     # One epoch would otherwise fit only a linear probe, on which a varied learning rate has no effect.
     "sweeps": {"FINETUNE_EPOCHS": "2"},
+    # The teacher of a limit would ignore the short settings. tests/tests/training/students.rs covers it.
+    "small-models": {"FINETUNE_RECIPE": "transfer"},
     # The finished runs then have an epoch left, like interrupted ones.
     "resuming": {"FINETUNE_EPOCHS": "2", "FINETUNE_PATIENCE": "100"},
 }

@@ -270,7 +270,8 @@ mod tests {
         assert_eq!(flags(&short), FIRST);
         assert_eq!(flags(&settings)[..FIRST.len()], FIRST);
         let all = train.get_arguments().filter_map(clap::Arg::get_long);
-        for flag in all.filter(|flag| *flag != "help") {
+        // Only the program itself passes --student-plan.
+        for flag in all.filter(|flag| !["help", "student-plan"].contains(flag)) {
             assert!(flags(&settings).iter().any(|shown| shown == flag), "{flag}");
         }
         assert!(short.lines().count() <= 27, "{short}");

@@ -10,7 +10,7 @@ const OWNER: &str = "proto/protocol/src/warning.rs";
 
 /// The files that word a warning themselves, with the number of such texts. None of these bears on a result: they are
 /// about speed, storage, or a command that trains nothing.
-const CONSOLE_ONLY: [(&str, usize); 13] = [
+const CONSOLE_ONLY: [(&str, usize); 14] = [
     ("coordinator/mirror/src/uploads.rs", 3),
     ("coordinator/server/src/app/changed_data.rs", 2),
     ("coordinator/server/src/app/ending.rs", 2),
@@ -24,6 +24,8 @@ const CONSOLE_ONLY: [(&str, usize); 13] = [
     ("coordinator/src/compare.rs", 1),
     ("coordinator/src/download.rs", 1),
     ("coordinator/src/export.rs", 1),
+    // Both are about latency.
+    ("coordinator/src/small/delivery.rs", 2),
     ("crates/bucket/src/patience.rs", 1),
 ];
 

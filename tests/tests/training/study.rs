@@ -98,7 +98,16 @@ fn a_candidate_that_has_ended_keeps_the_settings_that_trained_it() {
             "label-smoothing 0 -> 0.2",
         ],
     );
-    assert_eq!(resumed.candidates()[0], before);
+    // Only the end of the study measures the latency.
+    let mut after = resumed.candidates().remove(0);
+    assert!(
+        after["result"]
+            .as_object_mut()
+            .unwrap()
+            .remove("latency")
+            .is_some()
+    );
+    assert_eq!(after, before);
     assert_eq!(
         resumed.candidates()[1]["settings"]["label-smoothing"],
         "0.2"

@@ -28,7 +28,7 @@ pub struct MeasuredModel {
 pub struct Latency {
     pub seconds: f64,
     pub processor: String,
-    /// The program that ran the model.
+    /// The inference runtime that was timed, such as ONNX Runtime.
     pub runtime: String,
 }
 

@@ -215,7 +215,7 @@ impl Teacher {
         self.config.preprocessing.image_size
     }
 
-    /// Returns the side of a square with the area of a typical file.
+    /// Returns a typical image's size in pixels before resizing, as the geometric mean of its width and height.
     pub(super) fn file_side(&self) -> Result<u32, Failure> {
         Ok(self
             .run

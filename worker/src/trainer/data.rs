@@ -225,7 +225,7 @@ impl Data {
         loader.map(Batches::Loaded).map_err(internal)
     }
 
-    /// Like [`load`](Self::load), but a student gets its soft targets.
+    /// Returns a loader of training batches. In distillation, their labels are the teacher's soft targets.
     pub(super) fn load_for_training(
         &self,
         images: worker_data::Images,

@@ -25,9 +25,9 @@ pub struct Distillation {
     pub outputs: Vec<String>,
     /// The teacher's training images, by their paths in the manifest.
     pub labelled: BTreeMap<String, SoftTargets>,
-    /// The [digest](Self::digest) of the labels that are blended into those targets.
+    /// A hash of the ground-truth labels. The soft targets contain them, and are stale once they change.
     pub labels: ContentId,
-    /// The folder, archive, shards or list in which the unlabelled images were.
+    /// The folder, archive, shards or list that `--unlabelled` named when the soft targets were computed.
     pub collection: Option<PathBuf>,
     pub unlabelled: Vec<UnlabelledImage>,
 }

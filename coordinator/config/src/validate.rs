@@ -62,8 +62,9 @@ impl RunConfig {
 
     fn check_training(&self, broken: &mut Vec<BrokenRule>) {
         let training = &self.training;
-        rule!(broken, ["teacher", "head"], self.teacher.is_none() || training.head != Head::Probe =>
-            "a student cannot have head probe, which ignores the teacher's soft targets: add --head random");
+        rule!(broken, ["teacher", "head", "epochs"],
+            self.teacher.is_none() || training.head != Head::Probe || self.epochs == 1 =>
+            "a student with head probe has only one epoch: use --recipe probe, or add --head random to fine-tune");
         rule!(broken, ["nesterov", "optimizer", "momentum"],
             !training.nesterov || (training.optimizer == Optimizer::Sgd && training.momentum > 0.0) =>
             "nesterov needs optimizer sgd and a momentum above 0");

@@ -74,6 +74,9 @@ impl Training {
     /// anything, or its images are far from square, their resizing is the first suspect.
     fn improvement(&self, suspects_resizing: bool) -> String {
         let step = match (self.setting("recipe"), self.setting("effort")) {
+            (Some("probe"), _) if self.setting("teacher").is_some() => {
+                "if the student is behind its teacher, train a new one with more --unlabelled images or another --model"
+            }
             _ if self.setting("teacher").is_some() => {
                 "if the student is behind its teacher, train a new one with more --unlabelled images, more --epochs or a larger --image-size"
             }

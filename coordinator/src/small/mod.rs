@@ -31,6 +31,7 @@ use input::text::printable;
 use limits::{LIMITS, has_limits};
 use mirror::MirrorError;
 use rundir::{CONFIG, StoredRun};
+use settings::training::Head;
 use stages::StudentPlan;
 use teacher::Teacher;
 
@@ -191,9 +192,13 @@ fn prepare_student(arguments: &mut TrainArgs, asked: Given, json: bool) -> Resul
         is_varied("epochs"),
     );
 
-    let draft = load(arguments, &settings)?;
+    let mut draft = load(arguments, &settings)?;
     if !["model", "pretrained", "bands"].into_iter().any(is_varied) {
         recipe::freeze_first_stages(&mut settings, &draft);
+    }
+    if ["recipe", "head"].into_iter().any(is_varied) {
+        // The image size must not depend on whether the first point is a probe.
+        draft.training.head = Head::Random;
     }
     let largest = plan.as_ref().map_or(u32::MAX, |plan| plan.side);
     let sizes = recipe::image_sizes(

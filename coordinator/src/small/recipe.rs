@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use coordinator_config::{Given, RunConfig};
 use models::{ImageSize, Model};
+use settings::training::Head;
 
 const MODEL: &str = "mobilenetv3_large_100";
 const FROZEN: &str = "stem,blocks.0,blocks.1,blocks.2";
@@ -102,7 +103,11 @@ pub(super) fn image_sizes(
     {
         return vec![draft.preprocessing.image_size];
     }
-    let seen = teacher.side().min(file_side);
+    let seen = match draft.training.head {
+        // Frozen features are best at the size of pretraining, even for small files.
+        Head::Probe => SIDES[0],
+        _ => teacher.side().min(file_side),
+    };
     let most = seen
         .max(UPSCALED_SIDE.min(2 * seen))
         .min(largest)
@@ -184,9 +189,24 @@ mod tests {
     }
 
     #[test]
+    fn a_linear_probe_gets_the_size_of_pretraining() {
+        let draft = RunConfig::with("recipe = 'probe'\npretrained = 'weights.pth'")
+            .unwrap()
+            .config;
+        let sizes = image_sizes(
+            &Given::default(),
+            &draft,
+            "64".parse().unwrap(),
+            28,
+            u32::MAX,
+        );
+        assert_eq!(sizes[0].to_string(), "224");
+    }
+
+    #[test]
     fn the_largest_size_follows_the_teacher_the_files_and_the_limit() {
         let largest = |model: &str, teacher: &str, file_side, limit| {
-            let draft = RunConfig::with(&format!("model = '{model}'"))
+            let draft = RunConfig::with(&format!("model = '{model}'\nhead = 'random'"))
                 .unwrap()
                 .config;
             image_sizes(

@@ -246,6 +246,44 @@ fn labels_and_numbers_are_taught_to_every_student_of_a_sweep() {
 }
 
 #[test]
+fn a_probe_fits_the_soft_targets_of_each_task_and_refits_to_the_validation_labels() {
+    let project = Project::new();
+    let weights = flag("pretrained", write_weights(project.0.path(), "tiny"));
+    let probe = [weights.as_str(), "--recipe=probe", "--epochs=1", "--refit"];
+    let [labels, numbers] = LISTS.map(|(task, list)| format!("--task={task} --data={list}"));
+    for data in [
+        CLASSES.to_owned(),
+        labels + " --label-column=red,green,blue",
+        numbers + " --label-column=mass,offset",
+    ] {
+        let teacher = project.train(&format!("{data} --model=tiny {weights}"));
+        let student = start(&project, &teacher, &probe).finish();
+        assert_contains(&teacher.text("report.html"), &["ross-validated"]);
+        assert_lacks(&student.text("report.html"), &["ross-validated"]);
+        let [own, taught] = [&student, &teacher].map(|run| run.column("validation_loss")[0]);
+        assert!(own < taught + 0.1, "{data}: {own} {taught}");
+
+        // These targets say nothing about the images, so only the refitted head can tell any apart.
+        let mut stored = student.json("corrections.json");
+        stored["distillation"]["unlabelled"] = json!([]);
+        for row in stored["distillation"]["labelled"]
+            .as_object_mut()
+            .unwrap()
+            .values_mut()
+        {
+            *row = json!([[0, 0.5], [1, 0.5]]);
+        }
+        fs::write(student.path().join("corrections.json"), stored.to_string()).unwrap();
+        let constant = project.start_again(&student, &[]).finish();
+        let loss = constant.column("validation_loss")[0];
+        assert!(loss > 0.69 && own < 0.6, "{data}: {loss} {own}");
+        if data == CLASSES {
+            assert!(constant.json("test.json")["test_accuracy"].as_f64() > Some(0.75));
+        }
+    }
+}
+
+#[test]
 fn a_student_reads_the_bands_of_its_teacher() {
     let project = Project::new();
     let data = arrays();
@@ -281,22 +319,31 @@ fn a_student_trains_on_several_gpus() {
         "--data=classes.csv --recipe=notebook --model=tiny --pretrained=none --epochs=1 --lr=1e-9",
     );
     let named = flag("teacher", teacher.path());
-    let own = words("--workers=2 --epochs=2 --augment=none --lr=1e-4");
-    let flags = [
-        &words(STUDENT),
-        METRICS,
-        &own,
-        &[named.as_str(), "--device=cuda"],
-    ]
-    .concat();
-    let on_gpus = Run::start_with(&flags, |command| {
-        gpu.prepare_to_compute(command.current_dir(&project.0), "0,1")
-    })
-    .finish();
-    let on_cpus = start(&project, &teacher, &own).finish();
-    on_cpus.assert_said(0, &["the teacher may have nothing to teach"]);
-    let [found, expected] = [&on_gpus, &on_cpus].map(|run| run.column("train_loss")[1]);
-    assert!((found - expected).abs() < 1e-3, "{found} {expected}");
+    for method in [
+        "--epochs=2 --augment=none --lr=1e-4",
+        "--epochs=1 --head=probe",
+    ] {
+        let own = [vec!["--workers=2"], words(method)].concat();
+        let flags = [
+            &words(STUDENT),
+            METRICS,
+            &own,
+            &[named.as_str(), "--device=cuda"],
+        ]
+        .concat();
+        let on_gpus = Run::start_with(&flags, |command| {
+            gpu.prepare_to_compute(command.current_dir(&project.0), "0,1")
+        })
+        .finish();
+        let on_cpus = start(&project, &teacher, &own).finish();
+        on_cpus.assert_said(0, &["the teacher may have nothing to teach"]);
+        let [found, expected] =
+            [&on_gpus, &on_cpus].map(|run| run.column("train_loss").pop().unwrap());
+        assert!(
+            (found - expected).abs() < 1e-3,
+            "{method}: {found} {expected}"
+        );
+    }
 }
 
 #[test]

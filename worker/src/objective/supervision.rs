@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use dataset::manifest::corrections::Distillation;
+use protocol::{Part, Targets};
 use scoring::{Metric, Objective, OutputStats, Predictions};
 use settings::training::{ClassWeights, Training};
 use tch::{Device, Kind, Tensor};
@@ -13,7 +14,7 @@ pub(crate) struct Supervision {
     pub(crate) objective: Objective,
     /// What the loss compares the outputs with.
     pub(crate) labels: Labels,
-    /// What a student trains on instead.
+    /// What a student trains on instead. A held-out image has its own label, for `--refit`.
     pub(crate) soft_targets: Option<Labels>,
     /// The class or the stratum of each image.
     pub(crate) strata: Arc<[u32]>,
@@ -39,11 +40,19 @@ impl Supervision {
             }
         };
         let soft_targets = distillation.map(|distillation| {
-            Labels::Soft(
-                objective,
-                distillation.targets_of(&manifest.files).into(),
-                Arc::clone(&stats),
-            )
+            let rows = manifest
+                .files
+                .iter()
+                .zip(distillation.targets_of(&manifest.files));
+            let rows =
+                rows.map(
+                    |(file, taught)| match (file.part, objective.class_of(file.label)) {
+                        (Part::Train, _) => taught,
+                        (_, Some(class)) => Targets::from_iter([(class, 1.0)]),
+                        (_, None) => file.targets.clone(),
+                    },
+                );
+            Labels::Soft(objective, rows.collect(), Arc::clone(&stats))
         });
         Self {
             soft_targets,

@@ -33,6 +33,8 @@ pub(crate) struct Samples {
     pub(crate) features: Tensor,
     /// The class indices, int64 `[n]`, or the targets, float32 `[n, outputs]`.
     pub(crate) labels: Tensor,
+    /// The class probabilities that replace the class indices in the loss, float32 `[n, classes]`.
+    probabilities: Option<Tensor>,
     /// The [fold](super::folds) in which each sample is held out, int64 `[n]`.
     pub(crate) folds: Tensor,
     /// The weight of each sample in the loss, float32 `[n]`.
@@ -63,11 +65,22 @@ impl Samples {
         Self {
             features,
             labels: labels.to_device(device),
+            probabilities: None,
             folds: folds.to_device(device),
             weights: weights.to_kind(Kind::Float).to_device(device),
             unseen: Tensor::ones(folds.size(), (Kind::Float, device)),
             elementwise,
         }
+    }
+
+    /// Makes the loss that of a teacher's `targets`, float32 `[n, outputs]`. The classes still decide the sample weights.
+    pub(crate) fn with_soft_targets(mut self, targets: &Tensor) -> Self {
+        let targets = targets.to_device(self.features.device());
+        match self.elementwise {
+            Some(_) => self.labels = targets,
+            None => self.probabilities = Some(targets),
+        }
+        self
     }
 
     /// Marks the samples that are new to the backbone. Cross-validation scores only these, if there are enough.
@@ -334,6 +347,15 @@ impl<'a> LinearProbe<'a> {
             let losses = loss.losses(outputs, &labels);
             return (losses, loss.gradients(outputs, &labels));
         }
+        if let Some(probabilities) = &self.samples.probabilities {
+            let targets = probabilities.narrow(0, first, rows).unsqueeze(1);
+            let sum = |tensor: &Tensor| tensor.sum_dim_intlist([2].as_slice(), true, Kind::Float);
+            // The stored probabilities are rounded, so their sum is not exactly 1.
+            return (
+                -sum(&(outputs * &targets)),
+                outputs.exp() * sum(&targets) - targets,
+            );
+        }
         let labels = labels.expand([rows, classifiers, 1], false);
         let of_label = outputs.gather(2, &labels, false);
         let gradients = outputs.exp().scatter(2, &labels, &of_label.expm1());
@@ -391,6 +413,19 @@ pub(super) mod tests {
         (loss + squares / (2.0 * search.inverse_penalty * 120.0)).backward();
         let slope = weight.grad().abs().max().double_value(&[]);
         assert!(slope < 5e-3, "{slope}");
+    }
+
+    #[test]
+    fn a_probe_reproduces_the_probabilities_of_a_linear_teacher_and_ignores_the_classes() {
+        let samples = samples(0.3);
+        let targets = samples.features.narrow(1, 0, 3).softmax(1, Kind::Float);
+        let (probe, _, [weight, bias]) = fitted(samples.with_soft_targets(&targets));
+        let logits = probe.samples.features.linear(&weight, Some(&bias));
+        let error = (logits.softmax(1, Kind::Float) - targets)
+            .abs()
+            .max()
+            .double_value(&[]);
+        assert!(error < 0.03, "{error}");
     }
 
     #[test]

@@ -9,7 +9,7 @@ use protocol::EpochPlan;
 use protocol::groups::{Groups, Pair};
 use protocol::warning::{Warning, WarningKind};
 use raster::survey::{self, Summary};
-use tch::{Device, Kind, Tensor};
+use tch::{Kind, Tensor};
 use worker_control::TrainError;
 use worker_data::{
     Batch, Batches, Cache, Loader, Manifest, Resident, Transform, demo, fits_in_memory,
@@ -210,41 +210,8 @@ impl Data {
             return batches.map_err(internal);
         }
         let images = worker_data::Images::Cached(self.cache.share(compute.threads));
-        self.load(images, batches, compute.device, kind)
-    }
-
-    pub(super) fn load(
-        &self,
-        images: worker_data::Images,
-        batches: Vec<Vec<u32>>,
-        device: Device,
-        kind: Kind,
-    ) -> Result<Batches, TrainError> {
         let labels = self.supervision.labels.clone();
-        let loader = Loader::new(images, labels, batches, device, kind);
-        loader.map(Batches::Loaded).map_err(internal)
-    }
-
-    /// Returns a loader of training batches. In distillation, their labels are the teacher's soft targets.
-    pub(super) fn load_for_training(
-        &self,
-        images: worker_data::Images,
-        batches: Vec<Vec<u32>>,
-        device: Device,
-        kind: Kind,
-    ) -> Result<Batches, TrainError> {
-        let Supervision {
-            labels,
-            soft_targets,
-            ..
-        } = &self.supervision;
-        let loader = Loader::new(
-            images,
-            soft_targets.as_ref().unwrap_or(labels).clone(),
-            batches,
-            device,
-            kind,
-        );
+        let loader = Loader::new(images, labels, batches, compute.device, kind);
         loader.map(Batches::Loaded).map_err(internal)
     }
 
@@ -295,7 +262,11 @@ impl Data {
         let folds = stratified_folds(objective, &all.strata, &self.groups());
         let folds = select(&folds, &samples);
         let labels = all.labels.batch(&samples, |_| false).map_err(internal)?;
-        let inputs = Samples::new(objective, features, &labels, &folds, weights);
+        let mut inputs = Samples::new(objective, features, &labels, &folds, weights);
+        if let Some(soft_targets) = &all.soft_targets {
+            let targets = soft_targets.batch(&samples, |_| false).map_err(internal)?;
+            inputs = inputs.with_soft_targets(&targets);
+        }
         Ok(inputs.with_unseen(&self.unseen(&samples)))
     }
 

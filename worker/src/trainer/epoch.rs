@@ -9,11 +9,11 @@ use protocol::{EpochPlan, EpochReport, Phases};
 use settings::training::Head;
 use tch::Tensor;
 use worker_control::{Done, Stepped, TrainError};
-use worker_data::{Augmentation, Augmented, Batches, Images};
+use worker_data::{Augmentation, Augmented, Batches, Images, Loader};
 
 use super::context::Context;
 use super::evaluate::Validation;
-use super::failure::device;
+use super::failure::{device, internal};
 use super::feature_cache::FeatureCache;
 use super::group::RankHandle;
 use super::replica::Replica;
@@ -67,13 +67,23 @@ impl EpochRun {
         let is_probe = plan.epoch == 1 && settings.training.head == Head::Probe;
         let is_changed = augmentation.is_some() && !is_probe;
         let steps = batches(plan, false);
-        let training = if is_changed || data.supervision.soft_targets.is_some() {
+        // A probe has been fitted before its steps, which only report its loss, and must get unchanged images.
+        let soft_targets = data.supervision.soft_targets.as_ref().filter(|_| !is_probe);
+        let training = if is_changed || soft_targets.is_some() {
             // These batches are made on the CPU, even if the validation images are on the GPU.
             let (lists, kind) = (batches(plan, augmentation.mixes()), replica.image_kind());
             let classes = data.manifest.classes.len() as u32;
             let images = data.cache.share(compute.threads);
             let images = Augmented::new(images, augmentation, plan.completed, classes);
-            data.load_for_training(Images::Augmented(images), lists, compute.device, kind)?
+            let labels = soft_targets.unwrap_or(&data.supervision.labels).clone();
+            let loader = Loader::new(
+                Images::Augmented(images),
+                labels,
+                lists,
+                compute.device,
+                kind,
+            );
+            Batches::Loaded(loader.map_err(internal)?)
         } else {
             context.batches(replica, steps.clone())?
         };

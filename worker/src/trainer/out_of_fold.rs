@@ -20,12 +20,15 @@ const MAX_CELLS: usize = 4_000_000;
 
 /// Returns a table without predictions in host memory, if the run has a linear probe and not too many images. A row
 /// has the outputs, and then 1 if the image has any.
+///
+/// A student gets none, because its teacher has trained on every fold.
 pub(super) fn empty_table(context: &Context<'_>) -> Option<Tensor> {
     let manifest = &context.data.manifest;
     let (images, outputs) = (manifest.files.len(), manifest.classes.len());
     let fits = images <= MAX_SEARCHED && images * outputs <= MAX_CELLS;
     let shape = [images as i64, outputs as i64 + 1];
-    (context.settings.training.head == Head::Probe && fits)
+    let is_student = context.data.supervision.soft_targets.is_some();
+    (context.settings.training.head == Head::Probe && fits && !is_student)
         .then(|| Tensor::zeros(shape, (Kind::Float, Device::Cpu)))
 }
 

@@ -11,7 +11,7 @@ use crate::words::duration;
 /// A throughput below this share of another is clearly lower. The margin covers the noise of the short timing of one
 /// worker, whose steps also load no images.
 const CLEARLY_SLOWER: f64 = 0.8;
-/// The ratio between the ends of the speed-up's range, above which that range is shown.
+/// The ratio above which two estimates of the speed-up disagree.
 const UNCERTAIN: f64 = 1.1;
 /// The factor by which a machine's speed is assumed to change at most. A larger gap between the timing and the phases
 /// means that compute itself is slower with several ranks, as with too many threads.
@@ -65,6 +65,8 @@ pub struct SpeedUp {
     pub ranks: u32,
     /// The median over the epochs of these ranks.
     pub factor: f64,
+    /// Whether the timing gave an impossible speed-up, so that `factor` is only what the phases of the steps allow.
+    pub is_upper_bound: bool,
     /// The lowest and the highest estimate of the speed-up, if they are far apart. It is no confidence interval.
     pub range: Option<[f64; 2]>,
     /// A smaller number of workers that was clearly faster than even the highest estimate.
@@ -87,10 +89,21 @@ impl SpeedUp {
             Some([*factors.first()?, median, *factors.last()?])
         };
         let [lowest, factor, of_fastest] = factors_of(ranks).filter(|_| ranks > 1)?;
-        // A low speed-up without much waiting suggests that the machine has slowed down since one worker was timed.
         let own = trained.clone().filter(|epoch| epoch.world_size == ranks);
-        let by_phases = own.map(useful_share).fold(of_fastest, f64::max);
-        let highest = by_phases.min(MAX_DRIFT * of_fastest);
+        let useful = own.map(useful_share).fold(0.0, f64::max);
+        // This is Amdahl's law for ranks that each compute as fast as one worker alone.
+        let upper_bound = f64::from(ranks) * useful;
+        if factor > (UNCERTAIN * upper_bound).min(ranks.into()) {
+            return Some(Self {
+                ranks,
+                factor: upper_bound,
+                is_upper_bound: true,
+                range: None,
+                faster_ranks: None,
+            });
+        }
+        // A low speed-up without much waiting suggests that the machine has slowed down since one worker was timed.
+        let highest = useful.max(of_fastest).min(MAX_DRIFT * of_fastest);
         let fewer =
             (2..ranks).filter_map(|ranks| factors_of(ranks).map(|[_, median, _]| (ranks, median)));
         let fastest = fewer
@@ -105,6 +118,7 @@ impl SpeedUp {
         Some(Self {
             ranks,
             factor,
+            is_upper_bound: false,
             range: (highest > UNCERTAIN * lowest).then_some([lowest, highest]),
             faster_ranks,
         })
@@ -131,6 +145,13 @@ fn useful_share(epoch: &FinishedEpoch) -> f64 {
 
 impl fmt::Display for SpeedUp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_upper_bound {
+            return write!(
+                f,
+                "{} workers train at most {:.2} times as fast as one (the timing of one worker was unreliable)",
+                self.ranks, self.factor
+            );
+        }
         write!(
             f,
             "{} workers train {:.2} times as fast as one",
@@ -201,7 +222,8 @@ pub(crate) mod tests {
         let timed = |(ranks, images_per_second)| FinishedEpoch {
             images_per_second,
             one_worker_images_per_second: Some(10.0),
-            ..epoch(ranks, [1.0; 3])
+            // A slower epoch has waited longer.
+            ..epoch(ranks, [images_per_second, 18.0 - images_per_second, 0.0])
         };
         let line = |epochs: &[(u32, f64)]| {
             SpeedUp::of(&Vec::from_iter(epochs.iter().copied().map(timed)))
@@ -248,6 +270,21 @@ pub(crate) mod tests {
         assert_eq!(speed_up(6.0, [7.0, 3.0, 0.0]).faster_ranks, Some(1));
         assert_eq!(speed_up(6.0, [7.0, 0.0, 3.0]).faster_ranks, Some(1));
         assert_eq!(speed_up(3.0, [9.6, 0.4, 0.0]).faster_ranks, Some(1));
+    }
+
+    #[test]
+    fn an_impossible_speed_up_gives_way_to_the_upper_bound() {
+        let line = |images_per_second| {
+            let timed = FinishedEpoch {
+                images_per_second,
+                one_worker_images_per_second: Some(10.0),
+                ..epoch(2, [9.6, 0.4, 0.0])
+            };
+            SpeedUp::of(&[timed]).unwrap().to_string()
+        };
+        assert_eq!(line(18.0), "2 workers train 1.80 times as fast as one");
+        assert!(line(19.0).starts_with("2 workers train at most 1.68 times"));
+        assert_eq!(line(170.0), line(19.0));
     }
 
     #[test]

@@ -51,7 +51,14 @@ fn shares(time: StepTime, speed_up: Option<SpeedUp>) -> Html {
         );
     }
     if let Some(speed_up) = speed_up {
-        html.add("<div><dt>Speed-up</dt><dd>{} ×<span>measured against one worker</span></dd></div>\n</dl>\n", &[&words::number(speed_up.factor, 2)]);
+        let basis = match speed_up.is_upper_bound {
+            true => "at most",
+            false => "measured against one worker",
+        };
+        html.add(
+            "<div><dt>Speed-up</dt><dd>{} ×<span>{}</span></dd></div>\n</dl>\n",
+            &[&words::number(speed_up.factor, 2), &basis],
+        );
         html.note(format!("{speed_up}. One worker was timed on the whole batch before training. The efficiency in the table is the share of compute, and all-reduce includes the wait for slower ranks."));
         return html;
     }

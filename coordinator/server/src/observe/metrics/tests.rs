@@ -257,7 +257,7 @@ fn the_speed_up_is_relative_to_the_timed_worker() {
     expect(&scrape(&after(&facts).0), &["finetune_speedup_ratio NaN"]);
     for fact in &mut facts {
         if let Fact::EpochEnded { epoch, .. } = fact {
-            (epoch.world_size, epoch.phases) = (2, PHASES);
+            (epoch.world_size, epoch.phases) = (8, PHASES);
             (epoch.images_per_second, epoch.one_worker_images_per_second) = (30.0, Some(20.0));
         }
     }

@@ -81,11 +81,15 @@ fn resolve(
         let sentence = "workers auto counts the GPUs of this machine: with no-spawn, give the number of workers";
         return Err(BrokenRule::new(&["workers", "no-spawn"], sentence.to_owned()).into());
     }
-    let spares = given.text("spares").and_then(|text| text.parse().ok());
+    let number = |key| given.text(key).and_then(|text| text.parse::<usize>().ok());
     let gpus = if given.is("device", "cpu") { 0 } else { gpus() };
     let workers = match gpus {
-        0 => stored.unwrap_or(ON_A_CPU).min(ON_A_CPU).min(cores),
-        gpus => gpus.saturating_sub(spares.unwrap_or(0)).max(1),
+        0 => {
+            let fitting = cores / number("threads-per-worker").unwrap_or(1).max(1);
+            let new = fitting.max(number("min-workers").unwrap_or(1));
+            stored.unwrap_or(new).clamp(1, ON_A_CPU)
+        }
+        gpus => gpus.saturating_sub(number("spares").unwrap_or(0)).max(1),
     };
     given.set("workers", &workers.to_string());
     Ok(match gpus {
@@ -160,6 +164,11 @@ mod tests {
         assert_eq!(workers("spares = 1", 8, 16), Some(7));
         assert_eq!(workers("device = 'cpu'", 8, 16), Some(2));
         assert_eq!(workers("", 0, 1), Some(1));
+        assert_eq!(workers("threads-per-worker = 2", 0, 3), Some(1));
+        assert_eq!(
+            workers("threads-per-worker = 2\nmin-workers = 2", 0, 3),
+            Some(2)
+        );
         assert_eq!(workers("no-spawn = true", 8, 16), None);
     }
 
@@ -189,6 +198,9 @@ mod tests {
             assert_eq!(given.text("workers").unwrap(), expected);
             assert_eq!(devices.is_some(), gpus > 0);
         }
+        let mut on_one_core = Given::default();
+        resolve(&mut on_one_core, || 0, 1, Some(2)).unwrap();
+        assert!(on_one_core.is("workers", "2"));
     }
 
     #[test]

@@ -73,8 +73,12 @@ pub(super) fn advise_ensemble(plan: &Plan, study: &StudyRecord) -> Option<Ensemb
         // The working copy of a candidate in a bucket is outdated if another machine has finished it.
         let figures = study.candidates[standing.candidate].figures()?;
         let is_current = figures.are_those_of(&run.record.best()?.into());
-        let best =
-            BestOutputs::read(&run, plan.config.layout.objective()).filter(|_| is_current)?;
+        // An ensemble needs a probe's head from before its refit, whose checkpoint later epochs replace.
+        let is_refitted = plan.candidates[standing.candidate].config.training.refits()
+            && run.record.best()?.epoch == 1;
+        let has_validated_head = !is_refitted || run.record.epochs.len() == 1;
+        let best = BestOutputs::read(&run, plan.config.layout.objective())
+            .filter(|_| is_current && has_validated_head)?;
         Some((standing.candidate, best))
     });
     let (leader, best) = contenders.next()??;

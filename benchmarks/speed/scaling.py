@@ -9,6 +9,7 @@ Two independent jobs are the ceiling, which is below 2 if the processors share a
 import argparse
 import json
 import os
+import re
 import secrets
 import shlex
 import subprocess
@@ -102,7 +103,7 @@ def start_ours(
 def read_ours(home: Path, whole: float) -> Result:
     epochs, settings = lines(home / "run/metrics.jsonl"), (home / "run/config.toml").read_text()
     training = epochs[-1]["run_seconds"] - epochs[0]["run_seconds"] + epochs[0]["seconds"]["total"]
-    printed = [line.split()[4] for line in (home / "job.log").read_text().splitlines() if "  speed-up  " in line]
+    printed = re.findall(r"  speed-up  .*? ([\d.]+) times", (home / "job.log").read_text())
     return Result(
         training, whole, min(epoch["validation_loss"] for epoch in epochs),
         json.loads((home / "run/test.json").read_text())["test_accuracy"],

@@ -248,15 +248,16 @@ fn labels_and_numbers_are_taught_to_every_student_of_a_sweep() {
 #[test]
 fn a_probe_fits_the_soft_targets_of_each_task_and_refits_to_the_validation_labels() {
     let project = Project::new();
-    let weights = flag("pretrained", write_weights(project.0.path(), "tiny"));
-    let probe = [weights.as_str(), "--recipe=probe", "--epochs=1", "--refit"];
+    let probe = words(
+        "--model=resnet18 --pretrained=weights.safetensors --recipe=probe --epochs=1 --refit",
+    );
     let [labels, numbers] = LISTS.map(|(task, list)| format!("--task={task} --data={list}"));
     for data in [
         CLASSES.to_owned(),
         labels + " --label-column=red,green,blue",
         numbers + " --label-column=mass,offset",
     ] {
-        let teacher = project.train(&format!("{data} --model=tiny {weights}"));
+        let teacher = project.train(&data);
         let student = start(&project, &teacher, &probe).finish();
         assert_contains(&teacher.text("report.html"), &["ross-validated"]);
         assert_lacks(&student.text("report.html"), &["ross-validated"]);

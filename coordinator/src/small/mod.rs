@@ -215,14 +215,7 @@ fn prepare_student(arguments: &mut TrainArgs, asked: Given, json: bool) -> Resul
     settings.set("image-size", &size.to_string());
     let config = load(arguments, &settings)?;
     crate::backbone::weights(&config, json)?;
-    say(
-        json,
-        &format!(
-            "student: {} at {size} px, taught by {}",
-            config.training.model.title(),
-            teacher.describe()
-        ),
-    );
+    announce(&config, &teacher, json);
     let (corrections, warnings) =
         labelling::label(&teacher, inventory, &one_worker(&config), json)?;
     arguments.settings = settings
@@ -232,6 +225,16 @@ fn prepare_student(arguments: &mut TrainArgs, asked: Given, json: bool) -> Resul
     arguments.taught = Some(corrections.into());
     arguments.warnings = warnings;
     Ok(())
+}
+
+fn announce(student: &RunConfig, teacher: &Teacher, json: bool) {
+    let line = format!(
+        "student: {} at {} px, taught by {}",
+        student.training.model.title(),
+        student.preprocessing.image_size,
+        teacher.describe()
+    );
+    say(json, &line);
 }
 
 /// Lets `--resume` continue a command with limits in whichever stage it has stopped.

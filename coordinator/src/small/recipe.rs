@@ -104,7 +104,7 @@ pub(super) fn image_sizes(
         return vec![draft.preprocessing.image_size];
     }
     let seen = match draft.training.head {
-        // Frozen features are best at the size of pretraining, even for small files.
+        // As in the auto recipe, a linear probe gets 224 px even for small files.
         Head::Probe => SIDES[0],
         _ => teacher.side().min(file_side),
     };

@@ -264,7 +264,7 @@ fn a_probe_fits_the_soft_targets_of_each_task_and_refits_to_the_validation_label
         let [own, taught] = [&student, &teacher].map(|run| run.column("validation_loss")[0]);
         assert!(own < taught + 0.1, "{data}: {own} {taught}");
 
-        // These targets say nothing about the images, so only the refitted head can tell any apart.
+        // With constant soft targets, the probe can learn only from the validation labels that --refit adds.
         let mut stored = student.json("corrections.json");
         stored["distillation"]["unlabelled"] = json!([]);
         for row in stored["distillation"]["labelled"]

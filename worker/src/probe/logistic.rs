@@ -73,7 +73,7 @@ impl Samples {
         }
     }
 
-    /// Makes the loss that of a teacher's `targets`, float32 `[n, outputs]`. The classes still decide the sample weights.
+    /// Trains on a teacher's soft `targets`, float32 `[n, outputs]`. Class weights still follow the hard labels.
     pub(crate) fn with_soft_targets(mut self, targets: &Tensor) -> Self {
         let targets = targets.to_device(self.features.device());
         match self.elementwise {
@@ -350,7 +350,7 @@ impl<'a> LinearProbe<'a> {
         if let Some(probabilities) = &self.samples.probabilities {
             let targets = probabilities.narrow(0, first, rows).unsqueeze(1);
             let sum = |tensor: &Tensor| tensor.sum_dim_intlist([2].as_slice(), true, Kind::Float);
-            // The stored probabilities are rounded, so their sum is not exactly 1.
+            // The gradient of cross-entropy is softmax × Σ targets − targets. Rounded targets do not sum to exactly 1.
             return (
                 -sum(&(outputs * &targets)),
                 outputs.exp() * sum(&targets) - targets,

@@ -100,7 +100,9 @@ fn check_mlp(input: [i64; 4], hidden: i64, outputs: i64, frozen: u8) {
         random(&input) * 3,
         weight(hidden, input[1]),
         random(&[hidden]),
-        weight(outputs, hidden),
+        // This scale also keeps the backward pass near 1. The gradient of a single hidden bias is a sum that can cancel,
+        // and with larger terms, libtorch's float32 exceeds the tolerance too.
+        random(&[outputs, hidden]) / (hidden.max(outputs) as f64).sqrt(),
         random(&[outputs]),
     ];
     let ours = |inputs: &[Tensor]| {

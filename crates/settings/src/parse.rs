@@ -17,7 +17,9 @@ pub struct Refused {
 
 /// Parses settings from pairs of flag name and text. Missing settings get their defaults.
 pub fn read<T: Args>(given: impl IntoIterator<Item = (String, String)>) -> Result<T, Refused> {
-    let flags = given.into_iter();
+    // clap's time grows with the cube of the number of flags, and stored settings mostly repeat the defaults.
+    let defaults = defaults::<T>();
+    let flags = given.into_iter().filter(|pair| !defaults.contains(pair));
     let flags = flags.map(|(name, value)| format!("--{name}={value}"));
     let command = command::<T>().no_binary_name(true).disable_help_flag(true);
     let matches = command.try_get_matches_from(flags);

@@ -293,6 +293,8 @@ fn groups(text: &str) -> Result<Groups, Infallible> {
 
 #[cfg(test)]
 mod tests {
+    use clap::FromArgMatches;
+
     use super::*;
     use crate::parse::{self, Refused};
 
@@ -318,7 +320,12 @@ mod tests {
         let defaults = parse::defaults::<Training>();
         let all = parse::command::<Training>();
         assert_eq!(defaults.len(), all.get_arguments().count());
-        assert_eq!(parse::read::<Training>(defaults), parse::read([]));
+        let flags = defaults
+            .iter()
+            .map(|(name, value)| format!("--{name}={value}"));
+        let matches = all.no_binary_name(true).get_matches_from(flags);
+        let explicit = Training::from_arg_matches(&matches).unwrap();
+        assert_eq!(parse::read([]), Ok(explicit));
         let given = read("weight-decay", "0.5").unwrap();
         assert_eq!(given.weight_decay, 0.5);
         assert_eq!(given.batch_norm, BatchNorm::PerRank);

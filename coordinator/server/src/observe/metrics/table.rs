@@ -73,7 +73,11 @@ macro_rules! table {
         impl Series {
             /// Registers new gauges, and the counters and histograms of `shared` if it is given.
             pub(super) fn register(registry: &Registry, shared: Option<&Self>) -> prometheus::Result<Self> {
-                Ok(Self { $($name: register(registry, &$name, $kind::new, shared.map(|all| &all.$name))?,)+ })
+                // Each `let` ends the temporaries of its `?`. Otherwise the code that drops them grows quadratically.
+                Ok(Self { $($name: {
+                    let metric = register(registry, &$name, $kind::new, shared.map(|all| &all.$name))?;
+                    metric
+                },)+ })
             }
         }
     };

@@ -129,7 +129,7 @@ gpu-check-package: setup
 .PHONY: simulate
 simulate: ## Simulate a million random schedules of a cluster (SIMULATIONS= sets the number)
 	SIMULATIONS=$(or $(SIMULATIONS),1000000) cargo test --release --locked -p coordinator-core --lib \
-	    every_schedule -- --nocapture
+	    --config profile.release.package.coordinator-core.opt-level=3 every_schedule -- --nocapture
 
 .PHONY: chaos
 chaos: setup ## Kill and stop processes at each point of a run (MINUTES=10 at random; FLAGS="--spares=1"; GPU=fake; SEED= repeats)

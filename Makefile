@@ -71,6 +71,8 @@ train: setup ## Set up, build, and train two workers on the built-in demo set (A
 
 # A wrapper of your own, such as sccache, takes precedence.
 build-tests test reference: export RUSTC_WRAPPER ?= $(CURDIR)/tests/rustc-wrapper
+# Huge pages avoid most page faults in the many processes that load libtorch.
+test: export GLIBC_TUNABLES ?= glibc.malloc.hugetlb=1:glibc.malloc.top_pad=4194304
 
 .PHONY: build-tests
 build-tests: setup

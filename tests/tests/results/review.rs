@@ -36,7 +36,7 @@ impl Project {
         );
         fs::write(project.path("classes.csv"), classes.replace("red", "label")).unwrap();
         fs::rename(
-            write_weights(project.0.path(), "resnet18"),
+            write_weights(project.0.path(), "tiny"),
             project.path("weights.safetensors"),
         )
         .unwrap();
@@ -52,7 +52,7 @@ impl Project {
         let mut all = SMALL.to_vec();
         all.retain(|flag| !flag.starts_with("--limit-per-class"));
         all.extend(words(
-            "--model=resnet18 --pretrained=weights.safetensors --recipe=probe",
+            "--model=tiny --pretrained=weights.safetensors --recipe=probe",
         ));
         Run::start_in(&self.0, &[all, words(flags)].concat()).finish()
     }
@@ -331,7 +331,7 @@ fn a_folder_without_labels_gets_a_first_batch_and_then_a_run() {
     let project = Project::new();
     let (_, page) = project.review(
         None,
-        "inbox --count=14 --model=resnet18 --pretrained=weights.safetensors --image-size=32",
+        "inbox --count=14 --model=tiny --pretrained=weights.safetensors --image-size=32",
     );
     let items = page["unlabelled"].as_array().unwrap().iter();
     project.save(

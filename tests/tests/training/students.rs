@@ -54,6 +54,20 @@ fn target_and_prediction(project: &Project, teacher: &Ended, student: &Ended) ->
     )
 }
 
+/// Replaces the stored soft targets by uniform ones, and removes the unlabelled images.
+fn store_uniform_targets(student: &Ended) {
+    let mut stored = student.json("corrections.json");
+    stored["distillation"]["unlabelled"] = json!([]);
+    for row in stored["distillation"]["labelled"]
+        .as_object_mut()
+        .unwrap()
+        .values_mut()
+    {
+        *row = json!([[0, 0.5], [1, 0.5]]);
+    }
+    fs::write(student.path().join("corrections.json"), stored.to_string()).unwrap();
+}
+
 #[test]
 fn a_student_keeps_the_split_and_sees_no_copy_of_a_held_out_image() {
     let project = Project::new();
@@ -81,7 +95,7 @@ fn a_student_keeps_the_split_and_sees_no_copy_of_a_held_out_image() {
             "20 unlabelled; left out are 3",
             "broken.ppm",
             "leaves out 1 labelled image",
-            "teacher: resnet18",
+            "teacher: tiny",
             "student: tiny",
         ],
     );
@@ -99,7 +113,7 @@ fn a_student_keeps_the_split_and_sees_no_copy_of_a_held_out_image() {
     );
     assert_contains(
         &student.text("report.html"),
-        &["Accuracy against latency", "1. teacher: resnet18"],
+        &["Accuracy against latency", "1. teacher: tiny"],
     );
     assert_contains(&student.text("model-card.md"), &["distilled"]);
     assert_one_line(
@@ -128,16 +142,7 @@ fn the_refitted_head_does_not_teach_and_the_loss_is_that_of_the_soft_targets() {
     assert!((predicted["probabilities"][place].as_f64().unwrap() - target).abs() < 1e-4);
 
     // The cross-entropy with a uniform target is at least ln 2, whereas the classes themselves are easy.
-    let mut stored = student.json("corrections.json");
-    stored["distillation"]["unlabelled"] = json!([]);
-    for row in stored["distillation"]["labelled"]
-        .as_object_mut()
-        .unwrap()
-        .values_mut()
-    {
-        *row = json!([[0, 0.5], [1, 0.5]]);
-    }
-    fs::write(student.path().join("corrections.json"), stored.to_string()).unwrap();
+    store_uniform_targets(&student);
     let uniform = project
         .start_again(&student, &["--epochs=8", "--patience=8"])
         .finish();
@@ -248,9 +253,9 @@ fn labels_and_numbers_are_taught_to_every_student_of_a_sweep() {
 #[test]
 fn a_probe_fits_the_soft_targets_of_each_task_and_refits_to_the_validation_labels() {
     let project = Project::new();
-    let probe = words(
-        "--model=resnet18 --pretrained=weights.safetensors --recipe=probe --epochs=1 --refit",
-    );
+    let weights = flag("pretrained", write_weights(project.0.path(), "resnet18"));
+    let mut probe = words("--model=resnet18 --recipe=probe --epochs=1 --refit");
+    probe.push(&weights);
     let [labels, numbers] = LISTS.map(|(task, list)| format!("--task={task} --data={list}"));
     for data in [
         CLASSES.to_owned(),
@@ -265,16 +270,7 @@ fn a_probe_fits_the_soft_targets_of_each_task_and_refits_to_the_validation_label
         assert!(own < taught + 0.1, "{data}: {own} {taught}");
 
         // With constant soft targets, the probe can learn only from the validation labels that --refit adds.
-        let mut stored = student.json("corrections.json");
-        stored["distillation"]["unlabelled"] = json!([]);
-        for row in stored["distillation"]["labelled"]
-            .as_object_mut()
-            .unwrap()
-            .values_mut()
-        {
-            *row = json!([[0, 0.5], [1, 0.5]]);
-        }
-        fs::write(student.path().join("corrections.json"), stored.to_string()).unwrap();
+        store_uniform_targets(&student);
         let constant = project.start_again(&student, &[]).finish();
         let loss = constant.column("validation_loss")[0];
         assert!(loss > 0.69 && own < 0.6, "{data}: {loss} {own}");

@@ -98,9 +98,34 @@ proptest! {
     }
 }
 
+/// Returns whether no later epoch is better than that of the stored weights. Earlier epochs do not count, because
+/// their weights have been replaced.
 fn best_is_stored(history: &RunHistory) -> bool {
-    let best = standing(&history.record.epochs).best;
-    best.is_none_or(|best| history.record.best_epoch() >= Some(best.epoch))
+    let stored = history.record.best_epoch();
+    let mut epochs = history.record.epochs.clone();
+    epochs.retain(|epoch| Some(epoch.epoch) >= stored);
+    let best = standing(&epochs).best;
+    best.is_none_or(|best| Some(best.epoch) == stored)
+}
+
+#[test]
+fn after_a_rollback_an_epoch_only_has_to_beat_the_stored_weights() {
+    for (last_loss, origin) in [(6.0, Origin::Checkpoint), (4.0, Origin::Fresh)] {
+        let (directory, _) = written([
+            Job::Split(Box::new(script::split())),
+            epoch_job(1, 2.0),
+            epoch_job(2, 1.0),
+            best_job(2),
+            Job::RollBack(Position::start_of(2)),
+            epoch_job(2, 5.0),
+            best_job(2),
+            epoch_job(3, last_loss),
+            checkpoint_job(Position::start_of(4), b"state"),
+        ]);
+        let history = read(&directory);
+        assert_eq!(goes_on(&history).0, origin);
+        assert_eq!(best_is_stored(&history), origin == Origin::Checkpoint);
+    }
 }
 
 #[test]

@@ -15,7 +15,7 @@ use std::io;
 
 use tempfile::TempDir;
 
-use super::{Checkpoints, MANIFEST, Position, STATE, file_name, manifest};
+use super::{Checkpoints, KEEP, MANIFEST, Position, STATE, file_name, manifest};
 use crate::checksums::declare;
 use crate::{Blob, StoreError};
 
@@ -44,6 +44,18 @@ impl Checkpoints {
         state: &Blob,
     ) -> Result<Option<StoreError>, StoreError> {
         self.commit_by_stages(position, state, |_, _| Ok(()))
+    }
+
+    /// Removes the older checkpoint that an interrupted commit has left, in a run with `epochs` recorded epochs. The
+    /// next commit does so too, but a run that was interrupted in its last one makes no other.
+    pub(crate) fn finish_commit(&self, epochs: u32) -> Result<(), StoreError> {
+        let positions = self.positions()?;
+        // A damaged checkpoint supersedes no other.
+        if positions.len() > KEEP && self.newest(epochs)?.checkpoint == Some(positions[0]) {
+            self.point_to(Some(positions[0]))?;
+            self.prune()?;
+        }
+        Ok(())
     }
 
     /// Commits a checkpoint, calling `reached` after each stage with the temporary directory, which is

@@ -62,8 +62,16 @@ impl Thread {
         if lines.iter().any(ends) {
             self.files.wait()?;
         }
+        let succeeds =
+            |line: &JournalLine| matches!(line.entry, JournalEntry::Ended { ok: true, .. });
         if self.answers.have_failed() {
-            lines.retain(|line| !matches!(line.entry, JournalEntry::Ended { ok: true, .. }));
+            lines.retain(|line| !succeeds(line));
+        }
+        if lines.iter().any(succeeds) {
+            let epochs = self.store.epochs().len() as u32;
+            if let Err(error) = self.store.checkpoints().finish_commit(epochs) {
+                tracing::warn!(%error, "cannot remove an old checkpoint");
+            }
         }
         if !lines.is_empty() {
             let written = self.journal.append_all(lines);

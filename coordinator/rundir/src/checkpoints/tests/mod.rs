@@ -77,6 +77,27 @@ fn a_checkpoint_is_a_directory_of_two_files_and_the_pointer_names_it() {
     assert_eq!(latest, "epoch-0003-step-00012");
 }
 
+#[test]
+fn finishing_an_interrupted_commit_removes_only_what_is_superseded() {
+    let [old, middle] = [at(2, 0), at(2, 3)];
+    for stage in [Renamed, Durable, Pointer] {
+        for (new, fallback) in [(at(2, 6), old), (at(3, 0), middle)] {
+            let (_run, checkpoints) = new_checkpoints();
+            commit(&checkpoints, old, b"old");
+            commit(&checkpoints, middle, b"middle");
+            commit_until(stage, true, (&checkpoints, new, b"new"));
+            let left_with = |state: &str| {
+                std::fs::write(checkpoints.state_path(new), state).unwrap();
+                checkpoints.finish_commit(EPOCHS).unwrap();
+                checkpoints.positions().unwrap()
+            };
+            assert_eq!(left_with("bad"), [new, middle, old], "{stage:?}");
+            assert_eq!(left_with("new"), [new, fallback], "{stage:?}");
+            assert_eq!(checkpoints.latest().unwrap(), Some(folder_name(new)));
+        }
+    }
+}
+
 /// Corruption cases: the file, the text to replace (empty for the whole file), its replacement (`None`
 /// deletes the file), and the start of the expected reason.
 #[rustfmt::skip]

@@ -238,6 +238,24 @@ fn after_a_failure_nothing_is_written_that_builds_on_it() {
 }
 
 #[test]
+fn a_run_that_crashed_in_its_last_commit_ends_with_two_checkpoints() {
+    let run = |dice: &[u8]| {
+        let script = Script::of(dice);
+        written(script.first(script.jobs.len(), 0)).0
+    };
+    let (earlier, directory) = (run(&[4]), run(&[4; 3]));
+    let oldest = "checkpoints/epoch-0002-step-00000";
+    std::fs::rename(earlier.path().join(oldest), directory.path().join(oldest)).unwrap();
+    for (ok, epochs) in [(false, vec![4, 3, 2]), (true, vec![4, 3])] {
+        let ended = Job::Event(JournalLine::now(JournalEntry::an_end("reason", ok)));
+        let (recorder, answers) = start(RunStore::open(directory.path()).unwrap(), [ended]);
+        close(recorder, answers);
+        let left = Checkpoints::open(directory.path()).positions().unwrap();
+        assert_eq!(Vec::from_iter(left.iter().map(|at| at.epoch)), epochs);
+    }
+}
+
+#[test]
 fn records_do_not_wait_for_large_files_but_a_roll_back_does() {
     let (_parent, store) = new_store();
     let metrics = store.root().join(METRICS);

@@ -149,6 +149,8 @@ pub(super) fn png(
     encoder.set_color(png::ColorType::Rgb);
     encoder.set_depth(png::BitDepth::Eight);
     encoder.set_compression(png::Compression::Fast);
+    // The default tries every filter on every row, which is most of the time of encoding.
+    encoder.set_filter(png::Filter::Up);
     let mut writer = encoder.write_header()?;
     writer.write_image_data(&downsampled(&pixels, width as usize))?;
     writer.finish()?;

@@ -19,7 +19,9 @@ fn states(run: &Path) -> Vec<PathBuf> {
 fn a_finished_sweep_keeps_one_checkpoint_of_each_candidate_until_it_is_cleaned() {
     let mut flags = [&["sweep"], SMALL].concat();
     flags.retain(|flag| !flag.starts_with("--layer-lr"));
-    flags.extend(words("--workers=1 --epochs=3 --vary=lr=1e-3,1e-7,1e-8"));
+    flags.extend(words(
+        "--workers=1 --epochs=3 --limit-per-class=5 --vary=lr=1e-3,1e-7,1e-8",
+    ));
     let ended = Run::start(&flags).finish();
     assert_eq!(ended.json("study.json")["winner"], 1);
     let job = ended.path();

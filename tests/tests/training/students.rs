@@ -253,15 +253,16 @@ fn labels_and_numbers_are_taught_to_every_student_of_a_sweep() {
 #[test]
 fn a_probe_fits_the_soft_targets_of_each_task_and_refits_to_the_validation_labels() {
     let project = Project::new();
-    let weights = flag("pretrained", write_weights(project.0.path(), "resnet18"));
-    let mut probe = words("--model=resnet18 --recipe=probe --epochs=1 --refit");
-    probe.push(&weights);
     let [labels, numbers] = LISTS.map(|(task, list)| format!("--task={task} --data={list}"));
-    for data in [
-        CLASSES.to_owned(),
-        labels + " --label-column=red,green,blue",
-        numbers + " --label-column=mass,offset",
+    for (data, model) in [
+        // The tiny model has too few features to learn the classes from the validation labels alone.
+        (CLASSES.to_owned(), "resnet18"),
+        (labels + " --label-column=red,green,blue", "tiny"),
+        (numbers + " --label-column=mass,offset", "tiny"),
     ] {
+        let weights = flag("pretrained", write_weights(project.0.path(), model));
+        let mut probe = words("--recipe=probe --epochs=1 --refit --model");
+        probe.extend([model, &weights]);
         let teacher = project.train(&data);
         let student = start(&project, &teacher, &probe).finish();
         assert_contains(&teacher.text("report.html"), &["ross-validated"]);
@@ -399,6 +400,7 @@ fn a_limit_trains_a_teacher_and_its_student_and_resumes_in_either() {
             weights.as_str(),
             "--epochs=8",
             "--effort=quick",
+            "--limit-per-class=12",
             "--max-latency=1e5",
         ],
     ]

@@ -21,14 +21,17 @@ const SHORT_THEN_ENDLESS: &str =
 
 #[test]
 fn removed_weights_are_downloaded_again_and_their_absence_fails_no_candidate() {
+    // This is the smallest model that has weights to download.
+    let model = "mobilenetv3_large_100";
     let folder = tempfile::tempdir().unwrap();
-    let weights = write_weights(folder.path(), "resnet18");
+    let weights = write_weights(folder.path(), model);
     link_demo_set(folder.path());
     let mut flags = arguments(
         "--workers=1 --vary=patience=9000,1 --epochs=9000 --min-delta=100 --lr-schedule=constant",
     );
+    flags.extend(["--model", model]);
     flags.extend(words(
-        "--model=resnet18 --pretrained=auto --recipe=strong --limit-per-class=2",
+        "--pretrained=auto --recipe=strong --limit-per-class=2",
     ));
     let mut run = Run::start_in(&folder, &flags);
     run.until_written("candidates/1/best.safetensors");
@@ -38,7 +41,7 @@ fn removed_weights_are_downloaded_again_and_their_absence_fails_no_candidate() {
 
     // The server answers that it has no such file.
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
-    let endpoint = format!("http://{}/resnet18", server.local_addr().unwrap());
+    let endpoint = format!("http://{}/{model}", server.local_addr().unwrap());
     let (requested, requests) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         for mut stream in server.incoming().flatten() {
@@ -62,8 +65,8 @@ fn removed_weights_are_downloaded_again_and_their_absence_fails_no_candidate() {
             command.current_dir(&folder).env(WEIGHTS_URL, &endpoint);
         })
         .wait();
-    refused.assert_said(4, &["candidate 2", "resnet18"]);
-    assert_contains(&requests.try_recv().unwrap(), &["resnet18"]);
+    refused.assert_said(4, &["candidate 2", model]);
+    assert_contains(&requests.try_recv().unwrap(), &[model]);
     assert_eq!(refused.candidates()[1]["result"], Value::Null);
 
     std::fs::write(&weights, contents).unwrap();

@@ -251,7 +251,7 @@ fn each_image_validates_exactly_one_fold() {
 
 #[test]
 fn further_values_train_only_their_candidates_and_give_the_result_of_the_whole_sweep() {
-    let flags = "--workers=1 --epochs=3 --test-fraction=0.2 --batch-norm=per-rank --image-size=33";
+    let flags = "--workers=1 --epochs=3 --test-fraction=0.2 --batch-norm=per-rank --image-size=33 --limit-per-class=6";
     let whole = start(&format!("{flags} --vary=lr=1e-7,1e-8,1e-3")).finish();
     let first = start(&format!("{flags} --vary=lr=1e-7,1e-8")).finish();
     let journal = || read(first.path().join("candidates/1/events.jsonl"));

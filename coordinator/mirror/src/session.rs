@@ -133,23 +133,17 @@ impl Task {
         finish: oneshot::Receiver<Ending>,
     ) -> Done {
         let url = &self.copy.url;
-        let mut found = Found::read(&bucket).await?;
+        let found = Found::read(&bucket).await?;
         let _lock = self.copy.lock()?;
-        let claim = self.claim(&bucket, intent, &mut found).await?;
-        self.admit(intent, &found, &claim)?;
-        if claim.must_wait_for(&found.index) {
-            let seconds = LEASE.as_secs();
-            self.watch.say(format!(
-                "bucket: waiting {seconds} s for the lease of the previous coordinator to expire"
-            ));
-        }
-        let version = found.stored.map(|(version, _)| version);
-        let lease = Lease::acquire(&bucket, &claim, found.index, version).await;
-        let lease = lease.map_err(|error| match error {
-            LeaseError::Store(error) => error.into(),
-            LeaseError::Taken => MirrorError::Active(url.clone()),
-            LeaseError::Unconditional => MirrorError::Unconditional(url.clone()),
-        })?;
+        let lease = match self.acquire(&bucket, intent, found).await {
+            // The last write of a dead coordinator may have arrived late. Writes of the index are conditional, so
+            // only a live one can change it a second time. The late write may also change what is admitted.
+            Err(MirrorError::Active(_)) => {
+                let found = Found::read(&bucket).await?;
+                self.acquire(&bucket, intent, found).await?
+            }
+            result => result?,
+        };
         let has_results = Cell::new(false);
         let work = async {
             let mut uploads = Uploads::new(&self.copy, &self.watch, &bucket, &lease);
@@ -186,6 +180,30 @@ impl Task {
             }
             result => result,
         }
+    }
+
+    /// Takes the lease, if the run that was `found` admits the `intent`.
+    async fn acquire<'a>(
+        &self,
+        bucket: &'a Bucket,
+        intent: Intent,
+        mut found: Found,
+    ) -> Result<Lease<'a, Bucket>, MirrorError> {
+        let claim = self.claim(bucket, intent, &mut found).await?;
+        self.admit(intent, &found, &claim)?;
+        if claim.must_wait_for(&found.index) {
+            let seconds = LEASE.as_secs();
+            self.watch.say(format!(
+                "bucket: waiting {seconds} s for the lease of the previous coordinator to expire"
+            ));
+        }
+        let version = found.stored.map(|(version, _)| version);
+        let lease = Lease::acquire(bucket, &claim, found.index, version).await;
+        lease.map_err(|error| match error {
+            LeaseError::Store(error) => error.into(),
+            LeaseError::Taken => MirrorError::Active(self.copy.url.clone()),
+            LeaseError::Unconditional => MirrorError::Unconditional(self.copy.url.clone()),
+        })
     }
 
     /// If the index is gone, this makes the working copy its source again, provided that the objects are from its past.

@@ -73,6 +73,8 @@ train: setup ## Set up, build, and train two workers on the built-in demo set (A
 build-tests test reference: export RUSTC_WRAPPER ?= $(CURDIR)/tests/rustc-wrapper
 # Huge pages avoid most page faults in the many processes that load libtorch.
 test: export GLIBC_TUNABLES ?= glibc.malloc.hugetlb=1:glibc.malloc.top_pad=4194304
+# Some tests start workers with several threads, which would otherwise spin while they wait for each other.
+test: export GOMP_SPINCOUNT ?= 0
 
 .PHONY: build-tests
 build-tests: setup

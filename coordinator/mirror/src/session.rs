@@ -135,15 +135,7 @@ impl Task {
         let url = &self.copy.url;
         let found = Found::read(&bucket).await?;
         let _lock = self.copy.lock()?;
-        let lease = match self.acquire(&bucket, intent, found).await {
-            // The last write of a dead coordinator may have arrived late. Writes of the index are conditional, so
-            // only a live one can change it a second time. The late write may also change what is admitted.
-            Err(MirrorError::Active(_)) => {
-                let found = Found::read(&bucket).await?;
-                self.acquire(&bucket, intent, found).await?
-            }
-            result => result?,
-        };
+        let lease = self.acquire(&bucket, intent, found).await?;
         let has_results = Cell::new(false);
         let work = async {
             let mut uploads = Uploads::new(&self.copy, &self.watch, &bucket, &lease);
@@ -182,28 +174,41 @@ impl Task {
         }
     }
 
-    /// Takes the lease, if the run that was `found` admits the `intent`.
+    /// Takes the lease, if the run admits the `intent`. A change of the index meanwhile leads to a new attempt, because
+    /// it may be a release, or the late last write of a dead coordinator. Writes of the index are conditional, so only
+    /// a live coordinator can change it a second time.
     async fn acquire<'a>(
         &self,
         bucket: &'a Bucket,
         intent: Intent,
         mut found: Found,
     ) -> Result<Lease<'a, Bucket>, MirrorError> {
-        let claim = self.claim(bucket, intent, &mut found).await?;
-        self.admit(intent, &found, &claim)?;
-        if claim.must_wait_for(&found.index) {
-            let seconds = LEASE.as_secs();
-            self.watch.say(format!(
-                "bucket: waiting {seconds} s for the lease of the previous coordinator to expire"
-            ));
+        let url = self.copy.url.clone();
+        // The third attempt is for a release that follows a renewal.
+        for is_retry in [false, true, true] {
+            let mut claim = self.claim(bucket, intent, &mut found).await?;
+            claim.may_be_clone |= is_retry;
+            self.admit(intent, &found, &claim)?;
+            if claim.must_wait_for(&found.index) {
+                let seconds = LEASE.as_secs();
+                self.watch.say(match is_retry {
+                    false => format!("bucket: waiting {seconds} s for the lease of the previous coordinator to expire"),
+                    true => format!("bucket: the lease has just been renewed; waiting {seconds} s from now"),
+                });
+            }
+            let version = found.stored.map(|(version, _)| version);
+            found = match Lease::acquire(bucket, &claim, found.index, version).await {
+                Ok(lease) => return Ok(lease),
+                Err(LeaseError::Store(error)) => return Err(error.into()),
+                Err(LeaseError::Unconditional) => return Err(MirrorError::Unconditional(url)),
+                Err(LeaseError::Taken) => Found::read(bucket).await?,
+            };
+            // Without an index, somebody is deleting the run.
+            if found.stored.is_none() || is_retry && found.index.held {
+                break;
+            }
         }
-        let version = found.stored.map(|(version, _)| version);
-        let lease = Lease::acquire(bucket, &claim, found.index, version).await;
-        lease.map_err(|error| match error {
-            LeaseError::Store(error) => error.into(),
-            LeaseError::Taken => MirrorError::Active(self.copy.url.clone()),
-            LeaseError::Unconditional => MirrorError::Unconditional(self.copy.url.clone()),
-        })
+        Err(MirrorError::Active(url))
     }
 
     /// If the index is gone, this makes the working copy its source again, provided that the objects are from its past.
@@ -229,7 +234,7 @@ impl Task {
         Ok(Claim {
             writer: format!("{writer:016x}"),
             source,
-            is_behind: uploaded
+            may_be_clone: uploaded
                 .is_some_and(|entry| self.copy.journal_bytes() < entry.content.bytes),
         })
     }

@@ -19,7 +19,7 @@ use rundir::{RunHistory, RunStore, Split, StoreError};
 use tempfile::TempDir;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::protocol::{INDEX, LEASE, Store};
+use crate::protocol::{INDEX, Index, LEASE, Store};
 use crate::read::{self, Part};
 use crate::session::{Ending, Task};
 use crate::{Intent, MirrorError, Watch, WorkingCopy};
@@ -371,28 +371,46 @@ async fn no_mishap_on_either_side_violates_an_invariant() {
     assert!(2 * resumable > seeds, "only {resumable} runs have survived");
 }
 
-#[tokio::test(start_paused = true)]
-async fn one_late_write_does_not_keep_a_lease_but_a_second_write_does() {
-    for writes in [1, 2] {
-        let mut world = World::new(0);
-        world.train(0, true).await;
-        let crash = world.session(0, Intent::Resume, async |_| None);
-        crash.await.unwrap();
-        let bucket = world.bucket.clone();
-        let renew = async {
-            for _ in 0..writes {
-                // The second write falls into the wait only if the first one has restarted it.
-                tokio::time::sleep(LEASE * 3 / 4).await;
-                let (mut index, version) = bucket.read_index().await.unwrap().unwrap();
-                index.revision += 1;
-                bucket.write_index(&index, Some(&version)).await.unwrap();
-            }
-        };
-        let successor = world.session(1, Intent::Resume, async |_| UPLOAD);
-        let (result, ()) = tokio::join!(successor, renew);
-        match (writes, result) {
-            (1, Ok(())) | (2, Err(MirrorError::Active(_))) => {}
-            unexpected => panic!("{unexpected:?}"),
+/// Uploads a run whose lease another machine holds, while that machine's `changes` of the index arrive one by one.
+async fn upload_during(changes: &[fn(&mut Index)]) -> Result<(), MirrorError> {
+    let mut world = World::new(0);
+    world.train(0, true).await;
+    let crash = world.session(1, Intent::Resume, async |_| None);
+    crash.await.unwrap();
+    let bucket = world.bucket.clone();
+    let writes = async {
+        for change in changes {
+            // The second write falls into the wait only if the first one has restarted it.
+            tokio::time::sleep(LEASE * 3 / 4).await;
+            let (mut index, version) = bucket.read_index().await.unwrap().unwrap();
+            index.revision += 1;
+            change(&mut index);
+            bucket.write_index(&index, Some(&version)).await.unwrap();
         }
-    }
+    };
+    let successor = world.session(0, Intent::Upload, async |_| UPLOAD);
+    tokio::join!(successor, writes).0
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_late_write_does_not_keep_a_lease_but_a_second_renewal_does() {
+    let renew = |_: &mut Index| {};
+    let release = |index: &mut Index| index.held = false;
+    upload_during(&[renew]).await.unwrap();
+    upload_during(&[renew, release]).await.unwrap();
+    let result = upload_during(&[renew, renew]).await;
+    assert!(matches!(result, Err(MirrorError::Active(_))), "{result:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_is_refused_if_its_working_copy_is_outdated_during_the_wait() {
+    let release_after_training = |index: &mut Index| {
+        index.former_sources.clear();
+        index.held = false;
+    };
+    let result = upload_during(&[release_after_training]).await;
+    assert!(
+        matches!(result, Err(MirrorError::NoWorkingCopy(_))),
+        "{result:?}"
+    );
 }

@@ -34,9 +34,9 @@ pub(crate) struct Claim {
     pub(crate) writer: String,
     /// The id of the local directory, if there is one. The caller has its lock, so its former writer is dead.
     pub(crate) source: Option<String>,
-    /// Whether that directory has a shorter journal than the bucket. It may then be a clone from an image of the
-    /// disk, whose original is alive.
-    pub(crate) is_behind: bool,
+    /// Whether that directory may be a clone from an image of the disk, whose original is alive. The signs are a
+    /// shorter journal than the bucket's, and an index that has just changed.
+    pub(crate) may_be_clone: bool,
 }
 
 impl Claim {
@@ -47,7 +47,7 @@ impl Claim {
     }
 
     pub(crate) fn must_wait_for(&self, index: &Index) -> bool {
-        index.held && (self.source.as_ref() != Some(&index.source) || self.is_behind)
+        index.held && (self.source.as_ref() != Some(&index.source) || self.may_be_clone)
     }
 }
 
@@ -59,12 +59,12 @@ pub(crate) struct Lease<'a, S> {
 
 impl<'a, S: Store> Lease<'a, S> {
     /// Takes the lease on the index that the caller has read as `index` and `version`. Without a version, it creates
-    /// the index.
+    /// the index. Any change of the index meanwhile is [`LeaseError::Taken`].
     pub(crate) async fn acquire(
         store: &'a S,
         claim: &Claim,
-        mut index: Index,
-        mut version: Option<Version>,
+        index: Index,
+        version: Option<Version>,
     ) -> Result<Self, LeaseError> {
         let mut waited = Duration::ZERO;
         while claim.must_wait_for(&index) && waited < LEASE {
@@ -73,7 +73,6 @@ impl<'a, S: Store> Lease<'a, S> {
             match store.read_index().await? {
                 Some((now, _))
                     if (now.revision, &now.writer) == (index.revision, &index.writer) => {}
-                Some((now, changed)) if !now.held => (index, version) = (now, Some(changed)),
                 _ => return Err(LeaseError::Taken),
             }
         }

@@ -126,7 +126,7 @@ impl<'a> Connection<'a> {
             &Claim {
                 writer,
                 source,
-                is_behind: false,
+                may_be_clone: false,
             },
             index.unwrap_or_default(),
             version,

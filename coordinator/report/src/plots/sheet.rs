@@ -24,7 +24,8 @@ pub(super) const INK: RGBColor = RGBColor(0x1b, 0x24, 0x30);
 pub(super) const GREY: RGBColor = RGBColor(0x55, 0x60, 0x6e);
 /// The colour of grid lines.
 pub(super) const FAINT: RGBColor = RGBColor(0xe4, 0xe8, 0xed);
-pub(super) const PAPER: RGBColor = RGBColor(0xff, 0xff, 0xff);
+pub(super) const PAPER: RGBColor = RGBColor(WHITE, WHITE, WHITE);
+const WHITE: u8 = 0xff;
 // The following colours are colour-blind safe. They are from Okabe and Ito, "Color Universal Design" (2008).
 /// The colour of validation curves, as on the live page.
 pub(super) const BLUE: RGBColor = RGBColor(0x00, 0x72, 0xb2);
@@ -137,9 +138,8 @@ pub(super) fn png(
     draw: impl FnOnce(&Area) -> anyhow::Result<()>,
 ) -> anyhow::Result<Vec<u8>> {
     let size = (width * SCALE, height * SCALE);
-    let mut pixels = vec![0; 3 * size.0 as usize * size.1 as usize];
+    let mut pixels = vec![WHITE; 3 * size.0 as usize * size.1 as usize];
     let area = BitMapBackend::with_buffer(&mut pixels, size).into_drawing_area();
-    area.fill(&PAPER)?;
     draw(&area)?;
     area.present()?;
     drop(area);
@@ -159,13 +159,23 @@ pub(super) fn png(
 
 /// Downsamples the canvas to `width` by averaging blocks of [`SCALE`]² pixels.
 fn downsampled(pixels: &[u8], width: usize) -> Vec<u8> {
-    let mut means = Vec::with_capacity(pixels.len() / (SCALE * SCALE) as usize);
-    let (pairs, _) = pixels.as_chunks::<{ 3 * SCALE as usize }>();
-    for rows in pairs.chunks_exact(SCALE as usize * width) {
-        for (upper, lower) in rows.iter().zip(&rows[width..]) {
-            let column = |at: usize| u32::from(upper[at]) + u32::from(lower[at]);
-            let mean = |channel| ((column(channel) + column(channel + 3)) / (SCALE * SCALE)) as u8;
-            means.extend_from_slice(&[mean(0), mean(1), mean(2)]);
+    let row_bytes = 3 * SCALE as usize * width;
+    let mut means = vec![0; pixels.len() / (SCALE * SCALE) as usize];
+    // Averaging a block at every offset vectorizes, and so is faster than averaging only those that are needed.
+    let mut blocks = vec![0; row_bytes];
+    let row_pairs = pixels.chunks_exact(SCALE as usize * row_bytes);
+    for (rows, means) in row_pairs.zip(means.chunks_exact_mut(3 * width)) {
+        let (upper, lower) = rows.split_at(row_bytes);
+        let columns = |from: usize| {
+            let values = upper[from..].iter().zip(&lower[from..]);
+            values.map(|(&upper, &lower)| u16::from(upper) + u16::from(lower))
+        };
+        for (block, (left, right)) in blocks.iter_mut().zip(columns(0).zip(columns(3))) {
+            *block = ((left + right) / (SCALE * SCALE) as u16) as u8;
+        }
+        let (blocks, _) = blocks.as_chunks::<{ 3 * SCALE as usize }>();
+        for (mean, block) in means.as_chunks_mut::<3>().0.iter_mut().zip(blocks) {
+            mean.copy_from_slice(&block[..3]);
         }
     }
     means
@@ -191,6 +201,13 @@ pub(super) mod tests {
     pub(in crate::plots) fn count(png: &[u8], colour: RGBColor) -> usize {
         let (_, _, pixels) = decode(png);
         pixels.iter().filter(|pixel| **pixel == colour).count()
+    }
+
+    #[test]
+    fn a_pixel_is_the_mean_of_its_block() {
+        let canvas = Vec::from_iter(200..248);
+        let means = [207, 208, 209, 213, 214, 215, 231, 232, 233, 237, 238, 239];
+        assert_eq!(downsampled(&canvas, 2), means);
     }
 
     #[test]

@@ -1,12 +1,11 @@
 //! The report's sections on the curves of the loss and the headline metric, and on the learning rates.
 
 use coordinator_core::event::FinishedEpoch;
-use data_encoding::BASE64;
 use scoring::Metric;
 use serde_json::json;
 
 use super::Section;
-use super::markup::{Cell, Html};
+use super::markup::{Base64, Cell, Html};
 use crate::facts::Report;
 use crate::scores::{descriptor, epoch_metrics, format_score, heading};
 use crate::wording::Wording;
@@ -37,7 +36,7 @@ pub(super) fn section(report: &Report) -> Option<Section> {
         body.add(
             r#"<noscript><img class="whole" alt="Loss and {} over the epochs" src="data:image/png;base64,{}"></noscript>
 "#,
-            &[&metric.title(), &BASE64.encode(drawn)],
+            &[&metric.title(), &Base64(drawn)],
         );
     }
     body.add("<p id=\"curves-words\" class=\"note\">{}</p>\n", &[&said]);

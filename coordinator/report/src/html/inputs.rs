@@ -1,9 +1,7 @@
 //! The section that shows some images as the model sees them.
 
-use data_encoding::BASE64;
-
 use super::Section;
-use super::markup::Html;
+use super::markup::{Base64, Html};
 
 /// `jpeg` has a row for each image, and the four columns that the headings name.
 pub(super) fn section(jpeg: &[u8]) -> Section {
@@ -12,7 +10,7 @@ pub(super) fn section(jpeg: &[u8]) -> Section {
 <figure class="inputs"><figcaption><span>File</span><span>Preprocessed</span><span>Augmented</span><span>Augmented again</span></figcaption>
 <img alt="Some images beside their preprocessed and augmented forms" src="data:image/jpeg;base64,{}"></figure>
 "#,
-        &[&BASE64.encode(jpeg)],
+        &[&Base64(jpeg)],
     );
     Section::new("inputs", "What the model sees", body)
 }

@@ -3,12 +3,13 @@
 
 use std::fmt::Display;
 
+use data_encoding::BASE64;
 use input::text::printable;
 
 #[derive(Debug, Default)]
 pub(super) struct Html(String);
 
-/// A value that can replace `{}` in a template. An `Html` fragment is inserted unchanged. Any other value is
+/// A value that can replace `{}` in a template. An `Html` fragment is inserted unchanged. Text is
 /// escaped, which also makes it safe inside a quoted attribute.
 pub(super) trait Part {
     fn add_to(&self, markup: &mut String);
@@ -17,6 +18,15 @@ pub(super) trait Part {
 impl Part for Html {
     fn add_to(&self, markup: &mut String) {
         markup.push_str(&self.0);
+    }
+}
+
+/// Bytes that are inserted in Base64, which needs no escaping.
+pub(super) struct Base64<'a>(pub(super) &'a [u8]);
+
+impl Part for Base64<'_> {
+    fn add_to(&self, markup: &mut String) {
+        BASE64.encode_append(self.0, markup);
     }
 }
 

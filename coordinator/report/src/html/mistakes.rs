@@ -1,10 +1,9 @@
 //! The report's sections on the worst mistakes and on the sample predictions.
 
-use data_encoding::BASE64;
 use scoring::Mistake;
 
 use super::Section;
-use super::markup::Html;
+use super::markup::{Base64, Html};
 use crate::assessment::{Assessment, Example, SetKind};
 use crate::facts::Report;
 use crate::wording::Wording;
@@ -109,7 +108,7 @@ pub(super) fn predictions(report: &Report) -> Option<Section> {
         heat_map,
         ..
     } = Wording::of(report.objective);
-    let drawn = BASE64.encode(report.predictions.as_ref()?);
+    let drawn = Base64(report.predictions.as_ref()?);
     let body = Html::of(
         r#"<p class="note">{}. {} A heat map needs images of more than 64 pixels.</p>
 <div class="scroll drawing" tabindex="0" role="region" aria-label="Predictions"><img alt="{}" src="data:image/png;base64,{}"></div>

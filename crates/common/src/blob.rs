@@ -41,6 +41,8 @@ pub enum BlobError {
 
 /// Weights take at most 1 GiB. A checkpoint adds a new head, Adam's two moments and an EMA.
 const MAX_BLOB_BYTES: u64 = 5 << 30;
+/// The most memory that a header alone reserves. The allocator grows larger buffers without copying them.
+const MAX_RESERVED_BYTES: u64 = 32 << 20;
 
 #[derive(Debug)]
 pub struct Assembly {
@@ -56,10 +58,8 @@ impl Assembly {
         if header.bytes > MAX_BLOB_BYTES {
             return Err(BlobError::TooLarge(header.bytes));
         }
-        Ok(Self {
-            header,
-            bytes: Vec::new(),
-        })
+        let bytes = Vec::with_capacity(header.bytes.min(MAX_RESERVED_BYTES) as usize);
+        Ok(Self { header, bytes })
     }
 
     pub fn header(&self) -> &v1::BlobHeader {

@@ -142,7 +142,8 @@ fn with_default(argument: clap::Arg) -> clap::Arg {
     let (Some(default), Some(help), true) = (default, argument.get_help(), is_plain) else {
         return argument;
     };
-    let default = default.display();
+    // Displaying the help itself would search it for styles to strip, at every start.
+    let (default, help) = (default.display(), help.ansi().to_string());
     let help = match argument.get_long().and_then(transfer_default) {
         Some(value) => format!("{help} [default: {default}; recipe transfer: {value}]"),
         None => format!("{help} [default: {default}]"),

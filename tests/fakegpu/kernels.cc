@@ -12,6 +12,7 @@
 #include <c10/cuda/CUDAStream.h>
 #include <torch/library.h>
 
+#include <algorithm>
 #include <cstring>
 #include <set>
 
@@ -73,7 +74,23 @@ at::Tensor zeros_on_host(const at::Tensor& x) {
   return zeros;
 }
 
+// Returns whether this is a convolution whose tensors all have the same 16-bit type.
+bool convolves_in_16_bits(const c10::OperatorHandle& op, const Stack& arguments) {
+  if (!op.schema().name().starts_with("aten::convolution")) {
+    return false;
+  }
+  const auto inputs = tensors_in(arguments);
+  const auto type = inputs[0].scalar_type();
+  return at::isReducedFloatingType(type) &&
+      std::all_of(inputs.begin(), inputs.end(), [&](const at::Tensor& x) { return x.scalar_type() == type; });
+}
+
 Stack call(const c10::OperatorHandle& op, Stack stack) {
+  // Tensor cores accumulate in float32 too, and the 16-bit kernels are very slow on most CPUs.
+  if (convolves_in_16_bits(op, stack)) {
+    const auto to = [](at::ScalarType type) { return [type](const at::Tensor& x) { return x.to(type); }; };
+    return map_tensors(call(op, map_tensors(stack, to(at::kFloat))), to(stack[0].toTensor().scalar_type()));
+  }
   for (auto& value : stack) {
     value = value.isDevice() ? c10::Device(at::kCPU) : value;
   }

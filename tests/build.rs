@@ -29,10 +29,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         return Ok(());
     };
     let libtorch = PathBuf::from(env::var_os("LIBTORCH").unwrap_or_default());
-    // libtorch's headers take long to optimize, and the time of a run is spent in its kernels.
     let mut with_libtorch = build.clone();
     with_libtorch
-        .opt_level(0)
         .flag("-isystem")
         .flag(libtorch.join("include"))
         .flag("-L")
@@ -82,7 +80,11 @@ fn compile(build: &cc::Build, files: &[&str], library: &Path) -> Result<(), Box<
     // preloaded together, so -Bsymbolic makes each use its own symbols.
     command.args(["-shared", "-fPIC", "-Wl,-z,lazy,-Bsymbolic", "-o"]);
     command.arg(library);
-    command.args(files.iter().map(|file| Path::new("fakegpu").join(file)));
+    // In a unity build, the headers are parsed only once.
+    for file in files {
+        command.arg("-include").arg(Path::new("fakegpu").join(file));
+    }
+    command.args(["-x", "c++", "/dev/null"]);
     if !command.status()?.success() {
         return Err(format!("compiling the fake GPU failed: {command:?}").into());
     }

@@ -75,6 +75,8 @@ build-tests test reference: export RUSTC_WRAPPER ?= $(CURDIR)/tests/rustc-wrappe
 test: export GLIBC_TUNABLES ?= glibc.malloc.hugetlb=1:glibc.malloc.top_pad=4194304
 # Some tests start workers with several threads, which would otherwise spin while they wait for each other.
 test: export GOMP_SPINCOUNT ?= 0
+# A worker configures malloc like this, so that large tensors cause no new page faults. A test's thread cannot.
+KEEP_FREED_MEMORY := MALLOC_ARENA_MAX=1 MALLOC_MMAP_MAX_=0 MALLOC_TRIM_THRESHOLD_=2000000000
 
 .PHONY: build-tests
 build-tests: setup
@@ -89,7 +91,7 @@ test: setup ## Build and run the tests (SLOW_TESTS=1 adds those in modules named
 	export OMP_NUM_THREADS=1 SKIPPED_TESTS="$(abspath $(TARGET))/skipped-tests"; \
 	rm -f "$$SKIPPED_TESTS"; \
 	if command -v cargo-nextest >/dev/null 2>&1; then \
-	    cargo nextest run $(TESTED) --test-threads $$threads $(SKIP_SLOW); \
+	    $(KEEP_FREED_MEMORY) cargo nextest run $(TESTED) --test-threads $$threads $(SKIP_SLOW); \
 	else cargo test $(TESTED) $(SKIP_SLOW); fi; \
 	if test -e "$$SKIPPED_TESTS"; then sort -u "$$SKIPPED_TESTS" >&2; fi
 

@@ -63,8 +63,6 @@ struct DecayedAdam {
 
 /// Returns the device that the `DEVICE` environment variable selects.
 fn device() -> Device {
-    // As in a worker. Otherwise page faults take much of the time.
-    kernels::keep_freed_memory();
     match std::env::var("DEVICE").as_deref() {
         Ok("cuda") => {
             let found = c10d::cuda::load().unwrap();

@@ -299,11 +299,19 @@ class Faulty(Scenario):
         self.check_result()
 
     def test_of_two_coordinators_one_is_refused(self) -> None:
-        machines = [self.machine(Faults(delay=0.03)) for _ in range(2)]
+        is_decided = threading.Event()
+
+        def hold_weights(method: str, path: str) -> None:
+            """Keeps the admitted coordinator from finishing, after which the other one would be admitted too."""
+            if method == "PUT" and path.endswith(BEST):
+                is_decided.wait(300)
+
+        machines = [self.machine(Faults(delay=0.03, before=hold_weights)) for _ in range(2)]
         for machine in machines:
             machine.start(*self.command())
         until("a refusal", 300, lambda: not all(machine.is_running() for machine in machines))
         refused, admitted = sorted(machines, key=Machine.is_running)
+        is_decided.set()
         self.assertIn("another coordinator is using it", refused.ends(6))
         admitted.ends()
         self.check_result()

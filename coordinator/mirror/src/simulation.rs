@@ -403,6 +403,14 @@ async fn one_late_write_does_not_keep_a_lease_but_a_second_renewal_does() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_clone_of_the_disk_keeps_the_lease_that_it_has_just_taken() {
+    let take = |index: &mut Index| index.source = index.former_sources.pop_first().unwrap();
+    let changes: [fn(&mut Index); 2] = [take, |_| {}];
+    let result = upload_during(&changes).await;
+    assert!(matches!(result, Err(MirrorError::Active(_))), "{result:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_upload_is_refused_if_its_working_copy_is_outdated_during_the_wait() {
     let release_after_training = |index: &mut Index| {
         index.former_sources.clear();

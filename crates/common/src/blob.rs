@@ -41,7 +41,7 @@ pub enum BlobError {
 
 /// Weights take at most 1 GiB. A checkpoint adds a new head, Adam's two moments and an EMA.
 const MAX_BLOB_BYTES: u64 = 5 << 30;
-/// The most memory that a header alone reserves. The allocator grows larger buffers without copying them.
+/// The most memory that a header alone reserves. Beyond it, the buffer grows with the data.
 const MAX_RESERVED_BYTES: u64 = 32 << 20;
 
 #[derive(Debug)]

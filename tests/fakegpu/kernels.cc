@@ -74,7 +74,7 @@ at::Tensor zeros_on_host(const at::Tensor& x) {
   return zeros;
 }
 
-// Returns whether this is a convolution whose tensors all have the same 16-bit type.
+// Returns whether this is a convolution whose tensors are all float16 or all bfloat16.
 bool convolves_in_16_bits(const c10::OperatorHandle& op, const Stack& arguments) {
   if (!op.schema().name().starts_with("aten::convolution")) {
     return false;
@@ -86,7 +86,7 @@ bool convolves_in_16_bits(const c10::OperatorHandle& op, const Stack& arguments)
 }
 
 Stack call(const c10::OperatorHandle& op, Stack stack) {
-  // Tensor cores accumulate in float32 too, and the 16-bit kernels are very slow on most CPUs.
+  // Tensor cores accumulate in float32 too, and half precision is slow on CPUs without instructions for it.
   if (convolves_in_16_bits(op, stack)) {
     const auto to = [](at::ScalarType type) { return [type](const at::Tensor& x) { return x.to(type); }; };
     return map_tensors(call(op, map_tensors(stack, to(at::kFloat))), to(stack[0].toTensor().scalar_type()));

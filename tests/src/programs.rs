@@ -102,7 +102,7 @@ pub(crate) fn clean(mut command: Command) -> Command {
     command
 }
 
-/// Whether a variable configures a run, its allocator, its downloads, or the caches in which it looks for weights.
+/// Whether an environment variable configures a run, malloc, downloads, or the caches of pretrained weights.
 fn is_users_setting(name: &str) -> bool {
     let prefixes = ["FINETUNE_", "HF_", "HUGGINGFACE_", "TORCH_HOME", "MALLOC_"];
     prefixes.iter().any(|prefix| name.starts_with(prefix))

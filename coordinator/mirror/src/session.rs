@@ -184,7 +184,7 @@ impl Task {
         mut found: Found,
     ) -> Result<Lease<'a, Bucket>, MirrorError> {
         let url = self.copy.url.clone();
-        // The third attempt is for a release that follows a renewal.
+        // Three attempts are needed if the other coordinator renews its lease once and then releases it.
         for is_retry in [false, true, true] {
             let mut claim = self.claim(bucket, intent, &mut found).await?;
             claim.may_be_clone |= is_retry;
@@ -203,7 +203,7 @@ impl Task {
                 Err(LeaseError::Unconditional) => return Err(MirrorError::Unconditional(url)),
                 Err(LeaseError::Taken) => Found::read(bucket).await?,
             };
-            // Without an index, somebody is deleting the run.
+            // Give up if `mirror.json` has been deleted, or if the other coordinator has renewed its lease twice.
             if found.stored.is_none() || is_retry && found.index.held {
                 break;
             }

@@ -128,7 +128,7 @@ gpu-check-package: setup
 
 .PHONY: simulate
 simulate: ## Simulate a million random schedules of a cluster (SIMULATIONS= sets the number)
-	SIMULATIONS=$(or $(SIMULATIONS),1000000) cargo test --release --locked -p coordinator-core --lib \
+	SIMULATIONS=$(or $(SIMULATIONS),1000000) cargo test --release --locked -p coordinator-core --test simulation \
 	    --config profile.release.package.coordinator-core.opt-level=3 every_schedule -- --nocapture
 
 .PHONY: chaos

@@ -2,9 +2,70 @@
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
+use std::time::Duration;
 
-use crate::event::{Checksum, DataFile, ListedFile, MemberInfo, Position, ValidationSum, WorkerId};
-use crate::run::Files;
+use crate::budget::Budget;
+use crate::early_stopping::Rule;
+use crate::event::{
+    Checksum, DataFile, ListedFile, MemberInfo, Position, Precision, ValidationSum, WorkerId,
+};
+use crate::run::{Cadence, Files, NetworkTiming, RunSpec, Scope};
+use crate::schedule::{Decay, GroupLrs, Schedule};
+use crate::split::{Division, Method, UsedImages};
+
+/// Returns a recipe for 8 files: 6 training samples in 3 steps, and 2 validation samples.
+pub(crate) fn spec(workers: usize, local_ranks: u32) -> RunSpec {
+    RunSpec {
+        workers,
+        local_ranks,
+        min_workers: 1,
+        max_workers: workers,
+        spares: 0,
+        start_timeout: None,
+        rejoin_timeout: Duration::from_secs(5),
+        quarantine: None,
+        max_restarts: 2,
+        stall_timeout: Duration::from_secs(10),
+        checkpoints: Cadence::EpochsOnly,
+        grace: Duration::from_secs(10),
+        global_batch: 2,
+        grouping: protocol::Grouping::SAMPLES,
+        division: Division {
+            method: Method::Stratified,
+            validation: 0.25,
+            test: 0.0,
+        },
+        division_asked: Vec::new(),
+        inherited: UsedImages::default(),
+        has_earlier_model: false,
+        unlabelled: 0,
+        balance: false,
+        exchange: Default::default(),
+        network: NetworkTiming::Report,
+        has_uniform_steps: true,
+        objective: Default::default(),
+        balance_classes: false,
+        validation_chunk: 2,
+        seed: 1,
+        search: None,
+        schedule: Schedule::new(GroupLrs::uniform(["stem", "fc"], 1e-3), Decay::Constant),
+        budget: Budget {
+            epochs: 9,
+            time: None,
+        },
+        stopping: Rule {
+            start_epoch: 1,
+            patience: 9,
+            min_delta: 0.0,
+        },
+        strict_data: false,
+        streams_from: usize::MAX,
+        precision: Some(Precision::Fp32),
+        scope: Scope::Whole,
+        max_threads: u32::MAX,
+        threads_per_worker: None,
+    }
+}
 
 /// Returns the position after `completed` steps of `epoch`.
 pub(crate) fn at(epoch: u32, completed: u32) -> Position {

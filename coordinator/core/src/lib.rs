@@ -26,8 +26,6 @@ pub mod transport;
 
 #[cfg(test)]
 mod fixtures;
-#[cfg(test)]
-mod simulation;
 
 pub use event::{Action, Command, Event, Fact, Outcome, RunError, WorkerId};
 pub use protocol::warning;

@@ -126,10 +126,7 @@ fn the_state_machines_do_no_io_and_read_no_clock() {
         "worker/control/src/",
         "coordinator/mirror/src/protocol/",
     ];
-    let simulation = [
-        "coordinator/core/src/simulation/",
-        "coordinator/mirror/src/protocol/simulation.rs",
-    ];
+    let simulation = ["coordinator/mirror/src/protocol/simulation.rs"];
     let core = |file: &File| is_in(file, &pure) && !is_in(file, &simulation) && !is_test(file);
     let mut found = BTreeSet::new();
     for file in source::files().into_iter().filter(core) {

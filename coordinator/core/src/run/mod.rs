@@ -43,7 +43,7 @@ mod training;
 mod transport;
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

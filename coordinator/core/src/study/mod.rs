@@ -16,8 +16,6 @@
 mod pool;
 mod ranking;
 #[cfg(test)]
-mod simulation;
-#[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;

@@ -153,9 +153,9 @@ mod tests {
 
     use super::*;
     use crate::RunSpec;
+    use crate::fixtures::spec;
     use crate::fixtures::{data_file, insects, listed_file};
     use crate::run::Sets;
-    use crate::run::tests::spec;
     use crate::split::Method;
 
     /// Splits the images with the checksums `contents`, whose names depend on `recipe.seed`. With `pairs`, each image

@@ -168,9 +168,9 @@ fn crossing(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::spec;
     use crate::fixtures::{data_file, insects};
     use crate::run::Sets;
-    use crate::run::tests::spec;
     use crate::split::Method;
 
     /// Returns 48 files, of which the first 24 are of the class `ant` and the others of `bee`.

@@ -223,8 +223,8 @@ impl Files<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::spec;
     use crate::fixtures::{data_file, insects};
-    use crate::run::tests::spec;
 
     /// Builds a file list from (part, label, count) triples, in the given order.
     fn files(counts: &[(Part, u32, usize)]) -> Vec<DataFile> {

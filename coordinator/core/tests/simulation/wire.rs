@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
+use coordinator_core::Command;
 use worker_control::{self as worker, Message, Order};
-
-use crate::Command;
 
 /// Converts a command into the worker's message. Returns `None` for `Registered`.
 pub(super) fn message(command: Command) -> Option<Message> {

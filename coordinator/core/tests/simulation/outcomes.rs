@@ -1,10 +1,11 @@
 //! The invariants at the end of a run: it reproduces the reference result or fails for a valid reason, and
 //! its results are durable.
 
+use coordinator_core::Outcome;
+use coordinator_core::event::{EnvironmentError, Position, RunError, StopReason};
+
 use super::cluster::Cluster;
 use super::lineage::{Reference, losses};
-use crate::Outcome;
-use crate::event::{EnvironmentError, Position, RunError, StopReason};
 
 impl Cluster {
     pub(super) fn check_end(&self, outcome: &Outcome) {

@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coordinator_core::balance::Rebalanced;
+use coordinator_core::early_stopping::EarlyStoppingState;
+use coordinator_core::event::{Fact, FinishedEpoch, Origin, Position};
+use coordinator_core::run::MAX_UNSAVED_EPOCHS;
+use coordinator_core::{Action, Command, Event};
 use protocol::{EpochPlan, EpochReport, SaveState};
 use worker_control::Order;
 
 use super::cluster::Cluster;
 use super::lineage::{Reference, State, losses};
 use super::process::Doing;
-use crate::balance::Rebalanced;
-use crate::early_stopping::EarlyStoppingState;
-use crate::event::{Fact, FinishedEpoch, Origin, Position};
-use crate::run::MAX_UNSAVED_EPOCHS;
-use crate::{Action, Command, Event};
 
 /// The history that the invariants depend on.
 #[derive(Default)]
@@ -34,7 +34,7 @@ pub(super) struct Invariants {
     /// The number of faulty clients, which count against the maximum number of workers.
     pub(super) extra_clients: u32,
     /// Rank 0 of each generation, by coordinator incarnation and generation number.
-    leaders: BTreeMap<(u32, u64), crate::WorkerId>,
+    leaders: BTreeMap<(u32, u64), coordinator_core::WorkerId>,
     newest: (u32, u64),
     /// The newest checkpoint that the coordinator knows of.
     known: Option<Position>,

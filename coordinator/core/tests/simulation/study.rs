@@ -3,11 +3,12 @@
 //! A simulated candidate needs a number of ticks on its workers, and keeps them when it starts again, as a run does by
 //! its checkpoints. The invariants are asserted as the actions are performed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
+use coordinator_core::event::{Now, Position};
+use coordinator_core::study::*;
 use protocol::SplitMix64;
-
-use super::*;
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Kind {

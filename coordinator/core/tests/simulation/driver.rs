@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use coordinator_core::budget::ValidatedEpoch;
+use coordinator_core::event::{Fact, RunError, StopReason, WorkerId};
+use coordinator_core::run::SplitPaths;
+use coordinator_core::{Action, Event, Run};
+
 use super::cluster::{Cluster, Item, Pause, Target};
 use super::disk::Job;
 use super::process::Kind;
-use crate::budget::ValidatedEpoch;
-use crate::event::{Fact, RunError, StopReason, WorkerId};
-use crate::run::SplitPaths;
-use crate::{Action, Event, Run};
 
 pub(super) struct Coordinator {
     pub(super) run: Run,

@@ -1,12 +1,13 @@
 //! Fault injection in the simulation, including rogue clients that send arbitrary messages.
 
-use super::cluster::{Cluster, Item};
-use super::process::{Doing, Kind, Process};
-use crate::event::{
+use coordinator_core::event::{
     Activity, EpochReport, Event, FailureKind, Heartbeat, Phases, Position, Prepared, Report,
     StateChecksum, StepReport, ValidationSum, WorkerId,
 };
-use crate::fixtures::correct_chunk;
+
+use super::cluster::{Cluster, Item};
+use super::fixtures::correct_chunk;
+use super::process::{Doing, Kind, Process};
 
 impl Cluster {
     pub(super) fn inject(&mut self) {

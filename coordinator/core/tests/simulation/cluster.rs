@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
+use coordinator_core::event::{Event, TestFigures};
+use coordinator_core::{Command, Outcome};
 use protocol::SplitMix64;
 
 use super::disk::{Disk, Jobs, Writer};
@@ -13,8 +15,6 @@ use super::network::Session;
 use super::process::{Kind, Process};
 use super::ring::Ring;
 use super::scenario::Scenario;
-use crate::event::{Event, TestFigures};
-use crate::{Command, Outcome};
 
 /// The milliseconds within which a run must end after the last fault.
 const TIME_LIMIT: u64 = 600_000;
@@ -318,7 +318,7 @@ impl Cluster {
     pub(super) fn fail(&self, invariant: &str, what: impl Debug) -> ! {
         panic!(
             "violated after event {} of seed {}: {invariant}: {what:?}\n\
-             reproduce: SIMULATION_SEED={} cargo test -p coordinator-core --lib one_seed -- --nocapture",
+             reproduce: SIMULATION_SEED={} cargo test -p coordinator-core --test simulation one_seed -- --nocapture",
             self.events, self.seed, self.seed
         )
     }

@@ -3,14 +3,13 @@
 use std::fmt;
 use std::rc::Rc;
 
+use coordinator_core::RunSpec;
+use coordinator_core::budget::ValidatedEpoch;
+use coordinator_core::early_stopping::{EarlyStopping, EarlyStoppingState};
+use coordinator_core::event::{Position, StopReason};
+use coordinator_core::shard::epoch_order;
+use coordinator_core::split::{Labelled, Split};
 use protocol::SplitMix64;
-
-use crate::RunSpec;
-use crate::budget::ValidatedEpoch;
-use crate::early_stopping::{EarlyStopping, EarlyStoppingState};
-use crate::event::{Position, StopReason};
-use crate::shard::epoch_order;
-use crate::split::{Labelled, Split};
 
 /// A simulated training state: its position, and every step that produced it.
 #[derive(Clone, Default)]

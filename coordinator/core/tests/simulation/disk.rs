@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use coordinator_core::budget::ValidatedEpoch;
+use coordinator_core::event::{Event, ListedFile, Position};
+use coordinator_core::run::{Former, Resumed, SplitPaths};
+
 use super::cluster::{Blob, Cluster, Item};
 use super::lineage::State;
-use crate::budget::ValidatedEpoch;
-use crate::event::{Event, ListedFile, Position};
-use crate::run::{Former, Resumed, SplitPaths};
 
 /// The number of checkpoints to keep.
 const KEEP: usize = 2;

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use coordinator_core::event::Position;
+
 use super::cluster::{Cluster, Item};
 use super::lineage::State;
-use crate::event::Position;
 
 #[derive(Default)]
 pub(super) struct Ring {

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use coordinator_core::event::{Activity, Event, Position, ProcessStatus};
 use protocol::{EpochPlan, Report, ValidationSum};
 use worker_control::{Control, Inbox, Session, Stepped, Task};
 
 use super::cluster::{Blob, Cluster, Item};
 use super::lineage::State;
-use crate::event::{Activity, Event, Position, ProcessStatus};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {

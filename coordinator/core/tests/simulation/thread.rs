@@ -1,12 +1,12 @@
 //! The simulated training thread, which performs the tasks that the worker's real control code issues.
 
+use coordinator_core::event::{Event, Report};
 use worker_control::{Done, Task, TrainError};
 
 use super::cluster::{Blob, Cluster};
 use super::lineage::State;
 use super::process::{Doing, Late};
 use super::ring::{Part, Waited};
-use crate::event::{Event, Report};
 
 pub(super) type Result = std::result::Result<Done<State>, TrainError>;
 

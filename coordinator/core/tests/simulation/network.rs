@@ -1,13 +1,13 @@
 //! Simulated sessions: an ordered stream in each direction, which has random delays and may break at any
 //! time.
 
+use coordinator_core::Command;
+use coordinator_core::event::{Event, Heartbeat, Report, WorkerId};
 use worker_control::{Effect, Session as Link};
 
 use super::cluster::{Cluster, Item};
 use super::process::{Doing, Kind};
 use super::wire;
-use crate::Command;
-use crate::event::{Event, Heartbeat, Report, WorkerId};
 
 /// The milliseconds for which a worker tries to reconnect to the coordinator.
 const HOLD: u64 = 30_000;

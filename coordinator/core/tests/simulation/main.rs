@@ -10,12 +10,21 @@
 //! use real sockets and files, and [`disk`] models the recorder's write order.
 //!
 //! `SIMULATIONS` sets the number of schedules, and `SIMULATION_SEED` selects the schedule that `one_seed`
-//! prints.
+//! prints. [`study`] simulates the state machine of a study separately.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    reason = "a test fails by panicking"
+)]
 
 mod cluster;
 mod disk;
 mod driver;
 mod faults;
+#[expect(dead_code, reason = "the unit tests use the other fixtures")]
+#[path = "../../src/fixtures.rs"]
+mod fixtures;
 mod invariants;
 mod lineage;
 mod network;
@@ -23,6 +32,7 @@ mod outcomes;
 mod process;
 mod ring;
 mod scenario;
+mod study;
 mod tasks;
 mod thread;
 mod wire;
@@ -30,6 +40,9 @@ mod wire;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
+
+// `fixtures` names these modules as it does inside the library.
+use coordinator_core::{budget, early_stopping, event, run, schedule, split};
 
 use cluster::{Cluster, Pause, Target};
 use scenario::Scenario;

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use coordinator_core::RunSpec;
+use coordinator_core::budget::Budget;
+use coordinator_core::early_stopping::Rule;
+use coordinator_core::event::DataFile;
+use coordinator_core::run::{Cadence, Quarantine};
+use coordinator_core::split::Labelled;
 use protocol::{Grouping, SplitMix64};
 
+use super::fixtures::{self, at, data_file};
 use super::lineage::Reference;
-use crate::RunSpec;
-use crate::budget::Budget;
-use crate::early_stopping::Rule;
-use crate::event::DataFile;
-use crate::fixtures::{at, data_file};
-use crate::run::{Cadence, Quarantine, tests};
-use crate::split::Labelled;
 
 pub(super) struct Scenario {
     pub(super) spec: RunSpec,
@@ -160,6 +160,6 @@ fn spec(seed: u64, between: &mut impl FnMut(u64, u64) -> u64) -> RunSpec {
             patience: between(1, 4) as u32,
             min_delta: 0.0,
         },
-        ..tests::spec(workers, local_ranks as u32)
+        ..fixtures::spec(workers, local_ranks as u32)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU64;
 
+use coordinator_core::event::{Event, Scan};
 use protocol::{
     Assignment, Chunk, Decoded, EpochPlan, Locality, Phases, Prepared, RetainedState, SaveState,
     ValidationSum,
@@ -9,12 +10,11 @@ use protocol::{
 use worker_control::{self as worker, Done};
 
 use super::cluster::{Blob, Cluster};
+use super::fixtures::{at, correct_chunk};
 use super::lineage::{Reference, State};
 use super::process::{Doing, Kind, Late};
 use super::ring::{Part, Ring};
 use super::thread::{Result, broken};
-use crate::event::{Event, Scan};
-use crate::fixtures::{at, correct_chunk};
 
 impl Cluster {
     pub(super) fn scan(&mut self, pid: usize, memory: RetainedState) -> Result {

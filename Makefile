@@ -82,18 +82,28 @@ KEEP_FREED_MEMORY := MALLOC_ARENA_MAX=1 MALLOC_MMAP_MAX_=0 MALLOC_TRIM_THRESHOLD
 build-tests: setup
 	cargo test $(TESTED) --no-run
 
-# The tests run beside each other, and threads of OpenMP that wait take a whole processor. Many tests wait for
-# processes that they started: with as many as there are processors, a third of these would be idle.
+# nextest starts a process for each test, and most unit tests take less time than loading libtorch does. So it runs only
+# the integration tests. The others run one at a time, because they share libtorch's global state. The timeout only
+# guards against a hang.
+UNIT_TESTS := RUST_TEST_THREADS=1 timeout --foreground --verbose 30m cargo test $(TESTED) --exclude integration-tests
+INTEGRATION_TESTS := cargo nextest run $(TESTED) --filterset 'package(integration-tests)'
+
+# The integration tests run beside each other, and threads of OpenMP that wait take a whole processor. Many tests wait
+# for processes that they started: with as many as there are processors, a third of these would be idle.
 # nproc obeys OMP_NUM_THREADS. A test that cannot run here adds a line to the file SKIPPED_TESTS.
 .PHONY: test
 test: setup ## Build and run the tests (SLOW_TESTS=1 adds those in modules named `slow`)
 	threads=$$((($$(env -u OMP_NUM_THREADS nproc) * 3 + 1) / 2)); \
 	export OMP_NUM_THREADS=1 SKIPPED_TESTS="$(abspath $(TARGET))/skipped-tests"; \
 	rm -f "$$SKIPPED_TESTS"; \
+	code=0; \
 	if command -v cargo-nextest >/dev/null 2>&1; then \
-	    $(KEEP_FREED_MEMORY) cargo nextest run $(TESTED) --test-threads $$threads $(SKIP_SLOW); \
+	    cargo test $(TESTED) --no-run; \
+	    $(KEEP_FREED_MEMORY) $(UNIT_TESTS) --no-fail-fast $(SKIP_SLOW) || code=$$?; \
+	    $(INTEGRATION_TESTS) --test-threads $$threads $(SKIP_SLOW) || code=$$?; \
 	else cargo test $(TESTED) $(SKIP_SLOW); fi; \
-	if test -e "$$SKIPPED_TESTS"; then sort -u "$$SKIPPED_TESTS" >&2; fi
+	if test -e "$$SKIPPED_TESTS"; then sort -u "$$SKIPPED_TESTS" >&2; fi; \
+	exit $$code
 
 # The tests of a file share their fixtures, so one process runs them all. `ARGS=-n0` uses a single process.
 PYTEST_WORKERS := --numprocesses=auto --maxprocesses=4 --dist=loadfile

@@ -83,9 +83,10 @@ build-tests: setup
 	cargo test $(TESTED) --no-run
 
 # nextest starts a process for each test, and most unit tests take less time than loading libtorch does. So it runs only
-# the integration tests. The others run one at a time, because they share libtorch's global state. The timeout only
-# guards against a hang.
-UNIT_TESTS := RUST_TEST_THREADS=1 timeout --foreground --verbose 30m cargo test $(TESTED) --exclude integration-tests
+# the integration tests. The others run one at a time, so that none changes libtorch's settings during another.
+# The runner kills a binary that hangs, unless you configure a runner of your own.
+UNIT_TESTS := RUST_TEST_THREADS=1 cargo test $(TESTED) --exclude integration-tests \
+    --config 'target."cfg(unix)".runner = "timeout --foreground --verbose --signal=KILL 30m"'
 INTEGRATION_TESTS := cargo nextest run $(TESTED) --filterset 'package(integration-tests)'
 
 # The integration tests run beside each other, and threads of OpenMP that wait take a whole processor. Many tests wait

@@ -79,6 +79,7 @@ fn check_winograd(input: [i64; 4], outputs: i64, threads: i32) {
     for (ours, theirs) in ours.iter().zip(&theirs) {
         assert_close(&ours.grad(), &theirs.grad(), 2e-5);
     }
+    tch::set_num_threads(1);
 }
 
 fn check_fused(

@@ -16,7 +16,7 @@ WITH_FRAMEWORKS := --frameworks-python $(FRAMEWORKS_VENV)/bin/python \
 recipes: setup $(if $(PYTHON),,$(BENCH_STAMP)) $(if $(FRAMEWORKS),$(FRAMEWORKS_STAMP)) ## Compare --recipe auto with a timm probe and a fine-tuning script (FRAMEWORKS=1 SOURCES= WEIGHTS= SETS= RUNS= ARGS=)
 	$(BUILD)
 	$(if $(PYTHON),,$(BENCH)/bin/pip install --quiet --disable-pip-version-check -r benchmarks/accuracy/requirements.txt)
-	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/accuracy/recipes.py --programs $(TARGET)/release \
+	$(CACHING_TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/accuracy/recipes.py --programs $(TARGET)/release \
 	    --sources "$(or $(SOURCES),data)" --weights "$(or $(WEIGHTS),data/weights)" --state $(TARGET)/recipes \
 	    $(if $(SETS),--sets $(SETS)) $(if $(RUNS),--runs="$(RUNS)") $(if $(FRAMEWORKS),$(WITH_FRAMEWORKS)) $(ARGS)
 
@@ -69,6 +69,9 @@ model-sweep: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Export and train a model 
 
 ##@ Benchmarks of speed
 
+# An installation by uv has no bytecode. Unless it is cached first, each process of the peer spends seconds compiling torch.
+CACHE_BYTECODE = $(CACHING_TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) -c 'import torch.distributed.run, torchvision'
+
 # DATA= LIMIT= SIZE= EPOCHS= GLOBAL_BATCH= WEIGHTS= DEVICE=cuda PRECISION=fp32 WORKERS="1 2" VARIANTS= ROUNDS= DRY=1
 # RECORD=1 replaces the committed results and the chart; otherwise they go below target/.
 BENCH_ARGS = --programs $(TARGET)/release \
@@ -89,7 +92,8 @@ else
 	$(MAKE) --no-print-directory setup $(if $(PYTHON),,$(BENCH_STAMP))
 	$(BUILD)
 	cargo build $(TESTED) --example forward
-	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/main.py $(BENCH_ARGS)
+	$(CACHE_BYTECODE)
+	$(CACHING_TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/main.py $(BENCH_ARGS)
 endif
 
 # CASES="convnext_tiny:64:16 ..." are MODEL:PIXELS:BATCH. THREADS= ROUNDS= CLOCK=cpu; PYTHON= has timm.
@@ -115,7 +119,8 @@ bench-sweep: setup ## Time a sweep on one machine and on two, also across 100 Mb
 bench-scaling: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Time one model on one machine and on two, beside PyTorch DDP (root; DATA= PYTHON= ARGS=)
 	$(BUILD)
 	for model in resnet18 convnext_tiny; do $(TARGET)/release/coordinator fetch weights --model $$model --data-dir data; done
-	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/scaling.py --programs $(TARGET)/release --data "$(DATA)" $(ARGS)
+	$(CACHE_BYTECODE)
+	$(CACHING_TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/scaling.py --programs $(TARGET)/release --data "$(DATA)" $(ARGS)
 
 .PHONY: bench-exported
 bench-exported: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare the training speed of exported models with PyTorch DDP (PYTHON= ARGS=)

@@ -21,7 +21,7 @@ from tools import ROOT, Failed, run, say, stop_once, until
 from tools.coordinator import Run, arguments
 
 # The last release, or the last change of libtorch's version if that is newer. Each version rounds differently.
-REVISION = "ba5d27c3"
+REVISION = "e2ac17a3"
 CLASSES = ("circle", "cross", "ring", "star")
 IMAGES_PER_CLASS = 12
 # One thread fixes the order of summation. The long timeouts keep a busy machine from replacing a worker.

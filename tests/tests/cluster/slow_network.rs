@@ -165,6 +165,47 @@ fn the_auto_recipe_chooses_for_the_network_even_if_it_has_no_trials_to_run() {
     assert!(ended.events("trial").is_empty());
 }
 
+/// With `--data-parallel=all`, only the compression is left to choose. The link is so slow that it pays on any processor.
+#[test]
+fn plain_workers_and_launchers_take_the_compression_that_a_job_without_trials_chooses() {
+    let Some(network) = Network::with_hosts(2) else {
+        return;
+    };
+    if !network.slow_down(1, 8) {
+        return skip("`tc` cannot limit the bandwidth of a link");
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let weights = pretrained(folder.path(), "tiny");
+    let given = words(
+        "--recipe=auto --freeze=none --epochs=1 --hflip=0 --vflip=0 --global-batch=32 --head=random \
+         --data-parallel=all --limit-per-class=4",
+    );
+    let mut run = start(
+        &network,
+        &[SMALL, NO_TIMEOUTS, &given, &[&weights]].concat(),
+    );
+    let plain = join(&mut run, &network, 0);
+    let launcher = run.join_with(|command| {
+        command.arg("--nproc-per-node=1");
+        command.env("CUDA_VISIBLE_DEVICES", "");
+        *command = network.on(1, command);
+    });
+    run.until("an epoch or a loss", |run| {
+        run.epochs() > 0 || run.lost_workers().count() > 0
+    });
+    run.lost_workers().assert_are(&[]);
+    let ended = run.finish().left_no_process();
+    assert_succeeded([plain, launcher]);
+    ended.lost_workers().assert_are(&[]);
+    ended.assert_said(0, &["so gradients are compressed"]);
+    assert_contains(
+        &ended.text("config.toml"),
+        &["gradient-compression = \"bf16\""],
+    );
+    assert_eq!(ended.column("world_size"), [2.0]);
+    assert!(ended.events("trial").is_empty());
+}
+
 #[test]
 fn a_sweep_keeps_remote_cpus_busy_and_reports_the_network_of_a_candidate_that_spans_machines() {
     let Some(network) = Network::with_hosts(2) else {

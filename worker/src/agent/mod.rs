@@ -7,7 +7,8 @@
 //!    └── retain the state ◀──┘
 //! ```
 //!
-//! In a study, a worker that the coordinator did not start connects again after each candidate.
+//! In a study, a worker that the coordinator did not start connects again after each candidate. A session with other
+//! settings gets a new training thread in the same process.
 
 mod address;
 mod connect;
@@ -19,11 +20,11 @@ pub mod paths;
 mod preflight;
 mod serve;
 mod session;
+mod settings_change;
 mod setup;
 mod transfer;
 mod waits;
 
-use std::collections::HashMap;
 use std::ffi::OsString;
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ use self::health::Health;
 use self::leaving::LeaveRequests;
 use self::serve::Trainer;
 use self::session::{Identity, Session, job_id};
+use self::settings_change::needs_new_thread;
 use crate::cli::Cli;
 use crate::error::AgentError;
 
@@ -102,7 +104,19 @@ async fn join(
             tracing::info!("libtorch: {}", libtorch.display());
         }
         let returns = !launched && !session.registered.study_id.is_empty();
-        let mut prepared = setup::prepare(cli, &coordinator, &session, &cache).await?;
+        let mut prepared = match setup::prepare(cli, &coordinator, &session, &cache).await {
+            // A phase of the job may end while a worker that has joined late still asks for the list of images.
+            Err(AgentError::Broken(cause)) => {
+                tracing::info!(cause, "the session ended early; opening the next");
+                drop(session);
+                next = tokio::select! {
+                    session = session::open(&coordinator, who, None, patience) => session.map_err(disconnected)?,
+                    () = asked_to_end.recv() => return Ok(Ended::AskedToEnd),
+                };
+                continue;
+            }
+            prepared => prepared?,
+        };
         if launched {
             // This worker sees the coordinator's own files.
             prepared.setup.settings.offered_weights.clear();
@@ -169,20 +183,9 @@ fn disconnected(error: AgentError) -> AgentError {
 /// The reason why a training thread is no longer needed.
 enum Left {
     Ended(Ended),
-    /// The search has chosen, or a study has another run for the worker, or none any more. The session carries the
+    /// The job has other settings, or a study has another run for the worker, or none any more. The session carries the
     /// settings for a new training thread.
     Moved(Option<Box<Session>>),
-}
-
-/// Returns whether a session belongs to another stage or another candidate of the job than the one before.
-fn has_moved(before: &v1::Registered, now: &v1::Registered) -> bool {
-    let selects = |registered: &v1::Registered| {
-        registered
-            .settings
-            .as_ref()
-            .map(|settings| settings.selects_model)
-    };
-    before.run_id != now.run_id || selects(before) != selects(now)
 }
 
 /// Parses the local rank that the coordinator gave this process. Returns `None` if a user started the worker.
@@ -198,14 +201,6 @@ fn local_rank(variable: Option<OsString>) -> Result<Option<u32>, AgentError> {
             proto::LOCAL_RANK_VARIABLE
         ))
     })
-}
-
-/// Returns the settings that affect a training step and that a resume may change: the training settings, the
-/// micro-batch size, and the interval of state verification.
-fn step_settings(registered: &v1::Registered) -> Option<(HashMap<String, String>, u32, u32)> {
-    let settings = registered.settings.as_ref()?;
-    let training = settings.training.clone();
-    Some((training, settings.micro_batch, settings.verify_every))
 }
 
 struct JoinedRun<'a> {
@@ -256,17 +251,12 @@ impl JoinedRun<'_> {
                     let refusal = AgentError::Refused(message.to_owned());
                     return Err(AgentError::RunLost(refusal.to_string()));
                 }
-                Some(session) if !has_moved(&self.joined, &session.registered) => session,
+                Some(session) if !needs_new_thread(&self.joined, &session.registered) => session,
                 other => {
                     self.trainer.stop().await;
                     return Ok(Left::Moved(other.map(Box::new)));
                 }
             };
-            // All ranks must train with the same settings, and a worker reads them only once.
-            if step_settings(&session.registered) != step_settings(&self.joined) {
-                let message = "the run was resumed with other settings; restart this worker";
-                return Err(AgentError::NotAdmitted(message.to_owned()));
-            }
             tracing::info!("rejoined the run");
         }
     }

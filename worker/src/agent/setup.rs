@@ -9,11 +9,12 @@ use dataset::manifest::corrections::Corrections;
 use dataset::manifest::{Companions, Manifest, Source};
 use proto::v1;
 
-use crate::agent::connect::{self, Coordinator};
+use crate::agent::connect::Coordinator;
 use crate::agent::session::{Session, job_id};
 use crate::agent::{address, convert, preflight};
 use crate::cli::Cli;
 use crate::error::AgentError;
+use crate::trainer::link::FetchError;
 use crate::trainer::setup::{CacheRegion, Images, Setup};
 
 /// The value of `--data` that downloads the images from the coordinator.
@@ -132,9 +133,9 @@ async fn list(cli: &Cli, session: &Session) -> Result<Manifest, AgentError> {
             first: listed.files.len() as u32,
         };
         let part = session.client.clone().list_images(request).await;
-        let part = part.map_err(|status| match connect::broken(&status) {
-            Some(cause) => AgentError::Broken(cause),
-            None => AgentError::Refused(status.message().to_owned()),
+        let part = part.map_err(|status| match FetchError::from(status) {
+            FetchError::Broken(cause) => AgentError::Broken(cause),
+            FetchError::Refused(reason) => AgentError::Refused(reason),
         })?;
         let part = part.into_inner();
         if part.files.is_empty() {

@@ -1,8 +1,8 @@
 //! Tests of manually started workers, and of a run's metrics.
 
 use integration_tests::{
-    ENDLESS, Run, TIMEOUT, assert_contains, assert_succeeded, copied, demo_set, printed, read,
-    sorted, terminate, within, worker,
+    ENDLESS, PATIENT, Run, TIMEOUT, assert_contains, assert_succeeded, copied, demo_set, kill,
+    printed, read, sorted, terminate, within, worker,
 };
 use tempfile::TempDir;
 
@@ -27,6 +27,29 @@ fn a_worker_that_stays_trains_one_run_after_another_in_one_process() {
     assert!(waits_again, "{}", read(log.path()));
     terminate(worker.id());
     assert_succeeded([worker]);
+}
+
+#[test]
+fn a_job_without_workers_asks_for_one_which_then_takes_the_settings_of_a_resume() {
+    let flags = [ENDLESS, PATIENT, &["--hold-timeout=170"]].concat();
+    let mut run = Run::small(1, &flags);
+    let mut killed = run.join(&[]);
+    run.until("a first step", |run| run.steps() > 0);
+    kill(killed.id());
+    killed.wait().expect("a child of this process");
+    let url = run.url();
+    run.until_said(&format!(
+        "waiting for 1 more worker: start each with `worker --coordinator {url}`"
+    ));
+    let replacement = run.join(&[]);
+    run.until("a recovery", |run| !run.events("recovered").is_empty());
+    let stopped = run.kill();
+    let losses = stopped.lost_workers().count();
+    let epochs = stopped.two_more_epochs();
+    let resumed = stopped.resume(&[&epochs, "--weight-decay=0.1"]);
+    assert_succeeded([replacement]);
+    let ended = resumed.finish();
+    ended.lost_workers().after(losses).assert_are(&[]);
 }
 
 /// Returns a copy of the first two classes of the demo set, and the first demo file that the copy lacks.

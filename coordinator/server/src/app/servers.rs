@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator_config::RunConfig;
-use coordinator_core::words::count;
 use prometheus::Registry;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -183,10 +182,7 @@ impl Servers {
                 access, address, ..
             } = &*self.endpoint;
             let hint = connection_hint(access.scheme(), *address, access.worker_flags());
-            console.say_once(format!(
-                "waiting for {}{hint}",
-                count(config.workers, "worker")
-            ));
+            console.ask_for_workers(config.workers, hint);
         }
         let address = self.admin.address();
         // Print the metrics URL first, because scripts take the first address in the output for it.

@@ -229,6 +229,8 @@ impl Observers {
                 self.progress.say(&printable(&line));
             }
         }
+        self.progress
+            .count_workers((healthy == 0).then_some(joined));
         self.progress.tick();
     }
 

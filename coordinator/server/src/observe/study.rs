@@ -172,6 +172,10 @@ impl StudyObservers {
                 .iter()
                 .map(|(index, status)| format!("{}: {}", index + 1, activity(status))),
         );
+        if workers == 0 {
+            parts.push("waiting for workers".to_owned());
+        }
+        self.progress.count_workers((workers == 0).then_some(0));
         self.progress.describe("candidates", parts.join(", "));
     }
 

@@ -7,6 +7,7 @@
 mod apply;
 mod format;
 mod screen;
+mod shortage;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -17,12 +18,14 @@ use std::time::{Duration, Instant};
 use common::logging::Stderr;
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::warning::Warning;
+use coordinator_core::words::count;
 use format::Activity;
 pub use format::{Summary, headline, seconds_left};
 use indicatif::{MultiProgress, ProgressDrawTarget};
 use input::text::printable;
 use scoring::Objective;
 use screen::{Line, Lines, Out, Screen};
+use shortage::Shortage;
 use tracing_subscriber::fmt::MakeWriter;
 
 use super::epoch_progress::CompletedStep;
@@ -52,6 +55,8 @@ pub struct Progress {
     epoch_seconds: Option<f64>,
     /// The lines that are not to be repeated.
     said_once: BTreeSet<String>,
+    /// The workers that the job lacks, if the user has to start them.
+    shortage: Option<Shortage>,
 }
 
 impl Progress {
@@ -108,6 +113,7 @@ impl Progress {
             interval: PROGRESS_INTERVAL,
             epoch_seconds: None,
             said_once: BTreeSet::new(),
+            shortage: None,
         })
     }
 
@@ -147,6 +153,28 @@ impl Progress {
     pub fn waiting(&mut self, what: &str) {
         if self.live {
             self.begin(format!("waiting for {what}"));
+        }
+    }
+
+    /// Asks the user to start so many `workers`, unless an earlier phase has. The `hint` says how, and follows their number.
+    pub fn ask_for_workers(&mut self, workers: usize, hint: String) {
+        let line = format!("waiting for {}{hint}", count(workers, "worker"));
+        let is_new = !self.said_once.contains(&line);
+        self.say_once(line);
+        self.shortage = Some(Shortage::new(workers, hint, is_new, Instant::now()));
+    }
+
+    /// Repeats that request if a job that is not training has too few `joined` workers for long. `None` means that it
+    /// trains. Call this a few times per second.
+    pub(super) fn count_workers(&mut self, joined: Option<usize>) {
+        let shortage = self.shortage.as_mut().filter(|_| !self.stopping);
+        if let Some((reason, hint)) =
+            shortage.and_then(|shortage| shortage.observe(joined, Instant::now()))
+        {
+            let activity = format!("waiting for {reason}");
+            let line = format!("{activity}{hint}");
+            self.say(&line);
+            self.begin(activity);
         }
     }
 

@@ -19,6 +19,7 @@ pub mod injection_point;
 pub mod memory;
 pub mod metrics;
 pub mod network;
+pub mod random_jobs;
 pub mod table;
 pub mod tasks;
 

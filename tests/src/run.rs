@@ -32,7 +32,7 @@ pub(crate) struct Location {
 }
 
 impl Location {
-    fn new(disk: Option<Arc<Disk>>) -> Self {
+    pub(crate) fn new(disk: Option<Arc<Disk>>) -> Self {
         let directory = Arc::new(tempfile::tempdir().expect("a temporary folder"));
         Self { directory, disk }
     }
@@ -51,6 +51,10 @@ impl Location {
             Some(disk) => disk.outside().join("run"),
             None => self.inside(),
         }
+    }
+
+    pub(crate) fn folder(&self) -> &Path {
+        self.directory.path()
     }
 
     fn output(&self) -> PathBuf {

@@ -1,0 +1,48 @@
+//! `make random-jobs` runs whole jobs that are drawn at random, and fails if one breaks what must hold for every job.
+//! Their hosts are network namespaces, which need root.
+//!
+//! Environment variables:
+//! - `JOBS` is the number of jobs, 40 by default.
+//! - `SEED` is the seed of the first job. Each further job has the next.
+//! - `PARALLEL` is the number of jobs that run side by side, by default that of the processors.
+//! - `BINARIES` is the folder of other programs to test, such as those of a release.
+
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use anyhow::ensure;
+use integration_tests::random_jobs::{self, Data, Job, Outcome};
+use integration_tests::{number, seed};
+
+fn main() -> anyhow::Result<ExitCode> {
+    let first = seed()?;
+    let jobs: u64 = number("JOBS")?.unwrap_or(40);
+    let processors = std::thread::available_parallelism()?.get();
+    let parallel = number("PARALLEL")?.unwrap_or(processors);
+    ensure!(jobs > 0 && parallel > 0, "JOBS and PARALLEL are at least 1");
+    let data = Data::generate()?;
+    let next = AtomicU64::new(first);
+    let [passed, refused, skipped, failed] = [0; 4].map(AtomicU64::new);
+    let work = || {
+        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        for seed in seeds.take_while(|seed| seed - first < jobs) {
+            let (count, verdict) = match random_jobs::run(seed, &data) {
+                Outcome::Passed => (&passed, "passed".to_owned()),
+                Outcome::Refused(message) => (&refused, format!("refused: {message}")),
+                Outcome::Skipped => (&skipped, "SKIPPED".to_owned()),
+                Outcome::Failed(fault) => (&failed, format!("FAILED: {fault}")),
+            };
+            count.fetch_add(1, Ordering::Relaxed);
+            println!("SEED={seed} {}\n  {verdict}", Job::draw(seed));
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..parallel {
+            scope.spawn(work);
+        }
+    });
+    let [passed, refused, skipped, failed] =
+        [passed, refused, skipped, failed].map(AtomicU64::into_inner);
+    println!("\n{passed} passed, {refused} refused, {skipped} skipped, {failed} failed");
+    Ok(ExitCode::from(u8::from(failed + skipped > 0)))
+}

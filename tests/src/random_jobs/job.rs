@@ -1,0 +1,260 @@
+//! Draws a whole job from a seed. Nothing here starts a process.
+
+use std::fmt;
+
+use fastrand::Rng;
+
+/// What every job has, unless it draws something else. The timeouts are so long that no busy machine triggers them.
+const COMMON: &str = "--model=tiny --image-size=36 --global-batch=16 --precision=fp32 --threads-per-worker=1 \
+    --metrics-listen=127.0.0.1:0 --metrics-linger=0 --rejoin-timeout=170 --hold-timeout=170";
+/// With these, `--recipe auto` has nothing left to try.
+const WITHOUT_TRIALS: &str = "--recipe=auto --freeze=none --lr=4e-4 --hflip=0 --vflip=0";
+const RECIPES: [&str; 6] = [
+    "notebook", "probe", "finetune", "transfer", "strong", "quick",
+];
+/// Each schedules a phase for the third epoch, or for the fourth after a linear probe.
+const PHASES: [&str; 4] = [
+    "--freeze=stem,layer1 --unfreeze-epoch=3",
+    "--warmup-epochs=2",
+    "--image-size-schedule=33:2,36",
+    "--lr-schedule=step --lr-step-epochs=2",
+];
+/// No epoch improves by so much, so early stopping ends the run as soon as it may.
+const IMPATIENT: &str = "--patience=1 --min-delta=99";
+const SETTINGS: &[&str] = &[
+    "--resize=crop",
+    "--resize=letterbox",
+    "--image-size=36x48",
+    "--test-fraction=0.2",
+    "--split=random",
+    "--streaming=on",
+    "--cache-size=1",
+    "--patience=1",
+    "--early-stopping-start=2",
+    "--global-batch=20",
+    "--global-batch=32",
+    "--lr=3e-4",
+    "--layer-decay=0.7",
+    "--lr-interval=step",
+    "--head=probe",
+    "--head=probe --refit",
+    "--head=soft",
+    "--head=fitted",
+    "--head=random",
+    "--augment=flip",
+    "--augment=randaugment",
+    "--random-erasing=0.3",
+    "--mixup=0.2",
+    "--cutmix=1",
+    "--optimizer=sgd",
+    "--weight-decay=0.01",
+    "--clip-grad-norm=1",
+    "--label-smoothing=0.1",
+    "--class-weights=balanced",
+    "--freeze=stem,layer1 --freeze-batch-norm",
+    "--ema=0.8",
+    "--batch-norm=ghost",
+    "--batch-norm=sync",
+    "--batch-norm=frozen",
+    "--gradient-compression=bf16",
+    "--data-parallel=one-machine",
+    "--balance=auto",
+    "--micro-batch=16",
+    "--micro-batch=5",
+    "--verify-every=2",
+    "--checkpoint-every=2",
+    "--max-time=1s",
+    "--max-time=10m",
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Task {
+    SingleLabel,
+    MultiLabel,
+    Regression,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// One run of a fixed recipe.
+    Plain,
+    AutoWithTrials,
+    AutoWithoutTrials,
+    Sweep,
+    /// The student of an earlier run.
+    Student,
+    /// A run that starts from an earlier one.
+    Continued,
+}
+
+/// Who starts the workers, and where.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Placement {
+    Spawned { workers: usize, spares: usize },
+    External(External),
+}
+
+/// Two workers that the coordinator does not start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct External {
+    pub hosts: usize,
+    /// The bandwidth between two hosts in Mbit/s, if it is limited.
+    pub megabits: Option<u32>,
+    /// Whether each host has a launcher, instead of plain workers.
+    pub has_launchers: bool,
+    /// Whether the workers get the images from the coordinator.
+    pub downloads: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Disturbance {
+    KillWorker,
+    KillCoordinator,
+    InterruptCoordinator,
+}
+
+/// The first event in any journal of the job after which it is disturbed.
+const MOMENTS: [&str; 3] = ["joined", "formed", "checkpoint"];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Job {
+    pub task: Task,
+    pub kind: Kind,
+    pub placement: Placement,
+    pub has_fake_gpus: bool,
+    /// What happens to the job, and after which event.
+    pub disturbance: Option<(Disturbance, &'static str)>,
+    /// Whether a resume repeats the first command with `--resume-if-exists`, instead of using `--resume`.
+    pub repeats_command: bool,
+    /// The drawn flags. A later one overrides an earlier one.
+    settings: Vec<&'static str>,
+    recipe: Option<&'static str>,
+}
+
+fn pick<T: Copy>(random: &mut Rng, options: &[T]) -> T {
+    options[random.usize(..options.len())]
+}
+
+fn one_in(random: &mut Rng, cases: u32) -> bool {
+    random.u32(..cases) == 0
+}
+
+impl Placement {
+    fn draw(random: &mut Rng) -> Self {
+        let spawned = |workers, spares| Self::Spawned { workers, spares };
+        let hosts = match random.u32(..12) {
+            0..3 => return spawned(1, 0),
+            3..5 => return spawned(2, 0),
+            5 => return spawned(2, 1),
+            6..8 => 1,
+            _ => 2,
+        };
+        let megabits = pick(random, &[Some(50), Some(200), Some(1000), None]);
+        Self::External(External {
+            hosts,
+            megabits: megabits.filter(|_| hosts > 1),
+            has_launchers: one_in(random, 3),
+            downloads: one_in(random, 3),
+        })
+    }
+}
+
+impl Job {
+    pub fn draw(seed: u64) -> Self {
+        use Disturbance::{InterruptCoordinator, KillCoordinator, KillWorker};
+        use Kind::{AutoWithTrials, AutoWithoutTrials, Continued, Plain, Student, Sweep};
+        use Task::{MultiLabel, Regression, SingleLabel};
+
+        let random = &mut Rng::with_seed(seed);
+        let task = pick(random, &[SingleLabel, SingleLabel, MultiLabel, Regression]);
+        let kind = match random.u32(..12) {
+            0..3 => Plain,
+            3..5 => AutoWithTrials,
+            5..8 => AutoWithoutTrials,
+            8..10 => Sweep,
+            10 => Student,
+            _ => Continued,
+        };
+        let placement = Placement::draw(random);
+        let has_fake_gpus = one_in(random, 7);
+        let disturbance = pick(random, &[KillWorker, KillCoordinator, InterruptCoordinator]);
+        let moment = pick(random, &MOMENTS);
+        let is_disturbed = one_in(random, 3);
+        let repeats_command = random.bool();
+        let recipe = pick(random, &RECIPES);
+        let recipe = matches!(kind, Plain | Sweep | Continued).then_some(recipe);
+
+        let mut settings = match kind {
+            Plain | Continued => Vec::new(),
+            AutoWithTrials => vec![
+                "--recipe=auto",
+                pick(random, &["", "--candidates=1", "--candidates=2"]),
+            ],
+            AutoWithoutTrials => vec![WITHOUT_TRIALS],
+            Sweep => vec![pick(
+                random,
+                &[
+                    "--vary=seed=1,2",
+                    "--vary=seed=1,2 --ensemble=2",
+                    "--vary=seed=1 --folds=2",
+                ],
+            )],
+            Student => vec!["--unlabelled=inbox"],
+        };
+        if recipe != Some("probe") {
+            if one_in(random, 3) {
+                settings.extend(["--epochs=5", pick(random, &PHASES), IMPATIENT]);
+            } else {
+                settings.push("--epochs=2");
+            }
+        }
+        // The auto recipe would otherwise leave so small a model on one machine, whatever the link.
+        if matches!(placement, Placement::External(External { hosts: 2, .. })) && random.bool() {
+            settings.push("--data-parallel=all");
+        }
+        for _ in 0..random.u32(1..=3) {
+            settings.push(pick(random, SETTINGS));
+        }
+        Self {
+            task,
+            kind,
+            placement,
+            has_fake_gpus,
+            disturbance: is_disturbed.then_some((disturbance, moment)),
+            repeats_command,
+            settings,
+            recipe,
+        }
+    }
+
+    fn drawn_flags(&self) -> Vec<String> {
+        let recipe = self.recipe.map(|name| format!("--recipe={name}"));
+        let settings = self
+            .settings
+            .iter()
+            .flat_map(|flags| flags.split_whitespace());
+        recipe
+            .into_iter()
+            .chain(settings.map(str::to_owned))
+            .collect()
+    }
+
+    /// Returns the flags that depend neither on the data nor on the workers.
+    pub(super) fn flags(&self) -> Vec<String> {
+        let common = COMMON.split_whitespace().map(str::to_owned);
+        common.chain(self.drawn_flags()).collect()
+    }
+}
+
+impl fmt::Display for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}, {:?}, {:?}", self.task, self.kind, self.placement)?;
+        if self.has_fake_gpus {
+            f.write_str(", fake GPUs")?;
+        }
+        if let Some((disturbance, moment)) = self.disturbance {
+            write!(f, ", {disturbance:?} after `{moment}`")?;
+        }
+        write!(f, ": {}", self.drawn_flags().join(" "))
+    }
+}

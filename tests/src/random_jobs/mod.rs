@@ -1,0 +1,74 @@
+//! Whole jobs that are drawn at random, and run with the real programs. Each must be refused before it trains, or else
+//! end, lose no healthy worker, run every scheduled phase, and export the model that it reports.
+
+mod checks;
+mod cluster;
+mod data;
+mod job;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+use self::cluster::Cluster;
+pub use self::data::Data;
+pub use self::job::{Disturbance, External, Job, Kind, Placement, Task};
+use crate::{caught, events, scratch};
+
+/// The exit code for invalid settings.
+const USAGE: i32 = 2;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    Passed,
+    /// The coordinator has refused the settings before training, with this message.
+    Refused(String),
+    /// This machine cannot provide the job's hosts or GPUs.
+    Skipped,
+    /// What went wrong, and where the job's files are.
+    Failed(String),
+}
+
+/// Runs the job of `seed`. If it fails, its run directory and its logs are kept below the tests' working directory.
+pub fn run(seed: u64, data: &Data) -> Outcome {
+    let job = Job::draw(seed);
+    let Some(mut cluster) = Cluster::new(&job, data) else {
+        return Outcome::Skipped;
+    };
+    let judged = caught(|| judge(&mut cluster, data).map_err(|error| error.to_string()));
+    judged.flatten().unwrap_or_else(|fault| {
+        let kept = scratch().join(format!("random-job-{seed}"));
+        // An earlier failure of this seed may have left the folder.
+        let _ = std::fs::remove_dir_all(&kept);
+        let mut copy = Command::new("cp");
+        // The copy lacks a file that a worker removes meanwhile, which does not change the outcome.
+        let _ = copy.arg("-r").arg(cluster.folder()).arg(&kept).output();
+        Outcome::Failed(format!("{fault}; see {}", kept.display()))
+    })
+}
+
+fn judge(cluster: &mut Cluster<'_>, data: &Data) -> Result<Outcome> {
+    let ended = cluster.run()?;
+    let last_line = ended.output.lines().last().unwrap_or_default();
+    let has_trained = run_directories(&ended.path())
+        .iter()
+        .any(|directory| !events(directory, "formed").is_empty());
+    if ended.code == USAGE && !has_trained && !cluster.has_resumed() {
+        return Ok(Outcome::Refused(last_line.to_owned()));
+    }
+    ensure!(ended.code == 0, "exit code {}: {last_line}", ended.code);
+    cluster.await_workers()?;
+    checks::loses_no_healthy_worker(&ended, cluster.killed_workers())?;
+    checks::runs_every_phase(&ended)?;
+    checks::exports_what_it_reports(&ended, data.folder())?;
+    Ok(Outcome::Passed)
+}
+
+/// Returns the directory of a job, and those of its candidates.
+fn run_directories(job: &Path) -> Vec<PathBuf> {
+    let candidates = std::fs::read_dir(job.join("candidates"));
+    let candidates = candidates.into_iter().flatten().flatten();
+    let candidates = candidates.map(|entry| entry.path());
+    std::iter::once(job.to_owned()).chain(candidates).collect()
+}

@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 
 use csv::{ReaderBuilder, StringRecord};
 use dataset::content_id::ContentId;
+use dataset::manifest::Decimal;
 use dataset::manifest::corrections::{Origin, ReviewedRun};
-use dataset::manifest::parse_number;
 use input::class_name;
 use input::text::{excerpt, utf8};
 use protocol::Objective;
+
+use crate::headings::previous_value;
+use crate::numbers::{self, Cell};
 
 /// The start of the heading of a regression target's column.
 const VALUE: &str = "value:";
@@ -34,6 +37,8 @@ pub struct Row {
     pub(crate) answer: Answer,
     /// Whether the answer may name a class or a label that the data lacks.
     pub(crate) is_new: bool,
+    /// Whether the decision is `confirmed`, whatever the answer.
+    pub(crate) says_confirmed: bool,
     /// The label that the page showed, unless the column has been deleted.
     pub(crate) previous: Option<String>,
 }
@@ -59,20 +64,24 @@ impl DecisionFile {
                 .by_ref()
                 .take(TOP)
                 .find_map(|(_, record)| Header::of(record))?;
-            Some((header, records))
+            Some((header, records, *delimiter))
         });
-        let (header, records) = table.ok_or_else(|| {
+        let (header, records, delimiter) = table.ok_or_else(|| {
             format!(
                 "{name} lacks one of the columns `id`, `decision` and `class`: --corrections takes a file that the page of \
                  `coordinator review` has saved, and --data takes a list of labels"
             )
         })?;
+        let records: Vec<_> = records
+            .filter(|(_, record)| *record != header.names)
+            .collect();
+        let targets = header.targets(&records, delimiter);
         let mut rows = Vec::new();
-        for (line, record) in records.filter(|(_, record)| *record != header.names) {
+        for (line, record) in records {
             let place = format!("{name}, line {line}");
             rows.extend(
                 header
-                    .row(&record, &place)
+                    .row(&record, &targets, &place)
                     .map_err(|what| format!("{place}: {what}"))?,
             );
         }
@@ -120,6 +129,19 @@ fn records(text: &[u8], delimiter: u8) -> impl Iterator<Item = (u64, StringRecor
     numbered.filter(|(_, record)| !record.iter().all(str::is_empty))
 }
 
+/// Returns the name of the target in a heading such as `value:price`.
+fn target_name(heading: &str) -> Option<&str> {
+    let (start, name) = heading.split_at_checked(VALUE.len())?;
+    start.eq_ignore_ascii_case(VALUE).then_some(name)
+}
+
+/// The column of a regression target.
+struct Target<'a> {
+    name: &'a str,
+    column: usize,
+    decimal: Decimal,
+}
+
 struct Header {
     names: StringRecord,
     objective: Objective,
@@ -135,7 +157,7 @@ impl Header {
         } else {
             names
                 .iter()
-                .any(|name| name.starts_with(VALUE))
+                .any(|name| target_name(name).is_some())
                 .then_some(Objective::Regression)?
         };
         (has("id") && has("decision")).then_some(Self { names, objective })
@@ -151,8 +173,44 @@ impl Header {
         Some(cell.strip_prefix('\'').unwrap_or(cell))
     }
 
+    fn has_decision(&self, record: &StringRecord, decision: &str) -> bool {
+        let cell = self.cell(record, "decision");
+        cell.is_some_and(|cell| cell.eq_ignore_ascii_case(decision))
+    }
+
+    fn number<'a>(&self, record: &'a StringRecord, name: &str, column: usize) -> Cell<'a> {
+        let previous = self.cell(record, "previous").unwrap_or_default();
+        Cell {
+            text: record.get(column).unwrap_or_default(),
+            previous: previous_value(previous, name),
+            is_confirmed: self.has_decision(record, "confirmed"),
+        }
+    }
+
+    /// Returns the columns of the targets, each with the decimal separator that its cells show.
+    fn targets(&self, records: &[(u64, StringRecord)], delimiter: u8) -> Vec<Target<'_>> {
+        let target = |(column, heading)| {
+            let name = target_name(heading)?;
+            let cells: Vec<Cell> = records
+                .iter()
+                .map(|(_, record)| self.number(record, name, column))
+                .collect();
+            Some(Target {
+                name,
+                column,
+                decimal: numbers::decimal_of(&cells, delimiter),
+            })
+        };
+        self.names.iter().enumerate().filter_map(target).collect()
+    }
+
     /// Returns `None` for an image that is skipped.
-    fn row(&self, record: &StringRecord, place: &str) -> Result<Option<Row>, String> {
+    fn row(
+        &self,
+        record: &StringRecord,
+        targets: &[Target],
+        place: &str,
+    ) -> Result<Option<Row>, String> {
         let cell = |column| self.cell(record, column).unwrap_or_default();
         if record
             .iter()
@@ -172,7 +230,9 @@ impl Header {
         let answer = match decision.as_str() {
             "skipped" => return Ok(None),
             "unusable" => Answer::Unusable,
-            "labelled" | "labeled" | "corrected" | "confirmed" | "new" => self.answer(record)?,
+            "labelled" | "labeled" | "corrected" | "confirmed" | "new" => {
+                self.answer(record, targets)?
+            }
             other => {
                 return Err(format!(
                     "`{}` is not a decision: write labelled, corrected, confirmed, new, unusable or skipped",
@@ -199,11 +259,12 @@ impl Header {
             image: cell("image").to_owned(),
             answer,
             is_new: decision == "new",
+            says_confirmed: decision == "confirmed",
             previous: self.cell(record, "previous").map(decoded).transpose()?,
         }))
     }
 
-    fn answer(&self, record: &StringRecord) -> Result<Answer, String> {
+    fn answer(&self, record: &StringRecord, targets: &[Target]) -> Result<Answer, String> {
         let text = |column| decoded(self.cell(record, column).unwrap_or_default());
         let answer = match self.objective {
             Objective::SingleLabel => Some(text("class")?)
@@ -214,7 +275,7 @@ impl Header {
                 labels.retain(|label| !label.trim().is_empty());
                 Some(Answer::Labels(labels))
             }
-            Objective::Regression => Some(self.values(record)?)
+            Objective::Regression => Some(self.values(record, targets)?)
                 .filter(|values| !values.is_empty())
                 .map(Answer::Values),
         };
@@ -223,23 +284,20 @@ impl Header {
         })
     }
 
-    fn values(&self, record: &StringRecord) -> Result<BTreeMap<String, f32>, String> {
+    fn values(
+        &self,
+        record: &StringRecord,
+        targets: &[Target],
+    ) -> Result<BTreeMap<String, f32>, String> {
         let mut values = BTreeMap::new();
-        for (heading, cell) in self
-            .names
-            .iter()
-            .zip(record)
-            .filter(|(_, cell)| !cell.is_empty())
-        {
-            if let Some(name) = heading.strip_prefix(VALUE) {
-                let value = parse_number(cell).ok_or_else(|| {
-                    format!(
-                        "`{}` is not a number: format the column `{}` as numbers",
-                        excerpt(cell),
-                        excerpt(heading)
-                    )
-                })?;
-                values.insert(decoded(name)?, value);
+        for target in targets {
+            let cell = self.number(record, target.name, target.column);
+            let value = cell.read(target.decimal).map_err(|why| {
+                let heading = excerpt(&self.names[target.column]);
+                format!("the column `{heading}` has `{}`, {why}", excerpt(cell.text))
+            })?;
+            if !value.is_nan() {
+                values.insert(decoded(target.name)?, value);
             }
         }
         Ok(values)

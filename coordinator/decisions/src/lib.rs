@@ -6,16 +6,24 @@
 //!                      names     for each image   reviewed run
 //! ```
 //!
+//! `numbers` reads the values of a regression, and `suspects` warns of implausible ones. `renames` finds the names that
+//! the data has changed since the review.
+//!
 //! Decisions name an image by its content, and corrections by its path in the data as it is now. Each error is one line
 //! for the user.
 
 mod data;
 mod file;
+mod headings;
 mod labels;
 mod merge;
+mod numbers;
+mod renames;
 mod sides;
+mod suspects;
 #[cfg(test)]
 mod tests;
+mod words;
 
 use std::collections::HashSet;
 
@@ -33,6 +41,8 @@ use protocol::warning::Warning;
 /// What the reviewed run hands on to the next round.
 pub struct EarlierRound {
     pub run: ReviewedRun,
+    /// Its classes, labels or targets.
+    pub outputs: Vec<String>,
     pub images: Vec<(ListedFile, Set)>,
     /// The corrections with which it trained. They are empty in the first round.
     pub corrections: Corrections,
@@ -62,8 +72,16 @@ pub fn resolve(
     let data = Data::read(source, &rows, earlier)?;
     let none = Corrections::default();
     let inherited = earlier.map_or(&none, |earlier| &earlier.corrections);
-    let mut names = labels::Names::new(&data.manifest.classes, &inherited.new_outputs);
+    let renames = earlier
+        .map(|earlier| renames::find(earlier, &rows, &data, objective))
+        .unwrap_or_default();
+    let renamed = renames::note(&renames);
+    let mut names = labels::Names::new(&data.manifest.classes, &inherited.new_outputs, renames);
     let proposed = names.decisions(files)?;
+    let far_values = match objective {
+        Objective::Regression => suspects::far_values(&rows, &proposed, &data.manifest),
+        _ => None,
+    };
 
     let mut merge = Merge::new(&data, objective);
     merge.inherit(inherited, &names);
@@ -71,6 +89,8 @@ pub fn resolve(
     merge.locate(source, &rows)?;
     let (decisions, mut warnings) = merge.finish();
     warnings.extend(data.unused_labels(source, &rows, inherited));
+    warnings.extend(suspects::changed_confirmations(&rows));
+    warnings.extend(far_values);
 
     let labels = decisions
         .values()
@@ -87,6 +107,7 @@ pub fn resolve(
     if !inherited.decisions.is_empty() {
         notes[0] += " (all rounds together)";
     }
+    notes.extend(renamed);
     if data.is_unlabelled {
         notes.push("data: the images and their labels are those of the decisions alone".to_owned());
     }

@@ -13,11 +13,10 @@ use protocol::warning::{Warning, WarningKind, one_per_kind};
 use crate::Row;
 use crate::data::Data;
 use crate::labels::Names;
+use crate::words::first_few;
 
 /// The folder of the added images in the manifest, if the data has labelled ones.
 const ADDED: &str = "unlabelled";
-/// The number of unused decisions of each kind that a warning names.
-const NAMED: usize = 10;
 
 pub(crate) struct Merge<'a> {
     data: &'a Data,
@@ -26,7 +25,10 @@ pub(crate) struct Merge<'a> {
     /// What messages call each image.
     names: HashMap<ContentId, String>,
     conflicts: Vec<String>,
-    stale: Vec<String>,
+    /// The decisions about images whose labels have changed since, each with its description.
+    stale: Vec<(ContentId, String)>,
+    /// The earlier decisions for a class, a label or a target that the data no longer has.
+    orphaned: Vec<(ContentId, String)>,
     missing: Vec<String>,
 }
 
@@ -39,6 +41,7 @@ impl<'a> Merge<'a> {
             names: HashMap::new(),
             conflicts: Vec::new(),
             stale: Vec::new(),
+            orphaned: Vec::new(),
             missing: Vec::new(),
         }
     }
@@ -79,8 +82,9 @@ impl<'a> Merge<'a> {
         let is_expected =
             |label: &String| label.trim() == decision.previous.trim() || *label == decided;
         let third = current.first().filter(|_| !current.iter().any(is_expected));
-        self.stale
-            .extend(third.map(|label| format!("{name} is now `{}`", excerpt(label))));
+        self.stale.extend(
+            third.map(|label| (decision.id, format!("{name} is now `{}`", excerpt(label)))),
+        );
         third.is_some()
     }
 
@@ -88,16 +92,25 @@ impl<'a> Merge<'a> {
     pub(crate) fn inherit(&mut self, corrections: &Corrections, names: &Names) {
         for (path, decision) in &corrections.decisions {
             self.names.insert(decision.id, excerpt(path));
-            if let Some(Label::Class(class)) = &decision.label
-                && !names.has(class)
-            {
-                self.stale.push(format!(
-                    "the class `{}` of {} is gone",
-                    excerpt(class),
-                    excerpt(path)
-                ));
-            } else if !self.note_if_stale(decision, &excerpt(path)) {
-                self.accepted.insert(decision.id, decision.clone());
+            let decision = names.follow(decision, self.objective);
+            let given = match &decision.label {
+                None => Vec::new(),
+                Some(Label::Targets(values)) if self.objective == Objective::MultiLabel => {
+                    values.keys().filter(|name| values[*name] > 0.0).collect()
+                }
+                Some(label) => label.names(),
+            };
+            let gone = given.into_iter().find(|name| !names.has(name));
+            if let Some(name) = gone {
+                let text = format!("`{}` of {}", excerpt(name), excerpt(path));
+                self.orphaned.push((decision.id, text));
+                // A decision on several labels or targets still holds for the others.
+                if self.objective.has_classes() {
+                    continue;
+                }
+            }
+            if !self.note_if_stale(&decision, &excerpt(path)) {
+                self.accepted.insert(decision.id, decision);
             }
         }
     }
@@ -133,6 +146,7 @@ impl<'a> Merge<'a> {
             self.names.insert(row.id, name);
             by_image.entry(row.id).or_default().push((row, decision));
         }
+        let mut decided = HashSet::new();
         for (id, mut all) in by_image {
             let (row, mut decision) = all.remove(0);
             if let Some((other_row, other)) =
@@ -150,7 +164,11 @@ impl<'a> Merge<'a> {
                 .origin
                 .or_else(|| self.accepted.get(&id)?.origin.clone());
             self.accepted.insert(id, decision);
+            decided.insert(id);
         }
+        // A row that is used replaces an earlier decision that could not be.
+        self.orphaned.retain(|(id, _)| !decided.contains(id));
+        self.stale.retain(|(id, _)| !decided.contains(id));
     }
 
     /// Finds the images that the data lacks, and drops the decisions about those that are nowhere.
@@ -240,12 +258,25 @@ impl<'a> Merge<'a> {
                 );
             }
         }
+        let described = |unused: &[(ContentId, String)]| {
+            // An earlier decision and a row that repeats it are about one image.
+            let mut seen = HashSet::new();
+            let distinct = unused.iter().filter(|(id, _)| seen.insert(*id));
+            distinct.map(|(_, text)| text.clone()).collect::<Vec<_>>()
+        };
         let warnings = [
+            warning(
+                &described(&self.orphaned),
+                "the data no longer has these names",
+                "to keep them, restore that name in the data, or replace it in the earlier files of decisions and add \
+                 those to --corrections",
+            ),
             warning(&self.conflicts, "they conflict", "keep one row for each"),
             warning(
-                &self.stale,
+                &described(&self.stale),
                 "the labels have changed since the review",
-                "review the newest run",
+                "review the newest run, or to keep them, give --corrections their rows with the present labels in the \
+                 column `previous`",
             ),
             warning(
                 &self.missing,
@@ -268,13 +299,10 @@ fn plain_path(path: &str) -> String {
 
 fn warning(unused: &[String], reason: &str, remedy: &str) -> Option<Warning> {
     unused.first()?;
-    let mut named = unused[..unused.len().min(NAMED)].join("; ");
-    if unused.len() > NAMED {
-        named += &format!("; and {} more", unused.len() - NAMED);
-    }
     let cause = format!(
-        "the decisions about {} are not used, because {reason}: {named}",
-        count(unused.len(), "image")
+        "the decisions about {} are not used, because {reason}: {}",
+        count(unused.len(), "image"),
+        first_few(unused)
     );
     Some(Warning::new(WarningKind::UnusedDecisions, cause, remedy).with_count(unused.len()))
 }

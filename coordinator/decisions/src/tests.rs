@@ -1,5 +1,8 @@
 //! Tests of the way from a CSV file to the corrected manifest. Each image is a file whose content is its first path.
 
+mod names;
+mod numbers;
+
 use std::fs;
 use std::path::PathBuf;
 
@@ -38,12 +41,53 @@ impl Project {
                 fs::write(project.path(&path), path).unwrap();
             }
         }
-        let mut manifest = project.source.read().unwrap();
+        project.finish_first_run();
+        project
+    }
+
+    fn finish_first_run(&mut self) {
+        let mut manifest = self.source.read().unwrap();
         for (at, file) in manifest.files.iter_mut().enumerate() {
             file.part = [Part::Validation, Part::Test, Part::Train, Part::Train][at % 4];
         }
-        project.finish_run("first", &manifest, Corrections::default());
+        self.finish_run("first", &manifest, Corrections::default());
+    }
+
+    /// Makes the data a list of the eight images, with these `columns`, and the `cells` of each image.
+    fn write_list(&mut self, columns: &str, cells: impl Fn(usize) -> String) {
+        let row = |at: usize| {
+            format!(
+                "data/{}/{}.jpg,{}\n",
+                ["ant", "bee"][at / 4],
+                at % 4,
+                cells(at)
+            )
+        };
+        let rows: String = (0..8).map(row).collect();
+        fs::write(self.path("list.csv"), format!("path,{columns}\n{rows}")).unwrap();
+        self.source.data = self.path("list.csv");
+    }
+
+    /// Starts again with a first run on a list.
+    fn listed(task: Objective, columns: &str, cells: impl Fn(usize) -> String) -> Self {
+        let mut project = Self::new();
+        project.source.layout.task = Some(task);
+        project.write_list(columns, cells);
+        project.finish_first_run();
         project
+    }
+
+    /// The images have the prices 1100, 1200 and so on.
+    fn priced() -> Self {
+        Self::listed(Objective::Regression, "price", |at| {
+            (1100 + 100 * at).to_string()
+        })
+    }
+
+    /// Trains a second run with the decisions in `rows`.
+    fn finish_round(&mut self, header: &str, rows: &str) {
+        let (resolved, manifest) = self.resolve(header, &[rows.to_owned()]).unwrap();
+        self.finish_run("second", &manifest, resolved.corrections);
     }
 
     fn finish_run(&mut self, id: &str, manifest: &Manifest, corrections: Corrections) {
@@ -68,6 +112,7 @@ impl Project {
         };
         self.earlier = Some(EarlierRound {
             run,
+            outputs: manifest.classes.clone(),
             images: images.collect(),
             corrections,
         });

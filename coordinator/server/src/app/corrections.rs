@@ -302,6 +302,7 @@ fn earlier_round(run: &StoredRun) -> Result<EarlierRound, Failure> {
     let split = run.split()?.unwrap_or_default();
     Ok(EarlierRound {
         run: reviewed(run),
+        outputs: split.classes.clone(),
         images: split
             .listed(&run.files()?)
             .map(|(file, set)| (file.clone(), set))

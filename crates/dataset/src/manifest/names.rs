@@ -1,5 +1,7 @@
 //! What the name of a folder, a file or a label says about its content.
 
+use unicode_normalization::UnicodeNormalization;
+
 use super::Part;
 
 /// The words of folder names that say how images are stored, and nothing about their class.
@@ -114,6 +116,11 @@ pub(super) fn means_no_label(label: &str) -> bool {
     ];
     words.contains(&plain(label).as_str())
         || ["None", "?", "-", r"\N", "-1", "-1.0"].contains(&label)
+}
+
+/// Returns the spelling that a name shares with its other Unicode forms, without the spaces around it.
+pub fn composed(name: &str) -> String {
+    name.trim().nfc().collect()
 }
 
 /// Returns a name without its extension.

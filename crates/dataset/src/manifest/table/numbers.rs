@@ -29,7 +29,7 @@ pub(crate) fn is_unknown(cell: &str) -> bool {
 }
 
 /// Reads a finite number that stands alone, such as a folder's name. A single comma is a decimal comma.
-pub fn number(text: &str) -> Option<f32> {
+pub(crate) fn number(text: &str) -> Option<f32> {
     let [point, comma] = readings(text);
     if text.contains(',') {
         comma.or(point)
@@ -57,20 +57,43 @@ fn readings(text: &str) -> [Option<f32>; 2] {
     })
 }
 
+/// Returns the [`readings`] of `text`. If they differ, and one is within a factor of 10 of the `expected` value, the other
+/// is left out.
+fn readings_near(text: &str, expected: Option<f32>) -> [Option<f32>; 2] {
+    let is_near = |value: f32| expected.is_some_and(|near| (0.1..=10.0).contains(&(value / near)));
+    match readings(text) {
+        [Some(point), Some(comma)] if point != comma && is_near(point) => [Some(point), None],
+        [Some(point), Some(comma)] if point != comma && is_near(comma) => [None, Some(comma)],
+        both => both,
+    }
+}
+
 /// The decimal separator of a column, which decides what `1,234` and `1.234` mean.
 #[derive(Clone, Copy)]
-pub(crate) enum Decimal {
+pub enum Decimal {
     Point,
     Comma,
     Unclear,
 }
 
 impl Decimal {
+    /// The cause and the remedy for a cell that is a number with neither separator.
+    pub const NOT_A_NUMBER: &str =
+        "which is not a finite number: write one without a unit, or leave the cell empty";
+
     /// Decides by the cells that have only one meaning, or else by the `delimiter` of their CSV file.
     pub(crate) fn of<'a>(cells: impl Iterator<Item = &'a str>, delimiter: Option<u8>) -> Self {
+        Self::of_expected(cells.map(|cell| (cell, None)), delimiter)
+    }
+
+    /// Like `of`, for cells of which some are expected to be near a value, which leaves them only one meaning.
+    pub fn of_expected<'a>(
+        cells: impl Iterator<Item = (&'a str, Option<f32>)>,
+        delimiter: Option<u8>,
+    ) -> Self {
         let [mut point, mut comma, mut has_commas, mut has_hundreds] = [false; 4];
-        for cell in cells {
-            match readings(cell) {
+        for (cell, expected) in cells {
+            match readings_near(cell, expected) {
                 [Some(_), None] => point = true,
                 [None, Some(_)] => comma = true,
                 [Some(one), Some(other)] if one == other => has_hundreds |= one.abs() >= 100.0,
@@ -91,15 +114,45 @@ impl Decimal {
 
     /// Returns the value of a cell, which is NaN if it is not known, or else the cause and the remedy.
     pub(crate) fn read(self, cell: &str) -> Result<f32, &'static str> {
-        match (readings(cell), self) {
+        self.read_near(cell, None)
+    }
+
+    /// Like `read`, for a cell that may be `expected` to be near a value.
+    pub fn read_near(self, cell: &str, expected: Option<f32>) -> Result<f32, &'static str> {
+        match (readings_near(cell, expected), self) {
             ([Some(one), Some(other)], Self::Unclear) if one != other => Err(
                 "whose separator may mark decimals or thousands: write no thousands separators, or a fourth decimal",
             ),
             ([_, Some(value)], Self::Comma) | ([Some(value), _] | [_, Some(value)], _) => Ok(value),
             _ if is_unknown(cell) => Ok(f32::NAN),
-            _ => Err(
-                "which is not a finite number: write one without a unit, or leave the cell empty",
-            ),
+            _ => Err(Self::NOT_A_NUMBER),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Each example has a text, its meaning beside small numbers, and that beside hundreds. The test of the review page
+    /// types the same examples.
+    #[test]
+    fn a_tab_separated_list_reads_the_examples_of_typed_numbers() {
+        let examples: Vec<(String, Value, Value)> =
+            serde_json::from_str(include_str!("typed-numbers.json")).unwrap();
+        for (text, beside_small, beside_hundreds) in examples {
+            for (other, expected) in [("20", beside_small), ("800", beside_hundreds)] {
+                let decimal = Decimal::of([other, text.as_str()].into_iter(), Some(b'\t'));
+                let read = match decimal.read(&text) {
+                    Ok(value) => json!(f64::from(value)),
+                    Err(Decimal::NOT_A_NUMBER) => json!("invalid"),
+                    Err(_) => json!("ambiguous"),
+                };
+                let expected = expected.as_f64().map_or(expected, Value::from);
+                assert_eq!(read, expected, "{text} beside {other}");
+            }
         }
     }
 }

@@ -6,8 +6,9 @@ use serde::Serialize;
 use crate::html::{HEAD, STYLE};
 
 /// The parts share one scope, and each uses only those before it.
-const SCRIPT: [&str; 5] = [
+const SCRIPT: [&str; 6] = [
     include_str!("review/decisions.js"),
+    include_str!("review/numbers.js"),
     include_str!("review/csv.js"),
     include_str!("review/session.js"),
     include_str!("review/view.js"),

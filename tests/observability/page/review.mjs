@@ -14,6 +14,8 @@ import { PHONE, check, launch, open, step } from "./browser.mjs";
 /** A class is the brightest channel of its images. The names must stay text in the page and in a spreadsheet. */
 const CLASSES = ["007", "=1+1", "<img src=x onerror=alert(1)>"];
 const NEW_CLASS = 'Käfer, "</script>"';
+/** Texts with their meanings beside small numbers and beside hundreds. The reader of lists is tested with them too. */
+const TYPED_NUMBERS = new URL("../../../crates/dataset/src/manifest/table/typed-numbers.json", import.meta.url);
 const SMALL = "--model=tiny --image-size=96 --batch-size=8 --epochs=2";
 
 const folder = mkdtempSync(join(tmpdir(), "review-"));
@@ -29,12 +31,12 @@ function writeImage(path, channel) {
 }
 
 function writeData() {
-  let list = "path,level,a|b,c\n";
+  let list = "path,level,price,a|b,c\n";
   for (let number = 0; number < 60; number++) {
     const channel = number % 3;
     const path = `photos/${number < 45 ? "train" : "val"}/${CLASSES[channel]}/${number}.ppm`;
     writeImage(path, channel);
-    list += `${path},${10 * channel},${Number(channel === 0)},${Number(channel < 2)}\n`;
+    list += `${path},${10 * channel},${800 * (channel + 1)},${Number(channel === 0)},${Number(channel < 2)}\n`;
     if (number < 24) writeImage(`inbox/@${channel}-${number}.ppm`, channel);
   }
   writeImage(`photos/train/${CLASSES[0]}/wrong.ppm`, 1);
@@ -49,6 +51,9 @@ const type = (typed) => page.keyboard.type(typed);
 async function press(...keys) {
   for (const key of keys) await page.keyboard.press(key);
 }
+
+/** Sends a key that Playwright's US keyboard lacks. */
+const send = (init) => page.evaluate((init) => document.activeElement.dispatchEvent(new KeyboardEvent("keydown", { bubbles: true, ...init })), init);
 
 async function visit(file, options) {
   assert.deepEqual(errors ?? [], []);
@@ -95,6 +100,28 @@ try {
     assert.equal(await text("file"), file);
     expected[file] = null;
     await press("x", "b", "Enter");
+  });
+
+  await step("the keys work in any layout, and the Enter of an input method decides nothing", async () => {
+    const tally = await text("tally");
+    for (const [unusable, undo] of [
+      [{ key: "ч", code: "KeyX" }, { key: "я", code: "KeyZ", ctrlKey: true }],
+      [{ key: "ء", code: "KeyX" }, { key: "ζ", code: "KeyZ" }],
+      [{ key: "x", code: "KeyB" }, { key: "z", code: "Slash" }],
+    ]) {
+      await send(unusable);
+      assert.match(await text("status"), /unusable$/);
+      assert.notEqual(await text("tally"), tally);
+      await send(undo);
+      assert.equal(await text("tally"), tally);
+    }
+    // Dvorak and Turkish keyboards have these Latin letters in the place of X.
+    for (const key of ["q", "ö"]) await send({ key, code: "KeyX" });
+    await send({ key: ".", code: "Slash" });
+    await type("00");
+    await send({ key: "Enter", code: "Enter", keyCode: 229 });
+    assert.deepEqual([await page.locator("#search").inputValue(), await text("tally")], ["00", tally]);
+    await press("Escape");
   });
 
   await step("the search finds a class and adds one", async () => {
@@ -179,7 +206,7 @@ try {
     await check(page, "review-phone-grid");
   });
 
-  await step("several labels are toggled, and a number is typed", async () => {
+  await step("several labels are toggled", async () => {
     shell(`coordinator --data=list.csv --task=multi-label --label-column='a|b,c' --run-dir=labels --pretrained=none ${SMALL}`);
     shell("coordinator review labels");
     await visit("labels/review.html");
@@ -188,16 +215,34 @@ try {
     await check(page, "review-multi-label");
     await press("Enter");
     assert.deepEqual(Object.values((await saveAndTrain("labels-2")).labels), [{ "a|b": 1, c: 0, wet: 1 }]);
+  });
 
-    shell(`coordinator --data=list.csv --task=regression --label-column=level --run-dir=numbers --pretrained=none ${SMALL}`);
+  await step("a typed number is read as in a list, and typing decides nothing", async () => {
+    shell(`coordinator --data=list.csv --task=regression --label-column=level,price --run-dir=numbers --pretrained=none ${SMALL}`);
     shell("coordinator review numbers");
     await visit("numbers/review.html");
-    await type("-\n");
-    assert.equal(await text("tally"), "0 decisions");
-    await type("2,5");
+    const fields = ["level", "price"].map((name) => page.locator(`#values [name=${name}]`));
+    const file = await text("file");
+    await type("0x10 sbzhgd/2\n");
+    assert.deepEqual([await fields[0].inputValue(), await text("tally"), await text("file")], ["0x10 sbzhgd/2", "0 decisions", file]);
+    for (const [typed, ...meanings] of JSON.parse(readFileSync(TYPED_NUMBERS, "utf8"))) {
+      for (const [at, meaning] of meanings.entries()) {
+        await fields[1 - at].fill("");
+        await fields[at].fill(typed);
+        const answer = { ambiguous: /^Ambiguous/, invalid: /^Enter a number$/ }[meaning] ?? new RegExp(` = ${meaning}$`);
+        assert.match(await text("answer"), answer, typed);
+        assert.equal(await page.locator("#accept").isDisabled(), typeof meaning === "string", typed);
+      }
+    }
+    await fields[0].fill("-2,5");
+    await fields[1].fill("1,250");
+    assert.equal(await text("answer"), "Ambiguous: type 1250 or 1.2500");
     await check(page, "review-regression");
-    await press("Enter");
-    assert.deepEqual(Object.values((await saveAndTrain("numbers-2")).labels), [{ level: -2.5 }]);
+    await fields[1].fill("1 250");
+    await press("Enter", "Escape");
+    const { labels, csv } = await saveAndTrain("numbers-2");
+    assert.deepEqual(Object.values(labels), [{ level: -2.5, price: 1250 }]);
+    assert.match(csv, /,'-2\.5,1250,/);
   });
 
   await step("without a run, each grid has similar images", async () => {

@@ -4,6 +4,8 @@
 const session = new Session(JSON.parse($("content").textContent));
 const view = new View(session);
 const KEYS = { x: "unusable", s: "skip", z: "undo", b: "back", h: "heat", g: "grid", d: "save" };
+/** The `keyCode` of a key that an input method has handled. */
+const IME_KEY = 229;
 /** The file that was last saved. */
 let saved;
 
@@ -71,8 +73,7 @@ $("search").addEventListener("input", () => {
   view.drawChoices();
 });
 $("values").addEventListener("input", ({ target }) => {
-  const text = target.value.trim();
-  session.draft.set(target.name, text ? Number(text.replace(",", ".")) : null);
+  session.type(target.name, target.value.trim());
   view.drawAnswer();
 });
 
@@ -98,27 +99,38 @@ function gridKey({ key, target }) {
   return () => tiles[tiles.includes(target) ? tiles.indexOf(target) + offset : 0]?.focus();
 }
 
-/** Returns what a key does anywhere else. */
+/** Returns the Latin letter of a key. In a layout of another script, that is the letter at its place on a US keyboard. */
+function letterOf({ key, code }) {
+  if (/^[a-z]$/i.test(key)) return key.toLowerCase();
+  const isOtherScript = /[^\p{ASCII}\p{Script=Latin}]/u.test(key);
+  return isOtherScript ? /^Key([A-Z])$/.exec(code)?.[1].toLowerCase() : undefined;
+}
+
+/** Returns what a key does anywhere else, if it does not edit a number. */
 function pageKey(event) {
   const { key, code, target } = event;
+  const letter = letterOf(event);
+  const isInField = target.matches("input");
   const press = (button) => button && (() => event.repeat || button.click());
-  if (event.ctrlKey || event.metaKey) return press({ z: target.matches("input") ? null : $("undo"), s: $("save") }[key]);
-  if (key === "/") return () => $("search").focus();
+  if (event.ctrlKey || event.metaKey) return event.shiftKey ? undefined : press({ z: isInField ? null : $("undo"), s: $("save") }[letter]);
   if (key === "Enter") {
     const isOnButton = target.matches("button") && !$("tiles").contains(target);
     return isOnButton ? undefined : press($(session.shown.length ? "accept" : "continue"));
   }
-  if (!target.matches("input") && session.shown.length) {
+  if (isInField) return key === "Escape" ? () => $("main").focus({ preventScroll: true }) : undefined;
+  if (key === "/" || (code === "Slash" && !letter)) return () => $("search").focus();
+  if (session.shown.length) {
     if (key.startsWith("Arrow") && session.isGrid) return gridKey(event);
     // The position counts, because a French keyboard has its digits on Shift.
     const digit = /^(?:Digit|Numpad)([1-9])$/.exec(code)?.[1];
     if (digit) return press($("choices").children[digit - 1]);
   }
-  return press($(KEYS[key.toLowerCase()]));
+  return press($(KEYS[letter]));
 }
 
 addEventListener("keydown", (event) => {
-  if (event.altKey || event.isComposing) return;
+  // Safari ends a composition before it reports the Enter that confirms it.
+  if (event.altKey || event.isComposing || event.keyCode === IME_KEY) return;
   const action = event.target === $("search") ? searchKey(event) : pageKey(event);
   if (!action) return;
   event.preventDefault();

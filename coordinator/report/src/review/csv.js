@@ -1,5 +1,5 @@
 
-// Writes the decisions as a CSV file that a spreadsheet can open and save without changing a name.
+// Writes the decisions as a CSV file that a spreadsheet can open and save without changing a name or a number.
 
 /** Text that starts with a letter, but that a spreadsheet reads as a date or a boolean in some language. */
 const DATE = /^(jan|ene|gen|f[eé][bv]|m[aä]r|mrz|a[pbv]r|ma[giy]|mei|ju[iln]|giu|lug|a[gou]|se[pt]|o[cktu]t|nov|d[eéi][cz])\p{L}*\W*\d/iu;
@@ -12,6 +12,9 @@ function textCell(text) {
   return /[",;\t\r\n]/.test(guarded) ? `"${guarded.replaceAll('"', '""')}"` : guarded;
 }
 
+/** Returns a cell of a number. Where a comma is the decimal separator, `1.5` would become a date, and `12.345` thousands. */
+const numberCell = (value = "") => (String(value).includes(".") ? `'${value}` : value);
+
 /** Joins labels with `|`, as `coordinator predict` does. */
 function joinLabels(names) {
   const escaped = names.map((name) => name.replace(/(\\*)\|/g, "$1$1\\|"));
@@ -22,7 +25,7 @@ function toCsv(page, names, decisions) {
   const [headings, cells] = {
     "single-label": [["class"], (label) => [textCell(namesOf(label).join())]],
     "multi-label": [["labels"], (label) => [textCell(joinLabels(namesOf(label)))]],
-    regression: [names.map((name) => textCell(`value:${name}`)), (label) => names.map((name) => new Map(label).get(name) ?? "")],
+    regression: [names.map((name) => textCell(`value:${name}`)), (label) => names.map((name) => numberCell(new Map(label).get(name)))],
   }[page.task];
   const row = ({ image, verb, label, previous, id, source }) => [
     textCell(image),

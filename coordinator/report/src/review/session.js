@@ -11,6 +11,8 @@ class Session {
   selected = new Set();
   /** The label that Enter gives them, from each name to its value. */
   draft = new Map();
+  /** What each ambiguous number in the draft may mean. */
+  ambiguous = new Map();
   isGrid = false;
 
   constructor(page) {
@@ -54,6 +56,7 @@ class Session {
     this.shown = item ? [item, ...others].slice(0, GRID_SIZE) : [];
     this.selected = new Set(this.shown);
     this.draft = new Map(item ? this.proposal(item) : []);
+    this.ambiguous.clear();
   }
 
   /** Returns the label that an image has, or else the one that the model predicts. */
@@ -92,6 +95,17 @@ class Session {
     if (this.page.task === "single-label") this.decide("labelled", [[name, 1]]);
     else if (this.page.task === "regression") this.draft.set(name, this.draft.get(name) ?? null);
     else if (!this.draft.delete(name)) this.draft.set(name, 1);
+  }
+
+  /** Puts the number that is typed for the target `name` into the draft. */
+  type(name, text) {
+    const { names, suspects, held_out, unlabelled, examples } = this.page;
+    const labels = [...suspects, ...held_out, ...examples, ...this.decisions.made()].map(({ label }) => new Map(label).get(name));
+    const predicted = unlabelled.map(({ predictions }) => new Map(predictions).get(names.indexOf(name)));
+    const values = meanings(text, [...labels, ...predicted]);
+    this.draft.set(name, text ? (values.length === 1 ? values[0] : NaN) : null);
+    if (values.length > 1) this.ambiguous.set(name, values);
+    else this.ambiguous.delete(name);
   }
 
   /** Returns the draft as a label, or nothing if it cannot be accepted. An empty number is null, and a wrong one NaN. */

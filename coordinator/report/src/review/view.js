@@ -7,6 +7,7 @@ const QUEUES = {
   held_out: ["Held-out labels", "These images measure the model, so its opinion is hidden. Please check them all."],
 };
 const GRID_HINT = "Click the images that do not belong, or use the arrow keys and Space. They come up next.";
+const FIELD_HINT = "Press Esc to leave the field, and then the letter keys work.";
 /** The share of the light that a heat map takes from a region without activation. */
 const SHADE = 0.7;
 
@@ -129,14 +130,17 @@ class View {
       const input = element("input", { name, value: draft.get(name) ?? "", autocomplete: "off" });
       return element("label", {}, element("bdi", {}, name), note(predicted), input);
     };
-    $("values").replaceChildren(...names.map(field));
+    $("values").replaceChildren(...names.map(field), ...(names.length ? [note(FIELD_HINT)] : []));
   }
 
   drawAnswer() {
-    const { shown, selected, isGrid, staysUnusable } = this.session;
+    const { shown, selected, isGrid, staysUnusable, ambiguous } = this.session;
     const label = this.session.answer();
     const verb = label && shown[0].label && isSameLabel(label, shown[0].label) ? "Keep" : "Label as";
-    const lacking = this.task === "regression" ? "Enter a number" : "Choose or add a class";
+    const [values] = ambiguous.values();
+    const [fraction, whole] = values?.toSorted((one, other) => Math.abs(one) - Math.abs(other)) ?? [];
+    const request = values ? `Ambiguous: type ${whole} or ${fraction.toFixed(4)}` : "Enter a number";
+    const lacking = this.task === "regression" ? request : "Choose or add a class";
     const count = isGrid && label ? ` (${counted(selected.size, "image")})` : "";
     $("answer").textContent = staysUnusable ? "Keep unusable" : (label ? `${verb} ${this.describe(label)}` : lacking) + count;
     $("accept").disabled = !staysUnusable && (!label || !selected.size);

@@ -18,6 +18,9 @@ pub const NEXT_STEP: &str = "Next step";
 pub const REFITTED: &str = "the validation figures are those of the probe on the training images alone; the saved \
     weights, and any test figures, are those of its refit on the validation images too";
 
+const RESEMBLANCE: &str =
+    "so its images probably resemble the training images more than new ones do";
+
 fn ensemble(size: usize) -> String {
     format!(
         "these figures are those of the winner alone, in best.safetensors; predict, evaluate and the ONNX export use \
@@ -144,6 +147,7 @@ impl Assessment {
     fn describe(&self, doubt: &Doubt, set: &EvaluatedSet) -> String {
         let (metric, name) = (Metric::headline(self.objective), set.kind.name());
         let title = metric.title();
+        let reference = self.reference(set).map_or("", |other| other.kind.name());
         let named = |outputs: &[usize]| {
             few(&Vec::from_iter(
                 outputs.iter().filter_map(|output| self.names.get(*output)),
@@ -155,29 +159,26 @@ impl Assessment {
                     true => format!("{:.1} points above", 100.0 * gap),
                     false => format!("{} below", format_number(*gap)),
                 };
-                let reference = self.reference(set).map_or("", |other| other.kind.name());
                 format!(
-                    "it is {gap} the {reference} {title}, more than chance explains, so its images probably resemble the \
-                     training images more than new ones do"
+                    "it is {gap} the {reference} {title}, more than chance explains, {RESEMBLANCE}"
                 )
+            }
+            Doubt::OtherProportions {
+                output,
+                shares,
+                metric,
+                values,
+                is_gap_left,
+            } => {
+                let proportions = self.describe_proportions(*output, *shares, [name, reference]);
+                let matched = describe_matched(*metric, *values, *is_gap_left, reference);
+                format!("it is above the {reference} {title}, but {proportions}; {matched}")
             }
             Doubt::MajorityDoesAsWell => {
                 "always predicting the largest class does as well".to_owned()
             }
             Doubt::FewImages { bound } => {
-                let worse = if metric.lower_is_better() {
-                    "high"
-                } else {
-                    "low"
-                };
-                let bound = bound.map(|bound| match metric.is_fraction() {
-                    true => format!("{:.0} %", 100.0 * bound),
-                    false => format_value(metric, bound),
-                });
-                let effect = bound
-                    .map(|bound| format!(", so the true {title} may be as {worse} as {bound}"));
-                let images = count(set.evaluation.samples as usize, "image");
-                format!("it rests on only {images}{}", effect.unwrap_or_default())
+                describe_few_images(metric, *bound, set.evaluation.samples)
             }
             Doubt::NotAboveChance { metric, chance } => {
                 format!(
@@ -217,6 +218,15 @@ impl Assessment {
                 )
             }
         }
+    }
+
+    /// Names the `shares` that a class or a label has of two `sets`.
+    fn describe_proportions(&self, output: usize, shares: [f64; 2], sets: [&str; 2]) -> String {
+        let [noun, _] = self.objective.output_nouns();
+        let [own, other] =
+            [0, 1].map(|at| format!("{:.0} % of the {} images", 100.0 * shares[at], sets[at]));
+        let name = few(self.names.get(output..=output).unwrap_or_default());
+        format!("the sets have different {noun} proportions ({name} has {own} and {other})")
     }
 
     /// Says where the detection of unknown images is off, and why.
@@ -271,6 +281,42 @@ impl Assessment {
     }
 }
 
+/// Compares the `values` of a set and of its `reference` set, which the proportions of those do not affect.
+fn describe_matched(
+    metric: Metric,
+    values: [f64; 2],
+    is_gap_left: bool,
+    reference: &str,
+) -> String {
+    let [own, other] = values.map(|value| 100.0 * value);
+    let subject = match metric {
+        Metric::Auroc => "AUROC, which they do not affect,".to_owned(),
+        _ => format!("with those of the {reference} set, the accuracy"),
+    };
+    let verdict = if is_gap_left {
+        format!("still more than chance explains, {RESEMBLANCE}")
+    } else {
+        "which is no clear lead".to_owned()
+    };
+    format!("{subject} is {own:.1} against {other:.1} %, {verdict}")
+}
+
+fn describe_few_images(metric: Metric, bound: Option<f64>, samples: u64) -> String {
+    let title = metric.title();
+    let worse = if metric.lower_is_better() {
+        "high"
+    } else {
+        "low"
+    };
+    let bound = bound.map(|bound| match metric.is_fraction() {
+        true => format!("{:.0} %", 100.0 * bound),
+        false => format_value(metric, bound),
+    });
+    let effect = bound.map(|bound| format!(", so the true {title} may be as {worse} as {bound}"));
+    let images = count(samples as usize, "image");
+    format!("it rests on only {images}{}", effect.unwrap_or_default())
+}
+
 /// Words a warning by its kind and its count if its cause may name files, which can identify a person. A leak between
 /// the sets and a contradiction keep their example, without which a reader could not judge the figures.
 fn without_files(warning: &Warning) -> String {
@@ -309,7 +355,14 @@ fn without_files(warning: &Warning) -> String {
 fn kind_and_remedy(doubt: &Doubt) -> (WarningKind, &'static str) {
     use WarningKind::{NotAboveBaseline, OptimisticResult, UnlearnedOutputs, UnreliableOutputs};
     match doubt {
-        Doubt::BetterThanTest { .. } => (OptimisticResult, "rely on the worse figure"),
+        Doubt::BetterThanTest { .. }
+        | Doubt::OtherProportions {
+            is_gap_left: true, ..
+        } => (OptimisticResult, "rely on the worse figure"),
+        Doubt::OtherProportions { .. } => (
+            OptimisticResult,
+            "rely on the set whose proportions are those of the images that the model will meet",
+        ),
         Doubt::MajorityDoesAsWell => (OptimisticResult, "judge by the balanced accuracy"),
         Doubt::FewImages { .. } => (OptimisticResult, "evaluate on more images"),
         Doubt::NotAboveChance { .. } | Doubt::MissesBaseline | Doubt::NearBaseline => (
@@ -421,6 +474,18 @@ pub(crate) mod tests {
             assert!(found.contains(expected), "{expected} in {found}");
         }
         assert_eq!(warnings(good, Some([(44, 50); 2]), [0, 0]), "");
+    }
+
+    #[test]
+    fn other_class_proportions_are_not_taken_for_resemblance() {
+        let assessment = assessed(&[
+            (SetKind::Test, [(96, 100), (40, 100)]),
+            (SetKind::Validation, [(88, 90), (4, 10)]),
+        ]);
+        let expected = "the validation accuracy may look too good: it is above the test accuracy, but the sets have \
+            different class proportions (ant has 90 % of the validation images and 50 % of the test images); with those \
+            of the test set, the accuracy is 68.9 against 68.0 %, which is no clear lead";
+        assert_eq!(texts(&assessment), [expected]);
     }
 
     #[test]

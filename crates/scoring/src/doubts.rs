@@ -2,6 +2,7 @@
 //! evaluation has, so every objective gets each safeguard that applies to it.
 
 use crate::accuracy::Accuracy;
+use crate::confusion::ClassCounts;
 use crate::evaluation::{Estimate, Estimates, Evaluation, OutputEvaluation};
 use crate::metric::Metric;
 
@@ -22,6 +23,17 @@ pub enum Doubt {
     /// The result beats that of the test set by `gap`, which is more than chance explains.
     BetterThanTest {
         gap: f64,
+    },
+    /// The result beats that of the test set, but the sets have other proportions of their classes or labels.
+    OtherProportions {
+        /// The class or the label whose share most exceeds that in the test set, and both shares.
+        output: usize,
+        shares: [f64; 2],
+        /// Both results in a form that the proportions do not affect: the accuracy with those of the test set, or AUROC.
+        metric: Metric,
+        values: [f64; 2],
+        /// Whether these still differ by more than chance explains.
+        is_gap_left: bool,
     },
     /// A high accuracy is no higher than that of always predicting the largest class.
     MajorityDoesAsWell,
@@ -83,6 +95,48 @@ fn misses_baseline(metrics: &Estimates) -> bool {
     })
 }
 
+/// Returns the gain of `own` over `theirs`, each with its number of images, if the 95 % interval of the difference lies
+/// above zero. That interval combines those of both results, as Newcombe's does (1998).
+fn significant_gain(metric: Metric, own: (Estimate, u64), theirs: (Estimate, u64)) -> Option<f64> {
+    // A perfect score has no interval, and is taken as exact unless it rests on few images.
+    let radius = |(estimate, samples): (Estimate, u64), side: usize| match bounds(metric, &estimate)
+    {
+        Some(bounds) => Some(bounds[side] - estimate.value),
+        None => (samples >= FEW_IMAGES).then_some(0.0),
+    };
+    let margin = radius(own, 0)?.hypot(radius(theirs, 1)?);
+    let least = if metric.is_fraction() {
+        MIN_GAP
+    } else {
+        MIN_RELATIVE_GAP * theirs.0.value
+    };
+    let gap = gain(metric, own.0.value, theirs.0.value);
+    (gap > margin && gap >= least).then_some(gap)
+}
+
+/// Returns the accuracy of `classes` if their sizes were in the proportions of `weights`, and Kish's effective number of
+/// images, from which its interval follows.
+fn reweighted_accuracy(classes: &[ClassCounts], weights: &[u64]) -> (Estimate, u64) {
+    let total: u64 = weights.iter().sum();
+    let mut value = 0.0;
+    let mut inverse_samples = 0.0;
+    for (class, weight) in classes
+        .iter()
+        .zip(weights)
+        .filter(|(_, weight)| **weight > 0)
+    {
+        let share = *weight as f64 / total as f64;
+        value += share * class.correct as f64 / class.support as f64;
+        inverse_samples += share * share / class.support as f64;
+    }
+    let samples = inverse_samples.recip().round() as u64;
+    let estimate = Estimate {
+        interval: Some(Accuracy::from_fraction(value, samples).interval()),
+        ..value.into()
+    };
+    (estimate, samples)
+}
+
 impl Evaluation {
     pub fn has_few_images(&self) -> bool {
         (1..FEW_IMAGES).contains(&self.samples)
@@ -93,8 +147,13 @@ impl Evaluation {
         let Some((metric, estimate)) = self.headline() else {
             return Vec::new();
         };
-        let gap = test.and_then(|test| self.significant_gain(test));
-        let mut doubts = Vec::from_iter(gap.map(|gap| Doubt::BetterThanTest { gap }));
+        let mut doubts = Vec::new();
+        if let Some(test) = test
+            && let Some(gap) = self.significant_gain(test)
+        {
+            let proportions = self.other_proportions(test, gap);
+            doubts.push(proportions.unwrap_or(Doubt::BetterThanTest { gap }));
+        }
         if self.is_unbalanced() && estimate.value >= 0.5 && misses_baseline(&self.metrics) {
             doubts.push(Doubt::MajorityDoesAsWell);
         }
@@ -109,23 +168,57 @@ impl Evaluation {
         doubts
     }
 
-    /// Returns the gain over `other`, which was measured on other images, if the 95 % interval of the difference lies
-    /// above zero. That interval combines those of both results, as Newcombe's does (1998).
+    /// Returns the gain over `other`, which was measured on other images, if it is significant and large.
     fn significant_gain(&self, other: &Self) -> Option<f64> {
-        let ((metric, own), (_, theirs)) = (self.headline()?, other.headline()?);
-        // A perfect score has no interval, and is taken as exact unless it rests on few images.
-        let radius =
-            |evaluation: &Self, estimate: &Estimate, side: usize| match bounds(metric, estimate) {
-                Some(bounds) => Some(bounds[side] - estimate.value),
-                None => (evaluation.samples >= FEW_IMAGES).then_some(0.0),
-            };
-        let margin = radius(self, own, 0)?.hypot(radius(other, theirs, 1)?);
-        let least = match metric.is_fraction() {
-            true => MIN_GAP,
-            false => MIN_RELATIVE_GAP * theirs.value,
+        let (metric, own) = self.headline()?;
+        let (_, theirs) = other.headline()?;
+        significant_gain(metric, (*own, self.samples), (*theirs, other.samples))
+    }
+
+    /// Compares the results without the effect of the sets' proportions, if that effect adds to their `gap`.
+    fn other_proportions(&self, test: &Self, gap: f64) -> Option<Doubt> {
+        let (metric, [own, theirs]) = match self.confusion.as_ref().zip(test.confusion.as_ref()) {
+            Some((own, theirs)) => {
+                let classes = [own.class_counts(), theirs.class_counts()];
+                let shared = classes[0].iter().zip(&classes[1]);
+                let weights: Vec<u64> = shared
+                    .map(|(own, theirs)| if own.support > 0 { theirs.support } else { 0 })
+                    .collect();
+                weights.iter().find(|weight| **weight > 0)?;
+                let [own, theirs] = classes.map(|classes| reweighted_accuracy(&classes, &weights));
+                let explained = gap - (own.0.value - theirs.0.value);
+                (explained >= MIN_GAP).then_some((Metric::Accuracy, [own, theirs]))?
+            }
+            None => {
+                // Average precision rises with the share of positive images, which is its baseline.
+                let baseline = |set: &Self| set.metrics.get(&Metric::Map)?.baseline;
+                let auroc = |set: &Self| Some((*set.metrics.get(&Metric::Auroc)?, set.samples));
+                let results = [auroc(self)?, auroc(test)?];
+                (baseline(self)? - baseline(test)? >= MIN_GAP)
+                    .then_some((Metric::Auroc, results))?
+            }
         };
-        let gap = gain(metric, own.value, theirs.value);
-        (gap > margin && gap >= least).then_some(gap)
+        let share = |set: &Self, output: &OutputEvaluation| {
+            let images = if set.confusion.is_some() {
+                set.samples
+            } else {
+                output.known
+            };
+            output.positives.unwrap_or(0) as f64 / images.max(1) as f64
+        };
+        let outputs = self.outputs.iter().zip(&test.outputs);
+        let shares = outputs.map(|(own, theirs)| [share(self, own), share(test, theirs)]);
+        let surplus = |[own, theirs]: [f64; 2]| own - theirs;
+        let (output, shares) = shares
+            .enumerate()
+            .max_by(|one, other| surplus(one.1).total_cmp(&surplus(other.1)))?;
+        Some(Doubt::OtherProportions {
+            output,
+            shares,
+            metric,
+            values: [own.0.value, theirs.0.value],
+            is_gap_left: significant_gain(metric, own, theirs).is_some(),
+        })
     }
 
     /// Says what is wrong with the result, unless it is clearly better than that of a model that ignores the images.
@@ -273,6 +366,62 @@ mod tests {
         assert_eq!(gap(&mae(2.0), &mae(3.0)), Some(100.0));
         assert_eq!(gap(&mae(2.0), &mae(2.6)), None);
         assert_eq!(gap(&mae(3.0), &mae(2.0)), None);
+    }
+
+    #[test]
+    fn a_gap_between_sets_of_other_proportions_is_measured_at_equal_ones() {
+        let matched = |own: &Evaluation, test: &Evaluation| match own.optimism(Some(test)).first() {
+            Some(Doubt::OtherProportions {
+                output,
+                values,
+                is_gap_left,
+                ..
+            }) => Some((
+                *output,
+                values.map(|value| (100.0 * value).round()),
+                *is_gap_left,
+            )),
+            Some(Doubt::BetterThanTest { .. }) => None,
+            other => panic!("{other:?}"),
+        };
+        let test = classes(&[(95, 100), (25, 100), (21, 100)]);
+        for (own, expected) in [
+            (
+                &[(82, 84), (2, 10), (2, 10)],
+                Some((0, [46.0, 47.0], false)),
+            ),
+            (
+                &[(830, 840), (70, 100), (70, 100)],
+                Some((0, [80.0, 47.0], true)),
+            ),
+            // The test images of a class that the other set lacks are left out.
+            (
+                &[(96, 100), (13, 50), (0, 0)],
+                Some((0, [61.0, 60.0], false)),
+            ),
+            (&[(48, 50), (40, 50), (40, 50)], None),
+        ] {
+            assert_eq!(matched(&classes(own), &test), expected, "{own:?}");
+        }
+
+        let labels = |positives: u64, map: f64, auroc: f64| {
+            let estimate = |value: f64, baseline| [value, value - 0.03, value + 0.03, baseline];
+            let map = (Metric::Map, estimate(map, positives as f64 / 100.0));
+            Evaluation {
+                outputs: vec![OutputEvaluation {
+                    known: 100,
+                    positives: Some(positives),
+                    ..OutputEvaluation::default()
+                }],
+                ..measured(100, &[map, (Metric::Auroc, estimate(auroc, 0.5))])
+            }
+        };
+        let test = labels(10, 0.5, 0.85);
+        assert_eq!(
+            matched(&labels(50, 0.85, 0.86), &test),
+            Some((0, [86.0, 85.0], false))
+        );
+        assert_eq!(matched(&labels(10, 0.85, 0.95), &test), None);
     }
 
     #[test]

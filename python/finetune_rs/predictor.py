@@ -40,7 +40,7 @@ class Prediction(_Result):
     """The result of a single-label model for one image."""
 
     label: str
-    """The most probable class."""
+    """The name of the most probable class. It is text, such as `"0"`, even if the labels were numbers."""
     probabilities: dict[str, float]
     """The probabilities of the top classes, in descending order."""
     unknown: bool | None

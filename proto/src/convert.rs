@@ -448,6 +448,7 @@ impl From<EpochPlan> for v1::EpochPlan {
             lr_factors: plan.lr_factors,
             class_weights: plan.class_weights,
             batch_weights: plan.batch_weights,
+            batch_norm_samples: plan.batch_norm_samples,
             validation: plan.validation.into_iter().map(Into::into).collect(),
             granted: plan.granted,
         }
@@ -490,6 +491,7 @@ impl TryFrom<v1::EpochPlan> for EpochPlan {
             lr_factors: plan.lr_factors,
             class_weights: plan.class_weights,
             batch_weights: plan.batch_weights,
+            batch_norm_samples: plan.batch_norm_samples,
             validation: plan.validation.into_iter().map(Into::into).collect(),
             granted: plan.granted,
         })

@@ -211,6 +211,9 @@ class Settings(TypedDict, total=False):
     disables it. Command-line default: `0`."""
     batch_norm: Literal["per-rank", "ghost", "sync", "frozen"] | None
     """The statistics that BatchNorm uses in training. Command-line default: `per-rank`; `ghost` with `transfer`."""
+    precise_batch_norm: int | None
+    """Precise BN: before each validation, recompute BatchNorm's statistics from up to N training images, as
+    torch.optim.swa_utils.update_bn; 0 disables it. Command-line default: `0`."""
     convolution: Literal["auto", "direct", "fused"] | None
     """The algorithms for convolutions and for inference in fp32 on a CPU. Command-line default: `auto`."""
     gradient_compression: Literal["none", "bf16"] | None

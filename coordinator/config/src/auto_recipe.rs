@@ -10,6 +10,7 @@ use models::Model;
 use settings::augment::Augment;
 use settings::training::{BatchNorm, GradientCompression, Head, Training};
 
+use super::preset::PRECISE_BATCH_NORM;
 use super::selection::{RECIPE_AUTO, load_candidates, refuse_without_model};
 use super::sources::{Origin, Origins};
 use super::{BrokenRule, ConfigError, DataParallel, Given, Loaded, Preset, RunConfig, layer_lr};
@@ -141,6 +142,9 @@ pub(super) fn load(
     let constraints = constraints(&given, &loaded.config, load(probe).is_ok());
     if let Some(selection) = &mut loaded.config.selection {
         selection.constraints = Some(constraints);
+        // A stored run that lacks this setting is older than it, so it is stored before the choice already.
+        let (key, images) = PRECISE_BATCH_NORM;
+        selection.given.or(key, images);
     }
     Ok(loaded)
 }

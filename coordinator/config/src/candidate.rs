@@ -33,6 +33,8 @@ impl RunConfig {
         flags.or("bands", "rgb");
         flags.or("intensity-range", "none");
         flags.or("declarations", "ignore");
+        // Those that lack this one validate the running statistics, whatever their recipe sets today.
+        flags.or("precise-batch-norm", "0");
         if let Some(workers) = workers {
             flags.set("workers", &workers.to_string());
             flags.set("min-workers", &self.min_workers.min(workers).to_string());

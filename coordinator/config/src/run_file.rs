@@ -80,6 +80,10 @@ pub(super) fn overrides(text: &str, settings: &toml::Table, run: &Path) -> toml:
     if has_chosen && !settings.contains_key("declarations") {
         overrides.insert("declarations".to_owned(), "ignore".into());
     }
+    // Only `--recipe auto` turns precise BN on by itself, and its runs store that from their start.
+    if is_newer && !settings.contains_key("precise-batch-norm") {
+        overrides.insert("precise-batch-norm".to_owned(), 0.into());
+    }
     // Older runs saved 60 as the default of both timeouts, a combination that validation rejects.
     let is_60 = |key| settings.get(key).and_then(toml::Value::as_integer) == Some(60);
     if is_60("collective-timeout") && is_60("stall-timeout") {
@@ -191,5 +195,9 @@ mod tests {
         assert_eq!(old["convolution"].as_str(), Some("direct"));
         assert_eq!(old["transparency"].as_str(), Some("ignore"));
         assert!(!old.contains_key("exif-orientation"));
+        let auto = format!("{FIRST}\"run\".\nrecipe = 'auto'\n");
+        assert_eq!(overrides(&auto)["precise-batch-norm"].as_integer(), Some(0));
+        let newer = overrides(&format!("{auto}precise-batch-norm = 128\n"));
+        assert!(!newer.contains_key("precise-batch-norm"));
     }
 }

@@ -241,7 +241,7 @@ impl RunConfig {
 
 /// The settings that take effect only if another setting has certain values, each with that setting and its
 /// values.
-const NEEDS: [(&str, (&str, &[&str])); 13] = [
+const NEEDS: [(&str, (&str, &[&str])); 14] = [
     ("candidates", ("recipe", &["auto"])),
     ("effort", ("recipe", &["auto"])),
     ("refit", ("head", &["probe"])),
@@ -252,6 +252,10 @@ const NEEDS: [(&str, (&str, &[&str])); 13] = [
     ("crop-scale", ("augment", &["standard", "randaugment"])),
     ("hflip", ("augment", &["flip", "standard", "randaugment"])),
     ("vflip", ("augment", &["flip", "standard", "randaugment"])),
+    (
+        "precise-batch-norm",
+        ("batch-norm", &["per-rank", "ghost", "sync"]),
+    ),
     ("worker-binary", ("no-spawn", &["false"])),
     ("max-restarts", ("no-spawn", &["false"])),
     ("quarantine", ("no-spawn", &["true"])),

@@ -151,6 +151,12 @@ pub struct Training {
     #[arg(long, value_name = "KIND", default_value = "per-rank")]
     pub batch_norm: BatchNorm,
 
+    /// Precise BN: before each validation, recompute BatchNorm's statistics from up to N training images, as
+    /// torch.optim.swa_utils.update_bn; 0 disables it. They are validated and saved in place of the running statistics,
+    /// which lag behind the weights in a short run. Training itself does not change. --recipe auto uses 256
+    #[arg(long, value_name = "N", default_value = "0", value_parser = whole::<u32>(0..))]
+    pub precise_batch_norm: u32,
+
     /// The algorithms for convolutions and for inference in fp32 on a CPU. They differ only in rounding and speed
     #[arg(
         long,
@@ -211,6 +217,22 @@ impl Training {
         } else {
             0
         }
+    }
+
+    /// Whether the steps of this epoch update any of BatchNorm's running statistics. Those of a linear probe do not.
+    fn updates_statistics(&self, epoch: u32) -> bool {
+        let stages = self.model.groups().len() - 1;
+        self.model.has_batch_norm()
+            && self.batch_norm != BatchNorm::Frozen
+            && self.frozen_stages(epoch) < stages
+            && (self.head != Head::Probe || epoch > 1)
+    }
+
+    /// The first epoch whose steps update running statistics, if there is one. All later epochs do so too.
+    pub fn first_epoch_with_statistics(&self) -> Option<u32> {
+        [1, 2, self.unfreeze_epoch.max(2)]
+            .into_iter()
+            .find(|epoch| self.updates_statistics(*epoch))
     }
 }
 
@@ -313,6 +335,29 @@ mod tests {
         let mut vit = read("freeze", "stem,blocks.0").unwrap();
         vit.model = Model::named("vit_small_patch14_dinov2").unwrap();
         assert_eq!(vit.frozen_stages(1), 2, "it has no BatchNorm to freeze");
+    }
+
+    #[test]
+    fn statistics_change_from_the_first_epoch_that_trains_a_stage_on_batch_statistics() {
+        let first = |flags: &[(&str, &str)]| {
+            let flags = flags
+                .iter()
+                .map(|(name, value)| (name.to_string(), value.to_string()));
+            let training: Training = parse::read(flags).unwrap();
+            training.first_epoch_with_statistics()
+        };
+        let backbone = ("freeze", "stem,layer1,layer2,layer3,layer4");
+        let statistics = ("freeze-batch-norm", "true");
+        assert_eq!(first(&[]), Some(1));
+        assert_eq!(first(&[backbone]), Some(1));
+        assert_eq!(first(&[("head", "probe")]), Some(2));
+        assert_eq!(
+            first(&[backbone, statistics, ("unfreeze-epoch", "4")]),
+            Some(4)
+        );
+        assert_eq!(first(&[backbone, statistics]), None);
+        assert_eq!(first(&[("batch-norm", "frozen")]), None);
+        assert_eq!(first(&[("model", "convnext_tiny")]), None);
     }
 
     #[test]

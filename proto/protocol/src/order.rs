@@ -136,6 +136,9 @@ pub struct EpochPlan {
     /// For each step, the sum of the sample weights over all ranks: the denominator of the weighted mean.
     /// Empty if the loss is unweighted.
     pub batch_weights: Vec<f64>,
+    /// The training samples from which BatchNorm's statistics are recomputed before validation. All ranks get the
+    /// same ones. Empty if the running statistics are validated.
+    pub batch_norm_samples: Vec<u32>,
     pub validation: Vec<Chunk>,
     /// The number of steps of the epoch that the rank may complete before it needs another grant.
     pub granted: u32,

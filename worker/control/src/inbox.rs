@@ -102,6 +102,7 @@ mod tests {
             lr_factors: Vec::new(),
             class_weights: Vec::new(),
             batch_weights: Vec::new(),
+            batch_norm_samples: Vec::new(),
             validation: Vec::new(),
             granted: 1,
         })));

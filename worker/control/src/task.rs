@@ -74,6 +74,13 @@ pub enum Task {
         /// Whether the checksum includes the BatchNorm running statistics.
         statistics: bool,
     },
+    /// Add one ghost group of the plan's `batch_norm_samples` to the statistics that are validated and saved. It needs
+    /// no other rank, and leaves the training state as it is. Returns [`Done::Validated`] without sums.
+    RecomputeBatchNorm {
+        plan: Arc<EpochPlan>,
+        /// The index of the group, counted from 0.
+        index: usize,
+    },
     /// Evaluate one chunk of the validation set. Returns [`Done::Validated`], possibly before the GPU has
     /// finished the chunk.
     Validate {

@@ -53,6 +53,8 @@ struct Progress {
     /// The number of training steps started. `chunks_begun` counts the validation chunks started.
     begun: usize,
     chunks_begun: usize,
+    /// The number of ghost groups that precise BN has started.
+    groups_begun: usize,
     /// The number of steps whose results have arrived.
     steps: usize,
     /// The step count at the last checksum comparison between ranks.
@@ -67,6 +69,7 @@ impl Progress {
             plan,
             begun: 0,
             chunks_begun: 0,
+            groups_begun: 0,
             steps: 0,
             checked: 0,
             sums: Vec::new(),

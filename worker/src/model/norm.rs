@@ -23,6 +23,8 @@ pub enum Statistics<'a> {
     /// The statistics of each [ghost group](Grouping::GHOST). The running statistics are overwritten with the mean over
     /// these groups and the `before` earlier ones of this step. The caller combines that mean with other ranks'.
     Ghost { before: usize },
+    /// Like `Ghost`, for precise BN. Not even the last bit of the mean depends on the running statistics that it replaces.
+    Precise { before: usize },
     /// The statistics of all ranks' batches, as in `SyncBatchNorm`. The running statistics are updated.
     AllRanks(&'a Ranks),
     /// The running statistics, as in evaluation mode. They are not updated.
@@ -52,6 +54,14 @@ pub(super) fn batch_norm(
 ) -> Result<Tensor, Error> {
     let mode = match mode {
         Statistics::Ghost { before } => return each_group(norm, x, then, before),
+        Statistics::Precise { before } => {
+            if before == 0 {
+                // A momentum of 1 computes `old + (new - old)`, which is exact only if `old` is 0.
+                let _ = norm.running_mean.shallow_clone().zero_();
+                let _ = norm.running_var.shallow_clone().zero_();
+            }
+            return each_group(norm, x, then, before);
+        }
         Statistics::Batch => kernels::Statistics::Batch,
         Statistics::AllRanks(ranks) => kernels::Statistics::AllRanks(ranks),
         Statistics::Running => kernels::Statistics::Running,

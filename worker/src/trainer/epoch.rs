@@ -16,6 +16,7 @@ use super::evaluate::Validation;
 use super::failure::{device, internal};
 use super::feature_cache::FeatureCache;
 use super::group::RankHandle;
+use super::precise_batch_norm::PreciseBatchNorm;
 use super::replica::Replica;
 use super::step_graph::StepKind;
 
@@ -40,6 +41,7 @@ pub(super) struct EpochRun {
     pub(super) keys: Vec<Tensor>,
     /// In a linear probe's epoch, the features that the probe was fitted to, by step.
     pub(super) features: Vec<Tensor>,
+    pub(super) precise_batch_norm: Option<PreciseBatchNorm>,
     pub(super) validation: Validation,
     begun: Vec<PendingStep>,
     started: SystemTime,
@@ -97,6 +99,7 @@ impl EpochRun {
             unchanged: (!is_changed).then_some(steps),
             keys: keys.map_or_else(Vec::new, |keys| keys.split_with_sizes(sizes, 0)),
             features: Vec::new(),
+            precise_batch_norm: None,
             validation: Validation::default(),
             begun: Vec::new(),
             started: SystemTime::now(),

@@ -30,6 +30,7 @@ mod images;
 mod locality;
 mod micro_batch;
 mod out_of_fold;
+mod precise_batch_norm;
 mod predict;
 mod prepare;
 mod probe;
@@ -57,6 +58,7 @@ use feature_cache::FeatureCache;
 use finish::BestModel;
 use group::RankHandle;
 use link::{Download, LazyFile, Link, Outgoing, SharedInbox, Upload};
+use precise_batch_norm::PreciseBatchNorm;
 use protocol::{
     Activity, Chunk, EpochPlan, EpochReport, ProbePlan, Report, SaveState, ValidationSum,
 };
@@ -274,6 +276,9 @@ impl Worker<'_> {
                     state(control)?.average_batch_norm(group)?;
                 }
             }
+            Task::RecomputeBatchNorm { plan, index } => {
+                return self.recompute_batch_norm(&plan, index);
+            }
             Task::Validate { plan, index } => return self.validate(&plan, index),
             Task::Settle => return epoch(&mut self.epoch)?.settle(context, state(control)?),
             Task::CopyWeights => {
@@ -339,6 +344,29 @@ impl Worker<'_> {
         let results = step.run(&mut self.stepper)?;
         rank(&mut self.rank)?.end_first_step()?;
         Ok(Done::Stepped(results))
+    }
+
+    fn recompute_batch_norm(
+        &mut self,
+        plan: &Arc<EpochPlan>,
+        index: usize,
+    ) -> Result<Done<Replica>, TrainError> {
+        let started = Instant::now();
+        self.context.activity.enter(Activity::Validation);
+        self.begin_epoch(plan)?;
+        let replica = state(&mut self.control)?;
+        let pass = &mut epoch(&mut self.epoch)?.precise_batch_norm;
+        if index == 0 {
+            *pass = Some(PreciseBatchNorm::begin(&self.context, replica, plan)?);
+        }
+        let pass = pass
+            .as_mut()
+            .ok_or_else(|| internal("a ghost group without a loader"))?;
+        pass.add_group(&self.context, replica, &mut self.feature_cache, index)?;
+        Ok(Done::Validated {
+            sums: Vec::new(),
+            seconds: started.elapsed().as_secs_f64(),
+        })
     }
 
     fn validate(

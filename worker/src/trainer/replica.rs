@@ -43,8 +43,10 @@ pub(super) struct Replica {
     pub(super) model: Network,
     pub(super) optimizer: Optimizer,
     pub(super) ema: Option<Ema>,
-    /// A network with the EMA's weights, which is validated in place of `model`.
-    ema_model: Option<Network>,
+    /// A network with the EMA's weights or the statistics of precise BN, which is validated in place of `model`.
+    validated: Option<Network>,
+    /// The position of the weights for which precise BN has completed the statistics of `validated`.
+    recomputed_at: Option<Position>,
     /// With `--refit`, the weight and bias of the linear probe that was fitted to the validation images too. They
     /// are saved in place of the classifier of epoch 1, and are never validated or trained.
     pub(super) refitted_head: Option<[Tensor; 2]>,
@@ -83,7 +85,8 @@ impl Replica {
             frozen_at_first: settings.training.frozen_stages(0),
             unfreeze_epoch: settings.training.unfreeze_epoch,
             ema: decay.map(|decay| Ema::new(model.parameters(), decay)),
-            ema_model: None,
+            validated: None,
+            recomputed_at: None,
             out_of_fold: None,
             validates_from_cache: true,
             model,
@@ -209,13 +212,22 @@ impl Replica {
         ema.try_for_each(Ema::restart).map_err(internal)
     }
 
-    /// Returns the state dict that is validated and saved: with the EMA's weights if there is one, otherwise
-    /// the model's.
+    /// Returns the state dict that is validated and saved: the model's, but with the EMA's weights if there is one, and
+    /// with the statistics of precise BN if they are those of the current weights.
     pub(super) fn validated_state(&self) -> Vec<(String, Tensor)> {
         match &self.ema {
+            _ if self.is_recomputed() => self.validated_model().state(),
             None => self.model.state(),
             Some(ema) => ema.in_place_of_weights(&self.model),
         }
+    }
+
+    fn is_recomputed(&self) -> bool {
+        self.recomputed_at == Some(self.position)
+    }
+
+    fn validated_model(&self) -> &Network {
+        self.validated.as_ref().unwrap_or(&self.model)
     }
 
     /// Returns the state dict that is saved if the current epoch is the best: the validated one, with the refitted
@@ -236,23 +248,69 @@ impl Replica {
         self.refitted_head.is_some() && self.position <= Position::start_of(2)
     }
 
-    /// Loads the current EMA weights, if any, into the network that [`evaluate`](Self::evaluate) uses.
+    /// Makes [`evaluate`](Self::evaluate) use the [validated state](Self::validated_state).
     pub(super) fn begin_validation(&mut self) -> Result<(), TrainError> {
-        if self.ema.is_none() {
+        if self.is_recomputed() {
             return Ok(());
         }
+        if self.ema.is_none() {
+            self.validated = None;
+            return Ok(());
+        }
+        self.copy_for_validation()
+    }
+
+    /// Loads the current weights, or their EMA, and the running statistics into a network of their own.
+    pub(super) fn copy_for_validation(&mut self) -> Result<(), TrainError> {
+        self.recomputed_at = None;
         self.validates_from_cache = self.frozen_stages() == 0
             || self.key_of(self.validated_state())? == self.cache_key()?;
         let state = self.validated_state();
         let fresh = || self.model.new_like();
-        let ema_model = self.ema_model.get_or_insert_with(fresh);
-        ema_model.load(state).map_err(internal)
+        let validated = self.validated.get_or_insert_with(fresh);
+        validated.load(state).map_err(internal)
+    }
+
+    /// Returns the output of the validated network's frozen stages, without the feature cache.
+    pub(super) fn validated_frozen(&self, images: &Tensor) -> Result<Tensor, TrainError> {
+        self.compute(Statistics::Running, || {
+            self.validated_model()
+                .forward_frozen(self.frozen_stages(), images)
+        })
+    }
+
+    /// Sets the statistics of the [copy](Self::copy_for_validation) to their mean over one ghost group and the `before`
+    /// earlier ones. `inputs` are the group's output of the frozen stages.
+    pub(super) fn add_to_statistics(
+        &self,
+        inputs: &Tensor,
+        keys: Option<&Tensor>,
+        before: usize,
+    ) -> Result<(), TrainError> {
+        let copy = self.validated.as_ref();
+        let copy = copy.ok_or_else(|| internal("there is no copy of the weights"))?;
+        let mode = Statistics::Precise { before };
+        let forward = || copy.forward_from(self.frozen_stages(), inputs, mode, keys);
+        no_grad(|| self.compute(mode, forward)).map(drop)
+    }
+
+    /// Makes the recomputed statistics part of the validated state. One that has overflowed, as it can in fp16, falls back
+    /// to the running statistic.
+    pub(super) fn keep_recomputed_statistics(&mut self) {
+        let frozen = self.frozen_stages();
+        let recomputed = self.validated_model().batch_norm_statistics(frozen);
+        let running = self.model.batch_norm_statistics(frozen);
+        for (mut recomputed, running) in recomputed.into_iter().zip(running) {
+            let finite = recomputed.where_self(&recomputed.isfinite(), &running);
+            recomputed.copy_(&finite);
+        }
+        self.recomputed_at = Some(self.position);
     }
 
     /// Returns the validated network's float32 logits followed by its features, `[B, classes + features]`.
     /// `inputs` are the output of the first `frozen` stages.
     pub(super) fn evaluate(&self, frozen: usize, inputs: &Tensor) -> Result<Tensor, TrainError> {
-        let model = self.ema_model.as_ref().unwrap_or(&self.model);
+        let model = self.validated_model();
         self.compute(Statistics::Running, || model.evaluate(frozen, inputs))
     }
 
@@ -267,7 +325,7 @@ impl Replica {
         images: &Tensor,
         choose: impl FnOnce(&Tensor) -> Tensor,
     ) -> Result<Explained, TrainError> {
-        let model = self.ema_model.as_ref().unwrap_or(&self.model);
+        let model = self.validated_model();
         self.compute(Statistics::Running, || {
             model.explain_outputs(images, choose)
         })
@@ -365,6 +423,7 @@ impl Replica {
         };
         self.loss_sum = loss_sum;
         self.statistics = None;
+        self.recomputed_at = None;
         Ok(())
     }
 

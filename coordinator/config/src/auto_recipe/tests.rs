@@ -247,3 +247,26 @@ fn settings_that_leave_nothing_to_try_are_refused() {
         assert!(refused.contains(words), "{refused}");
     }
 }
+
+#[test]
+fn precise_batch_norm_is_stored_from_the_start_and_an_older_run_goes_without() {
+    let stored = |text: &str| {
+        let run = tempfile::tempdir().unwrap();
+        let file = run.path().join("config.toml");
+        std::fs::write(&file, text).unwrap();
+        let loaded = RunConfig::of_file(file).unwrap();
+        loaded.config.training.precise_batch_norm
+    };
+    let chosen = config("", choice(Some(7)));
+    for run in [&config("", None), &chosen] {
+        let text = run.to_toml();
+        assert_eq!(stored(&text), 256);
+        assert_eq!(stored(&text.replace("precise-batch-norm = 256\n", "")), 0);
+    }
+    let mut older = chosen.candidate_settings();
+    older.remove("precise-batch-norm");
+    let candidate = chosen.with_candidate(&older, None).unwrap();
+    assert_eq!(candidate.training.precise_batch_norm, 0);
+    let off = config("precise-batch-norm = 0", choice(Some(7)));
+    assert_eq!(off.changed(&chosen), ["precise-batch-norm 256 -> 0"]);
+}

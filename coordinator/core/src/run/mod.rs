@@ -56,7 +56,7 @@ use parts::{
 pub use parts::{Files, Limits, Sets, SplitPaths};
 use phase::{Pause, Phase};
 pub use resume::{Former, Resumed, early_stopping_after};
-pub use spec::{Cadence, NetworkTiming, Quarantine, RunSpec, Scope};
+pub use spec::{Cadence, NetworkTiming, PreciseBatchNorm, Quarantine, RunSpec, Scope};
 use timing::Timer;
 
 use crate::balance::Balance;

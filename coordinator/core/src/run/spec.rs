@@ -29,6 +29,15 @@ pub struct Quarantine {
     pub within: Duration,
 }
 
+/// Precise BN: the ranks recompute BatchNorm's statistics before they validate an epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PreciseBatchNorm {
+    /// The largest number of training images that they use.
+    pub images: usize,
+    /// The epochs before this one keep the statistics of the initial weights.
+    pub first_epoch: u32,
+}
+
 /// The part of a job that a run performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
@@ -103,6 +112,7 @@ pub struct RunSpec {
     pub objective: Objective,
     /// Whether the training loss uses balanced class weights.
     pub balance_classes: bool,
+    pub precise_batch_norm: Option<PreciseBatchNorm>,
     pub validation_chunk: usize,
     /// The seed of the split, the shuffling and the weight initialization.
     pub seed: u64,

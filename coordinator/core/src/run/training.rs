@@ -47,6 +47,7 @@ impl Run {
         } else {
             ClassWeights::default()
         };
+        let batch_norm_samples = self.batch_norm_samples(&split.train);
         let (generation, shares) = (self.generation, self.balance.shares());
         let slices = shares.in_groups(self.spec.grouping);
         for (id, assignment) in self.members.assignments_mut() {
@@ -72,6 +73,7 @@ impl Run {
                 lr_factors: lr_factors.clone(),
                 class_weights: class_weights.of_classes.clone(),
                 batch_weights: class_weights.of_batches.clone(),
+                batch_norm_samples: batch_norm_samples.clone(),
                 validation,
                 granted,
             };
@@ -107,6 +109,19 @@ impl Run {
         let order = |round| epoch_order(train, self.spec.seed, round);
         let rounds = (self.position.epoch..).flat_map(order);
         rounds.take(self.samples_of_this_epoch()).collect()
+    }
+
+    /// Returns the samples of precise BN in the current epoch. They depend only on the seed and the split, so that all
+    /// epochs are compared on equal terms.
+    fn batch_norm_samples(&self, train: &[u32]) -> Vec<u32> {
+        match self.spec.precise_batch_norm {
+            Some(precise) if precise.first_epoch <= self.position.epoch => {
+                let mut samples = epoch_order(train, self.spec.seed, 0);
+                samples.truncate(precise.images);
+                samples
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Finishes the epoch once all ranks have reported it. Until then, grants further steps, unless the ranks

@@ -102,6 +102,10 @@ impl Cluster {
                     return self.collective(pid, Doing::Averaging, Part::Average(at));
                 }
                 Task::Validate { .. } => return self.busy(pid, Doing::Validating, 1, 40),
+                Task::RecomputeBatchNorm { .. } => Done::Validated {
+                    sums: Vec::new(),
+                    seconds: 0.0,
+                },
                 Task::Predict(_) => {
                     self.upload(pid, Blob::Predictions);
                     return self.busy(pid, Doing::Predicting, 1, 100);

@@ -7,7 +7,7 @@ use coordinator_core::RunSpec;
 use coordinator_core::budget::Budget;
 use coordinator_core::early_stopping::Rule;
 use coordinator_core::event::Precision;
-use coordinator_core::run::{NetworkTiming, Scope};
+use coordinator_core::run::{NetworkTiming, PreciseBatchNorm, Scope};
 use coordinator_core::schedule::{Decay, Schedule};
 use coordinator_core::search::{Backbone, Space, Strategy};
 use coordinator_core::split::{Division, Method, UsedImages};
@@ -127,7 +127,17 @@ fn search(config: &RunConfig) -> Option<Space> {
     })
 }
 
+fn precise_batch_norm(training: &Training) -> Option<PreciseBatchNorm> {
+    let first_epoch = training.first_epoch_with_statistics()?;
+    (training.precise_batch_norm > 0).then_some(PreciseBatchNorm {
+        images: training.precise_batch_norm as usize,
+        first_epoch,
+    })
+}
+
 pub fn run_spec(config: &RunConfig) -> RunSpec {
+    let corrections = config.resolved_corrections.as_ref();
+    let distillation = corrections.and_then(|corrections| corrections.distillation.as_ref());
     RunSpec {
         scope: Scope::Whole,
         workers: config.workers,
@@ -152,6 +162,7 @@ pub fn run_spec(config: &RunConfig) -> RunSpec {
             && !config.lr_finder,
         objective: config.layout.objective(),
         balance_classes: config.training.class_weights == ClassWeights::Balanced,
+        precise_batch_norm: precise_batch_norm(&config.training),
         division: Division {
             method: match config.split {
                 config::SplitMethod::Stratified => Method::Stratified,
@@ -167,11 +178,7 @@ pub fn run_spec(config: &RunConfig) -> RunSpec {
                 .pretrained
                 .as_deref()
                 .is_some_and(super::lineage::is_of_a_run),
-        unlabelled: config
-            .resolved_corrections
-            .as_ref()
-            .and_then(|corrections| corrections.distillation.as_ref())
-            .map_or(0, |distillation| distillation.unlabelled.len()),
+        unlabelled: distillation.map_or(0, |distillation| distillation.unlabelled.len()),
         validation_chunk: VALIDATION_CHUNK,
         seed: config.seed,
         search: search(config),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use protocol::{EpochReport, Report, SaveState, StateChecksum, StepReport};
+use protocol::{EpochReport, Grouping, Report, SaveState, StateChecksum, StepReport};
 
 use super::{Activity, Control, Progress};
 use crate::inbox::{Grant, Inbox};
@@ -108,7 +108,15 @@ impl<S: State> Control<S> {
         if inbox.is_cancelled() {
             return None;
         }
-        let (plan, index) = (Arc::clone(&progress.plan), progress.chunks_begun);
+        let plan = Arc::clone(&progress.plan);
+        // A rank without validation chunks recomputes the statistics too, because any rank may upload the best weights.
+        if progress.groups_begun < Grouping::GHOST.count(plan.batch_norm_samples.len()) {
+            let index = progress.groups_begun;
+            progress.groups_begun += 1;
+            self.doing = Activity::Validating(progress);
+            return Some(Task::RecomputeBatchNorm { plan, index });
+        }
+        let index = progress.chunks_begun;
         if index < plan.validation.len() {
             progress.chunks_begun += 1;
             self.doing = Activity::Validating(progress);

@@ -4,6 +4,7 @@ mod checkpoints;
 mod data;
 mod end;
 mod peer_to_peer;
+mod plans;
 mod search;
 mod timing;
 mod workers;

@@ -38,15 +38,15 @@ pub(in crate::app) fn add_candidates(
                 .to_string_lossy(),
         );
     }
-    // The candidates of an older version lack this setting, and further ones read their files alike.
-    let is_older = |candidate: &CandidateRecord| !candidate.settings.contains_key("declarations");
-    let reading = study
-        .candidates
-        .iter()
-        .any(is_older)
-        .then(|| ("declarations".to_owned(), "ignore".to_owned()));
-    let fixed = reading
+    // The candidates of an older version lack these settings, and further ones must behave as they do.
+    let is_lacking = |key: &str| {
+        let lacks = |candidate: &CandidateRecord| !candidate.settings.contains_key(key);
+        study.candidates.iter().any(lacks)
+    };
+    let fixed = [("declarations", "ignore"), ("precise-batch-norm", "0")]
         .into_iter()
+        .filter(|(key, _)| is_lacking(key))
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .chain(study.fixed.clone())
         .chain(asked.texts());
     let fixed = fixed.filter(|(key, _)| !sweep.varies(key));

@@ -120,6 +120,7 @@ pub(super) fn label(
             &teacher.data.manifest.files,
             teacher.weights.objective,
         ),
+        teacher_weights: Some(teacher.class_weights(|path| labelled.contains_key(path))),
         labelled,
         collection: inventory.collection.as_deref().map(lasting),
         unlabelled,

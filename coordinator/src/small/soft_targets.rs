@@ -1,10 +1,7 @@
 //! Turns a teacher's outputs for an image, and the image's label if it has one, into the student's targets.
 
-use dataset::manifest::corrections::SoftTargets;
+use dataset::manifest::corrections::{Distillation, SoftTargets};
 use scoring::{Objective, Targets, sigmoid};
-
-/// The weight of an image's own label, against that of the teacher's calibrated prediction.
-const LABEL_WEIGHT: f64 = 0.5;
 
 /// `label` has the image's class as a 1, or its labels or numbers. The result has at `most` so many probabilities.
 pub(super) fn of(
@@ -28,12 +25,7 @@ pub(super) fn of(
         let known = label
             .map(|label| f64::from(label.get(output)))
             .filter(|value| !value.is_nan());
-        (
-            output,
-            known.map_or(predicted, |known| {
-                LABEL_WEIGHT * known + (1.0 - LABEL_WEIGHT) * predicted
-            }),
-        )
+        (output, Distillation::blend(known, predicted))
     };
     let mut row = Vec::from_iter((0..).zip(predicted).map(blend));
     if objective == Objective::Regression {

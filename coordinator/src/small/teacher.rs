@@ -9,6 +9,7 @@ use coordinator::app::exit_code::ExitCode;
 use coordinator::app::find::{self, Needs};
 use coordinator::app::remote::mount_data;
 use coordinator_config::{Given, RunConfig, decides_split};
+use coordinator_core::class_weights;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::{count, few};
 use input::text::printable;
@@ -16,6 +17,7 @@ use models::ImageSize;
 use rundir::{CONFIG, ENSEMBLE, RunState, StoredRun};
 use settings::layout::Layout;
 use settings::preprocessing::Preprocessing;
+use settings::training::ClassWeights;
 use tempfile::NamedTempFile;
 
 use crate::ensemble::candidate::{temporary_file, validated_model};
@@ -153,6 +155,22 @@ impl Teacher {
             .filter(|(key, _)| is_inherited(key) || key == "class-weights")
         {
             settings.or(&key, &value);
+        }
+    }
+
+    /// Returns the weight of each class in the teacher's loss, or of each label's positive images. It is empty for an
+    /// unweighted loss.
+    pub(super) fn class_weights(&self, has_trained: impl Fn(&str) -> bool) -> Vec<f64> {
+        if self.config.training.class_weights == ClassWeights::None {
+            return Vec::new();
+        }
+        let outputs = self.weights.names.len();
+        let files = self.data.manifest.files.iter();
+        let files: Vec<_> = files.filter(|file| has_trained(&file.path)).collect();
+        if self.weights.objective.has_classes() {
+            class_weights::balanced(outputs, files.iter().map(|file| file.label))
+        } else {
+            scoring::positive_weights(files.iter().map(|file| &file.targets), outputs)
         }
     }
 

@@ -3,7 +3,7 @@
 use std::fs;
 
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::tasks::LISTS;
+use integration_tests::tasks::{IMAGES, LISTS};
 use integration_tests::{
     Ended, METRICS, PATIENT, Run, assert_contains, assert_lacks, assert_one_line, assert_succeeded,
     coordinator, flag, printed, read, words,
@@ -443,4 +443,78 @@ fn a_limit_trains_a_teacher_and_its_student_and_resumes_in_either() {
             .join("model.onnx")
             .exists()
     );
+}
+
+/// Returns a project whose first class or label has a fifth of the images in `rare.csv`, and whose backbone is blind. A
+/// model can then only learn the share of each class in its weighted targets.
+fn blind_project() -> Project {
+    let project = Project::new();
+    let rows = (0..IMAGES).map(|image| {
+        let is_rare = u8::from(image % 5 == 0);
+        format!("{image}.ppm,{},{is_rare},{}\n", 1 - is_rare, 1 - is_rare)
+    });
+    let list = format!("path,label,few,many\n{}", rows.collect::<String>());
+    fs::write(project.path("rare.csv"), list).unwrap();
+    let mut weights = fs::read(project.path("weights.safetensors")).unwrap();
+    let header = u64::from_le_bytes(weights[..8].try_into().unwrap());
+    weights[8 + header as usize..].fill(0);
+    fs::write(project.path("weights.safetensors"), weights).unwrap();
+    project
+}
+
+/// The flags of a student that trains only its head, on whole epochs, until it has converged.
+const BLIND_STUDENT: &str = "--pretrained=weights.safetensors --freeze=stem,layer1,layer2,layer3,layer4 --recipe=notebook \
+    --head=random --batch-norm=frozen --optimizer=sgd --momentum=0 --lr=0.8 --lr-schedule=constant --global-batch=128 \
+    --epochs=12 --early-stopping-start=12";
+
+/// Returns the probability of the rare class or label before calibration, in per cent.
+fn rare_share(run: &Ended, is_single_label: bool) -> f32 {
+    let bias = run.tensor("fc.bias");
+    let logit = bias[0] - if is_single_label { bias[1] } else { 0.0 };
+    100.0 / (1.0 + (-logit).exp())
+}
+
+fn assert_balanced_once(task: &str, teacher_weights: &str, student: &str) {
+    let project = blind_project();
+    let columns = match task {
+        "single-label" => "label",
+        _ => "few,many",
+    };
+    let teacher = project.train(&format!(
+        "--data=rare.csv --task={task} --label-column={columns} --class-weights={teacher_weights}"
+    ));
+    let common = STUDENT.replace("--unlabelled=inbox", "");
+    let taught = flag("teacher", teacher.path());
+    let flags = [
+        &words(&common)[..],
+        METRICS,
+        &[taught.as_str()],
+        &words(student),
+    ]
+    .concat();
+    let student = Run::start_in(&project.0, &flags).finish();
+    let share = rare_share(&student, task == "single-label");
+    assert!((share - 50.0).abs() < 4.0, "{share}");
+}
+
+#[test]
+fn a_student_of_a_balanced_teacher_balances_its_classes_once() {
+    assert_balanced_once("single-label", "balanced", BLIND_STUDENT);
+}
+
+#[test]
+fn a_student_of_a_balanced_teacher_balances_its_labels_once() {
+    assert_balanced_once("multi-label", "balanced", BLIND_STUDENT);
+}
+
+#[test]
+fn pseudo_labels_of_the_common_class_do_not_raise_the_weight_of_a_rare_one() {
+    let student = format!("{BLIND_STUDENT} --class-weights=balanced --unlabelled=inbox");
+    assert_balanced_once("single-label", "none", &student);
+}
+
+#[test]
+fn a_linear_probe_of_a_balanced_teacher_balances_its_classes_once() {
+    let probe = "--pretrained=weights.safetensors --recipe=probe --epochs=1 --unlabelled=inbox";
+    assert_balanced_once("single-label", "balanced", probe);
 }

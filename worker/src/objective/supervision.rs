@@ -16,6 +16,9 @@ pub(crate) struct Supervision {
     pub(crate) labels: Labels,
     /// What a student trains on instead. A held-out image has its own label, for `--refit`.
     pub(crate) soft_targets: Option<Labels>,
+    /// Whether a linear probe weights each probability of a soft target by its class, as the training loss does. The
+    /// student of an older version weights the whole target by its hard label.
+    pub(crate) weighs_probabilities: bool,
     /// The class or the stratum of each image.
     pub(crate) strata: Arc<[u32]>,
     /// The mean and the standard deviation of each target.
@@ -28,6 +31,7 @@ impl Supervision {
         objective: Objective,
         manifest: &Arc<Manifest>,
         distillation: Option<&Distillation>,
+        weights: ClassWeights,
     ) -> Self {
         let strata: Arc<[u32]> = manifest.files.iter().map(|file| file.label).collect();
         let stats: Arc<[_]> =
@@ -39,11 +43,13 @@ impl Supervision {
                 Labels::Targets(Arc::clone(manifest), Some(Arc::clone(&stats)))
             }
         };
+        let is_weighted = weights == ClassWeights::Balanced;
         let soft_targets = distillation.map(|distillation| {
-            let rows = manifest
-                .files
-                .iter()
-                .zip(distillation.targets_of(&manifest.files));
+            let rows = manifest.files.iter().zip(distillation.targets_of(
+                &manifest.files,
+                objective,
+                is_weighted,
+            ));
             let rows =
                 rows.map(
                     |(file, taught)| match (file.part, objective.class_of(file.label)) {
@@ -56,6 +62,8 @@ impl Supervision {
         });
         Self {
             soft_targets,
+            weighs_probabilities: is_weighted
+                && distillation.is_some_and(|distillation| distillation.teacher_weights.is_some()),
             objective,
             labels,
             strata,

@@ -83,6 +83,18 @@ impl Samples {
         self
     }
 
+    /// Weights each class probability of the soft targets by its own class, as PyTorch's cross-entropy does, instead of
+    /// each sample by its hard label.
+    pub(crate) fn with_weighted_probabilities(mut self, class_weights: &[f64]) -> Self {
+        let per_class = crate::objective::class_weights(class_weights, self.features.device());
+        if let (Some(probabilities), Some(per_class)) = (&self.probabilities, per_class) {
+            let weighted = probabilities * per_class;
+            self.weights = weighted.sum_dim_intlist([1].as_slice(), false, Kind::Float);
+            self.probabilities = Some(weighted / self.weights.clamp_min(1e-12).unsqueeze(1));
+        }
+        self
+    }
+
     /// Marks the samples that are new to the backbone. Cross-validation scores only these, if there are enough.
     pub(crate) fn with_unseen(mut self, unseen: &[bool]) -> Self {
         let unseen = Vec::from_iter(unseen.iter().copied().map(f32::from));
@@ -413,6 +425,21 @@ pub(super) mod tests {
         (loss + squares / (2.0 * search.inverse_penalty * 120.0)).backward();
         let slope = weight.grad().abs().max().double_value(&[]);
         assert!(slope < 5e-3, "{slope}");
+    }
+
+    #[test]
+    fn class_weights_multiply_the_odds_of_a_teacher_once() {
+        let samples = samples(0.3);
+        let logits = samples.features.narrow(1, 0, 3);
+        let weights = [0.5, 1.0, 4.0];
+        let expected = (&logits + Tensor::from_slice(&weights).log()).softmax(1, Kind::Float);
+        let samples = samples
+            .with_soft_targets(&logits.softmax(1, Kind::Float))
+            .with_weighted_probabilities(&weights);
+        let (probe, _, [weight, bias]) = fitted(samples);
+        let found = probe.samples.features.linear(&weight, Some(&bias));
+        let error = (found.softmax(1, Kind::Float) - expected).abs().max();
+        assert!(error.double_value(&[]) < 0.05, "{error}");
     }
 
     #[test]

@@ -57,6 +57,7 @@ impl Data {
                 setup.settings.objective,
                 &manifest,
                 setup.distillation.as_ref(),
+                setup.settings.training.class_weights,
             ),
             cache: Cache::open(
                 file,
@@ -266,6 +267,9 @@ impl Data {
         if let Some(soft_targets) = &all.soft_targets {
             let targets = soft_targets.batch(&samples, |_| false).map_err(internal)?;
             inputs = inputs.with_soft_targets(&targets);
+            if all.weighs_probabilities {
+                inputs = inputs.with_weighted_probabilities(weights);
+            }
         }
         Ok(inputs.with_unseen(&self.unseen(&samples)))
     }

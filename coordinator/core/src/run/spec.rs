@@ -112,6 +112,8 @@ pub struct RunSpec {
     pub objective: Objective,
     /// Whether the training loss uses balanced class weights.
     pub balance_classes: bool,
+    /// Whether the class weights count a student's pseudo-labels too, as they do if an older version has started it.
+    pub weighs_pseudo_labels: bool,
     pub precise_batch_norm: Option<PreciseBatchNorm>,
     pub validation_chunk: usize,
     /// The seed of the split, the shuffling and the weight initialization.

@@ -43,7 +43,8 @@ impl Run {
         let lr_factors = (completed..steps).map(|step| schedule.step_factor(scheduled, step));
         let lr_factors: Vec<f64> = lr_factors.collect();
         let class_weights = if self.spec.balance_classes {
-            self.dataset.class_weights(&split.train, left.chunks(batch))
+            let counted = self.counted_in_class_weights(&split.train);
+            self.dataset.class_weights(&counted, left.chunks(batch))
         } else {
             ClassWeights::default()
         };
@@ -109,6 +110,14 @@ impl Run {
         let order = |round| epoch_order(train, self.spec.seed, round);
         let rounds = (self.position.epoch..).flat_map(order);
         rounds.take(self.samples_of_this_epoch()).collect()
+    }
+
+    /// Returns the samples whose labels determine the class weights. A student's soft targets have the class priors of
+    /// the labelled images, whatever the unlabelled ones show, so those priors are the ones to balance.
+    fn counted_in_class_weights(&self, train: &[u32]) -> Vec<u32> {
+        let labelled = self.dataset.len().saturating_sub(self.spec.unlabelled);
+        let counts = |sample: &u32| self.spec.weighs_pseudo_labels || (*sample as usize) < labelled;
+        train.iter().copied().filter(counts).collect()
     }
 
     /// Returns the samples of precise BN in the current epoch. They depend only on the seed and the split, so that all

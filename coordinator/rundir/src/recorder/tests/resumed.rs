@@ -46,6 +46,7 @@ fn spec() -> RunSpec {
         balance: false,
         objective: Default::default(),
         balance_classes: false,
+        weighs_pseudo_labels: false,
         precise_batch_norm: None,
         validation_chunk: 64,
         seed: 42,

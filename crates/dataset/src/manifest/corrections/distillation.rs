@@ -30,6 +30,10 @@ pub struct Distillation {
     /// The folder, archive, shards or list that `--unlabelled` named when the soft targets were computed.
     pub collection: Option<PathBuf>,
     pub unlabelled: Vec<UnlabelledImage>,
+    /// The class weights of the teacher's loss, which are empty if it had none. An older version has not stored them. Its
+    /// student weights the targets as they are, and counts the pseudo-labels in its own weights.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub teacher_weights: Option<Vec<f64>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -76,7 +80,50 @@ fn single_precision(row: &SoftTargets) -> Targets {
         .collect()
 }
 
+/// Returns the soft targets that a teacher without class `weights` would have given. Weighting a class multiplies its odds
+/// in the teacher's prediction, so they are divided again. `label` returns the known label of an output.
+fn without_weights(
+    row: &SoftTargets,
+    objective: Objective,
+    weights: &[f64],
+    label: impl Fn(u32) -> Option<f64>,
+) -> SoftTargets {
+    let share = Distillation::LABEL_WEIGHT;
+    // A class without training images has a weight of 0, and no odds to restore.
+    let weight = |output: u32| match weights.get(output as usize) {
+        Some(&weight) if weight > 0.0 => weight,
+        _ => 1.0,
+    };
+    let predicted = |&(output, target): &(u32, f64)| {
+        let predicted =
+            label(output).map_or(target, |label| (target - share * label) / (1.0 - share));
+        predicted.clamp(0.0, 1.0)
+    };
+    let divided = |entry: &(u32, f64)| predicted(entry) / weight(entry.0);
+    let sum: f64 = row.iter().map(divided).sum();
+    let unweighted = |entry: &(u32, f64)| {
+        let total = if objective.has_classes() {
+            sum
+        } else {
+            divided(entry) + 1.0 - predicted(entry)
+        };
+        let predicted = divided(entry) / total.max(f64::MIN_POSITIVE);
+        (entry.0, Distillation::blend(label(entry.0), predicted))
+    };
+    row.iter().map(unweighted).collect()
+}
+
 impl Distillation {
+    /// The weight of an image's own label, against that of the teacher's calibrated prediction.
+    const LABEL_WEIGHT: f64 = 0.5;
+
+    /// Returns the soft target of an output, given its `label` if that is known, and the teacher's prediction.
+    pub fn blend(label: Option<f64>, predicted: f64) -> f64 {
+        label.map_or(predicted, |label| {
+            Self::LABEL_WEIGHT * label + (1.0 - Self::LABEL_WEIGHT) * predicted
+        })
+    }
+
     /// Identifies the paths, the sizes and the labels of those `files` that are among the `labelled` ones.
     pub fn digest(
         labelled: &BTreeMap<String, SoftTargets>,
@@ -101,20 +148,40 @@ impl Distillation {
     }
 
     /// Returns the soft targets of each of `files`. The row of a held-out image is empty.
-    pub fn targets_of(&self, files: &[DataFile]) -> Vec<Targets> {
+    ///
+    /// A student whose loss `is_weighted` gets them without the teacher's class weights, so that the classes are balanced
+    /// once.
+    pub fn targets_of(
+        &self,
+        files: &[DataFile],
+        objective: Objective,
+        is_weighted: bool,
+    ) -> Vec<Targets> {
         let unlabelled: HashMap<_, _> = self
             .unlabelled
             .iter()
             .map(|image| (image.path(), &image.targets))
             .collect();
-        let row = |path: &String| {
-            self.labelled
-                .get(path)
-                .or_else(|| unlabelled.get(path).copied())
+        let weights = self.teacher_weights.as_deref().unwrap_or_default();
+        let targets = |file: &DataFile| {
+            let labelled = self.labelled.get(&file.path);
+            let row = labelled.or_else(|| unlabelled.get(&file.path).copied())?;
+            if !is_weighted || weights.is_empty() {
+                return Some(single_precision(row));
+            }
+            let label = |output: u32| {
+                let label = match objective.class_of(file.label) {
+                    Some(class) => f64::from(class == output),
+                    None => f64::from(file.targets.get(output)),
+                };
+                (labelled.is_some() && !label.is_nan()).then_some(label)
+            };
+            let row = without_weights(row, objective, weights, label);
+            Some(single_precision(&row))
         };
         files
             .iter()
-            .map(|file| row(&file.path).map(single_precision).unwrap_or_default())
+            .map(|file| targets(file).unwrap_or_default())
             .collect()
     }
 
@@ -190,5 +257,74 @@ impl Distillation {
                 .push(image.pseudo_labelled(source.layout.objective()));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the targets of a labelled and of an unlabelled image, in per cent. The labelled one has the first class or
+    /// label, and its second label is unknown.
+    fn targets(
+        objective: Objective,
+        [labelled, unlabelled]: [[f64; 2]; 2],
+        teacher_weights: Option<&[f64]>,
+        is_weighted: bool,
+    ) -> Vec<[f32; 2]> {
+        let id = ContentId::of(b"");
+        let unlabelled = UnlabelledImage {
+            id,
+            entry: String::new(),
+            targets: (0..).zip(unlabelled).collect(),
+        };
+        let pseudo_labelled = unlabelled.pseudo_labelled(objective);
+        let file = DataFile {
+            path: "labelled".to_owned(),
+            label: 0,
+            targets: Targets::from_iter([(0, 1.0), (1, f32::NAN)]),
+            ..pseudo_labelled.clone()
+        };
+        let distillation = Distillation {
+            teacher: ReviewedRun {
+                id: String::new(),
+                location: PathBuf::new(),
+            },
+            outputs: Vec::new(),
+            labelled: [(file.path.clone(), (0..).zip(labelled).collect())].into(),
+            labels: id,
+            collection: None,
+            unlabelled: vec![unlabelled],
+            teacher_weights: teacher_weights.map(<[f64]>::to_vec),
+        };
+        let rows = distillation.targets_of(&[file, pseudo_labelled], objective, is_weighted);
+        let percent = |row: &Targets| [0, 1].map(|output| (100.0 * row.get(output)).round());
+        rows.iter().map(percent).collect()
+    }
+
+    #[test]
+    fn only_a_weighted_student_of_a_weighted_teacher_gets_the_unweighted_prediction() {
+        // The teacher is undecided, which at these weights means odds of 4 to 1.
+        let stored = [[0.75, 0.25], [0.5, 0.5]];
+        let weights = [0.625, 2.5];
+        let of =
+            |weights, is_weighted| targets(Objective::SingleLabel, stored, weights, is_weighted);
+        assert_eq!(of(Some(&weights), true), [[90.0, 10.0], [80.0, 20.0]]);
+        for unchanged in [
+            of(Some(&weights), false),
+            of(Some(&[]), true),
+            of(None, true),
+        ] {
+            assert_eq!(unchanged, [[75.0, 25.0], [50.0, 50.0]]);
+        }
+    }
+
+    #[test]
+    fn each_label_loses_the_weight_of_its_positive_images() {
+        let stored = [[0.75, 0.5], [0.5, 0.5]];
+        assert_eq!(
+            targets(Objective::MultiLabel, stored, Some(&[4.0, 9.0]), true),
+            [[60.0, 10.0], [20.0, 10.0]]
+        );
     }
 }

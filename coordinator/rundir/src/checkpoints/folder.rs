@@ -69,16 +69,19 @@ impl Checkpoints {
     }
 
     /// Restores each checkpoint renamed by [`Checkpoints::set_aside`], or deletes it if its replacement
-    /// exists.
+    /// exists. A copy of the run may have the renamed files, and drops them only if their removal is declared.
     pub(super) fn put_back(&self) -> Result<(), StoreError> {
         for name in self.names(REPLACED)? {
             let aside = self.folder.join(&name);
             let place = self.folder.join(&name[REPLACED.len()..]);
-            let done = if place.exists() {
-                atomic_file::remove_directory(&aside)
-            } else {
-                std::fs::rename(&aside, &place).and_then(|()| atomic_file::sync(&self.folder))
-            };
+            let files = [STATE, MANIFEST].map(|file| format!("{CHECKPOINTS}/{name}/{file}"));
+            let done = declare::removing(&self.root, files, || {
+                if place.exists() {
+                    atomic_file::remove_directory(&aside)
+                } else {
+                    std::fs::rename(&aside, &place).and_then(|()| atomic_file::sync(&self.folder))
+                }
+            });
             done.map_err(StoreError::write(&aside))?;
         }
         Ok(())

@@ -78,6 +78,31 @@ fn a_checkpoint_is_a_directory_of_two_files_and_the_pointer_names_it() {
 }
 
 #[test]
+fn the_removal_of_a_replaced_checkpoint_is_declared_so_that_a_bucket_drops_it() {
+    for crash in [None, Some(SetAside), Some(Pointer)] {
+        let (run, checkpoints) = new_checkpoints();
+        commit(&checkpoints, at(2, 0), b"old");
+        match crash {
+            Some(stage) => assert_eq!(
+                commit_until(stage, true, (&checkpoints, at(2, 0), b"new")),
+                crash
+            ),
+            None => commit(&checkpoints, at(2, 0), b"new"),
+        }
+        assert_eq!(
+            checkpoints.newest(EPOCHS).unwrap().checkpoint,
+            Some(at(2, 0))
+        );
+        let declared = crate::Checksums::read(run.path()).unwrap();
+        for file in [STATE, MANIFEST] {
+            let aside = format!("{CHECKPOINTS}/.replaced-{}/{file}", folder_name(at(2, 0)));
+            assert!(declared.is_removed(&aside), "{crash:?}");
+            assert!(declared.must_exist(&file_name(at(2, 0), file)), "{crash:?}");
+        }
+    }
+}
+
+#[test]
 fn finishing_an_interrupted_commit_removes_only_what_is_superseded() {
     let [old, middle] = [at(2, 0), at(2, 3)];
     for stage in [Renamed, Durable, Pointer] {

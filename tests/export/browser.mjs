@@ -1,17 +1,17 @@
 // Runs a snippet for onnxruntime-web in Chromium, over the model.onnx and the image.png of a folder,
-// and prints the name and the probabilities that it gives as JSON.
+// and prints the name and the probabilities that it gives as JSON. A third argument names the runtime's bundle.
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 
 import { launch } from "../observability/page/browser.mjs";
 
-const [folder, snippet] = process.argv.slice(2);
+const [folder, snippet, bundle = "ort.min.mjs"] = process.argv.slice(2);
 const runtime = join(process.env.PAGE_TEST_MODULES, "node_modules/onnxruntime-web/dist");
 const origin = "http://localhost";
 const page = `<!doctype html>
 <canvas id="canvas"></canvas>
-<script type="importmap">{"imports": {"onnxruntime-web": "${origin}/ort.min.mjs"}}</script>
+<script type="importmap">{"imports": {"onnxruntime-web": "${origin}/${bundle}"}}</script>
 <script type="module">
 const drawn = new Image();
 drawn.src = "image.png";

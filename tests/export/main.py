@@ -104,9 +104,9 @@ class Weights(ExportTest):
         """The network alone, which `Network` compares with torchvision's."""
         return Session(cls.export(run, "--raw"))
 
-    def expected(self, run: str, images: Array) -> Array:
+    def expected(self, run: str, images: Array, how: str = "squash") -> Array:
         """Its probabilities for images that Pillow resizes."""
-        pixels = np.stack([reference.square(one, 64) for one in images])
+        pixels = np.stack([reference.square(one, 64, how) for one in images])
         return reference.softmax(self.network(run)("logits", input=reference.normalised(pixels)))
 
     def close(self, found: Array, expected: Array, tolerance: float) -> None:
@@ -182,6 +182,15 @@ class Images(Weights):
             self.assertLessEqual(worst, LEVELS)
             self.assertLess(different, SHARE * all_bytes)
 
+    def test_a_letterbox_rounds_every_half_pixel_as_pillow_does(self) -> None:
+        """At 56 pixels, the error of Pillow's float64 decides some exact halves, and the others go to the even side."""
+        session = Session(self.export(self.run_of("halves", self.ten, 56, resize="letterbox")), "pixels")
+        for short in range(2, 113):
+            for shape in (short, 112, 3), (112, short, 3), (short, 113, 3):
+                image = np.zeros(shape, np.uint8)
+                found = session("pixels", images=image[None])[0]
+                self.assertTrue(np.array_equal(found, reference.square(image, 56, "letterbox")), shape)
+
     def check(self, run: str, tolerance: float, *flags: str) -> None:
         session = Session(self.export(run, *flags))
         names = json.loads(session.metadata["classes"])
@@ -208,9 +217,17 @@ class Snippets(Weights):
 
     @BROWSER
     def test_a_browser_gives_the_same(self) -> None:
-        folder = self.folder / "browser"
+        self.check_in_browser("squash", "ort.min.mjs")
+
+    @BROWSER
+    def test_the_webgpu_import_runs_a_letterboxing_model(self) -> None:
+        """The binary behind `onnxruntime-web/webgpu` has no float64, also where it computes on the CPU."""
+        self.check_in_browser("letterbox", "ort.webgpu.min.mjs")
+
+    def check_in_browser(self, how: str, bundle: str) -> None:
+        folder = self.folder / f"browser-{how}"
         folder.mkdir()
-        self.export(self.run_of_ten).rename(folder / "model.onnx")
+        self.export(self.run_of(f"for-browser-{how}", self.ten, 64, resize=how)).rename(folder / "model.onnx")
         image = images()[0]
         alpha = np.full(image.shape[:2], 255, np.uint8)
         alpha[:100] = 0
@@ -219,8 +236,8 @@ class Snippets(Weights):
         card = (ROOT / "coordinator/server/src/observe/model_card/usage.md").read_text()
         snippet = shown.snippets(card, "js")[0].replace("{transparency}", "white")
         (folder / "snippet.js").write_text(snippet.replace("{js_outputs}", "class: names, probabilities"))
-        found = json.loads(program("node", ROOT / "tests/export/browser.mjs", folder, folder / "snippet.js"))
-        expected = self.expected(self.run_of_ten, image[None])
+        found = json.loads(program("node", ROOT / "tests/export/browser.mjs", folder, folder / "snippet.js", bundle))
+        expected = self.expected(self.run_of_ten, image[None], how)
         self.close(np.array([found["probabilities"]], np.float32), expected, SINGLE)
         self.assertEqual(found["name"], f"class {expected.argmax()}, é")
 

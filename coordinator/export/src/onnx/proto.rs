@@ -12,7 +12,6 @@ pub(super) mod element {
     pub(in super::super) const STRING: i32 = 8;
     pub(in super::super) const BOOL: i32 = 9;
     pub(in super::super) const FLOAT16: i32 = 10;
-    pub(in super::super) const DOUBLE: i32 = 11;
 }
 
 /// The values of ONNX's `AttributeProto.AttributeType`.

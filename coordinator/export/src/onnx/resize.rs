@@ -59,14 +59,7 @@ fn letterbox(graph: &mut Graph, images: &str, size: ImageSize, channels: usize) 
     let sides = sides(graph, images, size);
     graph.integers("both", &[0]);
     let longer = graph.node("longer", "ReduceMax", &[&sides, "both"], &[]);
-    let [sides, longer, size] = [&sides, &longer, "size"]
-        .map(|value| graph.cast(&format!("{value}.exact"), value, element::DOUBLE));
-    let share = graph.node("share", "Div", &[&sides, &longer], &[]);
-    let exact = graph.node("fitted.exact", "Mul", &[&share, &size], &[]);
-    let round = graph.node("fitted.round", "Round", &[&exact], &[]);
-    let round = graph.cast("fitted.whole", &round, element::INT64);
-    graph.integers("pixel", &[1]);
-    let fitted = graph.node("fitted", "Max", &[&round, "pixel"], &[]);
+    let fitted = fitted(graph, &sides, &longer, size);
     let resized = scale(graph, "resized", images, &fitted);
 
     let rest = graph.node("rest", "Sub", &["size", &fitted], &[]);
@@ -85,6 +78,38 @@ fn letterbox(graph: &mut Graph, images: &str, size: ImageSize, channels: usize) 
     let x = graph.node("unfilled", "Sub", &[&x, "fill"], &[]);
     let x = graph.node("padded", "Pad", &[&x, &edges, "", "height.width"], &[]);
     graph.node("pixels", "Add", &[&x, "fill"], &[])
+}
+
+/// Computes [`ImageSize::within`] with integers, because the WebGPU build of onnxruntime-web has no float64.
+///
+/// Pillow and the workers round a float64 product, whose error decides some exact halves. That error depends only on the
+/// half and on `size`, so the graph counts half pixels, and looks up the rounded length in a table.
+fn fitted(graph: &mut Graph, sides: &str, longer: &str, size: ImageSize) -> String {
+    let ImageSize { height, width } = size;
+    let heights =
+        (0..=2 * height).map(|halves| ImageSize::new(halves.max(1), 2 * width).within(size).height);
+    let widths =
+        (0..=2 * width).map(|halves| ImageSize::new(2 * height, halves.max(1)).within(size).width);
+    let table: Vec<usize> = heights.chain(widths).map(|side| side as usize).collect();
+    graph.integers("fitted.table", &table);
+    graph.integers("fitted.starts", &[0, 2 * height as usize + 1]);
+    graph.integers("fitted.one", &[1]);
+    graph.integers("fitted.two", &[2]);
+    let mut node = |name: &str, operator: &str, inputs: [&str; 2]| {
+        graph.node(&format!("fitted.{name}"), operator, &inputs, &[])
+    };
+    // The exact length is `product / longer`. Rounding it once with halves up and once with halves down gives a sum that
+    // is odd only for an exact half.
+    let product = node("product", "Mul", [sides, "size"]);
+    let twice = node("twice", "Mul", [&product, "fitted.two"]);
+    let divisor = node("divisor", "Mul", [longer, "fitted.two"]);
+    let raised = node("raised", "Add", [&twice, longer]);
+    let lowered = node("lowered", "Sub", [&raised, "fitted.one"]);
+    let up = node("up", "Div", [&raised, &divisor]);
+    let down = node("down", "Div", [&lowered, &divisor]);
+    let halves = node("halves", "Add", [&up, &down]);
+    let index = node("index", "Add", [&halves, "fitted.starts"]);
+    graph.node("fitted", "Gather", &["fitted.table", &index], &[])
 }
 
 /// Adds a node that outputs the height and width of the images, in proportion to those of `size`.

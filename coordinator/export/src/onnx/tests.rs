@@ -52,6 +52,17 @@ fn every_interface_gives_a_well_formed_and_reproducible_graph() {
 }
 
 #[test]
+fn no_resize_needs_float64_which_the_webgpu_runtime_lacks() {
+    const FLOAT64: i64 = 11;
+    for resize in ["squash", "crop", "letterbox"] {
+        let graph = export("tiny", resize, Interface::Images, Dtype::F32);
+        for node in graph.node.iter().filter(|node| node.op_type == "Cast") {
+            assert_ne!(node.attribute[0].i, Some(FLOAT64), "{}", node.name);
+        }
+    }
+}
+
+#[test]
 fn a_resnet_keeps_its_released_node_names() {
     let graph = export("tiny", "squash", Interface::Tensors, Dtype::F32);
     let names: Vec<&str> = graph.node.iter().map(|node| node.name.as_str()).collect();

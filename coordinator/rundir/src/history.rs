@@ -59,6 +59,7 @@ impl RunHistory {
             epochs: record.epochs.iter().map(Into::into).collect(),
             mistakes,
             best_epoch: record.best_epoch(),
+            best_loss: run.weights_id().parse().ok(),
             checkpoint: newest.checkpoint,
             generation: record.generation(),
             former: record.former(),

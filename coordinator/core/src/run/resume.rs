@@ -11,6 +11,9 @@ use crate::early_stopping::EarlyStoppingState;
 use crate::event::{Fact, ListedFile, Position, StopReason};
 use crate::search::SearchState;
 
+/// The relative difference up to which two stored losses count as the same.
+const LOSS_ROUNDING: f64 = 1e-9;
+
 /// The contents of a run directory that are needed to resume the run.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Resumed {
@@ -24,6 +27,8 @@ pub struct Resumed {
     pub mistakes: BTreeMap<u32, Vec<u32>>,
     /// The epoch of the stored best weights.
     pub best_epoch: Option<u32>,
+    /// The validation loss in the metadata of the stored best weights, if they have one.
+    pub best_loss: Option<f64>,
     /// The position of the newest valid checkpoint.
     pub checkpoint: Option<Position>,
     /// The number of the last recorded generation.
@@ -35,6 +40,18 @@ pub struct Resumed {
     pub one_worker: Option<f64>,
     /// The address of the machine that the last timing found to be the fastest. It is empty if the coordinator runs there.
     pub fastest_machine: String,
+}
+
+impl Resumed {
+    /// Returns the loss of the stored best weights, if their epoch has been repeated with another result and the run
+    /// ended before it replaced them. Weights that a later checkpoint has outlived are kept, because only training from
+    /// the start could replace them.
+    fn loss_of_outdated_weights(&self, history: &History) -> Option<f64> {
+        let epoch = self.best_epoch?;
+        let loss = self.best_loss?;
+        let differs = (loss - history.loss(epoch)?).abs() > LOSS_ROUNDING * loss.abs();
+        (differs && self.checkpoint.is_none_or(|at| at.epoch <= epoch)).then_some(loss)
+    }
 }
 
 /// A summary of the previous coordinators of a run.
@@ -78,6 +95,8 @@ impl Run {
         if best_weights.stored() > history.epochs() {
             // The loss of the stored weights is unknown, because a rollback removed their epoch's record.
             best_weights.undo(f64::NAN);
+        } else if let Some(loss) = resumed.loss_of_outdated_weights(&history) {
+            best_weights.undo(loss);
         }
         let one_worker = match spec.network {
             NetworkTiming::Done { one_worker } => one_worker,

@@ -56,9 +56,13 @@ impl BestWeights {
     }
 
     /// Returns whether the run directory has the weights of `best`. Weights of a later epoch also count: the
-    /// run was rolled back to before that epoch, and is about to repeat it.
+    /// run was rolled back to before that epoch, and is about to repeat it. Those of an earlier attempt at the best
+    /// epoch do not count.
     pub(crate) fn are_stored(&self, best: Option<Best>) -> bool {
-        best.is_none_or(|best| self.stored >= Some(best.epoch))
+        best.is_none_or(|best| {
+            self.stored > Some(best.epoch)
+                || self.stored == Some(best.epoch) && self.undone.is_none()
+        })
     }
 
     /// Returns the epoch of the weights in the run directory, or 0 if there are none.

@@ -198,6 +198,24 @@ fn the_best_weights_are_those_of_the_best_epoch_where_epochs_come_out_otherwise(
     assert_eq!(run.history.best().unwrap().epoch, 2);
 }
 
+#[test]
+fn weights_that_a_repeated_epoch_has_outdated_are_replaced_after_another_resume() {
+    // The second epoch was repeated with other settings, and the run ended before it stored those weights.
+    let past = |best_loss, checkpoint| Resumed {
+        best_loss: Some(best_loss),
+        ..resumed(&[0.9, 0.87], Some(2), Some(Position::start_of(checkpoint)))
+    };
+    for (best_loss, is_replaced) in [(0.85, true), (0.87, false)] {
+        // A worker that has outlived the coordinator continues after that epoch, and must upload its weights.
+        let run = Run::resume(spec(1, 0), past(best_loss, 2));
+        assert_eq!(run.best_is_stored(), !is_replaced);
+        let (mut bench, _) = continued(spec(1, 0), past(best_loss, 2));
+        let told = bench.epoch(0.87);
+        assert_eq!(asks_for(&told, SaveState::Best(2)), is_replaced, "{told:?}");
+    }
+    assert!(Run::resume(spec(1, 0), past(0.85, 3)).best_is_stored());
+}
+
 /// Returns the expected number of epochs and the learning rates of the epoch that `actions` start.
 fn next(actions: &[Action]) -> Option<(u32, GroupLrs)> {
     actions.iter().find_map(|action| match action {

@@ -32,7 +32,8 @@ DEPENDENCIES = ["torch>=2.8", "numpy", "safetensors"]
 EXTRAS = {
     "timm": ["timm", "torchvision"],
     "hf": ["datasets[vision]", "transformers"],
-    "onnx": ["onnx", "onnxruntime", "onnxscript"],
+    # An older ONNX Runtime cannot quantise a model in memory. finetune_rs.int8 checks the same version.
+    "onnx": ["onnx", "onnxruntime>=1.21", "onnxscript"],
 }
 EXTRAS["all"] = [name for names in EXTRAS.values() for name in names]
 # The licence of libgomp, which torch's wheel holds without declaring it.

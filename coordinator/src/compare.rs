@@ -1,6 +1,9 @@
 //! `coordinator compare`: shows the results of several runs and the settings in which they differ.
 
+mod correspondence;
+mod labels;
 pub mod paired;
+mod scores;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -13,8 +16,10 @@ use input::text::printable;
 use report::assessment::objective;
 use report::facts::settings;
 use report::plots::comparison::{self, Compared};
+use report::rounds::describe_changes;
 use rundir::{CONFIG, StoreError, StoredRun, check_output, write_output};
 
+use self::labels::RunLabels;
 use crate::answers::WorkerArgs;
 use crate::output::{print, printable_path, table};
 use crate::runs::{figures, state, warnings};
@@ -139,7 +144,36 @@ fn compared(runs: &[StoredRun]) -> Result<String, StoreError> {
             rows.push(std::iter::once(key.clone()).chain(cells).collect());
         }
     }
-    Ok(table(&rows, 1))
+    Ok(table(&rows, 1) + &other_classes(runs)?)
+}
+
+/// Returns a line for each run whose classes, labels or targets differ from those of the first run of its task.
+fn other_classes(runs: &[StoredRun]) -> Result<String, StoreError> {
+    let mut firsts: Vec<(&StoredRun, RunLabels)> = Vec::new();
+    let mut text = String::new();
+    for run in runs {
+        let labels = RunLabels::stored(run)?;
+        if labels.names.is_empty() {
+            continue;
+        }
+        let task = objective(run);
+        let Some((first, earlier)) = firsts.iter().find(|(first, _)| objective(first) == task)
+        else {
+            firsts.push((run, labels));
+            continue;
+        };
+        let changes = labels.correspondence(earlier, task).changes;
+        if !changes.is_empty() {
+            text += &format!(
+                "\n{} has other {} than {} ({}); --paired scores both on what they have in common\n",
+                name(run),
+                task.output_nouns()[1],
+                name(first),
+                printable(&describe_changes(&changes))
+            );
+        }
+    }
+    Ok(text)
 }
 
 /// Returns the shortest equivalent form of a setting's value. Only `layer-lr` is shortened.
@@ -171,6 +205,36 @@ mod tests {
             assert_eq!(short("layer-lr", kept), kept);
         }
         assert_eq!(short("seed", "1"), "1");
+    }
+
+    #[test]
+    fn the_folders_of_runs_without_stored_labels_show_a_renamed_class() {
+        let folder = tempfile::tempdir().unwrap();
+        let run = |name: &str, classes: [&str; 2]| {
+            let path = folder.path().join(name);
+            fixture::run(&path, "", &[0.5], None);
+            let split = serde_json::json!({"fingerprint": "", "classes": classes, "train": [], "validation": []});
+            std::fs::write(path.join(rundir::SPLIT), split.to_string()).unwrap();
+            let line = |at: usize| {
+                format!(
+                    "{{\"path\":\"{}/1.jpg\",\"bytes\":9,\"xxh3\":\"a{at}\"}}\n",
+                    classes[at]
+                )
+            };
+            std::fs::write(path.join(rundir::FILES), line(0) + &line(1)).unwrap();
+            StoredRun::read(&path).unwrap()
+        };
+        let runs = [
+            run("a", ["ant", "bee"]),
+            run("b", ["ant", "bee"]),
+            run("c", ["insect", "bee"]),
+        ];
+        let text = compared(&runs).unwrap();
+        assert!(
+            text.contains("c has other classes than a (ant is renamed to insect)"),
+            "{text}"
+        );
+        assert!(!text.contains("b has other"), "{text}");
     }
 
     #[test]

@@ -113,6 +113,8 @@ pub struct Assessment {
     pub leaks: Leaks,
     /// The score of the initial weights, if an earlier run trained them.
     pub earlier: Option<(SetKind, EarlierModel)>,
+    /// The classes, labels or targets of those weights, if they are known.
+    pub earlier_names: Vec<String>,
     /// The comparison with the run that was reviewed for this one.
     pub since_review: Option<Comparison>,
     pub detection: Detection,
@@ -250,7 +252,9 @@ impl Assessment {
             });
             set.examples = examples.collect();
         }
-        assessment.leaks = RunFiles::new(&files, &split, &run.lineage()?.unwrap_or_default()).leaks;
+        let lineage = run.lineage()?.unwrap_or_default();
+        assessment.leaks = RunFiles::new(&files, &split, &lineage).leaks;
+        assessment.earlier_names = lineage.classes;
         let validation = assessment.set(SetKind::Validation);
         if let Some(confusion) = validation.and_then(|set| set.evaluation.confusion.as_ref()) {
             let largest = confusion

@@ -2,6 +2,7 @@
 
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
+use input::class_name::positions;
 use scoring::Metric;
 
 use crate::assessment::{Assessment, SetKind};
@@ -56,6 +57,32 @@ impl Assessment {
         ))
     }
 
+    /// Names the outputs that only one of the models has, as a clause that qualifies the comparison.
+    fn other_outputs(&self) -> Option<String> {
+        self.earlier_names.first()?;
+        let only = |model: &str, own: &[String], other: &[String]| {
+            let names = own.iter().zip(positions(other, own));
+            let names: Vec<&str> = names
+                .filter(|(_, at)| at.is_none())
+                .map(|(name, _)| name.as_str())
+                .collect();
+            (!names.is_empty()).then(|| format!("only {model} has {}", names.join(", ")))
+        };
+        let clauses = [
+            only("the earlier model", &self.earlier_names, &self.names),
+            only("this model", &self.names, &self.earlier_names),
+        ];
+        let clauses: Vec<String> = clauses.into_iter().flatten().collect();
+        let [_, outputs] = self.objective.output_nouns();
+        (!clauses.is_empty()).then(|| {
+            format!(
+                "; the {outputs} differ ({}), which alone can explain a difference: `coordinator compare --paired` \
+                 allows for that",
+                clauses.join("; ")
+            )
+        })
+    }
+
     fn comparison(&self) -> Option<Comparison> {
         let (kind, score) = self.earlier.as_ref()?;
         let (set, metric) = (self.set(*kind)?, Metric::headline(self.objective));
@@ -73,6 +100,7 @@ impl Assessment {
                 count(trained, "image")
             );
         }
+        scope += &self.other_outputs().unwrap_or_default();
         Some(Comparison {
             // A difference that rounding hides does not count.
             is_worse: values[0] != values[1] && (own > earlier) == metric.lower_is_better(),
@@ -115,6 +143,19 @@ mod tests {
                     .contains("this model's 52.00 %")
             );
         }
+    }
+
+    #[test]
+    fn classes_that_only_one_model_has_are_named() {
+        let mut results = beside(&[0, 1], Some(0.2));
+        results.earlier_names.clone_from(&results.names);
+        assert!(!results.earlier_model().unwrap().contains("differ"));
+        results.earlier_names.push("wasp".to_owned());
+        let remark = results.earlier_model().unwrap();
+        assert!(
+            remark.contains("the classes differ (only the earlier model has wasp)"),
+            "{remark}"
+        );
     }
 
     #[test]

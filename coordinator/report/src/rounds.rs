@@ -1,8 +1,10 @@
 //! Says whether a round of labelling has helped, and whether another one would.
 
+use coordinator_config::PATH_SETTINGS;
 use coordinator_core::words::count;
-use rundir::Comparison;
+use rundir::{ClassChange, Comparison};
 use scoring::difference::Difference;
+use scoring::{Metric, Objective};
 
 use crate::scores::{format_number, format_value};
 
@@ -18,18 +20,71 @@ pub fn describe_comparison(comparison: &Comparison) -> String {
         ..
     } = comparison.difference;
     let verdict = match comparison.difference.is_improvement() {
+        _ if comparison.confounded => "no verdict",
         Some(true) => "the later model is better",
         Some(false) => "the later model is worse",
         None => "no clear change",
     };
-    format!(
+    let mut text = format!(
         "{verdict}: the {} went from {} to {} on the same {} and labels, {}",
         metric.title(),
         format_value(metric, before),
         format_value(metric, after),
         count(comparison.images, &format!("{} image", comparison.set)),
         change(&comparison.difference)
-    )
+    );
+    if let Some(groups) = comparison.groups {
+        text += &format!(", over {}", count(groups, "group"));
+    }
+    if !comparison.classes.is_empty() {
+        let mut objectives = Objective::ALL.into_iter();
+        let objective = objectives.find(|objective| Metric::headline(*objective) == metric);
+        let [_, outputs] = objective.unwrap_or_default().output_nouns();
+        let consequence = if comparison.confounded {
+            "which may explain the change, because the earlier run has not stored its labels"
+        } else {
+            "so both models are scored on what they have in common"
+        };
+        text += &format!(
+            "; the {outputs} differ ({}), {consequence}",
+            describe_changes(&comparison.classes)
+        );
+    }
+    if !comparison.settings.is_empty() {
+        let settings: Vec<String> = comparison.settings.iter().map(describe_setting).collect();
+        text += &format!("; the settings differ ({})", settings.join("; "));
+    }
+    text
+}
+
+/// Names every change of the classes, labels or targets.
+pub fn describe_changes(changes: &[ClassChange]) -> String {
+    let describe = |change: &ClassChange| {
+        let [before, after] = [&change.before, &change.after].map(|names| names.join(", "));
+        match (change.before.len(), change.after.len()) {
+            (0, _) => format!("{after} is added"),
+            (_, 0) => format!("{before} is removed"),
+            (1, 1) if change.compared => format!("{before} is renamed to {after}"),
+            (1, 1) if before == after => format!("{before} has other values"),
+            (1, 1) => format!("{before} is replaced by {after}"),
+            (_, 1) => format!("{before} are merged into {after}"),
+            (1, _) => format!("{before} is split into {after}"),
+            _ => format!("{before} are regrouped into {after}"),
+        }
+    };
+    changes.iter().map(describe).collect::<Vec<_>>().join("; ")
+}
+
+/// Leaves paths out, because the model card publishes this text.
+fn describe_setting((key, values): (&String, &[Option<String>; 2])) -> String {
+    let [before, after] = values
+        .each_ref()
+        .map(|value| value.as_deref().unwrap_or("unset"));
+    if PATH_SETTINGS.contains(&key.as_str()) || before.contains('/') || after.contains('/') {
+        format!("another --{key}")
+    } else {
+        format!("--{key} from {before} to {after}")
+    }
 }
 
 /// Describes the learning curve of a linear probe on this many `labels`, as a text that follows `more labels`.
@@ -78,8 +133,6 @@ fn change(difference: &Difference) -> String {
 
 #[cfg(test)]
 mod tests {
-    use scoring::Metric;
-
     use super::*;
 
     #[test]

@@ -34,21 +34,22 @@ struct File {
 struct StoredOutputs {
     images: Vec<u32>,
     labels: Vec<u32>,
-    /// The multi-label or regression targets, as sparse rows of column index and value. `None` is a missing value.
-    targets: Vec<Vec<(u32, Option<f32>)>>,
+    #[serde(with = "crate::sparse_rows")]
+    targets: Vec<Targets>,
+    #[serde(default)]
+    groups: Vec<Option<u32>>,
     /// The rows of outputs as little-endian float32, in Base64.
     values: String,
 }
 
 impl From<&ValidationOutputs> for StoredOutputs {
     fn from(all: &ValidationOutputs) -> Self {
-        let cell = |(output, target): (u32, f32)| (output, (!target.is_nan()).then_some(target));
-        let row = |targets: &Targets| targets.iter().map(cell).collect();
         let bytes = all.outputs.iter().flat_map(|output| output.to_le_bytes());
         Self {
             images: all.samples.clone(),
             labels: all.labels.clone(),
-            targets: all.targets.iter().map(row).collect(),
+            targets: all.targets.clone(),
+            groups: all.groups.clone(),
             values: BASE64.encode(&Vec::from_iter(bytes)),
         }
     }
@@ -62,14 +63,14 @@ impl StoredOutputs {
         let fits = !bytes.is_empty()
             && bytes.len() == size_of::<f32>() * count * width
             && [[count, 0], [0, count]].contains(&[self.labels.len(), self.targets.len()])
+            && [0, count].contains(&self.groups.len())
             && self.labels.iter().all(|label| (*label as usize) < width);
-        let cell = |(output, target): (u32, Option<f32>)| (output, target.unwrap_or(f32::NAN));
-        let row = |cells: Vec<_>| cells.into_iter().map(cell).collect();
         let (floats, _) = bytes.as_chunks();
         fits.then(|| ValidationOutputs {
             samples: self.images,
             labels: self.labels,
-            targets: self.targets.into_iter().map(row).collect(),
+            targets: self.targets,
+            groups: self.groups,
             outputs: floats.iter().copied().map(f32::from_le_bytes).collect(),
         })
     }

@@ -27,6 +27,7 @@ mod recorder;
 mod role;
 mod savepoint;
 pub mod space;
+mod sparse_rows;
 mod stored;
 pub mod study;
 pub mod surplus;
@@ -48,7 +49,7 @@ pub use checksums::{
 };
 use coordinator_core::event::{BadFile, FinishedEpoch, ListedFile, Position};
 use coordinator_core::split::MirroredClasses;
-use coordinator_core::split::Set;
+use coordinator_core::split::{Groups, Set};
 use dataset::manifest::{DataFile, Part};
 pub use error::StoreError;
 pub use history::RunHistory;
@@ -64,9 +65,11 @@ pub use recorder::{Describe, Job, LargeFile, QUEUE, Recorded, Recorder, Recorder
 pub use role::{Role, is_result};
 use rustix::fs::Access;
 pub use savepoint::Savepoint;
-use scoring::Breakdown;
+use scoring::{Breakdown, ImageGroups, Targets};
 use serde::{Deserialize, Serialize};
-pub use stored::{Comparison, EarlierModel, RunState, StoredRun, Warnings, run_directories};
+pub use stored::{
+    ClassChange, Comparison, EarlierModel, RunState, StoredRun, Warnings, run_directories,
+};
 
 pub const CONFIG: &str = "config.toml";
 pub const ARCHITECTURE: &str = models::graph::FILE_NAME;
@@ -137,6 +140,13 @@ pub struct Split {
     /// The classes whose images look like each other's mirror images.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mirrored_classes: Vec<MirroredClasses>,
+    /// The class of each line of [`FILES`], by which a later comparison follows renamed or merged classes. It is empty
+    /// for the other tasks, and in runs of older versions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub labels: Vec<u32>,
+    /// Likewise, the targets of each line in a multi-label or regression run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "sparse_rows")]
+    pub targets: Vec<Targets>,
 }
 
 impl Split {
@@ -155,6 +165,27 @@ impl Split {
             file.part = parts.remove(file.path.as_str()).unwrap_or(Part::Any);
         }
         parts.into_values().collect()
+    }
+
+    /// Groups the `images`, each of which has a path and the group that the data set names. Duplicates share a group too,
+    /// also if only another image connects them.
+    pub fn groups(&self, images: &[(&str, Option<u32>)]) -> ImageGroups {
+        let mut named: Vec<Option<u32>> = images.iter().map(|(_, group)| *group).collect();
+        let mut numbers: HashMap<&str, u32> =
+            images.iter().map(|(path, _)| *path).zip(0..).collect();
+        let mut pairs = Vec::new();
+        for pair in &self.duplicates {
+            let [one, other] = pair.each_ref().map(|path| {
+                *numbers.entry(path).or_insert_with(|| {
+                    named.push(None);
+                    named.len() as u32 - 1
+                })
+            });
+            pairs.push((one, other));
+        }
+        let mut groups = Groups::by_key(named);
+        groups.join(&pairs);
+        ImageGroups::new(&groups.numbers()[..images.len()])
     }
 
     /// Returns the entries of `files` that are in this split, each with its set. The training set comes first.

@@ -98,10 +98,11 @@ impl Job {
                 fingerprint,
                 classes,
                 files,
+                labels,
+                targets,
                 split,
                 duplicates,
                 mirrored_classes,
-                ..
             } => {
                 let path = |sample: &u32| files.get(*sample as usize).cloned();
                 let paths = |samples: &[u32]| samples.iter().filter_map(path).collect();
@@ -114,6 +115,13 @@ impl Job {
                     test: paths(&split.test),
                     duplicates: duplicates.iter().filter_map(pair).collect(),
                     mirrored_classes: mirrored_classes.clone(),
+                    // Beside targets, a label is only a stratum.
+                    labels: if targets.is_empty() {
+                        labels.clone()
+                    } else {
+                        Vec::new()
+                    },
+                    targets: targets.clone(),
                 })))
             }
             Fact::FilesListed { files } => Some(Self::Files(files.clone())),

@@ -1,6 +1,7 @@
 //! Read-only access to a run directory. It holds no lock and changes nothing, so it also works while the run
 //! is in progress.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -82,6 +83,28 @@ pub struct Comparison {
     pub images: usize,
     #[serde(flatten)]
     pub difference: Difference,
+    /// The number of groups between which the interval is taken, if some images share one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub groups: Option<usize>,
+    /// How the classes, labels or targets differ.
+    #[serde(default)]
+    pub classes: Vec<ClassChange>,
+    /// Whether a change of the classes may explain the difference, because the earlier run's labels are not known. There
+    /// is no interval then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub confounded: bool,
+    /// The earlier and the later value of each setting that differs.
+    #[serde(default)]
+    pub settings: BTreeMap<String, [Option<String>; 2]>,
+}
+
+/// Classes, labels or targets of an earlier run, and those that a later one has in their place. One side may be empty.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClassChange {
+    pub before: Vec<String>,
+    pub after: Vec<String>,
+    /// Whether both models are scored on them, as on one class.
+    pub compared: bool,
 }
 
 #[derive(Debug)]

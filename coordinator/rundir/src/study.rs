@@ -113,6 +113,9 @@ pub struct Figures {
     /// The losses for a [paired test](scoring::paired). There are none if the candidate has stored no outputs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub block_losses: Vec<f64>,
+    /// The same for blocks that keep each group of images whole, if some validation images share a group.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub group_losses: Vec<f64>,
     /// All warnings about these results.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
@@ -122,6 +125,12 @@ impl Figures {
     /// Returns whether this result has the validation loss of `epoch`, up to the rounding of parsing it from JSON.
     pub fn are_those_of(&self, epoch: &ValidatedEpoch) -> bool {
         (self.loss - epoch.scaled_loss).abs() <= 1e-12 * self.loss
+    }
+
+    /// Applies the paired test to the groups, or else to the images, as for a candidate of an older version.
+    fn is_clearly_better_than(&self, other: &Self) -> Option<bool> {
+        is_clearly_lower(&self.group_losses, &other.group_losses)
+            .or_else(|| is_clearly_lower(&self.block_losses, &other.block_losses))
     }
 }
 
@@ -268,7 +277,7 @@ impl StudyRecord {
         others
             .filter_map(CandidateRecord::figures)
             .min_by(|one, other| one.loss.total_cmp(&other.loss))
-            .and_then(|best| is_clearly_lower(&challenger.block_losses, &best.block_losses))
+            .and_then(|best| challenger.is_clearly_better_than(best))
             .unwrap_or(true)
     }
 
@@ -329,6 +338,20 @@ mod tests {
         assert_eq!(order(&[&usual, &lucky, &steady]), [2, 1, 0]);
         assert_eq!(order(&[&steady, &lucky]), [1, 0]);
         assert_eq!(order(&[&usual, &finished(true, 6.0, &[])]), [1, 0]);
+
+        let grouped = |candidate: &CandidateRecord, group_losses: &[f64]| CandidateRecord {
+            result: Some(CandidateResult::Finished(Figures {
+                group_losses: group_losses.to_vec(),
+                ..candidate.figures().unwrap().clone()
+            })),
+            ..candidate.clone()
+        };
+        let leads_in_one_group = grouped(&steady, &[3.0, 5.0]);
+        assert_eq!(
+            order(&[&grouped(&usual, &[4.0, 5.0]), &leads_in_one_group]),
+            [0, 1]
+        );
+        assert_eq!(order(&[&usual, &leads_in_one_group]), [1, 0]);
     }
 
     #[test]

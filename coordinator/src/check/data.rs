@@ -201,13 +201,12 @@ fn divide(
             let sets = files.divide(spec)?;
             let paths = |set: &[u32]| set.iter().map(path).collect();
             let split = rundir::Split {
-                duplicates: Vec::new(),
-                mirrored_classes: Vec::new(),
                 fingerprint: manifest.fingerprint(),
                 classes: manifest.classes.clone(),
                 train: paths(&sets.split.train),
                 validation: paths(&sets.split.validation),
                 test: paths(&sets.split.test),
+                ..rundir::Split::default()
             };
             let untrained = sets.untrained.iter().map(ToString::to_string).collect();
             (method(all, spec), split, untrained)

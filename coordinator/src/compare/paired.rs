@@ -1,7 +1,7 @@
 //! `coordinator compare --paired`: measures two runs on the same held-out images and labels. A run with `--corrections`
 //! ends with this comparison, because the figures that the reviewed run has stored are of the former labels.
 
-use std::iter::zip;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
@@ -9,20 +9,22 @@ use common::inference::Outcome;
 use coordinator::app::corrections::{find_reviewed, reviewed};
 use coordinator::app::exit::Failure;
 use coordinator::app::find::{self, Needs};
-use coordinator_config::{LogFormat, RunConfig};
+use coordinator_config::{Given, LogFormat, PATH_SETTINGS, RunConfig, divide_settings};
 use coordinator_core::split::Set;
+use coordinator_core::words::count;
 use dataset::image_file::ImageFile;
-use dataset::manifest::{DataFile, Part};
+use dataset::manifest::Part;
 use dataset::storage::read_each;
-use input::class_name::positions;
 use input::text::{printable, quoted};
 use report::assessment::objective;
 use report::duplicates::RunFiles;
-use report::rounds::{COMPARISON_TITLE, describe_comparison};
-use rundir::{COMPARISON, Comparison, StoredRun};
-use scoring::difference::Difference;
-use scoring::{Targets, Truth};
+use report::rounds::{COMPARISON_TITLE, describe_changes, describe_comparison};
+use rundir::{COMPARISON, ClassChange, Comparison, StoreError, StoredRun};
+use scoring::Objective;
 
+use super::effective;
+use super::labels::RunLabels;
+use super::scores::{self, Image};
 use crate::answers::{WorkerArgs, ask_rows};
 use crate::ensemble::candidate::{temporary_file, validated_model};
 use crate::error;
@@ -31,6 +33,16 @@ use crate::predict::weights::Weights;
 use crate::run_change::{change_run, update_documents};
 use crate::run_data::RunData;
 
+/// The settings that results depend on although a resume may change them freely.
+const FURTHER_SETTINGS: [&str; 6] = [
+    "data",
+    "validation",
+    "unlabelled",
+    "teacher",
+    "workers",
+    "device",
+];
+
 pub(super) fn run(names: &[PathBuf], workers: &WorkerArgs) -> Result<(), Failure> {
     let [before, after] = names else {
         return Err(Failure::usage(
@@ -38,7 +50,10 @@ pub(super) fn run(names: &[PathBuf], workers: &WorkerArgs) -> Result<(), Failure
         ));
     };
     let comparison = compare_and_store(&open(before)?, &open(after)?, workers)?;
-    print(&format!("{}\n", describe_comparison(&comparison)))
+    print(&format!(
+        "{}\n",
+        printable(&describe_comparison(&comparison))
+    ))
 }
 
 /// Compares the run at `location` with the one that was reviewed for it. The run is complete without that, so a failure
@@ -93,13 +108,18 @@ fn compare_and_store(
     after: &StoredRun,
     workers: &WorkerArgs,
 ) -> Result<Comparison, Failure> {
-    let comparison = compare(before, after, workers)?;
-    let earlier = after
-        .corrections()?
-        .and_then(|corrections| corrections.reviewed);
-    if earlier.is_some_and(|earlier| earlier.id == reviewed(before).id)
-        && !matches!(after.comparison(), Ok(Some(_)))
-    {
+    let mut comparison = compare(before, after, workers)?;
+    let [earlier, later] =
+        [before.corrections()?, after.corrections()?].map(Option::unwrap_or_default);
+    let is_next_round = later
+        .reviewed
+        .is_some_and(|run| run.id == reviewed(before).id);
+    if !is_next_round && earlier.decisions != later.decisions {
+        let values = [earlier.decisions, later.decisions]
+            .map(|all| Some(count(all.len(), "decision").to_string()));
+        comparison.settings.insert("corrections".to_owned(), values);
+    }
+    if is_next_round && after.comparison().unwrap_or_default().as_ref() != Some(&comparison) {
         let stored = change_run(&bucket::cache::origin(&after.path), |store| {
             store.write(
                 COMPARISON,
@@ -128,7 +148,9 @@ fn compare(
             "--paired needs two runs of one --task".to_owned(),
         ));
     }
-    let manifest = RunData::of(after, None)?.manifest;
+    let RunData {
+        manifest, split, ..
+    } = RunData::of(after, None)?;
     let known = RunFiles::read(before, &before.split()?.unwrap_or_default())?;
     let shared = |(part, set)| {
         let own = Vec::from_iter(
@@ -149,21 +171,48 @@ fn compare(
         .into_iter()
         .find_map(shared)
         .ok_or_else(|| error::data("the two runs have held out no common images"))?;
-    let mut models = [
+    let models = [
         Outputs::of(before, set, &images, workers)?,
         Outputs::of(after, set, &images, workers)?,
     ];
-    let readable = Vec::from_iter(
-        (0..files.len()).filter(|at| models.iter().all(|model| !model.rows[*at].is_empty())),
-    );
-    for model in &mut models {
-        model.rows = readable
-            .iter()
-            .map(|at| std::mem::take(&mut model.rows[*at]))
-            .collect();
+    let earlier = RunLabels::stored(before)?;
+    let later = RunLabels::current(after, &manifest)?;
+    if models[0].weights.names != earlier.names || models[1].weights.names != later.names {
+        return Err(error::data(
+            "the weights of a run have other classes than its split.json",
+        ));
     }
-    let files = Vec::from_iter(readable.iter().map(|at| files[*at]));
-    let difference = difference(&models, &files, &manifest.classes).filter(Difference::is_defined);
+    let task = objective(after);
+    let correspondence = later.correspondence(&earlier, task);
+    let named: Vec<_> = files
+        .iter()
+        .map(|file| (file.path.as_str(), file.group))
+        .collect();
+    let groups = split.groups(&named);
+    let image = |at: usize| {
+        let outputs = models.each_ref().map(|model| model.rows[at].as_slice());
+        let (earlier, targets) = later.in_both(&earlier, &files[at].path)?;
+        outputs.iter().all(|row| !row.is_empty()).then_some(Image {
+            outputs,
+            targets,
+            earlier,
+            group: groups.numbers()[at],
+        })
+    };
+    let images: Vec<Image<'_>> = (0..files.len()).filter_map(image).collect();
+    let classes = correspondence.changes;
+    let scored = scores::difference(
+        task,
+        &models[1].weights.outputs,
+        &correspondence.matches,
+        &images,
+    );
+    let (groups, mut difference) = scored.ok_or_else(|| nothing_in_common(task, &classes))?;
+    let confounded =
+        !earlier.are_known() && classes.iter().any(|change| may_confound(task, change));
+    if confounded {
+        difference.interval = None;
+    }
     Ok(Comparison {
         weights: after.weights_id(),
         set: if set == Set::Test {
@@ -172,11 +221,60 @@ fn compare(
             "validation"
         }
         .to_owned(),
-        images: files.len(),
-        difference: difference.ok_or_else(|| {
-            error::data("the held-out images have no label that both runs predict")
-        })?,
+        images: groups.numbers().len(),
+        difference,
+        groups: (!groups.are_independent()).then_some(groups.count()),
+        classes,
+        confounded,
+        settings: changed_settings(before, after)?,
     })
+}
+
+fn nothing_in_common(task: Objective, changes: &[ClassChange]) -> Failure {
+    let mut line = "the held-out images have no label that both runs predict".to_owned();
+    if !changes.is_empty() {
+        let [_, outputs] = task.output_nouns();
+        line += &format!(
+            ", because the {outputs} differ ({})",
+            describe_changes(changes)
+        );
+    }
+    error::data(printable(&line))
+}
+
+/// Returns whether a `change` that only the names show may have changed the meaning of a name that both runs have. A
+/// removed class may have been merged into it, and an added label split off it.
+fn may_confound(task: Objective, change: &ClassChange) -> bool {
+    match task {
+        Objective::SingleLabel => change.after.is_empty(),
+        Objective::MultiLabel => true,
+        Objective::Regression => false,
+    }
+}
+
+/// Returns both values of each setting that differs, and on which results depend.
+fn changed_settings(
+    before: &StoredRun,
+    after: &StoredRun,
+) -> Result<BTreeMap<String, [Option<String>; 2]>, StoreError> {
+    let both = [effective(before)?, effective(after)?];
+    let all: Given = both
+        .iter()
+        .flatten()
+        .map(|(key, value)| (key.clone(), value.clone()))
+        .collect();
+    let of_training = divide_settings(&all).0;
+    let keys = of_training.texts().map(|(key, _)| key);
+    let keys: BTreeSet<String> = keys.chain(FURTHER_SETTINGS.map(str::to_owned)).collect();
+    let place = |value: &Option<String>| Path::new(value.as_ref()?).canonicalize().ok();
+    let changed = keys.into_iter().filter_map(|key| {
+        let [before, after] = both.each_ref().map(|settings| settings.get(&key).cloned());
+        let is_path = PATH_SETTINGS.contains(&key.as_str());
+        let is_same_place =
+            is_path && place(&before).is_some_and(|before| Some(before) == place(&after));
+        (before != after && !is_same_place).then_some((key, [before, after]))
+    });
+    Ok(changed.collect())
 }
 
 struct Outputs {
@@ -219,48 +317,4 @@ impl Outputs {
         rows.resize(images.len(), Vec::new());
         Ok(Self { weights, rows })
     }
-}
-
-/// Matches the outputs of both `models` with the `names` of the data. A model is wrong on a class that it lacks, but a
-/// label or a target counts only if both have it.
-fn difference(models: &[Outputs; 2], files: &[&DataFile], names: &[String]) -> Option<Difference> {
-    let columns = models
-        .each_ref()
-        .map(|model| positions(&model.weights.names, names));
-    let Weights {
-        objective,
-        outputs: stats,
-        ..
-    } = &models[1].weights;
-    if objective.has_classes() {
-        let [before, after] = [0, 1].map(|model| {
-            let is_right = |(row, file): (&Vec<f32>, &&DataFile)| {
-                let predicted =
-                    (0..row.len()).min_by(|one, other| row[*other].total_cmp(&row[*one]));
-                predicted == columns[model][file.label as usize]
-            };
-            Vec::from_iter(zip(&models[model].rows, files).map(is_right))
-        });
-        return Some(Difference::of_accuracies(&before, &after));
-    }
-    let shared = Vec::from_iter(
-        (0..names.len()).filter_map(|at| Some((at as u32, [columns[0][at]?, columns[1][at]?]))),
-    );
-    shared.first().and(files.first())?;
-    let targets = |file: &&DataFile| {
-        Targets::from_iter((0..).zip(shared.iter().map(|(at, _)| file.targets.get(*at))))
-    };
-    let [before, after] = [0, 1].map(|model| {
-        let rows = models[model].rows.iter();
-        Vec::from_iter(
-            rows.flat_map(|row| shared.iter().map(move |(_, columns)| row[columns[model]])),
-        )
-    });
-    let truth = Truth {
-        objective: *objective,
-        labels: &[],
-        targets: &Vec::from_iter(files.iter().map(targets)),
-        stats: &Vec::from_iter(shared.iter().map(|(_, [_, column])| stats[*column])),
-    };
-    Some(Difference::of_outputs(truth, &before, &after))
 }

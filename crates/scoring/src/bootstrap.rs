@@ -29,11 +29,16 @@ pub(crate) fn interval(
     resampled: impl Iterator<Item = f64>,
     [low, high]: [f64; 2],
 ) -> Option<[f64; 2]> {
+    let error = standard_error(resampled)?;
+    Some([(value - Z * error).max(low), (value + Z * error).min(high)])
+}
+
+/// Returns the standard deviation of the finite `resampled` values, or `None` if they are all equal.
+pub(crate) fn standard_error(resampled: impl Iterator<Item = f64>) -> Option<f64> {
     let values = Vec::from_iter(resampled.filter(|value| value.is_finite()));
     let count = values.len() as f64;
     let mean = values.iter().sum::<f64>() / count;
     let squares: f64 = values.iter().map(|value| (value - mean).powi(2)).sum();
     let error = (squares / (count - 1.0)).sqrt();
-    let bounds = [(value - Z * error).max(low), (value + Z * error).min(high)];
-    (error > 1e-12 * mean.abs()).then_some(bounds)
+    (error > 1e-12 * mean.abs()).then_some(error)
 }

@@ -5,7 +5,7 @@ use std::iter::zip;
 use protocol::calibration::{TEMPERATURE_PENALTY, TEMPERATURES};
 
 use crate::paired::{block_losses, is_clearly_lower};
-use crate::{Metric, Truth};
+use crate::{ImageGroups, Metric, Truth};
 
 /// The most members of an ensemble, unless the user names a number.
 pub const DEFAULT_SIZE: usize = 3;
@@ -47,9 +47,10 @@ pub fn select(
 pub fn select_if_clearly_better(
     outputs: &[Vec<f32>],
     truth: Truth<'_>,
+    groups: &ImageGroups,
 ) -> Option<(Vec<usize>, Vec<f32>)> {
     let (members, mean) = select(outputs, DEFAULT_SIZE, |outputs| truth.loss(outputs));
-    let blocks = |outputs: &[f32]| block_losses(&truth.image_losses(outputs));
+    let blocks = |outputs: &[f32]| block_losses(&truth.image_losses(outputs), groups);
     let is_clear = is_clearly_lower(&blocks(&mean), &blocks(&outputs[0]))?;
     let rise = truth.headline(&mean) - truth.headline(&outputs[0]);
     let is_better = match Metric::headline(truth.objective).lower_is_better() {
@@ -168,10 +169,13 @@ mod tests {
             let logit = |image| if images.contains(&image) { -1.0 } else { 9.0 };
             Vec::from_iter((0..64).flat_map(|image| [logit(image), 0.0]))
         };
-        let members = |first, second| {
-            let selected = select_if_clearly_better(&[wrong_on(first), wrong_on(second)], truth);
-            selected.map(|(members, _)| members)
+        let in_groups = |size, first, second| {
+            let groups = ImageGroups::new((0..64).map(|image: u32| image / size));
+            let outputs = [wrong_on(first), wrong_on(second)];
+            select_if_clearly_better(&outputs, truth, &groups).map(|(members, _)| members)
         };
+        let members = |first, second| in_groups(1, first, second);
+        assert_eq!(in_groups(10, 0..10, 10..20), None);
         assert_eq!(members(0..10, 10..20), Some(vec![0, 1]));
         assert_eq!(members(0..10, 1..11), None);
         assert_eq!(members(0..10, 0..10), None);

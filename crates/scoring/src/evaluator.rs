@@ -143,6 +143,7 @@ impl Evaluator<'_> {
             all.outputs.extend(&sum.outputs);
         }
         let files = all.samples.iter().map(|at| &self.files[*at as usize]);
+        all.groups.extend(files.clone().map(|file| file.group));
         match self.objective.has_classes() {
             true => all.labels.extend(files.map(|file| file.label)),
             false => all.targets.extend(files.map(|file| file.targets.clone())),

@@ -12,6 +12,7 @@ mod doubts;
 pub mod ensemble;
 mod evaluation;
 mod evaluator;
+mod groups;
 mod metric;
 mod moments;
 mod multi_label;
@@ -27,6 +28,7 @@ pub use evaluation::{
     Estimate, Estimates, Evaluation, Mistake, OutputEvaluation, PendingIntervals,
 };
 pub use evaluator::{Breakdown, ChunkResult, Evaluator, MAX_STORED_CELLS};
+pub use groups::ImageGroups;
 pub use metric::{Metric, Scores};
 pub use moments::{moments, positive_weights, standardization};
 pub use multi_label::sigmoid;

@@ -14,6 +14,8 @@ pub struct ValidationOutputs {
     pub labels: Vec<u32>,
     /// The targets of each sample. With classes, it is empty.
     pub targets: Vec<Targets>,
+    /// The group that the data set names for each sample, if any. It is empty if an older version has stored the outputs.
+    pub groups: Vec<Option<u32>>,
     /// The logits or the regression outputs, `[samples, outputs]` in row-major order.
     pub outputs: Vec<f32>,
 }

@@ -1,6 +1,7 @@
 //! Tests of a finished run's figures, and of the commands that use its model.
 
 mod cache;
+mod comparison;
 mod finished_size;
 mod input_profile;
 mod predict;

@@ -3,7 +3,7 @@
 use common::review::LearningCurve;
 use protocol::SplitMix64;
 use scoring::difference::Difference;
-use scoring::{Objective, OutputStats, Targets, Truth, moments};
+use scoring::{ImageGroups, Objective, OutputStats, Targets, Truth, moments};
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
@@ -92,10 +92,11 @@ impl Labelled {
     }
 
     fn difference(&self, before: &Tensor, after: &Tensor) -> Difference {
+        let groups = ImageGroups::new(&self.groups);
         if self.objective.has_classes() {
             let hits =
                 |outputs| Vec::from_iter(self.doubts(outputs).iter().map(|doubt| *doubt < 0.0));
-            return Difference::of_accuracies(&hits(before), &hits(after));
+            return Difference::of_accuracies(&hits(before), &hits(after), &groups);
         }
         let stats = moments(self.targets.iter(), self.outputs);
         let truth = Truth {
@@ -104,7 +105,7 @@ impl Labelled {
             targets: &self.targets,
             stats: &stats,
         };
-        Difference::of_outputs(truth, &values(before), &values(after))
+        Difference::of_outputs(truth, &values(before), &values(after), &groups)
     }
 
     /// Returns the out-of-fold logits or numbers of all images, from probes that learn only where an image `teaches`.

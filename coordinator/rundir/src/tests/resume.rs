@@ -50,6 +50,36 @@ fn what_is_no_run_directory_is_refused_and_left_alone() {
 }
 
 #[test]
+fn stored_duplicates_join_the_named_groups() {
+    let split = Split {
+        duplicates: [["b", "other"], ["other", "c"]]
+            .map(|pair| pair.map(str::to_owned))
+            .into(),
+        ..Split::default()
+    };
+    let images = [
+        ("a", Some(7)),
+        ("b", Some(7)),
+        ("c", None),
+        ("d", None),
+        ("e", None),
+    ];
+    assert_eq!(split.groups(&images), ImageGroups::new([0, 0, 0, 1, 2]));
+}
+
+#[test]
+fn a_resume_reads_the_loss_of_the_weights_from_their_metadata() {
+    let (_parent, mut store) = new_store();
+    store.write(CONFIG, b"").unwrap();
+    store.write_split(&Split::default()).unwrap();
+    store.append_epoch(record(1, 0.8707)).unwrap();
+    let weights = weights_file(r#"{"__metadata__":{"epoch":"1","validation_loss":"0.8584"}}"#);
+    store.write(BEST_WEIGHTS, &weights).unwrap();
+    let resumed = RunHistory::read(&store).unwrap().resumed.unwrap();
+    assert_eq!(resumed.best_loss, Some(0.8584));
+}
+
+#[test]
 fn everything_comes_back_and_half_written_files_go() {
     let (_parent, store) = new_store();
     store.write(CONFIG, b"").unwrap();
@@ -61,6 +91,8 @@ fn everything_comes_back_and_half_written_files_go() {
     let split = Split {
         duplicates: vec![["a/1.jpg", "a/2.jpg"].map(str::to_owned)],
         mirrored_classes: Vec::new(),
+        labels: vec![1, 0],
+        targets: vec![[(0, f32::NAN), (1, 0.5)].into_iter().collect()],
         fingerprint: "ba78".to_owned(),
         classes: vec!["ä \"b\"".to_owned(), "c\nd".to_owned()],
         train: vec!["a/1.jpg".to_owned()],

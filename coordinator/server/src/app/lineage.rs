@@ -24,6 +24,9 @@ pub fn of(config: &RunConfig) -> Lineage {
         }
         visited.insert(file.clone());
         let classes = weight_files::class_names(&file).unwrap_or_default();
+        if visited.len() == 1 {
+            lineage.classes.clone_from(&classes);
+        }
         let Some(run) = add_run(&mut lineage, &file) else {
             lineage.untraced_classes.extend(classes);
             break;

@@ -20,13 +20,11 @@ pub(super) const RULE: Rule = Rule {
 pub(super) fn split() -> Split {
     let paths = |range: std::ops::Range<u32>| range.map(|at| format!("a/{at}.jpg")).collect();
     Split {
-        duplicates: Vec::new(),
-        mirrored_classes: Vec::new(),
         fingerprint: "f".to_owned(),
         classes: vec!["a".to_owned(), "b".to_owned()],
         train: paths(0..8),
         validation: paths(8..10),
-        test: Vec::new(),
+        ..Split::default()
     }
 }
 

@@ -156,6 +156,7 @@ pub(super) fn result(config: &RunConfig) -> Result<CandidateResult, Failure> {
     let mut warnings = run.warnings()?.unwrap_or_default();
     warnings.extend(divergence(&run));
     let weights = std::fs::metadata(directory.join(BEST_WEIGHTS));
+    let outputs = BestOutputs::read(&run, config.layout.objective());
     Ok(CandidateResult::Finished(Figures {
         loss: best.scaled_loss,
         metric: best.headline,
@@ -163,8 +164,13 @@ pub(super) fn result(config: &RunConfig) -> Result<CandidateResult, Failure> {
         seconds: run.record.taken().as_secs_f64(),
         bytes: weights.map_or(0, |file| file.len()),
         latency: None,
-        block_losses: BestOutputs::read(&run, config.layout.objective())
-            .map(|best| best.block_losses())
+        block_losses: outputs
+            .as_ref()
+            .map(BestOutputs::block_losses)
+            .unwrap_or_default(),
+        group_losses: outputs
+            .as_ref()
+            .map(BestOutputs::group_losses)
             .unwrap_or_default(),
         warnings,
     }))

@@ -4,7 +4,7 @@ use coordinator_core::budget::ValidatedEpoch;
 use rundir::StoredRun;
 use rundir::study::{EnsembleAdvice, StudyRecord};
 use scoring::ensemble::{CONTENDERS_PER_MEMBER, DEFAULT_SIZE, select_if_clearly_better};
-use scoring::{Objective, OutputStats, Truth, ValidationOutputs, paired};
+use scoring::{ImageGroups, Objective, OutputStats, Truth, ValidationOutputs, paired};
 
 use super::plan::Plan;
 
@@ -19,6 +19,7 @@ pub(super) struct BestOutputs {
     validation: ValidationOutputs,
     stats: Vec<OutputStats>,
     temperature: f64,
+    groups: ImageGroups,
 }
 
 impl BestOutputs {
@@ -27,10 +28,13 @@ impl BestOutputs {
     pub(super) fn read(run: &StoredRun, objective: Objective) -> Option<Self> {
         let best = run.record.best()?;
         let breakdown = run.breakdown(best.epoch).ok()??;
+        let validation = breakdown.outputs?;
         let outputs = Self {
             objective,
             stats: breakdown.validation.output_stats(),
-            validation: breakdown.outputs?,
+            groups: groups_of(run, &validation)
+                .unwrap_or_else(|| ImageGroups::independent(validation.samples.len())),
+            validation,
             temperature: best.calibration.map_or(1.0, |fitted| fitted.temperature),
         };
         // The loss that ranks a candidate leaves out the images on which an earlier run has trained its backbone.
@@ -41,7 +45,19 @@ impl BestOutputs {
     }
 
     pub(super) fn block_losses(&self) -> Vec<f64> {
-        paired::block_losses(&self.truth().image_losses(&self.validation.outputs))
+        self.losses_of(&ImageGroups::independent(self.validation.samples.len()))
+    }
+
+    /// Returns nothing if no two images share a group.
+    pub(super) fn group_losses(&self) -> Vec<f64> {
+        if self.groups.are_independent() {
+            return Vec::new();
+        }
+        self.losses_of(&self.groups)
+    }
+
+    fn losses_of(&self, groups: &ImageGroups) -> Vec<f64> {
+        paired::block_losses(&self.truth().image_losses(&self.validation.outputs), groups)
     }
 
     fn truth(&self) -> Truth<'_> {
@@ -59,6 +75,20 @@ impl BestOutputs {
             .map(|output| output / self.temperature as f32)
             .collect()
     }
+}
+
+/// Joins the named groups of the `validation` images with the run's duplicates. Returns `None` if they are not stored.
+fn groups_of(run: &StoredRun, validation: &ValidationOutputs) -> Option<ImageGroups> {
+    validation.groups.first()?;
+    let files = run.files().ok()?;
+    let images = validation.samples.iter().zip(&validation.groups);
+    let images =
+        images.map(|(sample, group)| Some((files.get(*sample as usize)?.path.as_str(), *group)));
+    Some(
+        run.split()
+            .ok()??
+            .groups(&images.collect::<Option<Vec<_>>>()?),
+    )
 }
 
 /// Returns the ensemble that `coordinator ensemble` would build, if it is clearly better than the study's leader.
@@ -91,7 +121,7 @@ pub(super) fn advise_ensemble(plan: &Plan, study: &StudyRecord) -> Option<Ensemb
         }
     }
     let truth = best.truth();
-    let (members, mean) = select_if_clearly_better(&outputs, truth)?;
+    let (members, mean) = select_if_clearly_better(&outputs, truth, &best.groups)?;
     let members = members.iter().map(|member| indices[*member]);
     let work = |index: usize| plan.candidates[index].config.forward_work();
     Some(EnsembleAdvice {

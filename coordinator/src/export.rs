@@ -46,7 +46,7 @@ pub struct ExportArgs {
     pub half: bool,
 
     /// Quantise the ONNX model to 25 to 40 % of its size, and measure it on the validation set. Fails if it loses more
-    /// than 1 point of accuracy or mAP, or adds 2 % to a regression error.
+    /// than 1 point of accuracy or mAP, or adds 2 % to a regression error, unless that is within noise.
     /// Needs the run's images, and Python with onnx and onnxruntime
     #[arg(long, conflicts_with = "half")]
     pub int8: bool,
@@ -198,8 +198,9 @@ impl ExportArgs {
         let output = printable_path(output);
         let Some(loss) = verdict.loss() else {
             return print(&format!(
-                "{output}: {:.1} MB, the last model of this table\n",
-                file.len() as f64 / 1e6
+                "{output}: {:.1} MB, the model `{}` of this table\n",
+                file.len() as f64 / 1e6,
+                verdict.name()
             ));
         };
         let line = match is_written {

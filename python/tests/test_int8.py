@@ -1,6 +1,7 @@
 """`export --int8`: the printed figures must be those of the written file on the original images."""
 
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -93,8 +94,10 @@ def test_a_regression_of_an_own_model_has_the_reported_error_without_preprocessi
     assert np.abs(values - expected).mean() < 0.1 * expected.std()
 
 
-def test_the_first_accurate_mode_is_written_with_its_own_temperature(run, photos):
+def test_the_first_accurate_mode_is_written_with_its_own_temperature(run, photos, capsys):
     own, former = metadata(run.export("int8.onnx", int8=True)), metadata(run.export("float.onnx"))
+    split = json.loads((run.path / "split.json").read_text())
+    assert f"stay the same, on {len(split['train'] + split['validation'])} images" in capsys.readouterr().out
     assert own["int8"] == "full"
     assert 0 < abs(float(own["temperature"]) / float(former.get("temperature", 1)) - 1) < 0.2
     images = np.stack([Image.open(photos / colour / "0.png") for colour in COLOURS])
@@ -119,6 +122,14 @@ def test_a_missing_package_is_named(run):
     Path("onnxruntime.py").write_text("raise ModuleNotFoundError(\"No module named 'onnxruntime'\")")
     with pytest.raises(ft.FinetuneError, match="--int8 needs Python .* onnx onnxruntime"):
         run.export("int8.onnx", int8=True)
+
+
+def test_a_runtime_that_cannot_quantise_in_memory_is_refused_before_the_work(run, monkeypatch, capsys):
+    Path("sitecustomize.py").write_text("import onnxruntime\nonnxruntime.__version__ = '1.20.1'")
+    monkeypatch.setenv("PYTHONPATH", os.pathsep.join([str(Path.cwd()), *sys.path]))
+    with pytest.raises(ft.FinetuneError, match="onnxruntime 1.20.1 is too old.*onnxruntime>=1.21"):
+        run.export("int8.onnx", int8=True)
+    assert "measuring" not in capsys.readouterr().out
 
 
 def test_moved_images_get_a_remedy_that_the_command_has(photos):

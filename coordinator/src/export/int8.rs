@@ -4,6 +4,7 @@
 //! [`verdict`] judges the outputs. The head stays in float32, so a probe that has been refitted to the validation images
 //! is measured with its earlier head, and is written with its final one.
 
+mod agreement;
 mod drift;
 mod quantizer;
 mod verdict;
@@ -28,6 +29,7 @@ use crate::output::print;
 use crate::predict::weights::Weights;
 
 const CALIBRATION_IMAGES: usize = 64;
+/// The most validation images. Training images fill a smaller set up to this number, for the agreement of the models.
 const VALIDATION_IMAGES: usize = 1000;
 /// The room that the preprocessing and the metadata may add to a measured model.
 const INTERFACE_BYTES: u64 = 100_000;
@@ -48,7 +50,7 @@ pub(crate) fn check_packages(purpose: &str) -> Result<(), Failure> {
     Quantizer::new(purpose).map(drop)
 }
 
-/// Tries the `named` mode, or each one until it is good enough and within `max_bytes`. Returns the ONNX file of the last
+/// Tries the `named` mode, or each one until it is good enough and within `max_bytes`. Returns the ONNX file of the best
 /// one, with the verdict.
 pub(crate) fn quantize(
     run: &Path,
@@ -69,8 +71,9 @@ pub(crate) fn quantize(
              gone; train again with --refit=false",
         )
     })?;
-    let training = sample(run, SplitChoice::Train, CALIBRATION_IMAGES)?;
     let validation = sample(run, SplitChoice::Validation, VALIDATION_IMAGES)?;
+    let further = VALIDATION_IMAGES - validation.files.len();
+    let training = sample(run, SplitChoice::Train, further.max(CALIBRATION_IMAGES))?;
     let float = to_onnx(&validated, &weights.path, Interface::Tensors, Dtype::F32)?;
     quantizer.store_inputs(&weights, &training, &validation)?;
     let truth = Truth {
@@ -79,11 +82,11 @@ pub(crate) fn quantize(
         targets: &validation.targets,
         stats: &weights.outputs,
     };
-    let float = quantizer.measure_float(&float)?;
+    let float = quantizer.measure_float(&float, weights.names.len())?;
     let mut verdict = Verdict::new(truth, &float, processor()).map_err(error::data)?;
     let mut mode = named.unwrap_or(Int8Mode::Full);
     loop {
-        let measured = quantizer.measure(mode)?;
+        let measured = quantizer.measure(mode, float.width)?;
         verdict.add(mode, truth, &float, &measured);
         let fits = measured.bytes + INTERFACE_BYTES <= max_bytes;
         if !fits {
@@ -103,13 +106,22 @@ pub(crate) fn quantize(
     let temperature = trained
         .temperature()
         .map_err(super::unusable(&weights.path))?;
-    let drift = verdict.drift();
-    trained.set_calibration(
-        drift.temperature(temperature),
-        &drift.stats(&weights.outputs),
-    );
-    let file = to_onnx(&trained, &weights.path, interface, Dtype::F32)?;
-    Ok((quantizer.insert(mode, &file)?, verdict))
+    // Only the complete file shows whether a mode that has left little room is small enough after all.
+    let mut file = Vec::new();
+    for mode in verdict.ranking() {
+        verdict.choose(mode);
+        let drift = verdict.drift();
+        trained.set_calibration(
+            drift.temperature(temperature),
+            &drift.stats(&weights.outputs),
+        );
+        let float = to_onnx(&trained, &weights.path, interface, Dtype::F32)?;
+        file = quantizer.insert(mode, &float)?;
+        if file.len() as u64 <= max_bytes {
+            break;
+        }
+    }
+    Ok((file, verdict))
 }
 
 /// Returns a reproducible random sample of at `most` so many images of a set.

@@ -170,8 +170,7 @@ fn export(
         let verdict;
         (file, verdict) = int8::quantize(&run.path, trained, Interface::Images, None, max_bytes)?;
         print(&verdict.describe())?;
-        let measurements = verdict.measurements();
-        record_measurements(location, &measurements);
+        record_measurements(location, &verdict.measurements());
         let excess = format!(
             "the int8 file has {:.2} MB, beyond --max-model-size {limit}",
             file.len() as f64 / 1e6
@@ -186,7 +185,7 @@ fn export(
             );
             return Err(Failure::new(ExitCode::Weights, line));
         }
-        warn_if_slow(measurements.last(), config);
+        warn_if_slow(Some(&verdict.measurement()), config);
     } else {
         warn_if_slow(own, config);
     }

@@ -1,10 +1,11 @@
 """The commands that the coordinator runs. The last line of standard error explains a failure.
 
-    FOLDER check           fails if a package is missing
+    FOLDER check           fails if a package is missing or too old
     FOLDER measure MODE    writes MODE.onnx, its outputs as MODE.f32, and its seconds per image as MODE.txt
     FOLDER insert MODE     replaces the backbone of export.onnx by that of MODE.onnx
 
-FOLDER has the model without preprocessing as float.onnx, and its inputs as calibration.f32 and validation.f32.
+FOLDER has the model without preprocessing as float.onnx, and its inputs as validation.f32, calibration.f32 and
+perhaps further.f32. The outputs are in that order.
 """
 
 import os
@@ -12,6 +13,7 @@ import sys
 import tempfile
 import threading
 import time
+from itertools import chain
 from pathlib import Path
 
 import numpy as np
@@ -20,6 +22,15 @@ import onnxruntime
 
 from .backbone import FEATURES, INPUT, backbone_input, drop_preprocessing, replace_backbone
 from .modes import Images, quantize
+
+# An older version damages or refuses a model that it gets in memory.
+OLDEST_RUNTIME = (1, 21)
+
+
+def check() -> None:
+    if tuple(map(int, onnxruntime.__version__.split(".")[:2])) < OLDEST_RUNTIME:
+        oldest = ".".join(map(str, OLDEST_RUNTIME))
+        sys.exit(f"onnxruntime {onnxruntime.__version__} is too old: run `pip install 'onnxruntime>={oldest}'`")
 
 
 def read_images(file: Path, model: onnx.ModelProto) -> Images:
@@ -41,7 +52,9 @@ def measure(folder: Path, mode: str) -> None:
         quantize(model, mode, read_images(folder / "calibration.f32", model), file)
     session = load(file)
     outputs, seconds = [], []
-    for image in read_images(folder / "validation.f32", model):
+    files = [folder / f"{name}.f32" for name in ("validation", "calibration", "further")]
+    sets = [read_images(each, model) for each in files if each.exists() and each.stat().st_size]
+    for image in chain(*sets):
         inputs = {INPUT: np.array(image)}
         # The thread's own time leaves out other load on the machine.
         start = time.thread_time()
@@ -85,7 +98,7 @@ def main() -> None:
     threading.Thread(target=exit_without, args=[sys.argv[1]], daemon=True).start()
     match sys.argv[1:]:
         case [_, "check"]:
-            pass
+            check()
         case [folder, "measure", mode]:
             measure(Path(folder), mode)
         case [folder, "insert", mode]:

@@ -13,8 +13,8 @@ use coordinator::app::exporter;
 use coordinator_config::Device;
 use tempfile::TempDir;
 
-use super::Int8Mode;
 use super::verdict::Measured;
+use super::{CALIBRATION_IMAGES, Int8Mode};
 use crate::answers::{WorkerArgs, ask_rows};
 use crate::error;
 use crate::evaluate::samples::Samples;
@@ -68,7 +68,7 @@ impl Quantizer {
     pub(super) fn store_inputs(
         &self,
         weights: &Weights,
-        calibration: &Samples,
+        training: &Samples,
         validation: &Samples,
     ) -> Result<(), Failure> {
         let workers = WorkerArgs {
@@ -76,9 +76,20 @@ impl Quantizer {
             device: Device::Cpu,
             worker_binary: None,
         };
-        for (name, samples) in [("calibration", calibration), ("validation", validation)] {
+        let (calibration, further) = training
+            .files
+            .split_at(CALIBRATION_IMAGES.min(training.files.len()));
+        // The further images only add to the agreement, so an unreadable one is left out.
+        for (name, files, is_needed) in [
+            ("calibration", calibration, true),
+            ("validation", &validation.files, true),
+            ("further", further, false),
+        ] {
+            if files.is_empty() {
+                continue;
+            }
             let mut file = File::create(self.path(name, "f32")).map_err(failed)?;
-            let images = Vec::from_iter(samples.files.iter().map(|(image, _)| image));
+            let images = Vec::from_iter(files.iter().map(|(image, _)| image));
             let mut failure = None;
             ask_rows(
                 &workers,
@@ -88,7 +99,7 @@ impl Quantizer {
                     failure = failure.take().or_else(|| match response.outcome {
                         Outcome::Done(row) => file.write_all(&row.bytes.0).map_err(failed).err(),
                         Outcome::Failed { error } => {
-                            Some(error::data(format!("{}: {error}", response.path)))
+                            is_needed.then(|| error::data(format!("{}: {error}", response.path)))
                         }
                     });
                     Ok(())
@@ -99,22 +110,23 @@ impl Quantizer {
         Ok(())
     }
 
-    /// Measures the `model` without preprocessing, from which the modes then start.
-    pub(super) fn measure_float(&self, model: &[u8]) -> Result<Measured, Failure> {
+    /// Measures the `model` without preprocessing, from which the modes then start. It has `width` outputs.
+    pub(super) fn measure_float(&self, model: &[u8], width: usize) -> Result<Measured, Failure> {
         fs::write(self.path("float", "onnx"), model).map_err(failed)?;
-        self.measure_named("float")
+        self.measure_named("float", width)
     }
 
-    pub(super) fn measure(&self, mode: Int8Mode) -> Result<Measured, Failure> {
-        self.measure_named(&settings::word(&mode))
+    pub(super) fn measure(&self, mode: Int8Mode, width: usize) -> Result<Measured, Failure> {
+        self.measure_named(&settings::word(&mode), width)
     }
 
-    fn measure_named(&self, name: &str) -> Result<Measured, Failure> {
+    fn measure_named(&self, name: &str, width: usize) -> Result<Measured, Failure> {
         print(&format!("measuring: {name}\n"))?;
         self.call(&["measure", name])?;
         let bytes = Bytes(fs::read(self.path(name, "f32")).map_err(failed)?);
         let seconds = fs::read_to_string(self.path(name, "txt")).map_err(failed)?;
         Ok(Measured {
+            width,
             outputs: Row { bytes }.values().collect(),
             bytes: self.path(name, "onnx").metadata().map_err(failed)?.len(),
             seconds: seconds.parse().map_err(Failure::internal)?,

@@ -20,18 +20,24 @@ class Case:
     resumed: bool = False
     # The released binaries complete the run; the binaries under test predict with it and export it.
     stored: bool = False
-    # `photos`, or an extension of `measurements.FORMATS`.
+    # `photos`, `uneven`, or an extension of `measurements.FORMATS`.
     data: str = "photos"
     # One of `MOMENTS`, at which a resumed run is killed instead. The result must be that of `AUTO`.
     killed: str = field(default="", repr=False)
+    # A finished run of the released binaries. The case is its student, or trains with the decisions of its review.
+    teacher: "Case | None" = None
+    reviewed: "Case | None" = None
+    # Flags with which a new job of the binaries under test declines what `--recipe auto` has gained since the release.
+    # It must then give the released bits. A resumed job never gets them, and must keep those bits by itself.
+    as_released: str = field(default="", repr=False)
 
     @property
     def is_sweep(self) -> bool:
         return "--vary" in self.flags
 
     @property
-    def is_auto_recipe(self) -> bool:
-        return "--recipe=auto" in self.flags.split()
+    def is_auto_study(self) -> bool:
+        return "--recipe=auto" in self.flags.split() and not self.teacher
 
     @property
     def lr_finder(self) -> bool:
@@ -57,7 +63,12 @@ SWEEP = "--vary=seed=1,2,3,4 --ensemble=3 --lr=3e-3 --batch-norm=per-rank --glob
 # The estimate of a range may improve, so a new run gets one. A stored run must keep its own.
 GIVEN_RANGE = "--bands=all --intensity-range=1000:2400"
 # One worker trains three candidates in turn: two ways of fine-tuning, and a linear probe.
-AUTO = Case("auto-recipe", "--recipe=auto --epochs=3 --test-fraction=0.2")
+AUTO_AS_RELEASED = "--precise-batch-norm=0"
+AUTO = Case("auto-recipe", "--recipe=auto --epochs=3 --test-fraction=0.2", as_released=AUTO_AS_RELEASED)
+FIRST_ROUND = Case("first-round", "--epochs=2 --global-batch=8 --test-fraction=0.25")
+# Its students inherit the class weights, which only unequal classes show.
+BALANCED = Case("balanced", "--epochs=2 --global-batch=8 --class-weights=balanced", data="uneven")
+STUDENT = "--recipe=auto --global-batch=8"
 
 CASES = [
     *(
@@ -87,9 +98,15 @@ CASES = [
     Case("sweep-stored", f"{SWEEP} --epochs=2", stored=True),
     AUTO,
     # On these files, unlike on the photographs, the trials choose a flip and rotations.
-    Case("auto-recipe-flips", f"{AUTO.flags} {GIVEN_RANGE}", data="npy"),
+    Case("auto-recipe-flips", f"{AUTO.flags} {GIVEN_RANGE}", data="npy", as_released=AUTO_AS_RELEASED),
     *(Case(f"auto-recipe-{moment}", AUTO.flags, resumed=True, killed=moment) for moment in MOMENTS),
     Case("bands", f"{SHORT} {GIVEN_RANGE}", workers=2, data="npy"),
     Case("bands-resume", "--bands=all --epochs=12 --global-batch=16", resumed=True, data="tif"),
     Case("bands-stored", f"{SHORT} --bands=4,2,1,5", stored=True, data="tif"),
+    Case("letterbox", f"{SHORT} --resize=letterbox"),
+    Case("corrected-round", "", reviewed=FIRST_ROUND),
+    Case("corrected-round-resume", "--epochs=12 --patience=12", reviewed=FIRST_ROUND, resumed=True),
+    # A new student balances its classes differently from the release, so only the resumed one has class weights.
+    Case("student", f"{STUDENT} --epochs=2", teacher=FIRST_ROUND, as_released=AUTO_AS_RELEASED),
+    Case("student-resume", f"{STUDENT} --epochs=12", teacher=BALANCED, resumed=True, data="uneven"),
 ]

@@ -15,6 +15,7 @@ import digests
 import in_bucket
 import measurements
 import moments
+import rounds
 from cases import AUTO, CANDIDATES, CASES, Case
 from digests import Digests
 from tools import ROOT, Failed, run, say, stop_once, until
@@ -24,6 +25,8 @@ from tools.coordinator import Run, arguments
 REVISION = "e2ac17a3"
 CLASSES = ("circle", "cross", "ring", "star")
 IMAGES_PER_CLASS = 12
+# The images of each class in the data `uneven`, and in the unlabelled `inbox`.
+UNEVEN, UNLABELLED = (12, 12, 6, 4), 3
 # One thread fixes the order of summation. The long timeouts keep a busy machine from replacing a worker.
 COMMON = (
     "--device=cpu", "--threads-per-worker=1", "--image-size=42", "--metrics-linger=0",
@@ -72,7 +75,7 @@ def cache_key(released: Path) -> str:
     binaries = [digests.of_file(released / name) for name in ("coordinator", "worker")]
     features = [line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith(("flags", "Feat"))]
     settings = (CLASSES, IMAGES_PER_CLASS, COMMON, PRETRAINING, ONE_STEP, EXPORTS, PREDICT, digests.EPOCH_METRICS)
-    generator = digests.of_file(Path(measurements.__file__))
+    generator = (UNEVEN, UNLABELLED, [digests.of_file(Path(str(each.__file__))) for each in (measurements, rounds)])
     return digests.sha256(repr((binaries, platform.machine(), features[:1], settings, generator)).encode())[:12]
 
 
@@ -98,12 +101,15 @@ class Comparison:
         directory = cleared(self.cache) / "pretraining/run"
         with Run(self.released, cleared(directory), *COMMON, *PRETRAINING) as pretraining:
             pretraining.ends()
-        for name in CLASSES:
+        for name, uneven in zip(CLASSES, UNEVEN, strict=True):
+            images = sorted(directory.parent.glob(f"data/demo/*/{name}/*"))
+            labelled, further = images[-IMAGES_PER_CLASS:], images[-IMAGES_PER_CLASS - UNLABELLED:-IMAGES_PER_CLASS]
             # With the pretrained classes' own names, only the newer programs would keep their rows of the head.
-            folder = self.cache / "photos" / f"new-{name}"
-            folder.mkdir(parents=True)
-            for image in sorted(directory.parent.glob(f"data/demo/*/{name}/*"))[-IMAGES_PER_CLASS:]:
-                shutil.copy(image, folder)
+            for data, chosen in ("photos", labelled), ("uneven", labelled[:uneven]), ("inbox", further):
+                folder = self.cache / data / f"new-{name}"
+                folder.mkdir(parents=True)
+                for image in chosen:
+                    shutil.copy(image, folder)
         for extension in measurements.FORMATS:
             measurements.write(self.cache / extension, extension, [f"new-{name}" for name in CLASSES], IMAGES_PER_CLASS)
         (directory / "best.safetensors").rename(self.weights)
@@ -133,9 +139,26 @@ class Comparison:
             link.symlink_to(weights)
         return "auto"
 
+    def review(self, programs: Path, case: Case, directory: Path) -> rounds.Page:
+        """Reviews the released run of a case. The page and the cached features go into the empty `directory`."""
+        return rounds.review(programs, self.released_run(case), self.cache / "inbox", cleared(directory))
+
+    def decisions(self, case: Case) -> Path:
+        """Returns a file of decisions about the released review of the released run of a case."""
+        file = self.cached(case, ".csv")
+        if not file.exists():
+            file.write_text(rounds.decide(self.review(self.released, case, self.runs / "review")))
+        return file
+
     def flags(self, case: Case, directory: Path) -> list[str]:
+        if case.reviewed:
+            config, decisions = self.released_run(case.reviewed) / "config.toml", self.decisions(case.reviewed)
+            return [f"--config={config}", f"--corrections={decisions}", *case.flags.split()]
+        data = [f"--data={self.cache / case.data}"]
+        if case.teacher:
+            data = [f"--teacher={self.released_run(case.teacher)}", f"--unlabelled={self.cache / 'inbox'}"]
         return [
-            *COMMON, f"--data={self.cache / case.data}", f"--pretrained={self.pretrained(case, directory)}",
+            *COMMON, *data, f"--pretrained={self.pretrained(case, directory)}",
             f"--model={case.model}", f"--workers={case.workers}", f"--precision={case.precision}",
             f"--no-tensorboard={str(not case.lr_finder).lower()}", *case.flags.split(),
         ]
@@ -145,6 +168,8 @@ class Comparison:
 
     def start(self, programs: Path, case: Case, directory: Path) -> Run:
         flags = self.flags(case, cleared(directory))
+        if programs != self.released:
+            flags += case.as_released.split()
         return Run(programs, directory, *flags, command="sweep" if case.is_sweep else "")
 
     def killed_run(self, case: Case, directory: Path) -> Path:
@@ -193,12 +218,16 @@ class Comparison:
         found["best.safetensors"] = digests.of_safetensors(directory / "best.safetensors")
         if case.is_sweep:
             found |= digests.of_ensemble(directory / "ensemble.safetensors")
-        if case.is_auto_recipe:
+        if case.is_auto_study:
             found["study"] = digests.of_study(directory)
+        if case.reviewed:
+            found["round"] = digests.of_round(directory)
+        if case.reviewed and not case.resumed:
+            found["review"] = rounds.queues(self.review(programs, case.reviewed, directory / "review"))
         for name, options in EXPORTS.items():
             run(programs / "coordinator", "export", directory, *options, "--output", directory / name)
             found[name] = digests.of_onnx(directory / name)
-        if case.stored or case.resumed or case.is_auto_recipe:
+        if case.stored or case.resumed or case.is_auto_study:
             table = directory / "predicted.csv"
             run(programs / "coordinator", "predict", directory, self.cache / case.data, *PREDICT, "--output", table)
             found[table.name] = digests.of_table(table)

@@ -15,7 +15,11 @@ Digests = dict[str, dict[str, str]]
 
 # Field numbers of ONNX's ModelProto, and of its GraphProto.
 ONNX_GRAPH, ONNX_METADATA = 7, 14
-ONNX_NODES_AND_WEIGHTS = (1, 5)
+# The field with the name of a node, and of a tensor of weights.
+ONNX_NAMES = {1: 3, 5: 8}
+# The release computes the size of a letterboxed image in float64, which some runtimes lack, and the current programs in
+# integers. These parts of the graph are therefore left out. `make export-test` compares their result with Pillow's.
+FITTED_SIZE = re.compile(rb"fitted(\..+)?|(sides|sides\.relative|longer|size)\.exact|share|pixel")
 EPOCH_METRICS = ("train_loss", "validation_loss", "validation_accuracy", "learning_rates")
 ADDITIONS = ("metadata ", "column ")
 # A TensorBoard scalar: the tag, then the protobuf key of `simple_value` and a float32.
@@ -47,12 +51,17 @@ def fields(data: bytes) -> Iterator[tuple[int, bytes]]:
             at += length
 
 
+def is_compared(number: int, part: bytes) -> bool:
+    """Says whether a field of an ONNX graph is a node or a tensor of weights that must stay the same."""
+    return number in ONNX_NAMES and not FITTED_SIZE.fullmatch(dict(fields(part))[ONNX_NAMES[number]])
+
+
 def of_onnx(path: Path) -> dict[str, str]:
     """Covers the nodes and weights of the graph, and each entry of the metadata, but no descriptions."""
     parts = {}
     for number, value in fields(path.read_bytes()):
         if number == ONNX_GRAPH:
-            parts["graph"] = sha256(b"".join(part for of, part in fields(value) if of in ONNX_NODES_AND_WEIGHTS))
+            parts["graph"] = sha256(b"".join(part for of, part in fields(value) if is_compared(of, part)))
         elif number == ONNX_METADATA:
             parts[f"metadata {next(fields(value))[1].decode()}"] = sha256(value)
     return parts
@@ -122,6 +131,17 @@ def of_study(run: Path) -> dict[str, str]:
         "winner": repr(study["winner"]),
         "test loss": repr(test["test_loss"]),
     }
+
+
+def of_round(run: Path) -> dict[str, str]:
+    """Covers what the decisions have made of the data, and the comparison with the reviewed run."""
+    kept = {
+        "corrections.json": ("decisions", "new_outputs", "validation", "test"),
+        "split.json": ("classes", "train", "validation", "test"),
+        "comparison.json": ("set", "images", "metric", "before", "after", "interval"),
+    }
+    stored = {name: json.loads((run / name).read_text()) for name in kept}
+    return {f"{key} in {name}": repr(stored[name][key]) for name, keys in kept.items() for key in keys}
 
 
 def differences(old: Digests, new: Digests) -> list[str]:

@@ -46,7 +46,14 @@ std::string folder();
 // Whether a test has created a file of this name in `folder()`.
 bool is_told(const std::string& name);
 
-// Appends a device call to the process's trace file, if tracing is enabled.
+// Holds the calling thread if a test has chosen this call as an injection point, until the test releases it or the
+// process aborts a communicator.
+void reach(const std::string& call);
+
+// Returns the path of the file that lists the calls up to the injection point of this process, one on each line.
+std::string injection_point();
+
+// Appends a device call to the process's trace file, if tracing is enabled. Each call can be an injection point.
 void trace(const char* what, const char* name = "");
 
 // A scope guard that suppresses tracing on its thread.

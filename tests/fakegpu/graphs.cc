@@ -107,6 +107,7 @@ cudaError_t cudaGraphDestroy(cudaGraph_t graph) {
 }
 
 cudaError_t cudaGraphExecDestroy(cudaGraphExec_t graph) {
+  fake::trace("destroy", "graph");
   delete reinterpret_cast<Graph*>(graph);
   return cudaSuccess;
 }

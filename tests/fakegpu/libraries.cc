@@ -32,6 +32,14 @@ int no_bytes(size_t* out) {
   return 0;
 }
 
+// The batch size of the convolution that this thread has last described to cuDNN.
+thread_local int64_t batch_size = 0;
+
+int64_t workspace_bytes() {
+  const char* const per_image = std::getenv("FAKEGPU_WORKSPACE_MIB");
+  return per_image == nullptr ? 0 : batch_size * std::atoll(per_image) << 20;
+}
+
 } // namespace
 
 extern "C" {
@@ -85,12 +93,23 @@ int cudnnCreateTensorDescriptor(void** out) { return handle(out); }
 int cudnnCreateFilterDescriptor(void** out) { return handle(out); }
 int cudnnCreateActivationDescriptor(void** out) { return handle(out); }
 int cudnnBackendCreateDescriptor(int, void** out) { return handle(out); }
+int cudnnBackendSetAttribute(void*, int name, int, int64_t, const void* values) {
+  // libtorch sets a tensor's dimensions before its id, which is 'x' for the input of a convolution.
+  enum { kDimensions = 902, kId = 906 };
+  thread_local int64_t first_dimension = 0;
+  if (name == kDimensions) {
+    first_dimension = *static_cast<const int64_t*>(values);
+  } else if (name == kId && *static_cast<const int64_t*>(values) == 'x') {
+    batch_size = first_dimension;
+  }
+  return 0;
+}
 int cudnnBackendGetAttribute(void*, int name, int, int64_t, int64_t* count, void* out) {
-  // An execution plan has one heuristics result, one engine and no workspace.
+  // An execution plan has one heuristics result and one engine.
   enum { kResults = 202, kEngine = 300, kPlanWorkspace = 402, kEngineIndex = 1301 };
   const bool is_number = name == kPlanWorkspace || name == kEngineIndex;
   if (is_number && out != nullptr) {
-    std::memset(out, 0, sizeof(int64_t));
+    *static_cast<int64_t*>(out) = name == kPlanWorkspace ? workspace_bytes() : 0;
   }
   if (count != nullptr) {
     *count = is_number || name == kResults || name == kEngine ? 1 : 0;
@@ -112,7 +131,6 @@ int cudnnGetBatchNormalizationTrainingExReserveSpaceSize(
 SAYS_YES(cudnnSetStream)
 SAYS_YES(cudnnSetTensorNdDescriptor)
 SAYS_YES(cudnnDestroyTensorDescriptor)
-SAYS_YES(cudnnBackendSetAttribute)
 SAYS_YES(cudnnBackendFinalize)
 LAUNCHES(cudnnBackendExecute)
 SAYS_YES(cudnnBackendDestroyDescriptor)

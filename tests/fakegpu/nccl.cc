@@ -1,5 +1,8 @@
 // A fake NCCL that connects the processes of one machine through files. Collectives really move and sum data,
 // in stream order. It needs only the CUDA runtime, which may be fake or real.
+//
+// As in NCCL's device/prims_simple.h, an aborted collective stops waiting, but still tells its peers that its data has
+// arrived. Their collectives then end without an error, and with a wrong result.
 #include "device.h"
 
 #include <fcntl.h>
@@ -16,6 +19,7 @@
 #include <fstream>
 #include <functional>
 #include <list>
+#include <map>
 #include <memory>
 #include <mutex>
 #include <string>
@@ -28,6 +32,17 @@ namespace {
 using Combine = std::function<void(int peer, const char* block, size_t size, char* output)>;
 
 constexpr size_t kBlock = 64 << 10;
+
+// Results of up to this many bytes stay in the buffers between the ranks, where an aborted collective finds them.
+constexpr size_t kRemembered = 64;
+
+// The text of ncclGetLastError, which belongs to the process and is never cleared.
+std::atomic<const char*> last_nccl_error{""};
+
+ncclResult_t fail(ncclResult_t result, const char* cause) {
+  last_nccl_error = cause;
+  return result;
+}
 
 bool is_zero(const char* block, size_t size) {
   static const char zeros[kBlock] = {};
@@ -106,9 +121,13 @@ std::atomic<Communicator*> last_used{nullptr};
 
 struct Collective {
   Communicator* communicator;
+  // The name by which a test chooses its start or its end as an injection point.
+  std::string name;
   uint64_t number;
   char* memory;
   size_t size;
+  // The number of bytes that come from other ranks.
+  size_t received;
   Combine combine;
 };
 
@@ -128,8 +147,8 @@ class Communicator {
   // Enqueues a collective: the stream copies the input to the host, waits for the other ranks, and copies the
   // output back.
   ncclResult_t add(
-      const void* input, size_t input_size, void* output, size_t output_size, cudaStream_t stream,
-      Combine combine) {
+      const std::string& name, const void* input, size_t input_size, void* output, size_t output_size,
+      cudaStream_t stream, Combine combine) {
     fake::trace("launch", "nccl");
     require_alive("a collective");
     const Start start(*this);
@@ -143,8 +162,9 @@ class Communicator {
       return ncclUnhandledCudaError;
     }
     buffer->user = this;
-    auto* collective =
-        new Collective{this, next_++, buffer->memory, input_size, std::move(combine)};
+    const bool only_sends = name == "broadcast" && input_size > 0;
+    auto* collective = new Collective{
+        this, name, next_++, buffer->memory, input_size, only_sends ? 0 : output_size, std::move(combine)};
     const auto copied = [&](void* to, const void* from, size_t size, cudaMemcpyKind kind) {
       return size == 0 || cudaMemcpyAsync(to, from, size, kind, stream) == cudaSuccess;
     };
@@ -164,6 +184,7 @@ class Communicator {
       std::abort();
     }
     aborted_ = true;
+    ::unlink(fake::injection_point().c_str());
     const auto busy = [this] {
       std::lock_guard<std::mutex> lock(buffers().lock);
       const auto& all = buffers().all;
@@ -186,7 +207,8 @@ class Communicator {
 
   // Whether a test has simulated a lost peer. The real NCCL notices some deaths at once, and others never.
   bool lost_peer() {
-    if (awaits_watchdog_.exchange(false)) {
+    const auto request = fake::folder() + "/lost-a-peer." + std::to_string(::getpid());
+    if (awaits_watchdog_.exchange(false) || ::unlink(request.c_str()) == 0) {
       watchdog_ = ::gettid();
     }
     return watchdog_ != 0 || fake::is_told("lost-a-peer");
@@ -205,7 +227,7 @@ class Communicator {
     }
   }
 
-  // Holds all but rank 0 before an all-reduce while a test requests it, as if they were still computing.
+  // Holds all but rank 0 before an all-reduce of floats while a test requests it, as if they were still computing.
   void hold_all_reduce() const {
     hold_while("hold-all-reduce");
   }
@@ -295,25 +317,49 @@ class Communicator {
   // The host function that runs a collective in stream order. It must not call CUDA.
   static void perform(void* argument) {
     const std::unique_ptr<Collective> collective(static_cast<Collective*>(argument));
+    fake::reach("start of " + collective->name);
     collective->communicator->exchange(*collective);
+    fake::reach("end of " + collective->name);
   }
 
-  void exchange(const Collective& collective) const {
-    while (ranks > 1 && uses_p2p() && fake::is_told("p2p-hangs") && !aborted_) {
-      pause();
+  // Waits for the data of all ranks, and returns false if any rank has aborted the collective instead.
+  bool arrives(uint64_t number) const {
+    const std::string aborted = prefix_ + ".aborted." + std::to_string(number);
+    const auto exists = [](const std::string& file) { return ::access(file.c_str(), F_OK) == 0; };
+    for (int peer = 0; peer < ranks; ++peer) {
+      while (!aborted_ && !exists(aborted) && !exists(path(std::to_string(number), peer))) {
+        pause();
+      }
     }
     if (aborted_) {
+      std::ofstream{aborted};
+    }
+    return !aborted_ && !exists(aborted);
+  }
+
+  // Gives a collective what the buffers between the ranks happen to hold. That is an earlier result if one is
+  // remembered, and otherwise bytes that are a small finite number in every floating-point type.
+  void receive_stale_data(const Collective& collective) const {
+    if (const auto earlier = remembered_.find(collective.received); earlier != remembered_.end()) {
+      earlier->second.copy(collective.memory, collective.received);
+    } else {
+      std::memset(collective.memory, 0x3c, collective.received);
+    }
+  }
+
+  void exchange(const Collective& collective) {
+    if (ranks > 1 && uses_p2p() && fake::is_told("p2p-hangs")) {
+      while (!aborted_) {
+        pause();
+      }
       return;
     }
     const auto number = collective.number;
-    write_file(path(std::to_string(number), rank), collective.memory, collective.size);
-    for (int peer = 0; peer < ranks; ++peer) {
-      while (::access(path(std::to_string(number), peer).c_str(), F_OK) != 0) {
-        if (aborted_) {
-          return;
-        }
-        pause();
-      }
+    if (!aborted_) {
+      write_file(path(std::to_string(number), rank), collective.memory, collective.size);
+    }
+    if (!arrives(number)) {
+      return receive_stale_data(collective);
     }
     std::vector<char> block(kBlock);
     for (int peer = 0; peer < ranks; ++peer) {
@@ -324,6 +370,9 @@ class Communicator {
         collective.combine(peer, block.data(), length, to);
       }
       ::close(file);
+    }
+    if (collective.received <= kRemembered) {
+      remembered_[collective.received].assign(collective.memory, collective.received);
     }
     // All ranks have begun this collective, so they have finished reading the previous one.
     if (number > 0) {
@@ -338,7 +387,9 @@ class Communicator {
   std::atomic<cudaStream_t> stream_{nullptr};
   std::atomic<int> starting_{0};
   std::atomic<bool> awaits_watchdog_{false};
-  // The thread that has met a start in `meet_watchdog`, or 0.
+  // The latest small result of each size.
+  std::map<size_t, std::string> remembered_;
+  // The thread that has learnt of a peer that only this process has lost, or 0.
   std::atomic<pid_t> watchdog_{0};
   std::atomic<bool> aborted_{false};
 };
@@ -403,14 +454,8 @@ ncclResult_t ncclGetVersion(int* out) {
   return ncclSuccess;
 }
 
-const char* ncclGetErrorString(ncclResult_t result) {
-  return result == ncclSuccess   ? "no error"
-      : result == ncclRemoteError ? "remote process exited or there was a network error"
-                                  : "an error of the fake NCCL";
-}
-
 const char* ncclGetLastError(ncclComm_t) {
-  return "";
+  return last_nccl_error;
 }
 
 ncclResult_t ncclGetUniqueId(ncclUniqueId* out) {
@@ -426,6 +471,12 @@ ncclResult_t ncclGetUniqueId(ncclUniqueId* out) {
 
 ncclResult_t ncclCommInitRankConfig(
     ncclComm_t* out, int ranks, ncclUniqueId id, int rank, ncclConfig_t*) {
+  if (ranks > 1 && fake::is_told("shm-is-full")) {
+    return fail(
+        ncclSystemError,
+        "Error while creating shared memory segment /dev/shm/nccl-Q3xWlz (size 9637888), error: No space left on "
+        "device (28)");
+  }
   // With NVSwitch, the first communicator keeps the NVLS resources, so later ones fail unless NVLS is off.
   static std::atomic<int> communicators{0};
   const char* switches = std::getenv("NCCL_NVLS_ENABLE");
@@ -457,7 +508,9 @@ ncclResult_t ncclCommFinalize(ncclComm_t) {
 
 ncclResult_t ncclCommGetAsyncError(ncclComm_t comm, ncclResult_t* out) {
   of(comm).require_alive("ncclCommGetAsyncError");
-  *out = of(comm).lost_peer() ? ncclRemoteError : ncclSuccess;
+  *out = of(comm).lost_peer()
+      ? fail(ncclRemoteError, "socketProgress: Connection closed by remote peer localhost<45210>")
+      : ncclSuccess;
   return ncclSuccess;
 }
 
@@ -512,10 +565,17 @@ ncclResult_t ncclAllReduce(
   if (operation != ncclSum) {
     return ncclInvalidArgument;
   }
-  of(comm).hold_all_reduce();
+  const bool is_integer = type == ncclInt64;
+  if (!is_integer) {
+    if (fake::is_told("memory-is-not-locked")) {
+      return fail(ncclSystemError, "Call to ibv_reg_mr failed with error Cannot allocate memory");
+    }
+    of(comm).hold_all_reduce();
+  }
   fake::trace("reduce", type == ncclBfloat16 ? "bfloat16" : "uncompressed");
   const size_t size = count * width(type);
-  return of(comm).add(input, size, output, size, stream, std::move(combine));
+  const char* const name = is_integer ? "all-reduce of integers" : "all-reduce of floats";
+  return of(comm).add(name, input, size, output, size, stream, std::move(combine));
 }
 
 ncclResult_t ncclBroadcast(
@@ -524,7 +584,7 @@ ncclResult_t ncclBroadcast(
   const size_t size = count * width(type);
   // Only the root has an input.
   const auto copy = [](int, const char* block, size_t length, char* to) { fake::copy_changes(to, block, length); };
-  return of(comm).add(input, of(comm).rank == root ? size : 0, output, size, stream, copy);
+  return of(comm).add("broadcast", input, of(comm).rank == root ? size : 0, output, size, stream, copy);
 }
 
 ncclResult_t ncclBcast(
@@ -538,9 +598,10 @@ ncclResult_t ncclAllGather(
     cudaStream_t stream) {
   const size_t size = count * width(type);
   const size_t all = size * static_cast<size_t>(of(comm).ranks);
-  return of(comm).add(input, size, output, all, stream, [=](int peer, const char* block, size_t length, char* to) {
+  const auto place = [=](int peer, const char* block, size_t length, char* to) {
     std::memcpy(to + peer * size, block, length);
-  });
+  };
+  return of(comm).add("all-gather", input, size, output, all, stream, place);
 }
 
 } // extern "C"

@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include <atomic>
+#include <cstdint>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
@@ -332,7 +333,8 @@ cudaError_t cudaGetDeviceProperties(cudaDeviceProp* out, int index) {
   out->maxThreadsDim[2] = 64;
   out->maxGridSize[0] = 2147483647;
   out->maxGridSize[1] = out->maxGridSize[2] = 65535;
-  const auto capability = static_cast<int>(number("FAKEGPU_CAPABILITY", 90));
+  const bool is_old = number("FAKEGPU_OLD_GPU", SIZE_MAX) == static_cast<size_t>(visible()[index]);
+  const auto capability = is_old ? 61 : static_cast<int>(number("FAKEGPU_CAPABILITY", 90));
   out->major = capability / 10;
   out->minor = capability % 10;
   out->multiProcessorCount = 132;
@@ -437,29 +439,6 @@ cudaError_t cudaPeekAtLastError() {
 
 cudaError_t cudaGetLastError() {
   return std::exchange(last_error, cudaSuccess);
-}
-
-const char* cudaGetErrorName(cudaError_t) {
-  return "cudaErrorFake";
-}
-
-const char* cudaGetErrorString(cudaError_t error) {
-  switch (error) {
-    case cudaSuccess:
-      return "no error";
-    case cudaErrorMemoryAllocation:
-      return "out of memory";
-    case cudaErrorNoDevice:
-      return "no CUDA-capable device is detected";
-    case cudaErrorInvalidDevice:
-      return "invalid device ordinal";
-    case cudaErrorIllegalAddress:
-      return "an illegal memory access was encountered";
-    case cudaErrorDevicesUnavailable:
-      return "CUDA-capable device(s) is/are busy or unavailable";
-    default:
-      return "an error of the fake GPU";
-  }
 }
 
 } // extern "C"

@@ -9,7 +9,10 @@
 #include <algorithm>
 #include <cstdlib>
 #include <cstring>
+#include <fstream>
+#include <mutex>
 #include <string>
+#include <vector>
 
 std::string fake::folder() {
   const char* chosen = std::getenv("FAKEGPU_DIR");
@@ -31,6 +34,41 @@ void fake::copy_changes(void* to, const void* from, size_t size) {
   }
 }
 
+std::string fake::injection_point() {
+  return folder() + "/hold-at." + std::to_string(::getpid());
+}
+
+// Whether `call` is the last of the calls that lead to the injection point. Other calls may come between them.
+static bool is_injection_point(const std::string& call) {
+  static std::mutex lock;
+  static size_t passed = 0;
+  const std::lock_guard guard(lock);
+  std::ifstream file(fake::injection_point());
+  std::vector<std::string> calls;
+  for (std::string line; std::getline(file, line);) {
+    calls.push_back(line);
+  }
+  if (passed < calls.size() && call.find(calls[passed]) != std::string::npos && ++passed == calls.size()) {
+    passed = 0;
+    return true;
+  }
+  return false;
+}
+
+void fake::reach(const std::string& call) {
+  // Looking for the file at every call would slow all other tests down.
+  static const bool is_enabled = std::getenv("FAKEGPU_INJECTION_POINTS") != nullptr;
+  if (!is_enabled || !is_injection_point(call)) {
+    return;
+  }
+  const auto held = folder() + "/held." + std::to_string(::getpid());
+  std::ofstream{held};
+  while (::access(injection_point().c_str(), F_OK) == 0) {
+    ::usleep(500);
+  }
+  ::unlink(held.c_str());
+}
+
 static thread_local bool untraced = false;
 
 fake::Untraced::Untraced() {
@@ -49,6 +87,7 @@ void fake::trace(const char* what, const char* name) {
     record();
     what = "record";
   }
+  reach(std::string(what) + ' ' + name);
   static const int file = [] {
     if (std::getenv("FAKEGPU_TRACE") == nullptr) {
       return -1;

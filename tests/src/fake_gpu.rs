@@ -95,6 +95,36 @@ impl FakeGpu {
         self.mark("lost-a-peer", lost);
     }
 
+    /// Makes NCCL report a lost peer to this process alone, which therefore aborts its process group.
+    pub fn lose_a_peer_of(&self, pid: u32) {
+        self.mark(&format!("lost-a-peer.{pid}"), true);
+    }
+
+    /// Makes NCCL's set-up fail for lack of space in `/dev/shm`.
+    pub fn fill_shared_memory(&self) {
+        self.mark("shm-is-full", true);
+    }
+
+    /// Makes NCCL fail to register the memory of an all-reduce with InfiniBand.
+    pub fn forbid_locked_memory(&self) {
+        self.mark("memory-is-not-locked", true);
+    }
+
+    /// Holds a thread of this process at the last of `calls`, once the process has made them all in this order. It needs
+    /// `FAKEGPU_INJECTION_POINTS`.
+    pub fn hold_at(&self, pid: u32, calls: &[&str]) {
+        let file = self.exchange.path().join(format!("hold-at.{pid}"));
+        let partial = file.with_added_extension("partial");
+        std::fs::write(&partial, calls.join("\n")).expect("the folder is writable");
+        std::fs::rename(partial, file).expect("a new name");
+    }
+
+    /// Releases the thread that [`Self::hold_at`] has held.
+    pub fn release(&self, pid: u32) {
+        // An abort releases the thread too, by removing this file.
+        let _ = std::fs::remove_file(self.exchange.path().join(format!("hold-at.{pid}")));
+    }
+
     /// Makes the watchdog of this process learn of a lost peer while its next collective starts.
     pub fn lose_a_peer_in_a_start(&self, pid: u32) {
         self.mark(&format!("lose-a-peer-in-a-start.{pid}"), true);
@@ -105,7 +135,7 @@ impl FakeGpu {
         self.mark("hold-set-up", held);
     }
 
-    /// Sets whether all ranks but rank 0 are held before an all-reduce.
+    /// Sets whether all ranks but rank 0 are held before an all-reduce of floats.
     pub fn hold_all_reduce(&self, held: bool) {
         self.mark("hold-all-reduce", held);
     }
@@ -150,7 +180,7 @@ impl FakeGpu {
         self.mark("resetting", resetting);
     }
 
-    /// Whether this process is or was held in NCCL's set-up or before an all-reduce.
+    /// Whether this process is held by [`Self::hold_at`], or has been held in NCCL's set-up or before an all-reduce.
     pub fn is_held(&self, pid: u32) -> bool {
         self.exchange.path().join(format!("held.{pid}")).exists()
     }
@@ -192,6 +222,9 @@ impl FakeGpu {
     /// Like [`prepare`](Self::prepare), but a fake GPU computes with the CPU's kernels, also in CUDA graphs.
     pub fn prepare_to_compute(&self, command: &mut Command, visible: &str) {
         self.prepare(command, visible);
+        if self.libraries.is_none() {
+            return;
+        }
         // A graph relies on the caching allocator to reserve its addresses.
         command
             .env("FAKEGPU_KERNELS", folder().join("libfakekernels.so"))

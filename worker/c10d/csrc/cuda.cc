@@ -50,11 +50,11 @@ std::string reason() {
   return message == nullptr ? "unknown reason" : message;
 }
 
-void rethrow(Status status) {
+void rethrow(Status status, const std::string& suffix = {}) {
   if (status.kind != kOk) {
     const std::string message = status.message;
     std::free(status.message);
-    TORCH_CHECK(false, message);
+    TORCH_CHECK(false, message, suffix);
   }
 }
 
@@ -77,8 +77,15 @@ c10::intrusive_ptr<c10d::Backend> shim::nccl_backend(
     const c10::intrusive_ptr<c10d::Store>& store, int32_t rank, int32_t world_size,
     int32_t device, int64_t timeout_ms, const AbortFlag& aborted) {
   c10d::Backend* backend = nullptr;
-  rethrow(loaded().backend_new(store, rank, world_size, device, timeout_ms, aborted, &backend));
+  const Status created = loaded().backend_new(store, rank, world_size, device, timeout_ms, aborted, &backend);
+  // libtorch leaves NCCL's cause out of this error.
+  rethrow(created, nccl_cause());
   return c10::intrusive_ptr<c10d::Backend>::reclaim(backend);
+}
+
+std::string shim::nccl_cause() {
+  const std::string cause = loaded().last_error();
+  return cause.empty() ? cause : "\nNCCL Last Error: " + cause;
 }
 
 void shim::check_device(int32_t index) {

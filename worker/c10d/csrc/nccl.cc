@@ -110,6 +110,12 @@ Status backend_new(
   });
 }
 
+const char* last_error() {
+  // libtorch has loaded NCCL, which ignores the communicator in this call.
+  static const auto get = reinterpret_cast<decltype(&ncclGetLastError)>(::dlsym(RTLD_DEFAULT, "ncclGetLastError"));
+  return get == nullptr ? "" : get(nullptr);
+}
+
 Status device_count(int32_t* out) {
   return shim::guarded([&] {
     *out = 0;
@@ -130,7 +136,7 @@ Status device_count(int32_t* out) {
     if (*out > 0 && cudaGetDeviceProperties(&first, 0) == cudaSuccess) {
       TORCH_CHECK(
           first.major * 10 + first.minor >= 75, first.name, " has compute capability ", first.major,
-          ".", first.minor, ", and CUDA 13 needs 7.5 or newer");
+          ".", first.minor, ", and CUDA 13 needs 7.5 or newer (CUDA_VISIBLE_DEVICES selects other GPUs)");
     }
   });
 }
@@ -219,7 +225,7 @@ void load_nvrtc_builtins() {
 extern "C" __attribute__((visibility("default"))) const shim::NcclTable* c10d_nccl_table() {
   load_nvrtc_builtins();
   static const shim::NcclTable table{
-      backend_new, device_count, device_info, synchronize, empty_cache, free_memory, copy_to_host, event_wait,
-      event_free, shim::graph_begin, shim::graph_end, shim::graph_replay, shim::graph_free};
+      backend_new, last_error, device_count, device_info, synchronize, empty_cache, free_memory, copy_to_host,
+      event_wait, event_free, shim::graph_begin, shim::graph_end, shim::graph_replay, shim::graph_free};
   return &table;
 }

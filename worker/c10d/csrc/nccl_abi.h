@@ -14,6 +14,8 @@ struct NcclTable {
   Status (*backend_new)(
       const c10::intrusive_ptr<c10d::Store>& store, int32_t rank, int32_t world_size,
       int32_t device, int64_t timeout_ms, const AbortFlag& aborted, c10d::Backend** out);
+  // Returns NCCL's description of the latest error in this process, or an empty string.
+  const char* (*last_error)();
   Status (*device_count)(int32_t* out);
   Status (*device_info)(int32_t index, DeviceInfo* out);
   Status (*synchronize)(int32_t index);

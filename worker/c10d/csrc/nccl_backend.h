@@ -14,6 +14,10 @@ c10::intrusive_ptr<c10d::Backend> nccl_backend(
     const c10::intrusive_ptr<c10d::Store>& store, int32_t rank, int32_t world_size,
     int32_t device, int64_t timeout_ms, const AbortFlag& aborted);
 
+// Returns a further line for an error message, with the cause that NCCL has recorded, in the format of libtorch's own
+// messages. It is empty if NCCL has recorded none.
+std::string nccl_cause();
+
 // Throws the sticky error of this GPU, if it has one. It does not wait for the GPU's work.
 void check_device(int32_t index);
 

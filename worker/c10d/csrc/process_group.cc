@@ -224,7 +224,7 @@ Status c10d_group_check(ShimGroup* group) {
       case c10d::ErrorType::COMM_ERROR:
         // The watchdog counts an error of this rank's own GPU as one of the communicator.
         shim::check_device(*group->device);
-        TORCH_CHECK(false, "NCCL lost the connection to a peer");
+        TORCH_CHECK(false, "NCCL lost the connection to a peer", shim::nccl_cause());
       default:
         TORCH_CHECK(false, "a peer reported an NCCL error");
     }

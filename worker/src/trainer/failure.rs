@@ -6,7 +6,6 @@ use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use protocol::Precision;
-use tch::Device;
 use worker_control::TrainError;
 use worker_data::DataError;
 
@@ -85,6 +84,13 @@ fn classify(error: impl Display, otherwise: fn(String) -> TrainError) -> TrainEr
         "not enough memory",
         "can't allocate memory",
     ];
+    // libtorch hides a failed allocation behind these errors of cuDNN and cuBLAS, which also have other causes.
+    let perhaps_out_of_memory = [
+        "unable to find an engine to execute this computation",
+        "Unable to find a valid cuDNN algorithm",
+        "CUBLAS_STATUS_ALLOC_FAILED",
+        "CUDNN_STATUS_INTERNAL_ERROR_DEVICE_ALLOCATION_FAILED",
+    ];
     let timeouts = [
         "an NCCL collective timed out",
         "timed out while waiting for NCCL to set up",
@@ -92,6 +98,10 @@ fn classify(error: impl Display, otherwise: fn(String) -> TrainError) -> TrainEr
     let says = |phrases: &[&str]| phrases.iter().any(|words| text.contains(words));
     if says(&out_of_memory) {
         TrainError::OutOfMemory(text)
+    } else if says(&perhaps_out_of_memory) {
+        TrainError::OutOfMemory(format!(
+            "{text}; if memory is not short, the library does not support this operation on this GPU"
+        ))
     } else if says(&timeouts) {
         TrainError::NcclTimeout(text)
     } else {
@@ -116,23 +126,21 @@ pub(super) fn diagnose(error: TrainError, gpu: Option<u32>) -> TrainError {
     check_gpu(gpu).err().unwrap_or(error)
 }
 
-/// Returns the first line of a libtorch error, without the C++ stack trace. If the error quotes NCCL's more
-/// specific "Last error", that is appended.
+/// Returns the first line of a libtorch error, without the C++ stack trace. If a later line has NCCL's more specific
+/// cause, that is appended.
 pub(super) fn first_line(error: impl Display) -> String {
     let text = error.to_string();
-    let first = text.lines().next().unwrap_or_default();
-    let mut further = text.lines().skip_while(|line| *line != "Last error:");
-    match further.nth(1) {
+    let mut lines = text.lines();
+    let first = lines.next().unwrap_or_default().trim_end();
+    match lines.find_map(|line| line.strip_prefix("NCCL Last Error: ")) {
         Some(cause) if !cause.trim().is_empty() => format!("{first}: {cause}"),
         _ => first.to_owned(),
     }
 }
 
-/// Waits until all collectives issued so far have succeeded. On a GPU, collectives are asynchronous, and
-/// after an abort the stream continues with invalid results. Nothing that depends on them may be kept before
-/// this returns.
-pub(super) fn settled(group: &c10d::ProcessGroup, device: Device) -> Result<(), TrainError> {
-    if let Device::Cuda(device) = device {
+/// Waits for all collectives issued so far, and checks that this rank has not aborted them.
+pub(super) fn settled(group: &c10d::ProcessGroup, device: tch::Device) -> Result<(), TrainError> {
+    if let tch::Device::Cuda(device) = device {
         c10d::cuda::synchronize(device as u32).map_err(collective)?;
         group.check().map_err(collective)?;
     }
@@ -162,16 +170,26 @@ mod tests {
     }
 
     #[test]
+    fn a_library_that_hides_a_failed_allocation_counts_as_out_of_memory_and_is_quoted() {
+        for said in [
+            "FIND was unable to find an engine to execute this computation",
+            "GET was unable to find an engine to execute this computation",
+            "CUDA error: CUBLAS_STATUS_ALLOC_FAILED when calling `cublasCreate(handle)`",
+        ] {
+            let error = in_mixed_precision(said, Precision::Bf16);
+            assert!(matches!(error, TrainError::OutOfMemory(_)), "{error:?}");
+            let words = error.to_string();
+            assert!(words.contains(said) && !words.contains("fp32"), "{words}");
+        }
+    }
+
+    #[test]
     fn what_nccl_says_is_not_lost() {
-        let said = |last: &str| {
-            first_line(format!(
-                "NCCL error in: a.cpp:94, invalid usage\nncclInvalidUsage: This usually reflects \
-                 invalid usage of NCCL library.\nLast error:\n{last}\nException raised from b"
-            ))
-        };
-        let same = "Duplicate GPU detected : rank 0 and rank 1 both on CUDA device 1000";
-        let first = "NCCL error in: a.cpp:94, invalid usage";
-        assert_eq!(said(same), format!("{first}: {same}"));
+        let first = "NCCL AllReduce failed: unhandled system error";
+        let said =
+            |cause: &str| first_line(format!("{first} \nNCCL Last Error: {cause}\nframe #0"));
+        let cause = "Call to ibv_reg_mr failed with error Cannot allocate memory";
+        assert_eq!(said(cause), format!("{first}: {cause}"));
         assert_eq!(said(""), first);
     }
 }

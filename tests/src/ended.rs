@@ -160,6 +160,29 @@ impl Ended {
         weights(&self.path())
     }
 
+    /// Returns the `f32` tensors of the last checkpoint, sorted by name: the weights and the optimizer's state.
+    pub fn last_state(&self) -> Vec<(String, Vec<f32>)> {
+        let folder = self.path().join("checkpoints");
+        let latest = folder.join(read(folder.join("latest")).trim());
+        tensors(&latest.join("state.safetensors"))
+    }
+
+    /// Returns the largest absolute difference between the [last states](Self::last_state) of two runs.
+    pub fn state_distance(&self, other: &Self) -> f64 {
+        let ours = self.last_state();
+        let theirs = other.last_state();
+        assert!(!ours.is_empty() && ours.len() == theirs.len());
+        let mut largest: f64 = 0.0;
+        for ((name, a), (other_name, b)) in ours.iter().zip(&theirs) {
+            assert_eq!((name, a.len()), (other_name, b.len()));
+            for (a, b) in a.iter().zip(b) {
+                assert!(a.is_finite() && b.is_finite(), "{name} has {a} and {b}");
+                largest = largest.max(f64::from((a - b).abs()));
+            }
+        }
+        largest
+    }
+
     /// Returns one of the [`weights`](Self::weights).
     pub fn tensor(&self, name: &str) -> Vec<f32> {
         let found = self.weights().into_iter().find(|(key, _)| key == name);
@@ -181,7 +204,12 @@ pub(crate) fn epochs(run_dir: &Path) -> Vec<Value> {
 
 /// Returns the `f32` tensors of a run directory's `best.safetensors`, sorted by name.
 pub(crate) fn weights(run_dir: &Path) -> Vec<(String, Vec<f32>)> {
-    let bytes = std::fs::read(run_dir.join("best.safetensors")).expect("the best weights");
+    tensors(&run_dir.join("best.safetensors"))
+}
+
+/// Returns the `f32` tensors of a safetensors file, sorted by name.
+fn tensors(path: &Path) -> Vec<(String, Vec<f32>)> {
+    let bytes = std::fs::read(path).expect("a file of tensors");
     let file = safetensors::SafeTensors::deserialize(&bytes).expect("a valid file");
     let mut tensors = file.tensors();
     tensors.retain(|(_, tensor)| tensor.dtype() == safetensors::Dtype::F32);

@@ -113,6 +113,10 @@ fn a_peer_that_nccl_has_lost_ends_the_collective() {
     run.until(LOST_PEER, |run| run.log(0).contains(LOST_PEER));
     let log = run.log(0);
     assert!(!log.contains("an NCCL collective timed out"), "{log}");
+    assert_contains(
+        &log,
+        &[&format!("{LOST_PEER}: socketProgress: Connection closed")],
+    );
     gpu.lose_a_peer(false);
     kill(workers[1]);
     recovers_with(run, workers[0], 1);
@@ -148,6 +152,24 @@ fn nccl_connects_in_its_set_up_unless_the_user_says_otherwise() {
             .peekable();
         assert!(connections.peek().is_some(), "{traces}");
         assert_eq!(connections.find(|call| !call.ends_with(when)), None);
+    }
+}
+
+/// If NCCL's transfers hang, the first launch of another kernel could block the watchdog too.
+#[test]
+fn a_new_group_completes_one_collective_before_it_launches_any_other_kernel() {
+    let Some(gpu) = FakeGpu::new() else { return };
+    let mut run = start_with(&gpu, 2, ENDLESS, |command| {
+        command.env("FAKEGPU_TRACE", "1");
+    });
+    run.until("a step", |run| run.steps() > 0);
+    for worker in run.workers() {
+        let trace = gpu.trace(worker);
+        let (_, after) = trace.rsplit_once(": connect ").expect(&trace);
+        let (before, rest) = after.split_once(": launch nccl").expect(after);
+        let (until_the_wait, _) = rest.split_once("train: synchronize").expect(rest);
+        assert_contains(before, &[": reduce "]);
+        assert_lacks(&[before, until_the_wait].concat(), &[": launch "]);
     }
 }
 

@@ -58,9 +58,6 @@ fn traced(workers: usize, further: &[&str], refused: usize) -> Option<(String, S
 }
 
 /// Returns local rank 0's most common numbers of CUDA calls in a training step, from one batch to the next.
-///
-/// With several ranks, the host may synchronize once, since no update may follow a failed all-reduce. Whether it
-/// does varies from step to step with the speed of the all-reduce, so that synchronization is not counted.
 fn steady(workers: usize, further: &[&str]) -> Option<Counts> {
     let (trace, _) = traced(workers, further, 0)?;
     assert!(!trace.contains("loader: "), "the images are on the device");
@@ -68,11 +65,8 @@ fn steady(workers: usize, further: &[&str]) -> Option<Counts> {
     // Each step has one addcmul, which normalizes the batch's images.
     let steps = calls.split_inclusive(|call| call.contains("addcmul"));
     let mut seen = HashMap::<Counts, usize>::new();
-    let optional = usize::from(workers > 1);
     for step in steps.skip(1) {
-        let mut counts = Counts::of(step);
-        counts.synchronisations = counts.synchronisations.saturating_sub(optional);
-        *seen.entry(counts).or_default() += 1;
+        *seen.entry(Counts::of(step)).or_default() += 1;
     }
     let usual = seen.iter().max_by_key(|(_, times)| **times);
     let (step, &times) = usual.expect("the trace has steps");
@@ -85,12 +79,14 @@ fn assert_steady(workers: usize, further: &[&str], launches: usize, copies_on_de
     let Some(counted) = steady(workers, further) else {
         return;
     };
+    // Several ranks vote on the step: each waits for its collectives, all-reduces a ballot, and waits for the sum.
+    let votes = usize::from(workers > 1);
     let step = Counts {
-        launches,
-        copies_to_device: 0,
-        copies_to_host: 1,
+        launches: launches + votes,
+        copies_to_device: votes,
+        copies_to_host: 1 + votes,
         copies_on_device,
-        synchronisations: 0,
+        synchronisations: 2 * votes,
     };
     assert_eq!(counted, step, "lower the figures if there are fewer");
 }

@@ -1,5 +1,6 @@
 //! Tests of the GPU code paths, on the fake GPU.
 
+mod aborted_collectives;
 mod device_faults;
 mod doctor;
 mod fake_gpu;
@@ -8,3 +9,4 @@ mod first_step;
 mod gpu_check;
 mod graph_replay;
 mod input_pipeline;
+mod library_errors;

@@ -10,7 +10,7 @@
 //! ```text
 //! rank 0:  Store::serve ─ port ─▶ announced to the others
 //! others:  Store::connect
-//! all:     ProcessGroup::new ─▶ Reducer::new ─▶ { prepare_for_forward, forward, backward }*
+//! all:     ProcessGroup::new ─▶ Reducer::new ─▶ { prepare_for_forward, forward, backward, confirm }*
 //! failure: abort() from any thread ─▶ the blocked call returns Err ─▶ drop the
 //!          Reducer and the group ─▶ a fresh store, a new group, in the same process
 //! ```
@@ -30,6 +30,7 @@ mod process_group;
 mod reducer;
 mod store;
 mod upload;
+mod vote;
 
 pub use error::Error;
 pub use graph::Graph;

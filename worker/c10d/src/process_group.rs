@@ -10,6 +10,7 @@ use crate::cuda::c_index;
 use crate::error::{Context, Error, of};
 use crate::ffi;
 use crate::store::{Store, c_string, millis};
+use crate::vote::Voter;
 
 /// The backend that runs a process group's collectives.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,13 +55,15 @@ impl GroupOptions {
 ///
 /// Every rank must call the same collectives in the same order, on tensors of equal shape, dtype and strides;
 /// c10d does not check that. Calls block until the collective is done (with NCCL, until it is queued on the
-/// current stream, ahead of later work). After any failure, including [`abort`](Self::abort), the group is
+/// current stream, ahead of later work). Keep no result before [`confirm`](Self::confirm) has succeeded. After any failure, including [`abort`](Self::abort), the group is
 /// unusable: drop it and form a new one with a new prefix.
 #[derive(Clone, Debug)]
 pub struct ProcessGroup {
     handle: Arc<Handle>,
     rank: u32,
     world_size: u32,
+    /// `None` for Gloo, whose collectives fail unless the data of every rank has arrived.
+    voter: Option<Arc<Voter>>,
 }
 
 #[derive(Debug)]
@@ -143,10 +146,15 @@ impl ProcessGroup {
             },
             _ => of("joining a process group")(failure),
         })?;
+        let voter = match options.backend {
+            Backend::Gloo { .. } => None,
+            Backend::Nccl { device } => Some(Arc::new(Voter::new(device))),
+        };
         Ok(Self {
             handle: Arc::new(Handle(out)),
             rank,
             world_size,
+            voter,
         })
     }
 
@@ -202,9 +210,18 @@ impl ProcessGroup {
             .context("setting the timeout")
     }
 
-    /// Checks, without communicating, whether the group has failed. NCCL runs
-    /// asynchronously: after a synchronisation with the device, this reports whether
-    /// the collectives before it succeeded.
+    /// Waits for all collectives so far, and succeeds only if their results are right on every rank.
+    ///
+    /// With NCCL, a collective that a peer aborts can end with a wrong result and without an error, so the ranks vote.
+    /// That is itself a collective, of one number, and it may succeed on some ranks only. With Gloo, this does nothing.
+    ///
+    /// # Errors
+    /// As for [`check`](Self::check), and [`Error::Failed`] if another rank has aborted the group.
+    pub fn confirm(&self) -> Result<(), Error> {
+        self.voter.as_ref().map_or(Ok(()), |voter| voter.vote(self))
+    }
+
+    /// Checks, without communicating, whether this rank knows of a failure of the group.
     ///
     /// # Errors
     /// [`Error::Aborted`], or the error that NCCL's watchdog has found.

@@ -13,7 +13,7 @@ use worker_control::TrainError;
 
 use super::activity::ActivityTracker;
 use super::context::Context;
-use super::failure::{collective, internal, settled};
+use super::failure::{collective, internal};
 use super::link::{Link, Outgoing};
 use super::optimizer::Optimizer;
 use super::reduction::Reduction;
@@ -75,12 +75,17 @@ pub(super) fn rendezvous(
     };
     let prefix = format!("generation-{}", order.generation);
     let group = c10d::ProcessGroup::new(&store, &prefix, order.rank, order.world_size, &options)
-        .map_err(|error| {
-            collective(format!(
+        .map_err(|error| match (&options.backend, &error) {
+            // NCCL names its own cause, which often is not the network.
+            (c10d::Backend::Nccl { .. }, c10d::Error::Failed { .. }) => collective(error),
+            _ => collective(format!(
                 "not all workers of the group can reach each other: {error}"
-            ))
+            )),
         })?;
     link.send(Outgoing::Group(group.clone()));
+    // If NCCL's transfers hang, they must do so before any other kernel is launched. CUDA loads a kernel at its first
+    // launch, which can wait for the hung one with a lock that the watchdog needs to report the timeout.
+    group.confirm().map_err(collective)?;
     Ok(Some(group))
 }
 
@@ -142,7 +147,16 @@ impl RankHandle {
                 return Ok(());
             };
             group.all_reduce_sum(sum).map_err(collective)?;
-            settled(group, sum.device())
+            self.confirm()
+        }
+    }
+
+    /// Waits for all collectives so far, and succeeds only if their results are right on every rank. All ranks must
+    /// call it before they keep anything that depends on such a result.
+    pub(super) fn confirm(&self) -> Result<(), TrainError> {
+        match &self.group {
+            Some(group) => group.confirm().map_err(collective),
+            None => Ok(()),
         }
     }
 
@@ -159,14 +173,13 @@ impl RankHandle {
     }
 
     /// With clipping and several ranks, computes the gradient norm and broadcasts rank 0's value. Each rank's own
-    /// norm could differ in the last bit.
+    /// norm could differ in the last bit. The result needs [`Self::confirm`].
     pub(super) fn broadcast_grad_norm(&self, optimizer: &mut Optimizer) -> Result<(), TrainError> {
         if let Some(group) = &self.group
             && let Some(norm) = optimizer.compute_grad_norm().map_err(internal)?
         {
             let broadcast = group.broadcast(std::slice::from_ref(norm), 0);
             broadcast.map_err(collective)?;
-            settled(group, norm.device())?;
         }
         Ok(())
     }

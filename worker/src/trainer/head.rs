@@ -11,7 +11,7 @@ use worker_data::Labels;
 
 use super::context::Context;
 use super::epoch::batches;
-use super::failure::{collective, internal, loading, settled};
+use super::failure::{collective, internal, loading};
 use super::feature_cache::FeatureCache;
 use super::frozen;
 use super::group::RankHandle;
@@ -95,7 +95,7 @@ impl HeadFit<'_> {
         let fitted = fitted.map(|part| part.contiguous());
         if let Some(group) = self.rank.group() {
             group.broadcast(&fitted, 0).map_err(collective)?;
-            settled(group, fitted[0].device())?;
+            group.confirm().map_err(collective)?;
         }
         Ok(fitted)
     }

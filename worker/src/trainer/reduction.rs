@@ -48,7 +48,6 @@ pub(super) enum Reduction {
 
 /// Gradient reduction with DDP's `Reducer`, which all-reduces bucket by bucket during the backward pass.
 pub(super) struct Overlapped {
-    group: c10d::ProcessGroup,
     reducer: c10d::Reducer,
     /// A dummy parameter, `[1]`, whose gradient is set to this rank's part of the mean loss. The reducer thus all-reduces
     /// the loss with the gradients. It is float32, or float64 if float32 is compressed.
@@ -154,7 +153,6 @@ impl Reduction {
             .collect();
         let reducer = c10d::Reducer::new(&parameters, group, options).map_err(collective)?;
         Ok(Self::Overlapped(Overlapped {
-            group: group.clone(),
             reducer,
             loss_carrier,
             divisor,
@@ -200,13 +198,11 @@ impl Reduction {
         matches!(self, Self::Overlapped(overlapped) if overlapped.begun)
     }
 
-    /// Finishes the all-reduce of the gradients and returns the global batch's mean loss, `[1]`. A
-    /// single GPU may still be computing both. With several ranks this blocks, because no update may follow a
-    /// collective that could still fail.
+    /// Finishes the all-reduce of the gradients and returns the global batch's mean loss, `[1]`. A GPU may still be
+    /// computing both, and with several ranks they are valid only after the group has confirmed them.
     pub(super) fn reduce(&mut self, part: &Tensor) -> Result<HostCopy, TrainError> {
         match self {
-            Self::Alone => HostCopy::begin(part).map_err(device),
-            Self::Overlapped(overlapped) => complete(&overlapped.group, part),
+            Self::Alone | Self::Overlapped(_) => HostCopy::begin(part).map_err(device),
             Self::Flattened(flattened) => flattened.reduce(part),
         }
     }
@@ -328,14 +324,13 @@ impl Flattened {
         let own = self.clock.measures().then(|| HostCopy::begin(part));
         let own = own.transpose().map_err(device)?;
         no_grad(|| self.all_reduce(part))?;
-        let group = &self.group;
-        let Some(own) = own else {
-            return complete(group, part);
-        };
-        own.wait().map_err(device)?;
-        let waiting = Instant::now();
-        let mean = complete(group, part)?;
-        self.clock.seconds = waiting.elapsed().as_secs_f64();
+        let mean = HostCopy::begin(part).map_err(collective)?;
+        if let Some(own) = own {
+            own.wait().map_err(device)?;
+            let waiting = Instant::now();
+            mean.wait().map_err(collective)?;
+            self.clock.seconds = waiting.elapsed().as_secs_f64();
+        }
         Ok(mean)
     }
 }
@@ -346,15 +341,6 @@ impl WaitTimer {
         self.steps += 1;
         self.steps % MEASURED_STEPS == FIRST_MEASURED_STEP
     }
-}
-
-/// Waits for an all-reduce, checks that it succeeded, and returns a host copy of `reduced`. On a GPU the copy
-/// is queued behind the all-reduce, but also completes after an abort, with an invalid result.
-fn complete(group: &c10d::ProcessGroup, reduced: &Tensor) -> Result<HostCopy, TrainError> {
-    let copy = HostCopy::begin(reduced).map_err(collective)?;
-    copy.wait().map_err(collective)?;
-    group.check().map_err(collective)?;
-    Ok(copy)
 }
 
 #[cfg(test)]

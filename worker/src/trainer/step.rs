@@ -238,7 +238,7 @@ impl Stepper {
 struct Commit {
     /// The mean loss of the global batch.
     mean_loss: HostCopy,
-    /// The time at which the gradients were reduced.
+    /// The time at which the last collective had ended.
     reduced_at: Instant,
     /// The seconds that this rank has waited for the others.
     waited: f64,
@@ -247,28 +247,28 @@ struct Commit {
 /// Decides whether a step commits, as `should_commit` does in torchft. It is called once between the backward pass and
 /// the update, with this rank's part of the loss.
 ///
-/// It completes every collective that the step still needs: those of the gradients and the loss, of ghost BatchNorm's
-/// statistics, and of the gradient norm. If it succeeds, no peer can make the step fail any more, and the caller must
-/// update the parameters. If it fails, only BatchNorm's running statistics have changed, and
-/// [`undo_step`](worker_control::State::undo_step) restores them.
+/// It issues every collective that the step still needs: those of the gradients and the loss, of ghost BatchNorm's
+/// statistics, and of the gradient norm. The ranks then [confirm](c10d::ProcessGroup::confirm) all of them at once. If
+/// that succeeds, every rank has received the data of all others, and the caller must update the parameters. If it
+/// fails, only BatchNorm's running statistics have changed, and [`undo_step`](worker_control::State::undo_step) restores
+/// them.
 ///
-/// The ranks do not vote, so a failure may let some commit and others not. They then differ by one step, to which every
-/// rank has contributed, and the next generation continues from a rank that has committed.
+/// A failure may let some ranks commit and others not. They then differ by one step, to which every rank has
+/// contributed, and the next generation continues from a rank that has committed.
 fn decide_commit(
     rank: &mut RankHandle,
     replica: &mut Replica,
     kind: StepKind,
     own_loss: &Tensor,
 ) -> Result<Commit, TrainError> {
-    let group = rank.group().cloned();
-    let reduction = rank.reduction(replica, kind.global)?;
-    let mean_loss = reduction.reduce(own_loss)?;
+    let mean_loss = rank.reduction(replica, kind.global)?.reduce(own_loss)?;
     if kind.is_ghost {
-        replica.update_ghost_statistics(group.as_ref(), kind.share_of_groups())?;
+        replica.update_ghost_statistics(rank.group(), kind.share_of_groups())?;
     }
-    let reduced_at = Instant::now();
-    let waited = reduction.waited()? + rank.waited_for_statistics();
     rank.broadcast_grad_norm(&mut replica.optimizer)?;
+    rank.confirm()?;
+    let reduced_at = Instant::now();
+    let waited = rank.reduction(replica, kind.global)?.waited()? + rank.waited_for_statistics();
     Ok(Commit {
         mean_loss,
         reduced_at,

@@ -13,7 +13,7 @@ use super::invariants::Invariants;
 use super::lineage::State;
 use super::network::Session;
 use super::process::{Kind, Process};
-use super::ring::Ring;
+use super::ring::{Backend, Ring};
 use super::scenario::Scenario;
 
 /// The milliseconds within which a run must end after the last fault.
@@ -99,6 +99,7 @@ pub(super) struct Cluster {
     pub(super) jobs: Jobs,
     pub(super) processes: Vec<Process>,
     pub(super) sessions: Vec<Session>,
+    pub(super) backend: Backend,
     pub(super) rings: Vec<Ring>,
     pub(super) caches: BTreeMap<u64, BTreeSet<u32>>,
     /// The time until which the GPU of each local rank is unusable.
@@ -142,6 +143,7 @@ impl Cluster {
             jobs: Jobs::default(),
             processes: Vec::new(),
             sessions: Vec::new(),
+            backend: [Backend::Gloo, Backend::Nccl][SplitMix64::keyed(&[seed]).below(2) as usize],
             rings: Vec::new(),
             caches: BTreeMap::new(),
             resetting: BTreeMap::new(),

@@ -45,12 +45,13 @@ use std::time::Duration;
 use coordinator_core::{budget, early_stopping, event, run, schedule, split};
 
 use cluster::{Cluster, Pause, Target};
+use ring::Backend;
 use scenario::Scenario;
 
 /// The default number of schedules, which every change must pass.
 const SCHEDULES: u64 = 10_000;
 /// The situations that the schedules must cover, since the invariants hold trivially without faults.
-const CONTAINED: [&str; 37] = [
+const CONTAINED: [&str; 38] = [
     "faults",
     "threads that hang in the scan",
     "threads that hang in decoding",
@@ -62,6 +63,7 @@ const CONTAINED: [&str; 37] = [
     "workers left",
     "workers refused",
     "stalls reported",
+    "collectives that ended with wrong data",
     "states that differed",
     "hosts quarantined",
     "slices that changed",
@@ -130,6 +132,16 @@ fn every_schedule_keeps_the_invariants() {
             count < SCHEDULES || total.contains_key(what),
             "no schedule has: {what}"
         );
+    }
+}
+
+#[test]
+#[should_panic = "no rank keeps wrong data from a collective"]
+fn without_the_vote_an_aborted_collective_corrupts_the_state() {
+    for seed in 0..300 {
+        let mut cluster = Cluster::new(seed, false, false);
+        cluster.backend = Backend::NcclWithoutVote;
+        cluster.play();
     }
 }
 

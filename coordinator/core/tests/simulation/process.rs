@@ -70,6 +70,10 @@ pub(super) struct Process {
     pub(super) assignment: Option<(usize, u32)>,
     /// The sequence number of the last collective that the process entered in its ring.
     pub(super) waits_for: Option<u32>,
+    /// Whether the process waits in the vote on its last collective.
+    pub(super) is_voting: bool,
+    /// Whether its last collective has ended with wrong data, which the process itself cannot see.
+    pub(super) has_wrong_data: bool,
     /// The plan of the epoch being trained, and the index of its next step.
     pub(super) step: Option<(Arc<EpochPlan>, usize)>,
     /// The results that the process's device has not yet returned.
@@ -152,6 +156,8 @@ impl Cluster {
             cache,
             assignment: None,
             waits_for: None,
+            is_voting: false,
+            has_wrong_data: false,
             step: None,
             late: Late::default(),
         });

@@ -1,5 +1,6 @@
 //! The simulated process group of one generation. A collective completes only when every rank has entered it,
-//! and fails for the waiting ranks when a rank is lost.
+//! and fails for the waiting ranks when a rank is lost. With NCCL, it may instead end with wrong data and without
+//! an error, which the ranks find by the vote that follows each collective.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +8,17 @@ use coordinator_core::event::Position;
 
 use super::cluster::{Cluster, Item};
 use super::lineage::State;
+use super::process::Doing;
+
+/// The library that runs the collectives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Backend {
+    Gloo,
+    Nccl,
+    /// NCCL with ranks that trust every collective that ends without an error. It shows that the invariants notice
+    /// wrong data.
+    NcclWithoutVote,
+}
 
 #[derive(Default)]
 pub(super) struct Ring {
@@ -33,6 +45,7 @@ pub(super) enum Part {
     /// A step's all-reduce, with the position and mark before the step, and the rank's samples.
     Step(Position, u64, Vec<u32>),
     Average(Position),
+    Ballot,
 }
 
 pub(super) enum Waited {
@@ -58,7 +71,9 @@ impl Ring {
             (Part::Average(a), Part::Average(b)) => a == b,
             (a, b) => std::mem::discriminant(a) == std::mem::discriminant(b),
         });
-        self.reduced.clear();
+        if matches!(parts[0], Part::Step(..)) {
+            self.reduced.clear();
+        }
         for part in parts {
             match part {
                 Part::Broadcast(Some(state)) => self.shared = Some(state),
@@ -108,8 +123,36 @@ impl Cluster {
         }
     }
 
-    /// Polls the collective that a process is waiting for.
+    /// Polls the collective that a process is waiting for, and the vote on it.
     pub(super) fn look(&mut self, pid: usize) -> Waited {
+        let waited = self.poll(pid);
+        let process = &self.processes[pid];
+        if self.backend == Backend::Gloo || process.doing == Doing::Rendezvous {
+            return waited;
+        }
+        if process.is_voting {
+            // A vote that ends with wrong data has a wrong sum, so it fails like one that ends with an error.
+            self.processes[pid].is_voting = matches!(waited, Waited::NotYet);
+            return waited;
+        }
+        let has_wrong_data = match waited {
+            Waited::Complete => false,
+            Waited::Broken if self.is_misled(pid) => true,
+            Waited::Broken | Waited::NotYet => return waited,
+        };
+        if has_wrong_data {
+            self.count("collectives that ended with wrong data");
+        }
+        self.processes[pid].has_wrong_data = has_wrong_data;
+        if self.backend == Backend::NcclWithoutVote {
+            return Waited::Complete;
+        }
+        self.processes[pid].is_voting = true;
+        self.enter(pid, Part::Ballot);
+        Waited::NotYet
+    }
+
+    fn poll(&mut self, pid: usize) -> Waited {
         let process = &self.processes[pid];
         let (Some((at, _)), Some(number)) = (process.assignment, process.waits_for) else {
             return Waited::Broken;
@@ -124,6 +167,17 @@ impl Cluster {
             (false, true) => Waited::Broken,
             (false, false) => Waited::NotYet,
         }
+    }
+
+    /// Decides whether the aborted kernel of a peer tells this process that its data has arrived. A process that has
+    /// aborted the group itself knows better.
+    fn is_misled(&mut self, pid: usize) -> bool {
+        let process = &self.processes[pid];
+        let Some((at, rank)) = process.assignment else {
+            return false;
+        };
+        let has_waiting_peer = self.rings[at].entered.keys().any(|peer| *peer != rank);
+        has_waiting_peer && !process.inbox.is_cancelled() && self.one_in(2)
     }
 
     /// Breaks a process group, as the loss of a rank or of its connections does.

@@ -93,6 +93,7 @@ impl Cluster {
         let process = &mut self.processes[pid];
         process.place = (generation, assignment.position);
         process.assignment = Some((ring, assignment.rank));
+        process.is_voting = false;
         // A group that is opened after an order to leave it is aborted at once.
         if process.inbox.is_cancelled() {
             return self.done(pid, broken());
@@ -149,8 +150,12 @@ impl Cluster {
         let Some((ring, _)) = self.processes[pid].assignment else {
             return broken();
         };
+        let has_wrong_data = self.processes[pid].has_wrong_data;
         let state = self.processes[pid].control.state_mut();
         match (doing, state, &self.rings[ring].shared) {
+            (Doing::Broadcasting | Doing::Averaging | Doing::Reducing, ..) if has_wrong_data => {
+                self.fail("no rank keeps wrong data from a collective", (pid, doing));
+            }
             (Doing::Broadcasting, Some(state), Some(shared)) => state.clone_from(shared),
             (Doing::Reducing, ..) => return Ok(self.commit(pid, ring)),
             _ => {}

@@ -6,7 +6,7 @@ use std::process::Command;
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{
-    Cause, Ended, NO_TIMEOUTS, Run, SMALL, assert_contains, assert_lacks, kill, read, tasks, words,
+    Cause, Ended, NO_TIMEOUTS, Run, SMALL, assert_contains, assert_lacks, kill, tasks, words,
 };
 use settings::training::Training;
 
@@ -150,14 +150,28 @@ fn a_model_with_depthwise_convolutions() {
     compare_model("mobilenetv3_large_100", 2);
 }
 
+/// Checks that the training thread waits for its stream directly before it destroys a graph.
+fn assert_destroyed_after_a_wait(trace: &str) {
+    let calls: Vec<&str> = trace
+        .lines()
+        .filter(|call| call.starts_with("train: "))
+        .collect();
+    let destroyed = calls
+        .iter()
+        .position(|call| call.ends_with("destroy graph"));
+    assert_eq!(calls[destroyed.unwrap() - 1], "train: synchronize stream");
+}
+
 #[test]
 fn a_regroup_captures_anew() {
     let Some(gpu) = FakeGpu::new() else { return };
     let flags = demo("--workers=2 --min-workers=2 --clip-grad-norm=0.5 --epochs=7");
-    let mut run = start(&gpu, &flags, true);
+    let mut run = start_with(&gpu, &flags, true, &[("FAKEGPU_TRACE", "1")]);
     run.until("replayed steps", |run| run.steps() > 5);
-    kill(run.workers()[1]);
+    let workers = run.workers();
+    kill(workers[1]);
     let replayed = run.finish();
+    assert_destroyed_after_a_wait(&gpu.trace(workers[0]));
     assert_eq!(replayed.events("recovered").len(), 1);
     replayed.lost_workers().assert_are(&[Cause::Disconnected]);
     assert_equal(&replayed, &start(&gpu, &flags, false).finish());
@@ -191,12 +205,8 @@ fn cudnn_benchmarks_the_first_convolution_of_a_batch() {
 
 /// Returns the loss scale of a run's last checkpoint.
 fn loss_scale(ended: &Ended) -> f32 {
-    let folder = ended.path().join("checkpoints");
-    let folder = folder.join(read(folder.join("latest")).trim());
-    let file = std::fs::read(folder.join("state.safetensors")).unwrap();
-    let state = safetensors::SafeTensors::deserialize(&file).unwrap();
-    let scale = state.tensor("scaler.scale").unwrap();
-    f32::from_le_bytes(scale.data().try_into().unwrap())
+    let mut state = ended.last_state().into_iter();
+    state.find(|(name, _)| name == "scaler.scale").unwrap().1[0]
 }
 
 /// A CPU computes slowly in fp16, so this test takes the smallest model. Faint images and a high learning rate make its

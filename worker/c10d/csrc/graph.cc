@@ -21,6 +21,8 @@ struct Recording {
   at::cuda::CUDAGraph graph;
   // The side stream used for capture: CUDA cannot capture the default stream.
   std::optional<c10::cuda::CUDAStreamGuard> stream;
+  // The stream of the latest replay, which may still be running.
+  std::optional<c10::cuda::CUDAStream> replayed_on;
 };
 
 Recording& recording(void* graph) {
@@ -51,9 +53,16 @@ Status shim::graph_end(void* graph) {
 }
 
 Status shim::graph_replay(void* graph) {
-  return shim::guarded([&] { recording(graph).graph.replay(); });
+  return shim::guarded([&] {
+    recording(graph).replayed_on = c10::cuda::getCurrentCUDAStream();
+    recording(graph).graph.replay();
+  });
 }
 
 void shim::graph_free(void* graph) {
+  // libtorch frees the graph's memory without waiting for a replay.
+  if (const auto stream = recording(graph).replayed_on) {
+    shim::swallowed([&] { stream->synchronize(); });
+  }
   shim::swallowed([&] { delete &recording(graph); });
 }

@@ -120,13 +120,11 @@ fn both(run: &mut Run) -> [u32; 2] {
     [workers[0], workers[1]]
 }
 
-/// Suspends local rank 1 until rank 0's collective times out, then kills it. Returns the seconds until the
-/// timeout, and the recovery's seconds and lost steps.
-fn hang_and_recover(run: &mut Run) -> (f64, (f64, u64)) {
+/// Suspends local rank 1 until rank 0's collective times out. Returns its pid, and the seconds until the timeout.
+fn hang(run: &mut Run) -> (u32, f64) {
     const REASON: &str = "an NCCL collective timed out";
     let timeouts = |run: &Run| run.log(0).matches(REASON).count();
     let recoveries = |run: &Run| run.events("recovered").len();
-    let known = recoveries(run);
     loop {
         let [_, other] = both(run);
         let (before, began) = ((timeouts(run), recoveries(run)), Instant::now());
@@ -135,9 +133,7 @@ fn hang_and_recover(run: &mut Run) -> (f64, (f64, u64)) {
             (timeouts(run), recoveries(run)) != before || began.elapsed() > RETRY_AFTER
         });
         if timeouts(run) > before.0 {
-            let waited = began.elapsed().as_secs_f64();
-            let (seconds, _) = kill_and_recover(run, other);
-            return (waited, (seconds, steps_lost(&run.path(), known)));
+            return (other, began.elapsed().as_secs_f64());
         }
         // During validation and between epochs, rank 0 is in no collective. Whether the coordinator has replaced
         // rank 1 by now depends on `--grace`.
@@ -145,6 +141,15 @@ fn hang_and_recover(run: &mut Run) -> (f64, (f64, u64)) {
         unpause(other);
         run.until("a step", |run| run.steps() > steps);
     }
+}
+
+/// Lets local rank 1 [`hang`], then kills it. Returns the seconds until the timeout, and the recovery's seconds and lost
+/// steps.
+fn hang_and_recover(run: &mut Run) -> (f64, (f64, u64)) {
+    let known = run.events("recovered").len();
+    let (other, waited) = hang(run);
+    let (seconds, _) = kill_and_recover(run, other);
+    (waited, (seconds, steps_lost(&run.path(), known)))
 }
 
 pub(crate) fn two_ranks(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
@@ -195,20 +200,27 @@ pub(crate) fn two_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
     let gpu = setting.two_gpus()?;
     let switches = setting.pick(&["0", "1"][..], &["0"]);
     for switch in switches {
-        // Far more epochs than the faults need. The run is interrupted after the last fault.
-        let further = setting.pick(&["--epochs=100000", TIMEOUT][..], &["--epochs=100000"]);
-        let mut run = steady_with(setting, &gpu, "0,1", further, |command| {
+        let prepare = |command: &mut Command| {
+            gpu.prepare_to_compute(command, "0,1");
             command
                 .env("NCCL_NVLS_ENABLE", switch)
                 .env("RUST_LOG", LOGS);
-        });
+        };
+        // Adam would shrink a wrong gradient to the size of a right one.
+        let start = |epochs: &str| {
+            let flags = [epochs, "--optimizer=sgd", "--min-workers=2", TIMEOUT];
+            steady_with(setting, &gpu, "0,1", &flags, prepare)
+        };
+        // Far more epochs than the faults need. The run is interrupted after the last fault.
+        let mut run = start("--epochs=100000");
         run.until("an epoch", |run| run.epochs() >= 1);
         let [survivor, _] = both(&mut run);
         let times = setting.pick(10, 1);
         let mut slowest: f64 = 0.0;
         let mut lost = 0;
-        // A dry run injects only one kind, since the fake GPU tests cover the others.
-        let faults: &[Inject] = setting.pick(&[killed, killed_during_set_up, hung], &[killed]);
+        // A dry run injects only two kinds, since the fake GPU tests cover the others.
+        let all: &[Inject] = &[killed, paused, killed_during_set_up, hung];
+        let faults = setting.pick(all, &all[..2]);
         for fault in faults {
             for _ in 0..times {
                 let (seconds, steps_lost) = fault(&mut run);
@@ -223,6 +235,25 @@ pub(crate) fn two_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
         assert_eq!(lost, 0, "steps lost");
         let stopped = run.interrupt().left_no_process();
         assert_lacks(&stopped.said(), &["terminate called"]);
+
+        let epochs = format!("--epochs={}", stopped.epochs().len() + 2);
+        let disturbed = ended_well(stopped.resume_with(&[&epochs], prepare));
+        let undisturbed = ended_well(start(&epochs));
+        // cuDNN does not repeat its results exactly, so a second undisturbed run shows how far they may differ.
+        let noise = undisturbed.state_distance(&ended_well(start(&epochs)));
+        let distance = undisturbed.state_distance(&disturbed);
+        seen.add(
+            format!("NVLS {switch}: weights differ by"),
+            format!("{distance:e}"),
+        );
+        seen.add(
+            format!("NVLS {switch}: without faults, by"),
+            format!("{noise:e}"),
+        );
+        assert!(
+            distance <= (10.0 * noise).max(setting.pick(1e-6, 0.0)),
+            "the weights differ by {distance:e}, and those of two undisturbed runs by {noise:e}"
+        );
     }
     Ok(())
 }
@@ -230,6 +261,19 @@ pub(crate) fn two_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
 fn killed(run: &mut Run) -> (f64, u64) {
     let [_, other] = both(run);
     kill_and_recover(run, other)
+}
+
+/// Lets rank 1 continue after rank 0 has timed out and aborted. Its collective may then end with wrong data.
+fn paused(run: &mut Run) -> (f64, u64) {
+    let known = run.events("recovered").len();
+    let (other, _) = hang(run);
+    let continued = Instant::now();
+    unpause(other);
+    run.until("a recovery", |run| run.events("recovered").len() > known);
+    (
+        continued.elapsed().as_secs_f64(),
+        steps_lost(&run.path(), known),
+    )
 }
 
 fn hung(run: &mut Run) -> (f64, u64) {

@@ -153,8 +153,8 @@ pub(crate) const ROWS: &[Row] = &[
         part: 5,
         number: 12,
         check: faults::two_gpus,
-        run: "real NCCL on two GPUs, NVLS off and on: SIGKILL, a hang, SIGKILL during set-up, ten each",
-        must: "each time the survivor keeps its process and state; no step lost",
+        run: "real NCCL on two GPUs, NVLS off and on: SIGKILL, a pause, a hang, SIGKILL during set-up, ten each",
+        must: "each time the survivor keeps its process and state; no step lost; the weights differ from an undisturbed run's by at most ten times as much as those of two such runs",
     },
     Row {
         part: 5,

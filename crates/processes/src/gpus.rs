@@ -11,8 +11,15 @@ pub const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
 /// The NVIDIA driver's directory, which has one subdirectory per GPU of the machine.
 const DRIVER: &str = "/proc/driver/nvidia/gpus";
 
+/// The lowest compute capability for which the pinned libtorch has kernels.
+pub const MIN_CAPABILITY: (u32, u32) = if cfg!(target_arch = "aarch64") {
+    (8, 0)
+} else {
+    (7, 5)
+};
+
 /// Returns the GPUs that this process may use, as entries for [`VISIBLE`]: those in that variable that exist
-/// or, if it is unset, all that the driver reports.
+/// or, if it is unset, all that the driver reports, except cards that are too old beside newer ones.
 pub fn detect() -> Vec<String> {
     if let Ok(visible) = std::env::var(VISIBLE) {
         let names = from_visible(&visible);
@@ -24,7 +31,36 @@ pub fn detect() -> Vec<String> {
     }
     let in_files = || count_accessible(Path::new(DRIVER), Path::new("/dev"));
     let count = list_by_nvidia_smi().map_or_else(in_files, |gpus| gpus.len());
+    if count > 1
+        && let Some(table) = nvidia_smi(&["--query-gpu=uuid,compute_cap", "--format=csv,noheader"])
+        && let Some(supported) = without_old_gpus(&table)
+    {
+        return supported;
+    }
     (0..count).map(|index| index.to_string()).collect()
+}
+
+/// Returns the UUIDs of the supported GPUs in a table of UUIDs and compute capabilities. Indices would not do, because
+/// CUDA numbers different cards in another order than `nvidia-smi`. Returns `None` if all are supported, and also if
+/// none is, so that a worker names the cause.
+fn without_old_gpus(table: &str) -> Option<Vec<String>> {
+    let is_old = |capability: &str| {
+        let (major, minor) = capability.trim().split_once('.')?;
+        Some((major.parse().ok()?, minor.parse().ok()?) < MIN_CAPABILITY)
+    };
+    let (old, supported): (Vec<_>, Vec<_>) = table
+        .lines()
+        .filter_map(|line| line.split_once(','))
+        .partition(|(_, capability)| is_old(capability) == Some(true));
+    if old.is_empty() || supported.is_empty() {
+        return None;
+    }
+    Some(
+        supported
+            .iter()
+            .map(|(uuid, _)| (*uuid).to_owned())
+            .collect(),
+    )
 }
 
 /// Parses [`VISIBLE`], a list of indices or UUIDs. As in CUDA, the list ends at the first invalid entry, such
@@ -85,13 +121,18 @@ fn count_accessible(driver: &Path, devices: &Path) -> usize {
 
 /// Lists the GPUs with `nvidia-smi`, which also creates the device files if they are missing after a reboot.
 fn list_by_nvidia_smi() -> Option<Vec<Uuids>> {
-    let listed = Command::new("nvidia-smi")
-        .arg("-L")
+    nvidia_smi(&["-L"]).map(|list| parse_list(&list))
+}
+
+/// Returns the output of `nvidia-smi`, or `None` if it is missing or fails.
+fn nvidia_smi(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("nvidia-smi")
+        .args(arguments)
         .stdin(Stdio::null())
         .stderr(Stdio::null())
         .output();
-    let listed = listed.ok().filter(|output| output.status.success())?;
-    Some(parse_list(&String::from_utf8_lossy(&listed.stdout)))
+    let output = output.ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Parses the output of `nvidia-smi -L`, in which the lines of MIG slices follow that of their GPU, indented.
@@ -140,6 +181,15 @@ mod tests {
             ("1,GPU-bb22", "1"),
         ] {
             assert_eq!(usable(from_visible(visible), &gpus).join(","), expected);
+        }
+    }
+
+    #[test]
+    fn an_old_gpu_is_left_out_only_beside_a_supported_one() {
+        let mixed = without_old_gpus("GPU-a, 6.1\nGPU-b, 12.0\nGPU-c, [N/A]\n");
+        assert_eq!(mixed.unwrap(), ["GPU-b", "GPU-c"]);
+        for alike in ["GPU-a, 9.0\nGPU-b, 8.6\n", "GPU-a, 6.1\nGPU-b, 7.0\n", ""] {
+            assert_eq!(without_old_gpus(alike), None, "{alike}");
         }
     }
 

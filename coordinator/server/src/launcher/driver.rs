@@ -115,6 +115,11 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_launchers_leave_out_the_gpus_that_the_pins_rule_out() {
+        assert_eq!(processes::gpus::MIN_CAPABILITY, PINS.capability);
+    }
+
+    #[test]
     fn an_old_driver_or_gpu_is_named() {
         let pins = Pins {
             build: "9.0+cu1".to_owned(),

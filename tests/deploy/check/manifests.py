@@ -61,6 +61,9 @@ def components_build():
     for endpoint in monitor["spec"]["endpoints"]:
         if all(endpoint["port"] != port["name"] for port in chosen[0]["spec"]["ports"]):
             yield f"the coordinator's service has no port {endpoint['port']}"
+        sources = {rule["targetLabel"]: rule["sourceLabels"] for rule in endpoint.get("relabelings", [])}
+        if "__meta_kubernetes_pod_name" not in sources.get("instance", []):
+            yield "a restarted coordinator would be another instance, because the label is not its pod's name"
 
 
 @check

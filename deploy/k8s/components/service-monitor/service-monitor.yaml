@@ -8,4 +8,11 @@ metadata:
 spec:
   selector: { matchLabels: { app.kubernetes.io/name: coordinator } }
   endpoints:
-    - { port: metrics, path: /metrics, interval: 5s }
+    - port: metrics
+      path: /metrics
+      interval: 5s
+      relabelings:
+        # The pod's name, not its IP address: a restarted coordinator is the same instance.
+        - sourceLabels: [__meta_kubernetes_namespace, __meta_kubernetes_pod_name]
+          separator: /
+          targetLabel: instance

@@ -138,15 +138,6 @@ pub(super) fn first_line(error: impl Display) -> String {
     }
 }
 
-/// Waits for all collectives issued so far, and checks that this rank has not aborted them.
-pub(super) fn settled(group: &c10d::ProcessGroup, device: tch::Device) -> Result<(), TrainError> {
-    if let tch::Device::Cuda(device) = device {
-        c10d::cuda::synchronize(device as u32).map_err(collective)?;
-        group.check().map_err(collective)?;
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,7 +11,7 @@ use worker_control::{State, TrainError};
 
 use super::checkpoint::{OUT_OF_FOLD, restore_unused_state};
 use super::ema::Ema;
-use super::failure::{collective, device, in_mixed_precision, internal, settled, weights_failure};
+use super::failure::{collective, device, in_mixed_precision, internal, weights_failure};
 use super::optimizer::Optimizer;
 use super::overflows::Overflows;
 use super::setup::Settings;
@@ -444,7 +444,8 @@ impl Replica {
         if group.rank() == source {
             let on_device = |(_, tensor): (_, Tensor)| tensor.to_device(self.device);
             let tensors: Vec<Tensor> = entries.into_iter().map(on_device).collect();
-            return group.broadcast(&tensors, source).map_err(collective);
+            group.broadcast(&tensors, source).map_err(collective)?;
+            return group.confirm().map_err(collective);
         }
         let place = |(name, tensor): (String, Tensor)| {
             let own = tensor.to_device(self.device).detach();
@@ -452,7 +453,7 @@ impl Replica {
         };
         let (names, staging): (Vec<String>, Vec<Tensor>) = entries.into_iter().map(place).unzip();
         group.broadcast(&staging, source).map_err(collective)?;
-        settled(group, self.device)?;
+        group.confirm().map_err(collective)?;
         self.load(names.into_iter().zip(staging).chain(own).collect())
     }
 
@@ -548,13 +549,14 @@ impl Replica {
             return Ok(());
         };
         no_grad(|| group.all_reduce_sum(&mut joined)).map_err(collective)?;
-        settled(group, self.device)?;
+        group.confirm().map_err(collective)?;
         self.set_statistics(&(joined / f64::from(world_size)));
         Ok(())
     }
 
     /// Updates the running statistics with the mean over all ghost groups of the step. The forward pass has left the
-    /// mean over this rank's groups in their place, and those are `share` of all.
+    /// mean over this rank's groups in their place, and those are `share` of all. The step must be undone unless the group
+    /// then confirms the all-reduce.
     pub(super) fn update_ghost_statistics(
         &self,
         group: Option<&c10d::ProcessGroup>,
@@ -566,7 +568,6 @@ impl Replica {
         if let Some(group) = group {
             mean *= share;
             group.all_reduce_sum(&mut mean).map_err(collective)?;
-            settled(group, self.device)?;
         }
         let own = self.model.batch_norm_statistics(self.frozen_stages());
         let sizes = Vec::from_iter(own.iter().map(|tensor| tensor.numel() as i64));

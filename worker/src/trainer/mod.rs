@@ -287,11 +287,11 @@ impl Worker<'_> {
             }
             Task::Upload(what) => self.upload(what)?,
             Task::Predict(samples) => {
-                let predicted = self.predict(&samples);
+                let predicted = catching(|| self.predict(&samples));
                 self.tolerate(predicted, "compute the predictions")?;
             }
             Task::Test(chunk) => {
-                let sum = self.test(&chunk);
+                let sum = catching(|| self.test(&chunk));
                 return Ok(Done::Tested(self.tolerate(sum, "evaluate the test set")?));
             }
             Task::Compare(samples) => return Ok(earlier::compare(context, self.inbox, &samples)),

@@ -77,7 +77,8 @@ pub(super) fn rendezvous(
     let group = c10d::ProcessGroup::new(&store, &prefix, order.rank, order.world_size, &options)
         .map_err(|error| match (&options.backend, &error) {
             // NCCL names its own cause, which often is not the network.
-            (c10d::Backend::Nccl { .. }, c10d::Error::Failed { .. }) => collective(error),
+            (c10d::Backend::Nccl { .. }, c10d::Error::Failed { .. })
+            | (_, c10d::Error::Aborted { .. }) => collective(error),
             _ => collective(format!(
                 "not all workers of the group can reach each other: {error}"
             )),

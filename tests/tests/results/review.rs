@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::tasks::{IMAGES, LISTS, coloured};
 use integration_tests::{
-    Ended, PATIENT, Run, SMALL, assert_contains, assert_lacks, assert_one_line, assert_succeeded,
-    coordinator, flag, printed, read, words,
+    Ended, METRICS, PATIENT, Run, SMALL, assert_contains, assert_lacks, assert_one_line,
+    assert_succeeded, coordinator, flag, printed, read, words,
 };
 use serde_json::Value;
 use tempfile::TempDir;
@@ -230,6 +230,36 @@ fn a_second_round_keeps_the_split_and_is_compared_on_the_same_labels() {
 
     fs::remove_dir_all(project.path("data/features")).unwrap();
     assert!(project.start_again(&refused, &[]).finish().weights() == weights);
+}
+
+#[test]
+fn groups_that_cross_an_inherited_split_get_a_remedy_that_works() {
+    const LEAK: &str = "the same group as a training image";
+    let project = Project::new();
+    let first = project.train(CLASSES);
+    let (_, mut page) = project.review(Some(&first), "");
+    let unusable = page["suspects"][0].clone();
+    let train = |page: &Value| {
+        project.save("a.csv", page, "class", &[(&unusable, "unusable,")]);
+        let flags = words(r"--corrections=a.csv --group-pattern=(\d)\.ppm");
+        project.start_again(&first, &flags).finish()
+    };
+    let leaking = train(&page);
+    leaking.assert_said(0, &[LEAK, "clear the column `run`"]);
+    let flags = "--model=tiny --image-size=32 --epochs=1 --device=cpu --threads-per-worker=1";
+    let teacher = flag("teacher", leaking.path());
+    let student = Run::start_in(
+        &project.0,
+        &[&words(flags), METRICS, &[teacher.as_str()]].concat(),
+    );
+    student
+        .finish()
+        .assert_said(0, &[LEAK, "train a new teacher whose split"]);
+
+    page["run"] = "".into();
+    let mended = train(&page);
+    mended.assert_said(0, &["keeps the data's 10 groups"]);
+    assert_lacks(&mended.text("events.jsonl"), &[LEAK]);
 }
 
 #[test]

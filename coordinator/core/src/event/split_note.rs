@@ -2,14 +2,16 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use protocol::DataFile;
 use protocol::groups::Groups;
 use protocol::warning::{Warning, WarningKind};
+use protocol::{DataFile, Part};
 
 use crate::split::MAX_SEARCHED;
 use crate::words::{count, few};
 
 const SEVERAL_LABELS: &str = "; if an image can have several labels, give --task multi-label";
+const REVIEWED_SPLIT: &str = "--corrections keeps the split of the reviewed run";
+const TEACHERS_SPLIT: &str = "a student keeps the split of its teacher";
 
 /// What decides which set an image is in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +22,20 @@ pub enum SplitOrigin {
     Data,
     /// The run directory of a resumed run.
     Stored,
+    /// The run whose review led to `--corrections`.
+    Reviewed,
+    /// The teacher of a student.
+    Teacher,
+}
+
+impl SplitOrigin {
+    /// Returns what has put the held-out `image` into its set. Data may define a test set alone.
+    pub(crate) fn of(self, image: &DataFile) -> Self {
+        match self {
+            Self::Stratified | Self::Random if image.part == Part::Test => Self::Data,
+            origin => origin,
+        }
+    }
 }
 
 /// The validation and test images that are related to a training image.
@@ -213,6 +229,8 @@ fn undecodable(classes: &[String]) -> Warning {
 fn trained_before(images: usize, example: &str, origin: SplitOrigin) -> Warning {
     let reason = match origin {
         SplitOrigin::Data => "the data defines this split",
+        SplitOrigin::Reviewed => REVIEWED_SPLIT,
+        SplitOrigin::Teacher => TEACHERS_SPLIT,
         _ => "there are too few other images",
     };
     let cause = format!(
@@ -287,6 +305,15 @@ impl Crossing {
                 "move related images into one set",
             ),
             SplitOrigin::Stored => ("a resumed run keeps its split", "start a new run"),
+            SplitOrigin::Reviewed => (
+                REVIEWED_SPLIT,
+                "to draw a new split, clear the column `run` in the files of decisions, and give those of all rounds \
+                 to --corrections; if the data has sets of its own, also correct those",
+            ),
+            SplitOrigin::Teacher => (
+                TEACHERS_SPLIT,
+                "train a new teacher whose split keeps related images in one set",
+            ),
         };
         let cause = format!(
             "{} to validate or test on {} {relation} a training image, such as {held_out} ({trained}): {reason}, and \

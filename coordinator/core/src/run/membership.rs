@@ -97,7 +97,7 @@ impl Run {
         match accepted.and_then(|()| Ok(self.dataset.adopt(&mut scan, self.spec.objective)?)) {
             Ok(None) => {}
             Ok(Some(split)) => {
-                self.notify_all(self.dataset.groups_across_stored_split());
+                self.notify_all(self.dataset.groups_across_stored_split(&self.spec));
                 self.notify(split);
             }
             Err(reason) => {

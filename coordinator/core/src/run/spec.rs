@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::budget::Budget;
 use crate::early_stopping::Rule;
-use crate::event::{Objective, Precision};
+use crate::event::{Objective, Precision, SplitOrigin};
 use crate::scaling::{Exchange, ExchangeConstraints};
 use crate::schedule::Schedule;
 use crate::search::Space;
@@ -97,6 +97,8 @@ pub struct RunSpec {
     /// The split settings that the user gave explicitly, which conflict with a split that the data set
     /// defines.
     pub division_asked: Vec<DivisionSetting>,
+    /// The reviewed run or the teacher, if the sets in the file list are that run's, and not the data's own.
+    pub fixed_split: Option<SplitOrigin>,
     /// The images of the runs that trained the initial weights. They keep their sets in the split.
     pub inherited: UsedImages,
     /// Whether an earlier run has trained the initial weights, so that the result is compared with them.

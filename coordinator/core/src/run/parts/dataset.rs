@@ -238,8 +238,9 @@ impl Dataset {
     }
 
     /// Reports the groups of the data set that a resumed run's split divides.
-    pub(crate) fn groups_across_stored_split(&self) -> Option<Fact> {
-        given_groups_across(&self.files, self.split()?, SplitOrigin::Stored).map(Fact::SplitNote)
+    pub(crate) fn groups_across_stored_split(&self, spec: &RunSpec) -> Option<Fact> {
+        let origin = spec.fixed_split.unwrap_or(SplitOrigin::Stored);
+        given_groups_across(&self.files, self.split()?, origin).map(Fact::SplitNote)
     }
 
     pub(crate) fn forget_caches_except(&mut self, caches: &BTreeSet<u64>) {

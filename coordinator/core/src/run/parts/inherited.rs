@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use crate::event::{Checksum, DataFile, Part, SplitNote, SplitOrigin};
+use crate::event::{Checksum, DataFile, SplitNote, SplitOrigin};
 use crate::split::{Division, Groups, Labelled, Set, Split, Usage, UsedImages};
 
 /// The earlier sets of a data set's images.
@@ -136,11 +136,10 @@ impl<'a> EarlierSets<'a> {
     pub(super) fn across(&self, split: &Split, origin: SplitOrigin) -> Option<SplitNote> {
         let trained = Vec::from_iter(split.held_out().filter(|sample| self.has_trained(**sample)));
         let example = &self.files[**trained.first()? as usize];
-        let is_given = example.part == Part::Test;
         Some(SplitNote::TrainedBefore {
             images: trained.len(),
             example: example.path.clone(),
-            origin: if is_given { SplitOrigin::Data } else { origin },
+            origin: origin.of(example),
         })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use crate::event::{Crossing, DataError, DataFile, Part, SplitNote, SplitOrigin};
+use crate::event::{Crossing, DataError, DataFile, SplitNote, SplitOrigin};
 use crate::split::{Duplicates, Groups, Pair, Split};
 
 /// The images of a data set, with the groups and duplicates that relate them.
@@ -151,7 +151,6 @@ fn crossing(
 ) -> Option<Crossing> {
     let (held_out, trained) = related.first()?;
     let (held_out, trained) = (&files[*held_out as usize], &files[*trained as usize]);
-    let is_given = held_out.part == Part::Test && origin != SplitOrigin::Stored;
     let test = BTreeSet::from_iter(&split.test);
     Some(Crossing {
         tested: related
@@ -161,13 +160,14 @@ fn crossing(
         images: related.len(),
         held_out: held_out.path.clone(),
         trained: trained.path.clone(),
-        origin: if is_given { SplitOrigin::Data } else { origin },
+        origin: origin.of(held_out),
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::event::Part;
     use crate::fixtures::spec;
     use crate::fixtures::{data_file, insects};
     use crate::run::Sets;
@@ -246,6 +246,31 @@ mod tests {
             said[1].contains("nearly the same content as a training image, such as 46 (7)"),
             "{said:?}"
         );
+    }
+
+    #[test]
+    fn a_split_that_another_run_has_fixed_gets_the_remedy_for_that_run() {
+        for part in [Part::Validation, Part::Test] {
+            // The groups are runs of three, so only the image 44 crosses.
+            let mut all = files(|at| Some(at / 3));
+            for (file, at) in all.iter_mut().zip(0..) {
+                file.part = match at {
+                    ..44 => Part::Train,
+                    44 => part,
+                    _ => Part::Validation,
+                };
+            }
+            for (origin, remedy) in [
+                (None, "move related images"),
+                (Some(SplitOrigin::Reviewed), "clear the column `run`"),
+                (Some(SplitOrigin::Teacher), "train a new teacher"),
+            ] {
+                let mut spec = spec(1, 0);
+                spec.fixed_split = origin;
+                let said = said(&insects(&all).divide(&spec).unwrap());
+                assert!(said[0].contains(remedy), "{said:?}");
+            }
+        }
     }
 
     #[test]

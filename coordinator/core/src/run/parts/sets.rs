@@ -41,7 +41,7 @@ impl Files<'_> {
     /// Returns what decides which images a new run validates on.
     pub fn origin(&self, spec: &RunSpec) -> SplitOrigin {
         match spec.division.method {
-            _ if self.count(Part::Validation) > 0 => SplitOrigin::Data,
+            _ if self.count(Part::Validation) > 0 => spec.fixed_split.unwrap_or(SplitOrigin::Data),
             Method::Random => SplitOrigin::Random,
             Method::Stratified => SplitOrigin::Stratified,
         }

@@ -41,6 +41,7 @@ fn spec() -> RunSpec {
         },
         inherited: Default::default(),
         division_asked: Vec::new(),
+        fixed_split: None,
         has_earlier_model: false,
         unlabelled: 0,
         balance: false,

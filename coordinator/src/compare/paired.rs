@@ -13,7 +13,7 @@ use coordinator_config::{Given, LogFormat, PATH_SETTINGS, RunConfig, divide_sett
 use coordinator_core::split::Set;
 use coordinator_core::words::count;
 use dataset::image_file::ImageFile;
-use dataset::manifest::Part;
+use dataset::manifest::{DataFile, Manifest, Part};
 use dataset::storage::read_each;
 use input::text::{printable, quoted};
 use report::assessment::objective;
@@ -151,26 +151,7 @@ fn compare(
     let RunData {
         manifest, split, ..
     } = RunData::of(after, None)?;
-    let known = RunFiles::read(before, &before.split()?.unwrap_or_default())?;
-    let shared = |(part, set)| {
-        let own = Vec::from_iter(
-            manifest
-                .files
-                .iter()
-                .zip(0..)
-                .filter(|(file, _)| file.part == part),
-        );
-        let both = read_each(&own, |(file, at)| {
-            let earlier = known.set_of(&file.path, file.size, || manifest.read(*at).ok());
-            (earlier == Some(set)).then_some((*file, manifest.image(*at)?))
-        });
-        let (files, images): (Vec<_>, Vec<_>) = both.into_iter().flatten().unzip();
-        (!files.is_empty()).then_some((set, files, images))
-    };
-    let (set, files, images) = [(Part::Test, Set::Test), (Part::Validation, Set::Validation)]
-        .into_iter()
-        .find_map(shared)
-        .ok_or_else(|| error::data("the two runs have held out no common images"))?;
+    let (set, files, images) = held_out_by_both(before, &manifest)?;
     let models = [
         Outputs::of(before, set, &images, workers)?,
         Outputs::of(after, set, &images, workers)?,
@@ -228,6 +209,34 @@ fn compare(
         confounded,
         settings: changed_settings(before, after)?,
     })
+}
+
+/// Returns the test images of the later run's `manifest` that the run `before` has tested too, or else the validation
+/// images of both.
+fn held_out_by_both<'a>(
+    before: &StoredRun,
+    manifest: &'a Manifest,
+) -> Result<(Set, Vec<&'a DataFile>, Vec<ImageFile>), Failure> {
+    let known = RunFiles::read(before, &before.split()?.unwrap_or_default())?;
+    let shared = |(part, set)| {
+        let own = Vec::from_iter(
+            manifest
+                .files
+                .iter()
+                .zip(0..)
+                .filter(|(file, _)| file.part == part),
+        );
+        let both = read_each(&own, |(file, at)| {
+            let earlier = known.set_of(&file.path, file.size, || manifest.read(*at).ok());
+            (earlier == Some(set)).then_some((*file, manifest.image(*at)?))
+        });
+        let (files, images): (Vec<_>, Vec<_>) = both.into_iter().flatten().unzip();
+        (!files.is_empty()).then_some((set, files, images))
+    };
+    [(Part::Test, Set::Test), (Part::Validation, Set::Validation)]
+        .into_iter()
+        .find_map(shared)
+        .ok_or_else(|| error::data("the two runs have held out no common images"))
 }
 
 fn nothing_in_common(task: Objective, changes: &[ClassChange]) -> Failure {

@@ -1,4 +1,4 @@
-//! Checks that the flags, metrics and exit codes of release ba5d27c3, listed in `released.txt`, still exist.
+//! Checks that the flags, metrics and exit codes of release e2ac17a3, listed in `released.txt`, still exist.
 //! Each flag of `train` is also a `config.toml` key and an environment variable.
 
 use coordinator::observe::metrics::TABLE;

@@ -26,7 +26,7 @@ const SETTINGS: [&str; 3] = [
     "--augment=randaugment --crop-scale=0.5 --affine-degrees=10 --hflip=0.3 --vflip=0.3 --random-erasing=0.3 \
      --mixup=0.4 --cutmix=1 --image-size-schedule=33:1,36 --epochs=3 --ema=0.8 --optimizer=adamw --weight-decay=0.05 \
      --filter-bias-and-norm=true --batch-norm=ghost --convolution=direct --precision=bf16 --validation-fraction=0.15 \
-     --gradient-compression=bf16",
+     --gradient-compression=bf16 --precise-batch-norm=20",
     "--model=tiny --head=probe --refit=true --freeze=stem,layer1 --freeze-batch-norm=true --unfreeze-epoch=4 --epochs=4 \
      --validation-fraction=0.15",
 ];

@@ -18,13 +18,32 @@ class Limits:
     epochs: int
     patience: int
     seconds: float
+    # The first epoch that uses up patience.
+    counted_from: int
 
     @classmethod
     def of(cls, settings: dict[str, Any]) -> "Limits":
         """By `config.toml`, where a time is like `1h30m`."""
         time = re.findall(r"(\d+)([hms])", settings["max-time"])
         seconds = sum(int(count) * UNITS[unit] for count, unit in time) or math.inf
-        return cls(int(settings["epochs"]), int(settings["patience"]), seconds)
+        return cls(int(settings["epochs"]), int(settings["patience"]), seconds, last_phase(settings))
+
+
+def last_phase(settings: dict[str, Any]) -> int:
+    """The first epoch of the last phase that the settings schedule within their epochs; 1 if there is none. A warmup
+    of one epoch is a phase only with a patience of 1."""
+    epochs, warmup = int(settings["epochs"]), int(settings["warmup-epochs"])
+    probe = int(settings.get("head") == "probe")
+    is_phase = warmup > 1 or int(settings["patience"]) == 1
+    if probe:
+        warmup = max(0, min(warmup, epochs - 2))
+    firsts = [1, int(settings.get("unfreeze-epoch", 0))]
+    firsts += [int(last) + 1 for last in re.findall(r":(\d+)", settings.get("image-size-schedule", ""))]
+    if warmup and is_phase:
+        firsts.append(probe + warmup + 1)
+    if settings["lr-schedule"] == "step" and float(settings["lr-gamma"]) != 1:
+        firsts.append(probe + warmup + int(settings["lr-step-epochs"]) + 1)
+    return max(first for first in firsts if first <= epochs)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -70,7 +89,7 @@ def stop(epochs: list[Line], min_delta: float, limits: Limits) -> tuple[int, str
     for epoch, best in enumerate(best_epochs(losses, min_delta), start=1):
         if not math.isfinite(losses[epoch - 1]):
             return epoch, "non_finite_loss"
-        if epoch - best >= limits.patience:
+        if epoch - max(best, limits.counted_from - 1) >= limits.patience:
             return epoch, "patience"
         if epoch >= limits.epochs:
             return epoch, "max_epochs"
@@ -94,6 +113,6 @@ def reigns(run: Run) -> list[Reign]:
 
 
 def before(settings: dict[str, Any], changed: list[str]) -> dict[str, Any]:
-    """The settings before changes such as `epochs 8 -> 12`, as far as limits depend on them."""
-    matches = [re.fullmatch(r"(epochs|patience|max-time) (\S+) -> \S+", change) for change in changed]
+    """The settings before changes such as `epochs 8 -> 12`."""
+    matches = [re.fullmatch(r"(\S+) (\S+) -> \S+", change) for change in changed]
     return settings | {match[1]: match[2] for match in matches if match}

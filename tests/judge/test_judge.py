@@ -134,6 +134,20 @@ class Judged(RunTest):
                 self.found(file, rule, run)
             shutil.copy(self.twin / changed, run)
 
+    def test_patience_that_does_not_wait_for_a_phase(self):
+        run = self.copy(self.twin)
+        settings = (run / CONFIG).read_text()
+        for now, scheduled in (
+            ("unfreeze-epoch = 0", "unfreeze-epoch = 3"),
+            ("warmup-epochs = 0", "warmup-epochs = 2"),
+            ('image-size-schedule = "none"', 'image-size-schedule = "40:2,48"'),
+            ('lr-schedule = "cosine"', 'lr-schedule = "step"'),
+        ):
+            with self.subTest(scheduled):
+                self.assertIn(now, settings)
+                (run / CONFIG).write_text(settings.replace(now, scheduled))
+                self.found(EVENTS, "stop", run)
+
     def test_faults_in_the_weights(self):
         content = (self.twin / BEST).read_bytes()
         (length,) = struct.unpack("<Q", content[:8])

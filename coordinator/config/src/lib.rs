@@ -15,6 +15,7 @@ mod model_file;
 mod normalization;
 mod on_resume;
 mod paths;
+mod phases;
 mod preset;
 mod resolve;
 mod run_config;
@@ -45,6 +46,7 @@ pub use listed::Setting;
 use models::{ImageSize, Model};
 pub use on_resume::{decides_split, is_amendable};
 pub use paths::check_path;
+pub use phases::{Phase, scheduled_phases};
 pub use preset::transfer_default;
 pub use run_config::{METRICS_LISTEN, RunConfig};
 pub use run_file::{PATH_SETTINGS, resolve_path};
@@ -151,6 +153,7 @@ impl RunConfig {
         let (config, mut notes) = resolved.map_err(explain)?;
         config.validate().map_err(explain)?;
         notes.extend(validate::ineffective(&config, &origins));
+        notes.extend(phases::shortened_warmup(&config));
         Ok(Loaded {
             warnings: Vec::new(),
             config,

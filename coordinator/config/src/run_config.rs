@@ -215,7 +215,8 @@ pub struct RunConfig {
     pub max_time: OrNone<Duration>,
 
     /// Early stopping: stop after N epochs in a row without a lower validation loss. A value of --epochs or
-    /// more disables it
+    /// more disables it. The count begins with the last scheduled phase: at --unfreeze-epoch, after the warmup, at the
+    /// last size of --image-size-schedule, or at the first decay of --lr-schedule step
     #[arg(long, value_name = "N", default_value = "3", value_parser = whole::<u32>(1..), help_heading = RECIPE)]
     pub patience: u32,
 

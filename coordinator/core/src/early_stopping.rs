@@ -8,6 +8,8 @@ pub struct Rule {
     pub min_delta: f64,
     /// The first epoch that later ones are compared with. Up to it, each epoch with a finite loss counts as the best.
     pub start_epoch: u32,
+    /// The first epoch that counts towards `patience`. An earlier one may still be the best.
+    pub patience_start: u32,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -20,7 +22,7 @@ pub struct EarlyStopping {
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct EarlyStoppingState {
     pub best: Option<Best>,
-    /// The number of epochs since the best epoch.
+    /// The number of epochs since the best epoch that count towards the patience.
     pub wait: u32,
 }
 
@@ -47,7 +49,7 @@ impl EarlyStopping {
         };
         if improved {
             self.prefer(epoch, loss);
-        } else {
+        } else if epoch >= self.rule.patience_start {
             self.state.wait += 1;
         }
         improved
@@ -83,6 +85,7 @@ mod tests {
             patience: 1,
             min_delta: 0.0,
             start_epoch: 3,
+            patience_start: 1,
         });
         let improved = (1..)
             .zip([0.1, 0.5, 0.9, 0.8])
@@ -92,9 +95,26 @@ mod tests {
     }
 
     #[test]
+    fn a_late_phase_gets_the_whole_patience_and_an_earlier_epoch_stays_the_best() {
+        let mut stopping = EarlyStopping::new(Rule {
+            patience: 2,
+            min_delta: 0.0,
+            start_epoch: 1,
+            patience_start: 5,
+        });
+        let last = (1..).find(|epoch| {
+            stopping.observe(*epoch, f64::from(*epoch));
+            stopping.is_out_of_patience()
+        });
+        assert_eq!(last, Some(6));
+        assert_eq!(stopping.state().best.unwrap().epoch, 1);
+    }
+
+    #[test]
     fn the_published_curve_stops_after_epoch_eight_with_epoch_five_as_best() {
         let mut stopping = EarlyStopping::new(Rule {
             start_epoch: 1,
+            patience_start: 1,
             patience: 3,
             min_delta: 0.0,
         });
@@ -129,7 +149,7 @@ mod tests {
                 at + 1 >= patience as usize
                     && improved[at + 1 - patience as usize..=at].iter().all(|better| !better)
             });
-            let mut stopping = EarlyStopping::new(Rule { patience, min_delta: delta, start_epoch: 1 });
+            let mut stopping = EarlyStopping::new(Rule { patience, min_delta: delta, start_epoch: 1, patience_start: 1 });
             let found = losses.iter().enumerate().position(|(at, &loss)| {
                 stopping.observe(at as u32 + 1, loss);
                 stopping.is_out_of_patience()

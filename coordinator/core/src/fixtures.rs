@@ -58,6 +58,7 @@ pub(crate) fn spec(workers: usize, local_ranks: u32) -> RunSpec {
         },
         stopping: Rule {
             start_epoch: 1,
+            patience_start: 1,
             patience: 9,
             min_delta: 0.0,
         },

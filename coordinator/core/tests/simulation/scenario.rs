@@ -157,6 +157,7 @@ fn spec(seed: u64, between: &mut impl FnMut(u64, u64) -> u64) -> RunSpec {
         },
         stopping: Rule {
             start_epoch: 1,
+            patience_start: 1,
             patience: between(1, 4) as u32,
             min_delta: 0.0,
         },

@@ -2,7 +2,6 @@
 
 use coordinator_config::{LrSchedule, Precision, RunConfig};
 use coordinator_core::budget::ValidatedEpoch;
-use coordinator_core::early_stopping::EarlyStoppingState;
 use coordinator_core::event::StopReason;
 use coordinator_core::run::early_stopping_after;
 use coordinator_core::words::count;
@@ -29,12 +28,20 @@ impl Continuation<'_> {
             return (!other)
                 .then(|| words::retry(&self.now.run_dir, &self.now.lower_lrs(), is_fp16));
         }
-        let (standing, end) = early_stopping_after(&spec::run_spec(self.now), epochs);
-        let EarlyStoppingState { wait, .. } = standing;
+        let run_spec = spec::run_spec(self.now);
+        let (standing, end) = early_stopping_after(&run_spec, epochs);
+        // An earlier version may have stopped before a scheduled phase. Only another setting reopens such a run.
+        let has_stopped = reason == StopReason::Patience
+            && run_spec.stopping == spec::run_spec(self.saved).stopping;
+        let wait = if has_stopped {
+            standing.wait.max(self.saved.patience)
+        } else {
+            standing.wait
+        };
         // The winner of a study has used up only its share of the time.
         let is_out_of_time =
             reason == StopReason::MaxTime && self.now.max_time == self.saved.max_time;
-        match end.or(is_out_of_time.then_some(reason)) {
+        match end.or((is_out_of_time || has_stopped).then_some(reason)) {
             None => None,
             Some(StopReason::Patience) => Some(format!(
                 "the last {} had no better validation loss; `{resume} \
@@ -153,6 +160,27 @@ mod tests {
         }
         assert_eq!(missing(all, better, 4, 2), None);
         assert_eq!(missing(patience, worse, 4, 3), None);
+    }
+
+    #[test]
+    fn a_run_that_has_stopped_before_a_phase_stays_ended_until_its_rule_changes() {
+        let config = |settings: &str| {
+            let text = format!("data = 'demo'\nepochs = 9\nfreeze = 'stem'\n{settings}");
+            RunConfig::with(&text).unwrap().config
+        };
+        let epochs = [1.0, 2.0, 3.0, 4.0].map(|validation_loss| ValidatedEpoch {
+            validation_loss,
+            ..ValidatedEpoch::default()
+        });
+        let missing = |saved, now| {
+            let (saved, now) = (&config(saved), &config(now));
+            Continuation { now, saved }.missing(StopReason::Patience, &epochs)
+        };
+        let late = "unfreeze-epoch = 6";
+        let line = missing(late, late).unwrap();
+        assert!(line.contains("--patience N` with N above 3"), "{line}");
+        assert_eq!(missing(late, "unfreeze-epoch = 6\npatience = 4"), None);
+        assert_eq!(missing("", "unfreeze-epoch = 5"), None);
     }
 
     #[test]

@@ -196,6 +196,7 @@ pub fn run_spec(config: &RunConfig) -> RunSpec {
             patience: config.patience,
             min_delta: config.min_delta,
             start_epoch: config.early_stopping_start,
+            patience_start: config.patience_start(),
         },
         strict_data: config.strict_data,
         streams_from: config.streams_from(),

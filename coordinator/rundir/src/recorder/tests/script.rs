@@ -13,6 +13,7 @@ use crate::{Job, LargeFile, Split};
 
 pub(super) const RULE: Rule = Rule {
     start_epoch: 1,
+    patience_start: 1,
     patience: 99,
     min_delta: 0.0,
 };

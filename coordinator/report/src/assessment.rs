@@ -289,6 +289,7 @@ impl Assessment {
         let recorded = run.record.warnings().into_values().filter(is_own);
         assessment.data_warnings = recorded
             .filter(|warning| !assessment.supersedes(warning))
+            .chain(crate::phases::unreached(run))
             .collect();
         Ok(Some(assessment))
     }

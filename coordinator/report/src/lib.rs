@@ -9,6 +9,7 @@ pub mod facts;
 pub mod html;
 pub mod leaderboard;
 mod mirrors;
+mod phases;
 pub mod plots;
 pub mod remarks;
 pub mod review;

@@ -75,6 +75,7 @@ pub enum WarningKind {
     RandomWeights,
     ExportedModel,
     Diverged,
+    UnreachedPhase,
     WorseThanEarlierModel,
     MirroredClasses,
     NotAboveBaseline,

@@ -6,6 +6,7 @@ mod determinism;
 mod frozen;
 mod mirrors;
 pub(crate) mod own_models;
+mod phases;
 mod precise_batch_norm;
 mod students;
 mod study;

@@ -12,6 +12,7 @@ use report::plots::{curves, grid};
 use report::timing::{SpeedUp, StepTime};
 use report::wording::Wording;
 use report::words;
+use rundir::record::{JournalEntry, JournalLine};
 use rundir::study::StudyRecord;
 use rundir::surplus::JobSize;
 use rundir::tensorboard::{Axis, EntryValue};
@@ -101,13 +102,14 @@ impl Observers {
         let sweep = self.setup.lr_finder.as_ref().and_then(LrFinder::draw);
         jobs.extend(sweep.map(|render| image(LR_FINDER, render)));
         if outcome.is_ok() {
-            jobs.extend(self.description());
+            jobs.extend(self.description(JournalEntry::ended(outcome)));
         }
         jobs
     }
 
     /// Returns the job that writes the warnings, the model card and timm's `config.json`, if there are best weights.
-    fn description(&self) -> Option<Job> {
+    /// The journal gets the run's `end` only after these files, but their warnings depend on it.
+    fn description(&self, end: JournalEntry) -> Option<Job> {
         let (about, view) = (self.setup.card.clone(), &self.view);
         let (epoch, seen) = (view.record.best_epoch()?, view.results.clone()?);
         let (config, images, epochs) = (
@@ -116,7 +118,11 @@ impl Observers {
             view.record.epochs.len(),
         );
         Some(Job::Description(Box::new(move |run_dir| {
-            let results = stored_results(run_dir).unwrap_or(seen);
+            let stored = StoredRun::read(run_dir).ok().and_then(|mut run| {
+                run.record.events.push(JournalLine::now(end));
+                Assessment::read(&run).ok()?
+            });
+            let results = stored.unwrap_or(seen);
             let warnings = serde_json::json!(Warnings::new(epoch, results.warnings()));
             let card = about.card(
                 &results,

@@ -56,6 +56,7 @@ const SETTINGS: &[&str] = &[
     "--batch-norm=ghost",
     "--batch-norm=sync",
     "--batch-norm=frozen",
+    "--precise-batch-norm=32",
     "--gradient-compression=bf16",
     "--data-parallel=one-machine",
     "--balance=auto",
@@ -214,6 +215,13 @@ impl Job {
         }
         for _ in 0..random.u32(1..=3) {
             settings.push(pick(random, SETTINGS));
+        }
+        // The fake GPU computes with the CPU's kernels, which lack those of SyncBatchNorm.
+        let may_synchronize = matches!(recipe, Some("strong" | "quick"))
+            || settings.contains(&"--batch-norm=sync")
+            || settings.contains(&"--balance=auto");
+        if has_fake_gpus && may_synchronize {
+            settings.push("--batch-norm=per-rank");
         }
         Self {
             task,

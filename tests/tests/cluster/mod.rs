@@ -6,6 +6,7 @@ mod log_format;
 mod manual_workers;
 mod orchestration;
 mod packaged;
+mod random_jobs;
 pub(crate) mod separate_hosts;
 mod slow_network;
 mod traces;

@@ -1,0 +1,33 @@
+//! A few seeds of `make random-jobs`. Each test first checks that its seeds still draw what they were chosen for.
+
+use integration_tests::assert_contains;
+use integration_tests::random_jobs::{self, Data, Job, Outcome};
+
+fn assert_pass(jobs: &[(u64, &[&str])]) {
+    let data = Data::generate().unwrap();
+    for &(seed, drawn) in jobs {
+        let job = Job::draw(seed).to_string();
+        assert_contains(&job, drawn);
+        let outcome = random_jobs::run(seed, &data);
+        assert!(
+            matches!(outcome, Outcome::Passed | Outcome::Skipped),
+            "SEED={seed} {job}: {outcome:?}"
+        );
+    }
+}
+
+#[test]
+fn jobs_on_two_hosts_pass() {
+    assert_pass(&[
+        (1, &["Sweep", "has_launchers: true"]),
+        (33, &["AutoWithoutTrials", "Some(200)", "--warmup-epochs"]),
+    ]);
+}
+
+#[test]
+fn jobs_on_spawned_workers_pass() {
+    assert_pass(&[
+        (6, &["fake GPUs", "KillWorker"]),
+        (31, &["AutoWithTrials", "--unfreeze-epoch"]),
+    ]);
+}

@@ -25,7 +25,7 @@ mod suspects;
 mod tests;
 mod words;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use coordinator_core::event::ListedFile;
 use coordinator_core::split::Set;
@@ -35,8 +35,8 @@ use dataset::manifest::Source;
 use dataset::manifest::corrections::{Corrections, ReviewedRun};
 pub use file::{DecisionFile, Row};
 use merge::Merge;
-use protocol::Objective;
 use protocol::warning::Warning;
+use protocol::{Objective, Targets};
 
 /// What the reviewed run hands on to the next round.
 pub struct EarlierRound {
@@ -44,6 +44,8 @@ pub struct EarlierRound {
     /// Its classes, labels or targets.
     pub outputs: Vec<String>,
     pub images: Vec<(ListedFile, Set)>,
+    /// The class and the targets with which each path has trained. Runs of older versions have not stored them.
+    pub labels: HashMap<String, (u32, Targets)>,
     /// The corrections with which it trained. They are empty in the first round.
     pub corrections: Corrections,
 }

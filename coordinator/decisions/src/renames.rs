@@ -1,7 +1,8 @@
 //! Finds the classes, labels and targets that have been renamed or merged since the reviewed run.
 //!
-//! A run does not store the labels of its images. But their paths name their class folders, and decisions record the
-//! labels that they replace, so the present labels of those images show what has become of a name.
+//! The present labels of the images that had a name show what has become of it. A run of an older version has not
+//! stored which images those are, but their paths name their class folders, and decisions record the labels that they
+//! replace.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -43,7 +44,11 @@ pub(crate) fn find(
         return Renames::new();
     }
     let images = earlier_images(earlier, data);
-    let in_folders = by_folder(&images, &former, &gone, objective);
+    let members = if earlier.labels.is_empty() {
+        by_folder(&images, &former, &gone, objective)
+    } else {
+        by_stored_label(earlier, &images, &gone, objective)
+    };
     let in_decisions = by_previous_label(earlier, rows, data, objective);
 
     let mut renames = Renames::new();
@@ -52,9 +57,14 @@ pub(crate) fn find(
             common_name(witnesses, data, objective, is_eligible)
         };
         let is_new = |other: &String| new.contains(other);
-        let found = if let Some(witnesses) = in_folders.get(name.as_str()) {
-            // Whole folders also show a merger, and a name that another class has taken over.
-            successor(witnesses, &|other| objective.has_classes() || is_new(other))
+        let found = if let Some(witnesses) = members.get(name.as_str()) {
+            // A whole class also shows a merger, and a name that another class has taken over. If the name still exists,
+            // the images of the decisions must have left it too.
+            let decided = in_decisions.get(name).filter(|_| !gone.contains(name));
+            let witnesses = [witnesses.as_slice(), decided.map_or(&[], Vec::as_slice)].concat();
+            successor(&witnesses, &|other| {
+                objective.has_classes() || is_new(other)
+            })
         } else if gone.contains(name) && new.len() <= gone.len() {
             // The few images of the decisions could not tell a renamed class from one that has been divided.
             let decided = in_decisions.get(name);
@@ -107,6 +117,37 @@ fn earlier_images<'a>(
     };
     let own = earlier.images.iter().filter(|(file, _)| !is_added(file));
     own.map(|(file, _)| (file, present(file))).collect()
+}
+
+/// Returns the images that had each class, or each label or target that is `gone`, and no decision.
+fn by_stored_label<'a>(
+    earlier: &'a EarlierRound,
+    images: &[(&ListedFile, Option<&'a DataFile>)],
+    gone: &HashSet<&String>,
+    objective: Objective,
+) -> HashMap<&'a str, Vec<Witness<'a>>> {
+    let outputs = earlier.outputs.iter().zip(0..);
+    let gone: Vec<(&String, u32)> = outputs.filter(|(name, _)| gone.contains(name)).collect();
+    let mut witnesses: HashMap<&str, Vec<Witness>> = HashMap::new();
+    for (file, present) in images {
+        let is_decided = earlier.corrections.decisions.contains_key(&file.path);
+        let Some((class, targets)) = earlier.labels.get(&file.path).filter(|_| !is_decided) else {
+            continue;
+        };
+        let mut add =
+            |name: &'a str, value| witnesses.entry(name).or_default().push((*present, value));
+        if !objective.has_classes() {
+            for (name, output) in &gone {
+                let value = targets.get(*output);
+                if value > 0.0 || objective == Objective::Regression && !value.is_nan() {
+                    add(name, value);
+                }
+            }
+        } else if let Some(name) = earlier.outputs.get(*class as usize) {
+            add(name, 1.0);
+        }
+    }
+    witnesses
 }
 
 fn folders(path: &str) -> impl Iterator<Item = &str> {

@@ -114,8 +114,22 @@ impl Project {
             run,
             outputs: manifest.classes.clone(),
             images: images.collect(),
+            labels: manifest
+                .files
+                .iter()
+                .map(|file| (file.path.clone(), (file.label, file.targets.clone())))
+                .collect(),
             corrections,
         });
+    }
+
+    /// Makes the reviewed run one of an older version, unless it `has_labels`.
+    fn store_labels(&mut self, has_labels: bool) {
+        self.earlier
+            .as_mut()
+            .unwrap()
+            .labels
+            .retain(|_, _| has_labels);
     }
 
     fn path(&self, name: &str) -> PathBuf {

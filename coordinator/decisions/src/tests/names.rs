@@ -45,171 +45,210 @@ fn first_round(project: &Project) -> String {
 
 #[test]
 fn decisions_follow_renamed_folders() {
-    // In the second case, the ants take over the name of the bees.
-    for [ant, bee] in [["emmet", "bee"], ["bee", "drone"]] {
-        let mut project = Project::new();
-        project.finish_round(HEADER, &first_round(&project));
-        let rows = project.row("inbox/1.jpg", "labelled,ant,")
-            + &project.row("data/bee/2.jpg", "confirmed,ant,ant");
-        project.rename("data/bee", &format!("data/{bee}"));
-        project.rename("data/ant", &format!("data/{ant}"));
-        let (resolved, manifest) = project.resolve(HEADER, &[rows]).unwrap();
-        assert_eq!(resolved.warnings, []);
-        assert!(
-            resolved.notes[1].contains(&format!("`ant` is now `{ant}`")),
-            "{:?}",
-            resolved.notes
-        );
-        let states = [
-            "data/ant/2.jpg",
-            "data/bee/2.jpg",
-            "inbox/0.jpg",
-            "inbox/1.jpg",
-        ]
-        .map(|path| project.state(&manifest, path));
-        assert_eq!(
-            states,
-            [bee, ant, ant, ant].map(|class| format!("{class} Train"))
-        );
+    for has_labels in [true, false] {
+        // In the second case, the ants take over the name of the bees.
+        for [ant, bee] in [["emmet", "bee"], ["bee", "drone"]] {
+            let mut project = Project::new();
+            project.finish_round(HEADER, &first_round(&project));
+            project.store_labels(has_labels);
+            let rows = project.row("inbox/1.jpg", "labelled,ant,")
+                + &project.row("data/bee/2.jpg", "confirmed,ant,ant");
+            project.rename("data/bee", &format!("data/{bee}"));
+            project.rename("data/ant", &format!("data/{ant}"));
+            let (resolved, manifest) = project.resolve(HEADER, &[rows]).unwrap();
+            assert_eq!(resolved.warnings, []);
+            assert!(
+                resolved.notes[1].contains(&format!("`ant` is now `{ant}`")),
+                "{:?}",
+                resolved.notes
+            );
+            let states = [
+                "data/ant/2.jpg",
+                "data/bee/2.jpg",
+                "inbox/0.jpg",
+                "inbox/1.jpg",
+            ]
+            .map(|path| project.state(&manifest, path));
+            assert_eq!(
+                states,
+                [bee, ant, ant, ant].map(|class| format!("{class} Train"))
+            );
+        }
     }
 }
 
 #[test]
 fn decisions_follow_a_class_that_is_merged_into_another() {
-    let mut project = Project::new();
-    let first = first_round(&project) + &project.row("inbox/2.jpg", "new,wasp,");
-    project.finish_round(HEADER, &first);
-    for number in 0..4 {
-        project.rename(
-            &format!("data/ant/{number}.jpg"),
-            &format!("data/bee/ant-{number}.jpg"),
-        );
+    for has_labels in [true, false] {
+        let mut project = Project::new();
+        let first = first_round(&project) + &project.row("inbox/2.jpg", "new,wasp,");
+        project.finish_round(HEADER, &first);
+        project.store_labels(has_labels);
+        for number in 0..4 {
+            project.rename(
+                &format!("data/ant/{number}.jpg"),
+                &format!("data/bee/ant-{number}.jpg"),
+            );
+        }
+        fs::rename(project.path("data/ant"), project.path("data/fly")).unwrap();
+        fs::write(project.path("data/fly/0.jpg"), "a fly").unwrap();
+        let (resolved, manifest) = project
+            .resolve(HEADER, &[project.row("inbox/1.jpg", "labelled,bee,")])
+            .unwrap();
+        assert_eq!(resolved.warnings, []);
+        assert_eq!(project.state(&manifest, "inbox/0.jpg"), "bee Train");
     }
-    fs::rename(project.path("data/ant"), project.path("data/fly")).unwrap();
-    fs::write(project.path("data/fly/0.jpg"), "a fly").unwrap();
-    let (resolved, manifest) = project
-        .resolve(HEADER, &[project.row("inbox/1.jpg", "labelled,bee,")])
-        .unwrap();
-    assert_eq!(resolved.warnings, []);
-    assert_eq!(project.state(&manifest, "inbox/0.jpg"), "bee Train");
 }
 
 #[test]
 fn decisions_follow_the_classes_labels_and_targets_that_a_list_renames() {
     use Objective::{MultiLabel, Regression, SingleLabel};
-    let classes = |names: [&'static str; 2]| move |at: usize| names[at / 4].to_owned();
-    // No decision replaces the label `cat` in the first case, so only the lack of another new class shows its successor.
-    for (first, renamed) in [
-        (None, ["felis", "dog"]),
-        (
-            Some(["corrected,dog,cat", "confirmed,dog,dog"]),
-            ["felis", "canis"],
-        ),
-    ] {
-        let mut project = Project::listed(SingleLabel, "label", classes(["cat", "dog"]));
-        let mut rows = project.row("inbox/0.jpg", "labelled,cat,");
-        if let Some([cat, dog]) = first {
-            rows += &(project.row("data/ant/2.jpg", cat) + &project.row("data/bee/2.jpg", dog));
+    for has_labels in [true, false] {
+        let classes = |names: [&'static str; 2]| move |at: usize| names[at / 4].to_owned();
+        // No decision replaces the label `cat` in the first case, so only the lack of another new class shows its successor.
+        for (first, renamed) in [
+            (None, ["felis", "dog"]),
+            (
+                Some(["corrected,dog,cat", "confirmed,dog,dog"]),
+                ["felis", "canis"],
+            ),
+        ] {
+            let mut project = Project::listed(SingleLabel, "label", classes(["cat", "dog"]));
+            let mut rows = project.row("inbox/0.jpg", "labelled,cat,");
+            if let Some([cat, dog]) = first {
+                rows += &(project.row("data/ant/2.jpg", cat) + &project.row("data/bee/2.jpg", dog));
+            }
+            project.finish_round(HEADER, &rows);
+            project.store_labels(has_labels);
+            project.write_list("label", classes(renamed));
+            let (resolved, manifest) = project
+                .resolve(HEADER, &[project.row("inbox/1.jpg", "labelled,dog,")])
+                .unwrap();
+            assert_eq!(resolved.warnings, []);
+            let states = ["inbox/0.jpg", "inbox/1.jpg"].map(|path| project.state(&manifest, path));
+            assert_eq!(states, renamed.map(|class| format!("{class} Train")));
         }
-        project.finish_round(HEADER, &rows);
-        project.write_list("label", classes(renamed));
-        let (resolved, manifest) = project
-            .resolve(HEADER, &[project.row("inbox/1.jpg", "labelled,dog,")])
-            .unwrap();
-        assert_eq!(resolved.warnings, []);
-        let states = ["inbox/0.jpg", "inbox/1.jpg"].map(|path| project.state(&manifest, path));
-        assert_eq!(states, renamed.map(|class| format!("{class} Train")));
-    }
 
-    let marks: fn(usize) -> String = |at| ["cat|wet", "dog"][at / 4].to_owned();
-    let renamed_marks: fn(usize) -> String = |at| ["wet|zoo", "dog"][at / 4].to_owned();
-    let prices: fn(usize) -> String = |at| (10 + at).to_string();
-    for (task, columns, cells, heading, [corrected, added], expected) in [
-        (
-            MultiLabel,
-            ["labels"; 2],
-            [marks, renamed_marks],
-            "labels",
-            ["corrected,cat,cat|wet", "labelled,cat,"],
-            "zoo",
-        ),
-        (
-            Regression,
-            ["price", "cost"],
-            [prices; 2],
-            "value:price",
-            ["corrected,15,price=12", "labelled,15,"],
-            "cost=15",
-        ),
-    ] {
-        let header = HEADER.replace("class", heading);
-        let mut project = Project::listed(task, columns[0], cells[0]);
-        project.finish_round(&header, &project.row("data/ant/2.jpg", corrected));
-        project.write_list(columns[1], cells[1]);
-        let (resolved, manifest) = project
-            .resolve(&header, &[project.row("inbox/0.jpg", added)])
-            .unwrap();
-        assert_eq!(resolved.warnings, []);
-        for path in ["data/ant/2.jpg", "inbox/0.jpg"] {
-            assert_eq!(project.state(&manifest, path), format!("{expected} Train"));
+        let marks: fn(usize) -> String = |at| ["cat|wet", "dog"][at / 4].to_owned();
+        let renamed_marks: fn(usize) -> String = |at| ["wet|zoo", "dog"][at / 4].to_owned();
+        let prices: fn(usize) -> String = |at| (10 + at).to_string();
+        for (task, columns, cells, heading, [corrected, added], expected) in [
+            (
+                MultiLabel,
+                ["labels"; 2],
+                [marks, renamed_marks],
+                "labels",
+                ["corrected,cat,cat|wet", "labelled,cat,"],
+                "zoo",
+            ),
+            (
+                Regression,
+                ["price", "cost"],
+                [prices; 2],
+                "value:price",
+                ["corrected,15,price=12", "labelled,15,"],
+                "cost=15",
+            ),
+        ] {
+            let header = HEADER.replace("class", heading);
+            let mut project = Project::listed(task, columns[0], cells[0]);
+            project.finish_round(&header, &project.row("data/ant/2.jpg", corrected));
+            project.store_labels(has_labels);
+            project.write_list(columns[1], cells[1]);
+            let (resolved, manifest) = project
+                .resolve(&header, &[project.row("inbox/0.jpg", added)])
+                .unwrap();
+            assert_eq!(resolved.warnings, []);
+            for path in ["data/ant/2.jpg", "inbox/0.jpg"] {
+                assert_eq!(project.state(&manifest, path), format!("{expected} Train"));
+            }
         }
     }
 }
 
 #[test]
 fn the_decisions_for_a_divided_class_are_unused_until_an_edited_file_restores_them() {
-    let mut project = Project::new();
-    let first = first_round(&project);
-    project.finish_round(HEADER, &first);
-    project.rename("data/ant", "data/red");
-    fs::create_dir(project.path("data/black")).unwrap();
-    for name in ["1.jpg", "3.jpg"] {
-        project.rename(&format!("data/red/{name}"), &format!("data/black/{name}"));
-    }
-    let second = project.row("inbox/1.jpg", "labelled,bee,");
-    let (resolved, manifest) = project
-        .resolve(HEADER, std::slice::from_ref(&second))
-        .unwrap();
-    assert_eq!(project.state(&manifest, "inbox/0.jpg"), "absent");
-    let warning = resolved.warnings[0].to_string();
-    for part in [
-        "`ant` of unlabelled/0.jpg",
-        "replace it in the earlier files",
-        "ant/2.jpg is now `red`",
-    ] {
-        assert!(warning.contains(part), "{warning}");
-    }
+    for has_labels in [true, false] {
+        let mut project = Project::new();
+        let first = first_round(&project);
+        project.finish_round(HEADER, &first);
+        project.store_labels(has_labels);
+        project.rename("data/ant", "data/red");
+        fs::create_dir(project.path("data/black")).unwrap();
+        for name in ["1.jpg", "3.jpg"] {
+            project.rename(&format!("data/red/{name}"), &format!("data/black/{name}"));
+        }
+        let second = project.row("inbox/1.jpg", "labelled,bee,");
+        let (resolved, manifest) = project
+            .resolve(HEADER, std::slice::from_ref(&second))
+            .unwrap();
+        assert_eq!(project.state(&manifest, "inbox/0.jpg"), "absent");
+        let warning = resolved.warnings[0].to_string();
+        for part in [
+            "`ant` of unlabelled/0.jpg",
+            "replace it in the earlier files",
+            "ant/2.jpg is now `red`",
+        ] {
+            assert!(warning.contains(part), "{warning}");
+        }
 
-    let (resolved, manifest) = project
-        .resolve(HEADER, &[first.replace(",ant,", ",red,"), second])
-        .unwrap();
-    assert_eq!(resolved.warnings, []);
-    let states = ["data/ant/2.jpg", "data/bee/2.jpg", "inbox/0.jpg"]
-        .map(|path| project.state(&manifest, path));
-    assert_eq!(states, ["bee Train", "red Train", "red Train"]);
+        let (resolved, manifest) = project
+            .resolve(HEADER, &[first.replace(",ant,", ",red,"), second])
+            .unwrap();
+        assert_eq!(resolved.warnings, []);
+        let states = ["data/ant/2.jpg", "data/bee/2.jpg", "inbox/0.jpg"]
+            .map(|path| project.state(&manifest, path));
+        assert_eq!(states, ["bee Train", "red Train", "red Train"]);
+    }
 }
 
 #[test]
 fn decisions_do_not_pass_from_a_deleted_class_to_an_added_one() {
-    let mut project = Project::listed(Objective::SingleLabel, "label", |at| {
-        ["cat", "dog"][at / 4].to_owned()
-    });
-    project.finish_round(HEADER, &project.row("inbox/0.jpg", "labelled,cat,"));
-    for number in 0..4 {
-        fs::write(
-            project.path(&format!("data/ant/{number}.jpg")),
-            format!("fox {number}"),
-        )
-        .unwrap();
+    for has_labels in [true, false] {
+        let mut project = Project::listed(Objective::SingleLabel, "label", |at| {
+            ["cat", "dog"][at / 4].to_owned()
+        });
+        project.finish_round(HEADER, &project.row("inbox/0.jpg", "labelled,cat,"));
+        project.store_labels(has_labels);
+        for number in 0..4 {
+            fs::write(
+                project.path(&format!("data/ant/{number}.jpg")),
+                format!("fox {number}"),
+            )
+            .unwrap();
+        }
+        project.write_list("label", |at| ["fox", "dog"][at / 4].to_owned());
+        let (resolved, manifest) = project
+            .resolve(HEADER, &[project.row("inbox/1.jpg", "labelled,dog,")])
+            .unwrap();
+        assert_eq!(project.state(&manifest, "inbox/0.jpg"), "absent");
+        assert!(
+            resolved.warnings[0]
+                .cause
+                .contains("`cat` of unlabelled/0.jpg")
+        );
     }
-    project.write_list("label", |at| ["fox", "dog"][at / 4].to_owned());
-    let (resolved, manifest) = project
-        .resolve(HEADER, &[project.row("inbox/1.jpg", "labelled,dog,")])
-        .unwrap();
-    assert_eq!(project.state(&manifest, "inbox/0.jpg"), "absent");
-    assert!(
-        resolved.warnings[0]
-            .cause
-            .contains("`cat` of unlabelled/0.jpg")
-    );
+}
+
+#[test]
+fn stored_labels_show_classes_that_a_list_merges_or_renames_all_at_once() {
+    for renamed in [
+        ["felis", "canis", "fox"],
+        ["dog", "dog", "fox"],
+        ["pet", "pet", "fox"],
+    ] {
+        let classes = |names: [&'static str; 3]| move |at: usize| names[at % 3].to_owned();
+        let mut project = Project::listed(
+            Objective::SingleLabel,
+            "label",
+            classes(["cat", "dog", "fox"]),
+        );
+        project.finish_round(HEADER, &project.row("inbox/0.jpg", "labelled,cat,"));
+        project.write_list("label", classes(renamed));
+        let rows = project.row("inbox/1.jpg", "labelled,dog,");
+        let (resolved, manifest) = project.resolve(HEADER, &[rows]).unwrap();
+        assert_eq!(resolved.warnings, []);
+        let states = ["inbox/0.jpg", "inbox/1.jpg"].map(|path| project.state(&manifest, path));
+        assert_eq!(states, [0, 1].map(|at| format!("{} Train", renamed[at])));
+    }
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use coordinator_config::{DEFAULT_RUNS, Given, RunConfig, Sources};
+use coordinator_core::event::ListedFile;
 use coordinator_core::warning::{Warning, WarningKind, one_per_kind};
 use coordinator_core::words::count;
 use dataset::manifest::corrections::{Corrections, ReviewedRun};
@@ -300,11 +301,22 @@ fn reviewed_runs(files: &[DecisionFile], sources: &Sources) -> Result<Vec<Stored
 
 fn earlier_round(run: &StoredRun) -> Result<EarlierRound, Failure> {
     let split = run.split()?.unwrap_or_default();
+    let files = run.files()?;
+    let label = |(at, file): (usize, &ListedFile)| {
+        let class = split.labels.get(at);
+        let targets = split.targets.get(at);
+        let label = (
+            class.copied().unwrap_or_default(),
+            targets.cloned().unwrap_or_default(),
+        );
+        (class.is_some() || targets.is_some()).then(|| (file.path.clone(), label))
+    };
     Ok(EarlierRound {
+        labels: files.iter().enumerate().filter_map(label).collect(),
         run: reviewed(run),
         outputs: split.classes.clone(),
         images: split
-            .listed(&run.files()?)
+            .listed(&files)
             .map(|(file, set)| (file.clone(), set))
             .collect(),
         corrections: run.corrections()?.unwrap_or_default(),

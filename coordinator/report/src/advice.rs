@@ -1,8 +1,8 @@
 //! What to try next after a run.
 
-use scoring::Doubt;
+use scoring::{Accuracy, Doubt};
 
-use crate::assessment::{Assessment, EvaluatedSet, Training};
+use crate::assessment::{Assessment, SetKind, Training};
 
 /// The factor from which shrinking the images may have erased what the model should see.
 const LARGE_SCALE: f64 = 3.0;
@@ -44,7 +44,7 @@ impl Training {
         } else if let Some(advice) = self.mirror_advice(results) {
             return advice;
         } else if self.setting("class-weights") == Some("none")
-            && sets().any(neglects_small_classes)
+            && self.neglects_small_classes(results)
         {
             "try --class-weights balanced, so that the small classes count as much as the large ones"
         } else if is_weak || !is_perfect && self.squashing().is_some() {
@@ -64,6 +64,38 @@ impl Training {
             return self.improvement(false);
         };
         step.to_owned()
+    }
+
+    /// Returns whether the training classes are unbalanced, and the model hardly predicts the small ones.
+    fn neglects_small_classes(&self, results: &Assessment) -> bool {
+        let mut sizes = self.class_sizes.clone();
+        if sizes.is_empty() {
+            // The validation images are usually a stratified sample, whereas a test set often has another source.
+            let sample = results
+                .set(SetKind::CrossValidated)
+                .or(results.set(SetKind::Validation));
+            let confusion = sample.and_then(|set| set.evaluation.confusion.as_ref());
+            let classes = confusion
+                .into_iter()
+                .flat_map(|confusion| confusion.class_counts());
+            sizes.extend(classes.map(|class| class.support));
+        }
+        let largest = sizes.iter().copied().max().unwrap_or_default();
+        let is_small = |size: &u64| {
+            let pair = Accuracy::from_classes(&[(0, largest), (0, *size)]);
+            pair.unbalanced().is_some()
+        };
+        let evaluations = results.sets.iter().map(|set| &set.evaluation);
+        let mut doubts =
+            evaluations.flat_map(|set| [set.optimism(None), set.output_doubts()].concat());
+        doubts.any(|doubt| match doubt {
+            Doubt::MajorityDoesAsWell => sizes.iter().any(is_small),
+            Doubt::NeverPredicted(classes) => classes
+                .iter()
+                .filter_map(|class| sizes.get(*class))
+                .any(is_small),
+            _ => false,
+        })
     }
 
     pub(crate) fn setting(&self, key: &str) -> Option<&str> {
@@ -141,23 +173,11 @@ impl Training {
     }
 }
 
-/// Returns whether the classes are unbalanced, and the model hardly predicts the small ones.
-fn neglects_small_classes(set: &EvaluatedSet) -> bool {
-    let evaluation = &set.evaluation;
-    let mut doubts = evaluation
-        .optimism(None)
-        .into_iter()
-        .chain(evaluation.output_doubts());
-    evaluation.is_unbalanced()
-        && doubts.any(|doubt| matches!(doubt, Doubt::MajorityDoesAsWell | Doubt::NeverPredicted(_)))
-}
-
 #[cfg(test)]
 mod tests {
     use coordinator_core::warning::{Warning, WarningKind};
 
     use super::*;
-    use crate::assessment::SetKind;
     use crate::remarks::tests::assessed;
 
     fn training(settings: &str, original_size: [u32; 2]) -> Training {
@@ -183,6 +203,26 @@ mod tests {
         assert!(advice("none", (0, 10)).contains("--class-weights balanced"));
         assert!(!advice("none", (9, 10)).contains("--class-weights"));
         assert!(!advice("balanced", (0, 10)).contains("--class-weights"));
+    }
+
+    #[test]
+    fn class_weights_are_advised_by_the_training_classes_and_not_the_held_out_ones() {
+        let is_advised = |class_sizes: &[u64], test| {
+            let training = Training {
+                class_sizes: class_sizes.to_vec(),
+                ..training("class-weights = 'none'", [64, 64])
+            };
+            let results = assessed(&[(SetKind::Test, test), (SetKind::Validation, [(8, 10); 2])]);
+            training.next_step(&results).contains("--class-weights")
+        };
+        let unbalanced = [(90, 90), (0, 10)];
+        let balanced = [(50, 50), (0, 50)];
+        assert!(!is_advised(&[3, 3], unbalanced));
+        assert!(!is_advised(&[], unbalanced));
+        assert!(is_advised(&[90, 10], unbalanced));
+        assert!(is_advised(&[90, 10], balanced));
+        // Weights would count the class that is never predicted even less.
+        assert!(!is_advised(&[10, 90], balanced));
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! The results of a run's best weights on each set of images, with everything that qualifies them. The console, the
 //! live page, the reports, the model card and `coordinator evaluate` all display this one type.
 
+use std::collections::HashSet;
 use std::iter::zip;
 
 use coordinator_core::calibration::Calibration;
-use coordinator_core::event::{FinishedEpoch, StopReason, TestFigures};
+use coordinator_core::event::{FinishedEpoch, ListedFile, StopReason, TestFigures};
 use coordinator_core::split::MirroredClasses;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
@@ -132,13 +133,16 @@ pub struct Training {
     pub(crate) original_size: Option<[u32; 2]>,
     /// The classes whose images look like each other's mirror images.
     pub(crate) mirrored: Vec<MirroredClasses>,
+    /// The number of training images of each class. It is empty for other tasks, and in runs of older versions.
+    pub(crate) class_sizes: Vec<u64>,
     pub(crate) is_interrupted: bool,
     pub(crate) has_non_finite_loss: bool,
 }
 
 impl Training {
-    fn read(run: &StoredRun, split: &Split) -> Self {
+    fn read(run: &StoredRun, split: &Split, files: &[ListedFile]) -> Self {
         Self {
+            class_sizes: class_sizes(split, files),
             mirrored: split.mirrored_classes.clone(),
             settings: toml::from_str(&run.settings).unwrap_or_default(),
             original_size: run.original_size().unwrap_or_default(),
@@ -146,6 +150,20 @@ impl Training {
             has_non_finite_loss: run.record.end() == Some(StopReason::NonFiniteLoss),
         }
     }
+}
+
+fn class_sizes(split: &Split, files: &[ListedFile]) -> Vec<u64> {
+    if split.labels.is_empty() {
+        return Vec::new();
+    }
+    let trained: HashSet<&String> = split.train.iter().collect();
+    let mut sizes = vec![0; split.classes.len()];
+    for (file, class) in zip(files, &split.labels) {
+        if let Some(size) = sizes.get_mut(*class as usize) {
+            *size += u64::from(trained.contains(&file.path));
+        }
+    }
+    sizes
 }
 
 /// Whether the best weights can mark images as unknown.
@@ -276,7 +294,7 @@ impl Assessment {
             .unwrap_or_default()
             .map(|score| (compared, score));
         assessment.since_review = run.comparison().unwrap_or_default();
-        assessment.training = Some(Training::read(run, &split));
+        assessment.training = Some(Training::read(run, &split, &files));
         assessment.names = split.classes;
         // After a sweep has grown, the journal may have warnings about an earlier winner.
         let study = run.study().unwrap_or_default();

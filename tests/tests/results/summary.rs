@@ -154,6 +154,31 @@ fn small_classes_leave_the_detection_of_unknown_images_on() {
 }
 
 #[test]
+fn a_run_knows_the_sizes_of_its_training_classes_when_it_advises_class_weights() {
+    // The only validation image of `bee` shows an ant, so always predicting `ant` does as well as any model.
+    let images = copied(&[12, 12]);
+    let [ant, bee] = &sorted(images.path())[..] else {
+        panic!("two classes")
+    };
+    let few = copied(&[12, 3]);
+    let folder = tempfile::tempdir().unwrap();
+    let weights = crate::training::backbones::pretrained(folder.path(), "tiny");
+    for (trained, is_advised) in [(bee, false), (&sorted(few.path())[1], true)] {
+        let data = tempfile::tempdir().unwrap();
+        for (from, to) in [(ant, "train/ant"), (trained, "train/bee"), (ant, "val/ant")] {
+            copy_folder(from, &data.path().join(to), "");
+        }
+        fs::create_dir(data.path().join("val/bee")).unwrap();
+        fs::copy(&sorted(ant)[0], data.path().join("val/bee/0.jpg")).unwrap();
+        let ended = Run::on_data(data.path(), &[&weights, "--recipe=probe"]);
+        let advises = ended
+            .text("report.html")
+            .contains("try --class-weights balanced");
+        assert_eq!(advises, is_advised);
+    }
+}
+
+#[test]
 fn class_weights_reach_every_kind_of_linear_probe() {
     let (data, folder) = (copied(&[20, 5]), tempfile::tempdir().unwrap());
     let weights = crate::training::backbones::pretrained(folder.path(), "tiny");

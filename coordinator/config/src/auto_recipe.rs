@@ -10,7 +10,6 @@ use models::Model;
 use settings::augment::Augment;
 use settings::training::{BatchNorm, GradientCompression, Head, Training};
 
-use super::preset::PRECISE_BATCH_NORM;
 use super::selection::{RECIPE_AUTO, load_candidates, refuse_without_model};
 use super::sources::{Origin, Origins};
 use super::{BrokenRule, ConfigError, DataParallel, Given, Loaded, Preset, RunConfig, layer_lr};
@@ -25,6 +24,9 @@ const SEARCHED: [&str; 7] = [
     "hflip",
     "vflip",
 ];
+
+/// The precise BN of `--recipe auto`. It has no effect on a candidate whose running statistics do not change.
+pub(super) const PRECISE_BATCH_NORM: (&str, &str) = ("precise-batch-norm", "256");
 
 const GRADIENT_COMPRESSION: &str = "gradient-compression";
 const DATA_PARALLEL: &str = "data-parallel";

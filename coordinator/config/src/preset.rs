@@ -23,9 +23,6 @@ const PROBE: &[(&str, &str)] = &[
     ("epochs", "1"),
 ];
 
-/// The precise BN of `--recipe auto`. It has no effect on a candidate whose running statistics do not change.
-pub(super) const PRECISE_BATCH_NORM: (&str, &str) = ("precise-batch-norm", "256");
-
 /// The values of `--recipe auto` that do not depend on its trials. A small data set gets a larger validation
 /// fraction; see `validation_size`.
 const AUTO: &[(&str, &str)] = &[
@@ -33,7 +30,7 @@ const AUTO: &[(&str, &str)] = &[
     ("global-batch", "32"),
     ("convolution", "fused"),
     ("checkpoint-every", "auto"),
-    PRECISE_BATCH_NORM,
+    auto_recipe::PRECISE_BATCH_NORM,
 ];
 
 /// The further values of `--recipe auto` if it fine-tunes.

@@ -97,12 +97,7 @@ async fn join(
         () = asked_to_end.recv() => return Ok(Ended::AskedToEnd),
     };
     while let Some(session) = next {
-        let trace = TraceId::of_run(job_id(&session.registered));
-        logs.set(trace);
-        tracing::info!("joined run {}, trace {trace}", session.registered.run_id);
-        if let Some(libtorch) = libtorch::loaded() {
-            tracing::info!("libtorch: {}", libtorch.display());
-        }
+        let trace = begin_log(logs, &session.registered);
         let returns = !launched && !session.registered.study_id.is_empty();
         let mut prepared = match setup::prepare(cli, &coordinator, &session, &cache).await {
             // A phase of the job may end while a worker that has joined late still asks for the list of images.
@@ -162,6 +157,17 @@ async fn join(
         clear(&cache);
     }
     Ok(Ended::ByCoordinator)
+}
+
+/// Marks all further log lines with the trace of the job, logs the run that was joined, and returns the trace.
+fn begin_log(logs: &LogTrace, registered: &v1::Registered) -> TraceId {
+    let trace = TraceId::of_run(job_id(registered));
+    logs.set(trace);
+    tracing::info!("joined run {}, trace {trace}", registered.run_id);
+    if let Some(libtorch) = libtorch::loaded() {
+        tracing::info!("libtorch: {}", libtorch.display());
+    }
+    trace
 }
 
 /// Clears the image cache, which a launcher keeps after the run. If the run failed because a file had changed, a resume

@@ -12,6 +12,7 @@ pub mod setup;
 mod best;
 mod calibration;
 mod checkpoint;
+mod checksum;
 mod context;
 mod data;
 mod device;
@@ -69,7 +70,7 @@ use step::{Step, Stepper};
 use tch::Device;
 use trial::Trial;
 use warm_up::WarmUp;
-use worker_control::{Control, Done, Task, TrainError};
+use worker_control::{Control, Done, Prepare, Task, TrainError};
 
 use crate::model::{no_grad, weights};
 
@@ -222,15 +223,7 @@ impl Worker<'_> {
         match task {
             Task::Wait | Task::End(_) => {}
             Task::Scan(retained) => context.report_scan(retained),
-            Task::Prepare(order) => {
-                let mut prepared = prepare::prepare(context, &mut self.feature_cache, &order)?;
-                if control.state().is_none() {
-                    self.warm_up.run(context, order.has_peers);
-                    check_gpu(context.compute.gpu())?;
-                }
-                prepared.step = self.warm_up.step;
-                return Ok(Done::Prepared(prepared));
-            }
+            Task::Prepare(order) => return self.prepare(&order),
             Task::Leave => {
                 // A state on a GPU that has failed while it was idle must not be offered to the next group.
                 if control.state().is_some() {
@@ -298,6 +291,16 @@ impl Worker<'_> {
             Task::Report(report) => self.report(report)?,
         }
         Ok(Done::Plain)
+    }
+
+    fn prepare(&mut self, order: &Prepare) -> Result<Done<Replica>, TrainError> {
+        let mut prepared = prepare::prepare(&mut self.context, &mut self.feature_cache, order)?;
+        if self.control.state().is_none() {
+            self.warm_up.run(&self.context, order.has_peers);
+            check_gpu(self.gpu())?;
+        }
+        prepared.step = self.warm_up.step;
+        Ok(Done::Prepared(prepared))
     }
 
     fn probe(&mut self, plan: &ProbePlan) -> Result<Done<Replica>, TrainError> {

@@ -6,37 +6,19 @@ use std::collections::BTreeMap;
 use models::{Role, TensorSpec};
 use protocol::{Assignment, Objective, Origin, Position, Precision};
 use settings::training::Head;
-use tch::{Device, Kind, TchError, Tensor};
+use tch::{Device, Kind, Tensor};
 use worker_control::{State, TrainError};
 
 use super::checkpoint::{OUT_OF_FOLD, restore_unused_state};
+use super::checksum::hash;
 use super::ema::Ema;
-use super::failure::{collective, device, in_mixed_precision, internal, weights_failure};
+use super::failure::{collective, in_mixed_precision, internal, weights_failure};
 use super::optimizer::Optimizer;
 use super::overflows::Overflows;
 use super::setup::Settings;
 use super::snapshot::Snapshot;
 use crate::model::state::overwrite;
 use crate::model::{Explained, MOMENTUM, Network, Statistics, no_grad, weights};
-
-/// Returns the wrapping sum of a tensor's bits as 64-bit words, int64 `[]`. Two floats form one word, because
-/// libtorch sums int64 without a cast and seven times faster: 18 ms for the whole state on one thread.
-fn words(tensor: &Tensor) -> Result<Tensor, TchError> {
-    let length = tensor.numel() as i64;
-    if tensor.kind() != Kind::Float {
-        return tensor.f_to_kind(Kind::Int64)?.f_sum(Kind::Int64);
-    }
-    // All state tensors are dense, so read them in memory order whatever their memory format.
-    let floats = tensor.f_as_strided([length], [1], None)?;
-    let pairs = floats.f_narrow(0, 0, length - length % 2)?;
-    let last = floats.f_narrow(0, length - length % 2, length % 2)?;
-    let sum = pairs.f_view_dtype(Kind::Int64)?.f_sum(Kind::Int64)?;
-    sum.f_add(&last.f_view_dtype(Kind::Int)?.f_sum(Kind::Int64)?)
-}
-
-/// The constants of FNV-1a for 64 bits (<http://www.isthe.com/chongo/tech/comp/fnv/>).
-const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
 /// One rank's copy of the model, optimizer, EMA and training position.
 pub(super) struct Replica {
@@ -149,7 +131,7 @@ impl Replica {
     fn key_of(&self, state: Vec<(String, Tensor)>) -> Result<u64, TrainError> {
         let frozen = self.select(state, |spec| spec.group < self.frozen_stages());
         let algorithm = self.model.convolution() as u64;
-        Ok(self.hash(frozen)? ^ self.precision as u64 ^ (algorithm << 2))
+        Ok(hash(frozen, self.device)? ^ self.precision as u64 ^ (algorithm << 2))
     }
 
     /// Filters a state dict of this network by `wanted`. `num_batches_tracked` is always left out, because a
@@ -464,21 +446,8 @@ impl Replica {
         let is_common = |spec: &TensorSpec| statistics || spec.role != Role::RunningStatistic;
         let model = self.select(self.model.state(), is_common);
         let others = self.optimizer.state().into_iter().chain(self.averages());
-        self.hash(model.chain(others).chain(self.optimizer.scaler.state()))
-    }
-
-    fn hash(&self, tensors: impl Iterator<Item = (String, Tensor)>) -> Result<u64, TrainError> {
-        // An optimizer's step counter may be on the CPU while the model is on a GPU.
-        let sum = |(_, tensor): (String, Tensor)| words(&tensor)?.f_to_device(self.device);
-        let sums: Result<Vec<Tensor>, TchError> = no_grad(|| tensors.map(sum).collect());
-        let sums = sums
-            .and_then(|sums| Tensor::f_stack(&sums, 0))
-            .map_err(device)?;
-        let sums: Vec<i64> = sums.try_into().map_err(device)?;
-        // FNV-1a over 64-bit words instead of bytes.
-        Ok(sums.iter().fold(FNV_OFFSET, |hash, sum| {
-            (hash ^ *sum as u64).wrapping_mul(FNV_PRIME)
-        }))
+        let tensors = model.chain(others).chain(self.optimizer.scaler.state());
+        hash(tensors, self.device)
     }
 
     /// Starts copying the complete training state to the host, for a checkpoint. Only the first epoch needs the

@@ -42,12 +42,7 @@ impl Run {
         let lrs = schedule.lrs(scheduled);
         let lr_factors = (completed..steps).map(|step| schedule.step_factor(scheduled, step));
         let lr_factors: Vec<f64> = lr_factors.collect();
-        let class_weights = if self.spec.balance_classes {
-            let counted = self.counted_in_class_weights(&split.train);
-            self.dataset.class_weights(&counted, left.chunks(batch))
-        } else {
-            ClassWeights::default()
-        };
+        let class_weights = self.class_weights(&split.train, left);
         let batch_norm_samples = self.batch_norm_samples(&split.train);
         let (generation, shares) = (self.generation, self.balance.shares());
         let slices = shares.in_groups(self.spec.grouping);
@@ -112,12 +107,17 @@ impl Run {
         rounds.take(self.samples_of_this_epoch()).collect()
     }
 
-    /// Returns the samples whose labels determine the class weights. A student's soft targets have the class priors of
-    /// the labelled images, whatever the unlabelled ones show, so those priors are the ones to balance.
-    fn counted_in_class_weights(&self, train: &[u32]) -> Vec<u32> {
+    /// Returns the weights of the classes, and of the batches that are `left` in the epoch. A student's soft targets have
+    /// the class priors of the labelled images, whatever the unlabelled ones show, so those priors are the ones to balance.
+    fn class_weights(&self, train: &[u32], left: &[u32]) -> ClassWeights {
+        if !self.spec.balance_classes {
+            return ClassWeights::default();
+        }
         let labelled = self.dataset.len().saturating_sub(self.spec.unlabelled);
         let counts = |sample: &u32| self.spec.weighs_pseudo_labels || (*sample as usize) < labelled;
-        train.iter().copied().filter(counts).collect()
+        let counted: Vec<u32> = train.iter().copied().filter(counts).collect();
+        let batches = left.chunks(self.spec.global_batch);
+        self.dataset.class_weights(&counted, batches)
     }
 
     /// Returns the samples of precise BN in the current epoch. They depend only on the seed and the split, so that all

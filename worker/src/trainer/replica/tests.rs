@@ -1,4 +1,4 @@
-//! Tests of the checksum and the snapshot of a replica.
+//! Tests of the snapshot of a replica.
 
 use models::Model;
 
@@ -28,35 +28,6 @@ fn a_snapshot_restores_every_tensor_of_the_families_with_layer_norm() {
         for ((name, tensor), number) in &state {
             let ends = [tensor.min(), tensor.max()].map(|end| end.int64_value(&[]));
             assert_eq!(ends, [*number; 2], "{name}");
-        }
-    }
-}
-
-fn sum(tensor: &Tensor) -> i64 {
-    words(tensor).unwrap().int64_value(&[])
-}
-
-#[test]
-fn one_bit_of_any_float_changes_the_sum_of_words() {
-    for shape in [&[1_i64][..], &[7], &[8], &[4, 3, 3, 3], &[5, 2, 3, 3]] {
-        let plain = Tensor::randn(shape, (Kind::Float, Device::Cpu));
-        let mut layouts = vec![plain.copy()];
-        if shape.len() == 4 {
-            // Also test the channels_last format.
-            let rows = plain.permute([0, 2, 3, 1]).contiguous();
-            layouts.push(rows.permute([0, 3, 1, 2]));
-        }
-        for tensor in layouts {
-            let length = tensor.numel() as i64;
-            for at in [0, length / 2, length - 1] {
-                for bit in [0, 15, 31] {
-                    let flipped = tensor.copy();
-                    let memory = flipped.as_strided([length], [1], None);
-                    let mut word = memory.view_dtype(Kind::Int).narrow(0, at, 1);
-                    let _ = word.bitwise_xor_tensor_(&Tensor::from(1_i32.wrapping_shl(bit)));
-                    assert_ne!(sum(&flipped), sum(&tensor), "{shape:?} {at} {bit}");
-                }
-            }
         }
     }
 }

@@ -23,6 +23,7 @@ fn the_cause_of_a_failed_set_up_is_in_the_error_of_the_run() {
         "unhandled system error",
         "/dev/shm/nccl-",
         "No space left on device",
+        "--shm-size",
     ];
     assert_fails_with(&gpu, &causes);
 }
@@ -31,20 +32,23 @@ fn the_cause_of_a_failed_set_up_is_in_the_error_of_the_run() {
 fn the_cause_of_a_failed_all_reduce_is_in_the_error_of_the_run() {
     let Some(gpu) = FakeGpu::new() else { return };
     gpu.forbid_locked_memory();
-    assert_fails_with(&gpu, &["unhandled system error", "ibv_reg_mr failed"]);
+    assert_fails_with(
+        &gpu,
+        &[
+            "unhandled system error",
+            "ibv_reg_mr failed",
+            "locked memory",
+        ],
+    );
 }
 
-/// The workspace of 8 images fits into the GPU, and that of the whole batch of 16 does not.
+/// The workspace of 8 images fits into the GPU, and that of the whole batch of 16 does not. Nor does that of
+/// the 24 validation images.
 #[test]
 fn a_convolution_without_room_for_its_workspace_halves_the_micro_batch() {
     let Some(gpu) = FakeGpu::new() else { return };
     let train = |micro_batch| {
-        let flags = [
-            "--epochs=1",
-            "--limit-per-class=4",
-            "--precision=bf16",
-            micro_batch,
-        ];
+        let flags = ["--epochs=1", "--precision=bf16", micro_batch];
         let run = start_with(&gpu, 1, &flags, |command| {
             command.envs([
                 ("FAKEGPU_MEMORY_MIB", "1300"),

@@ -133,8 +133,21 @@ pub(super) fn first_line(error: impl Display) -> String {
     let mut lines = text.lines();
     let first = lines.next().unwrap_or_default().trim_end();
     match lines.find_map(|line| line.strip_prefix("NCCL Last Error: ")) {
-        Some(cause) if !cause.trim().is_empty() => format!("{first}: {cause}"),
+        Some(cause) if !cause.trim().is_empty() => {
+            format!("{first}: {cause}{}", nccl_remedy(cause))
+        }
         _ => first.to_owned(),
+    }
+}
+
+/// Returns the remedy for a `cause` that NCCL names, or an empty string if none is known.
+fn nccl_remedy(cause: &str) -> &'static str {
+    if cause.contains("/dev/shm") && cause.contains("No space left") {
+        "; enlarge /dev/shm with --shm-size=1g (Docker) or an emptyDir with medium Memory (Kubernetes)"
+    } else if cause.contains("ibv_reg_mr") {
+        "; InfiniBand needs unlimited locked memory, and NCCL_IB_DISABLE=1 avoids it"
+    } else {
+        ""
     }
 }
 
@@ -179,7 +192,7 @@ mod tests {
         let first = "NCCL AllReduce failed: unhandled system error";
         let said =
             |cause: &str| first_line(format!("{first} \nNCCL Last Error: {cause}\nframe #0"));
-        let cause = "Call to ibv_reg_mr failed with error Cannot allocate memory";
+        let cause = "Failed to CUDA calloc 6291456 bytes";
         assert_eq!(said(cause), format!("{first}: {cause}"));
         assert_eq!(said(""), first);
     }

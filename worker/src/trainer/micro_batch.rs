@@ -6,8 +6,11 @@ use std::ops::Range;
 
 use models::{Architecture, InputShape};
 use protocol::{Grouping, Precision};
+use tch::Tensor;
+use worker_control::TrainError;
 use worker_data::available_memory;
 
+use super::failure::{catching, internal};
 use super::setup::{BatchNorm, MicroBatch, Settings};
 
 /// Splits a rank's batch into micro-batches, and tracks their maximum size.
@@ -42,6 +45,22 @@ fn samples_that_fit(
     let free = free - free / 16;
     let samples = free.saturating_sub(state) / sample.max(1);
     u32::try_from(samples).unwrap_or(u32::MAX)
+}
+
+/// Runs a forward pass in which the images do not affect each other, as in validation. A batch that runs out of memory
+/// is computed in two halves, down to single images.
+pub(super) fn forward_in_memory(
+    batch: &Tensor,
+    forward: &impl Fn(&Tensor) -> Result<Tensor, TrainError>,
+) -> Result<Tensor, TrainError> {
+    match catching(|| forward(batch)) {
+        Err(TrainError::OutOfMemory(_)) if batch.size()[0] > 1 => {
+            let halves = batch.f_chunk(2, 0).map_err(internal)?;
+            let outputs = halves.iter().map(|half| forward_in_memory(half, forward));
+            Tensor::f_cat(&outputs.collect::<Result<Vec<_>, _>>()?, 0).map_err(internal)
+        }
+        result => result,
+    }
 }
 
 impl MicroBatches {
@@ -135,6 +154,22 @@ mod tests {
     use models::Model;
 
     use super::*;
+
+    #[test]
+    fn a_forward_pass_without_memory_gives_all_rows_in_order_from_smaller_batches() {
+        let batch = Tensor::arange(11, tch::kind::INT64_CPU);
+        let with_room_for = |images: i64| {
+            let forward = |part: &Tensor| {
+                if part.size()[0] > images {
+                    return Err(internal("CUDA out of memory"));
+                }
+                Ok(part * 2)
+            };
+            forward_in_memory(&batch, &forward)
+        };
+        assert_eq!(with_room_for(2).unwrap(), &batch * 2);
+        assert!(matches!(with_room_for(0), Err(TrainError::OutOfMemory(_))));
+    }
 
     #[test]
     fn pieces_are_all_samples_in_order_and_none_is_too_large() {

@@ -13,6 +13,7 @@ use super::checkpoint::{OUT_OF_FOLD, restore_unused_state};
 use super::checksum::hash;
 use super::ema::Ema;
 use super::failure::{collective, in_mixed_precision, internal, weights_failure};
+use super::micro_batch::forward_in_memory;
 use super::optimizer::Optimizer;
 use super::overflows::Overflows;
 use super::setup::Settings;
@@ -117,7 +118,7 @@ impl Replica {
 
     /// Returns the output of the frozen stages for images `[B, 3, S, S]`.
     pub(super) fn forward_frozen(&self, images: &Tensor) -> Result<Tensor, TrainError> {
-        self.compute(Statistics::Running, || {
+        self.infer(images, |images| {
             self.model.forward_frozen(self.frozen_stages(), images)
         })
     }
@@ -255,7 +256,7 @@ impl Replica {
 
     /// Returns the output of the validated network's frozen stages, without the feature cache.
     pub(super) fn validated_frozen(&self, images: &Tensor) -> Result<Tensor, TrainError> {
-        self.compute(Statistics::Running, || {
+        self.infer(images, |images| {
             self.validated_model()
                 .forward_frozen(self.frozen_stages(), images)
         })
@@ -293,7 +294,7 @@ impl Replica {
     /// `inputs` are the output of the first `frozen` stages.
     pub(super) fn evaluate(&self, frozen: usize, inputs: &Tensor) -> Result<Tensor, TrainError> {
         let model = self.validated_model();
-        self.compute(Statistics::Running, || model.evaluate(frozen, inputs))
+        self.infer(inputs, |inputs| model.evaluate(frozen, inputs))
     }
 
     pub(super) fn classes(&self) -> i64 {
@@ -329,13 +330,24 @@ impl Replica {
     /// [`forward_frozen`](Self::forward_frozen).
     pub(super) fn features(&self, inputs: &Tensor) -> Result<Tensor, TrainError> {
         let (frozen, mode) = (self.frozen_stages(), Statistics::Running);
-        let features = self.compute(mode, || self.model.features(frozen, inputs, mode))?;
+        let features = self.infer(inputs, |inputs| self.model.features(frozen, inputs, mode))?;
         Ok(features.to_kind(Kind::Float))
     }
 
     /// Returns the result of [`Network::stage_features`] in float32.
     pub(super) fn stage_features(&self, images: &Tensor) -> Result<Tensor, TrainError> {
-        self.compute(Statistics::Running, || self.model.stage_features(images))
+        self.infer(images, |images| self.model.stage_features(images))
+    }
+
+    /// Runs a forward pass with BatchNorm's running statistics, in as many parts as the memory requires.
+    fn infer(
+        &self,
+        batch: &Tensor,
+        forward: impl Fn(&Tensor) -> Result<Tensor, kernels::Error>,
+    ) -> Result<Tensor, TrainError> {
+        forward_in_memory(batch, &|part| {
+            self.compute(Statistics::Running, || forward(part))
+        })
     }
 
     fn compute<T>(

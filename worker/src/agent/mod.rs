@@ -76,6 +76,8 @@ pub async fn run(cli: &Cli, logs: &LogTrace, supervised: bool) -> Result<Ended, 
     ended
 }
 
+const ORPHANED: &str = "the coordinator that started this worker has exited";
+
 /// Joins the run and serves it until it ends.
 async fn join(
     cli: &Cli,
@@ -90,10 +92,7 @@ async fn join(
     let cache = setup::cache(cli)?;
     let mut next = tokio::select! {
         first = session::open(&coordinator, who, None, patience) => first?,
-        () = parent_exited(), if launched => {
-            let cause = "the coordinator that started this worker has exited".to_owned();
-            return Err(AgentError::Broken(cause));
-        }
+        () = parent_exited(), if launched => return Err(AgentError::Broken(ORPHANED.to_owned())),
         () = asked_to_end.recv() => return Ok(Ended::AskedToEnd),
     };
     while let Some(session) = next {

@@ -299,6 +299,10 @@ pub(super) fn why_idle(config: &RunConfig, key: &str) -> Option<String> {
     if needs_steps && training.head == Head::Probe && config.epochs == 1 {
         return Some("on a linear probe; use --recipe finetune with several epochs".to_owned());
     }
+    let of_batch_norm = ["batch-norm", "freeze-batch-norm", "precise-batch-norm"];
+    if of_batch_norm.contains(&key) && !training.model.has_batch_norm() {
+        return Some("on a model without BatchNorm".to_owned());
+    }
     if let Some((_, (other, needed))) = need {
         let is_met = needed.iter().any(|value| is(other, value));
         return (!is_met).then(|| format!("without --{other} {}", needed.join(" or ")));
@@ -309,9 +313,6 @@ pub(super) fn why_idle(config: &RunConfig, key: &str) -> Option<String> {
             "without --hflip or --vflip"
         }
         "filter-bias-and-norm" if training.weight_decay == 0.0 => "without --weight-decay",
-        "batch-norm" | "freeze-batch-norm" if !training.model.has_batch_norm() => {
-            "on a model without BatchNorm"
-        }
         "freeze-batch-norm" if training.freeze.is_empty() => "without --freeze",
         _ => return None,
     };

@@ -34,7 +34,9 @@ impl Continuation<'_> {
         let has_stopped = reason == StopReason::Patience
             && run_spec.stopping == spec::run_spec(self.saved).stopping;
         let wait = if has_stopped {
-            standing.wait.max(self.saved.patience)
+            // With more patience, the epochs of a short warmup count too.
+            let best = standing.best.map_or(0, |best| best.epoch);
+            (epochs.len() as u32).saturating_sub(best)
         } else {
             standing.wait
         };
@@ -181,6 +183,9 @@ mod tests {
         assert!(line.contains("--patience N` with N above 3"), "{line}");
         assert_eq!(missing(late, "unfreeze-epoch = 6\npatience = 4"), None);
         assert_eq!(missing("", "unfreeze-epoch = 5"), None);
+        let impatient = "warmup-epochs = 1\npatience = 1";
+        let line = missing(impatient, impatient).unwrap();
+        assert!(line.contains("--patience N` with N above 3"), "{line}");
     }
 
     #[test]

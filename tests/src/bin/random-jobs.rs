@@ -44,5 +44,7 @@ fn main() -> anyhow::Result<ExitCode> {
     let [passed, refused, skipped, failed] =
         [passed, refused, skipped, failed].map(AtomicU64::into_inner);
     println!("\n{passed} passed, {refused} refused, {skipped} skipped, {failed} failed");
+    // Some draws are invalid on purpose, but a flag that every job refuses would leave nothing tested.
+    ensure!(jobs < 10 || refused <= jobs / 2, "most jobs were refused");
     Ok(ExitCode::from(u8::from(failed + skipped > 0)))
 }

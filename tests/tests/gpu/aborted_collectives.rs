@@ -13,10 +13,14 @@ use integration_tests::{
 };
 
 use crate::training::backbones::EXACT;
+use crate::training::own_models::MODEL;
 
 /// An epoch has 9 steps on four ranks.
 const FLAGS: &str = "--device=cuda --image-size=33 --limit-per-class=54 --validation-fraction=0.04 \
     --layer-lr=uniform=1e-4 --collective-timeout=2 --rejoin-timeout=170 --max-restarts=999";
+
+/// What a worker logs when a task fails.
+const BROKEN: &str = "the process group broke";
 
 /// How long a fault may take to break the process group before it is tried again. It has no effect if the ranks have
 /// no collective left in the epoch.
@@ -119,6 +123,12 @@ impl Job {
             );
             while !self.inject(&mut run, *fault, victim, *point) {}
         }
+        let kills = faults.iter().filter(|(fault, _)| *fault == Fault::Kill);
+        self.assert_as_undisturbed(run, kills.count());
+    }
+
+    /// Ends the run at an epoch's end, and compares it with an undisturbed one. Only the `killed` workers may be lost.
+    fn assert_as_undisturbed(&self, run: Run, killed: usize) {
         let stopped = run.interrupt().left_no_process();
         let epochs = format!("--epochs={}", stopped.epochs().len() + 2);
         let disturbed = stopped
@@ -130,8 +140,7 @@ impl Job {
         for recovery in disturbed.events("recovered") {
             assert_eq!(recovery["steps_lost"], 0, "{recovery}");
         }
-        let kills = faults.iter().filter(|(fault, _)| *fault == Fault::Kill);
-        let causes = vec![Cause::Disconnected; kills.count()];
+        let causes = vec![Cause::Disconnected; killed];
         disturbed.lost_workers().assert_are(&causes);
     }
 
@@ -146,7 +155,7 @@ impl Job {
         run.until("the injection point", |_| self.gpu.is_held(pid));
         pause(run.pid());
 
-        let errors = |rank: u32| run.log(rank).matches("the process group broke").count();
+        let errors = |rank: u32| run.log(rank).matches(BROKEN).count();
         let before: Vec<usize> = (0..self.ranks).map(errors).collect();
         let has_failed = |rank: u32| errors(rank) > before[rank as usize];
         let others_have_failed = || {
@@ -202,6 +211,35 @@ fn the_survivors_of_a_killed_rank_do_not_mislead_each_other() {
         return;
     };
     job.assert_unharmed_by(&[(Fault::Kill, 7)]);
+}
+
+/// The survivor aborts while it broadcasts the state to a replacement. This model's state takes one broadcast for each
+/// of its three types.
+#[test]
+fn a_newcomer_keeps_no_state_whose_broadcast_was_aborted() {
+    let step = Step {
+        flags: MODEL,
+        ..REPLAYED
+    };
+    let Some(job) = Job::new(2, step) else { return };
+    let mut run = job.start(&[]);
+    run.until("a step", |run| run.steps() > 0);
+    let workers = run.workers();
+    // The survivor's first abort would remove the injection point, so it is set while the next group forms.
+    job.gpu.hold_set_up(true);
+    kill(workers[1]);
+    run.until("a replacement in the set-up", |run| {
+        run.worker(1).is_some_and(|pid| job.gpu.is_held(pid))
+    });
+    job.gpu.hold_at(workers[0], &["start of broadcast"; 3]);
+    job.gpu.hold_set_up(false);
+    run.until("the last broadcast", |_| job.gpu.is_held(workers[0]));
+    pause(run.pid());
+    job.gpu.lose_a_peer_of(workers[0]);
+    within(RETRY_AFTER, || run.log(1).contains(BROKEN));
+    unpause(run.pid());
+    run.until("a recovery", |run| !run.events("recovered").is_empty());
+    job.assert_as_undisturbed(run, 1);
 }
 
 mod slow {

@@ -1,7 +1,7 @@
 //! Compares a run's best weights with the model of the earlier run that trained its initial weights.
 
 use coordinator_core::warning::{Warning, WarningKind};
-use coordinator_core::words::count;
+use coordinator_core::words::{count, few};
 use input::class_name::positions;
 use scoring::Metric;
 
@@ -66,7 +66,7 @@ impl Assessment {
                 .filter(|(_, at)| at.is_none())
                 .map(|(name, _)| name.as_str())
                 .collect();
-            (!names.is_empty()).then(|| format!("only {model} has {}", names.join(", ")))
+            (!names.is_empty()).then(|| format!("only {model} has {}", few(&names)))
         };
         let clauses = [
             only("the earlier model", &self.earlier_names, &self.names),
@@ -156,6 +156,10 @@ mod tests {
             remark.contains("the classes differ (only the earlier model has wasp)"),
             "{remark}"
         );
+        let flies = (1..100).map(|number| format!("fly {number}"));
+        results.earlier_names.extend(flies);
+        let remark = results.earlier_model().unwrap();
+        assert!(remark.contains("fly 4 and 95 more)"), "{remark}");
     }
 
     #[test]

@@ -9,7 +9,7 @@ use rundir::trade_off::{Latency, MeasuredModel};
 use scoring::difference::Difference;
 use scoring::{ImageGroups, Metric, Objective, Targets, Truth};
 
-use super::agreement::{agreement, top_class};
+use super::agreement::{Agreement, top_class};
 use super::drift::Drift;
 use super::{Int8Mode, VALIDATION_IMAGES};
 use crate::output::table;
@@ -22,6 +22,7 @@ const RELATIVE_TOLERANCE: f64 = 0.02;
 /// reliably. Above this one, the next mode is tried.
 const MAX_DEVIATION: f64 = 0.15;
 /// Likewise, the lowest share of all measured images on which a model must agree with the float model.
+/// It also applies to the validation images alone, which the training images may far outnumber.
 const MIN_AGREEMENT: f64 = 0.9;
 /// A smaller ratio of latencies may be noise.
 const SLOWER: f64 = 1.1;
@@ -44,6 +45,7 @@ struct Row {
     excess: Excess,
     drift: Drift,
     agreement: f64,
+    agrees_on_validation: bool,
     bytes: u64,
     seconds: f64,
 }
@@ -131,6 +133,7 @@ impl Row {
         let is_finite = outputs.iter().all(|output| output.is_finite());
         let drift = Drift::new(truth, of_float, outputs);
         let stats = drift.stats(truth.stats);
+        let agreement = Agreement::new(truth, own.width, &float.outputs, &own.outputs, &stats);
         Self {
             mode,
             value: if is_finite {
@@ -147,7 +150,8 @@ impl Row {
                 Excess::Clear
             },
             drift,
-            agreement: agreement(truth, own.width, &float.outputs, &own.outputs, &stats),
+            agreement: agreement.share(),
+            agrees_on_validation: agreement.holds_on_first(truth.labels.len(), MIN_AGREEMENT),
             bytes: own.bytes,
             seconds: own.seconds,
         }
@@ -160,7 +164,9 @@ impl Row {
     }
 
     fn is_close(&self) -> bool {
-        self.drift.deviation() <= MAX_DEVIATION && self.agreement >= MIN_AGREEMENT
+        self.drift.deviation() <= MAX_DEVIATION
+            && self.agreement >= MIN_AGREEMENT
+            && self.agrees_on_validation
     }
 
     /// Returns whether no safer mode needs to be tried.
@@ -332,7 +338,7 @@ impl Verdict {
         text += &format!(
             "Measured on {} in ONNX Runtime. The time is that of one preprocessed image on one thread of {}.\n\
              The deviation is the error of the outputs, relative to their spread; above {} %, a safer mode is preferred.\n\
-             The agreement is the share of predictions that stay the same, on {} of the validation and training sets; below {} %, a safer mode is preferred too.\n",
+             The agreement is the share of predictions that stay the same, on {} of the validation and training sets; below {} %, on these or on the validation images alone, a safer mode is preferred too.\n",
             count(self.images, "validation image"),
             self.processor,
             100.0 * MAX_DEVIATION,
@@ -341,6 +347,12 @@ impl Verdict {
         );
         if self.drift().deviation() > MAX_DEVIATION {
             text += "The deviation is large, so the model may lose more on other images.\n";
+        }
+        if !self.chosen().agrees_on_validation {
+            text += &format!(
+                "On the validation images alone, the agreement is below {} %.\n",
+                100.0 * MIN_AGREEMENT
+            );
         }
         if self.chosen().excess == Excess::WithinNoise && self.chosen().is_accepted() {
             text += &format!(
@@ -430,6 +442,36 @@ mod tests {
         assert!(verdict(-0.7, 20).loss().is_some());
         // Three images are within the noise too, but the outputs deviate far.
         assert!(verdict(-3.0, 0).loss().is_some());
+    }
+
+    #[test]
+    fn training_images_do_not_hide_changed_validation_predictions() {
+        // The first `lost` of 1,000 images are close to the boundary, and cross it.
+        let verdict = |validation: usize, lost: u16| {
+            let outputs = |near: f32| -> Vec<f32> {
+                let margin = |image| {
+                    if image < lost {
+                        near
+                    } else {
+                        f32::from(image) + 1.0
+                    }
+                };
+                (0..1000).flat_map(|image| [margin(image), 0.0]).collect()
+            };
+            let labels = vec![0; validation];
+            judge(of_first_class(&labels), outputs(0.01), outputs(-0.01), 1.0)
+        };
+        for (validation, lost) in [(30, 4), (10, 3), (10, 2)] {
+            let damaged = verdict(validation, lost);
+            assert_eq!(damaged.chosen().excess, Excess::WithinNoise);
+            assert!(damaged.loss().is_some(), "{lost} of {validation}");
+            let text = damaged.describe();
+            assert!(text.contains("alone, the agreement is below"), "{text}");
+            assert!(!text.contains("the predictions agree"), "{text}");
+        }
+        for (validation, lost) in [(30, 3), (5, 1)] {
+            assert_eq!(verdict(validation, lost).loss(), None);
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@ pub mod balance;
 pub mod budget;
 pub mod calibration;
 pub mod class_weights;
+pub mod correspondence;
 pub mod early_stopping;
 pub mod known;
 pub mod scaling;

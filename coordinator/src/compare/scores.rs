@@ -1,9 +1,8 @@
 //! Scores two models on what their classes, labels or targets have in common, so that a change of those is no gain.
 
+use coordinator_core::correspondence::{Match, class_of};
 use scoring::difference::Difference;
 use scoring::{ImageGroups, Objective, OutputStats, Targets, Truth};
-
-use super::correspondence::{Match, class_of};
 
 /// An image that both runs have held out.
 pub(super) struct Image<'a> {

@@ -1,5 +1,7 @@
 //! Tests of names that the decisions spell differently, or that the data has changed.
 
+use std::ops::Range;
+
 use super::*;
 
 #[test]
@@ -116,7 +118,10 @@ fn decisions_follow_the_classes_labels_and_targets_that_a_list_renames() {
             let mut project = Project::listed(SingleLabel, "label", classes(["cat", "dog"]));
             let mut rows = project.row("inbox/0.jpg", "labelled,cat,");
             if let Some([cat, dog]) = first {
-                rows += &(project.row("data/ant/2.jpg", cat) + &project.row("data/bee/2.jpg", dog));
+                for number in 0..3 {
+                    rows += &project.row(&format!("data/ant/{number}.jpg"), cat);
+                    rows += &project.row(&format!("data/bee/{number}.jpg"), dog);
+                }
             }
             project.finish_round(HEADER, &rows);
             project.store_labels(has_labels);
@@ -152,7 +157,12 @@ fn decisions_follow_the_classes_labels_and_targets_that_a_list_renames() {
         ] {
             let header = HEADER.replace("class", heading);
             let mut project = Project::listed(task, columns[0], cells[0]);
-            project.finish_round(&header, &project.row("data/ant/2.jpg", corrected));
+            // Without stored labels, it takes three decisions to show a new name.
+            let rows = [0, 1, 2].map(|number| {
+                let cells = corrected.replace("price=12", &format!("price=1{number}"));
+                project.row(&format!("data/ant/{number}.jpg"), &cells)
+            });
+            project.finish_round(&header, &rows.concat());
             project.store_labels(has_labels);
             project.write_list(columns[1], cells[1]);
             let (resolved, manifest) = project
@@ -251,4 +261,78 @@ fn stored_labels_show_classes_that_a_list_merges_or_renames_all_at_once() {
         let states = ["inbox/0.jpg", "inbox/1.jpg"].map(|path| project.state(&manifest, path));
         assert_eq!(states, [0, 1].map(|at| format!("{} Train", renamed[at])));
     }
+}
+
+#[test]
+fn a_folder_with_the_name_of_a_class_does_not_overrule_a_list() {
+    for has_labels in [true, false] {
+        // The class `ant` has the images of the folder `bee`.
+        let classes =
+            |names: [&'static str; 2]| move |at: usize| names[usize::from(at < 4)].to_owned();
+        let mut project = Project::listed(Objective::SingleLabel, "label", classes(["ant", "fly"]));
+        project.finish_round(HEADER, &project.row("inbox/0.jpg", "labelled,ant,"));
+        project.store_labels(has_labels);
+        project.write_list("label", classes(["emmet", "gnat"]));
+        let rows = project.row("inbox/1.jpg", "labelled,gnat,");
+        let (_, manifest) = project.resolve(HEADER, &[rows]).unwrap();
+        let expected = if has_labels { "emmet Train" } else { "absent" };
+        assert_eq!(project.state(&manifest, "inbox/0.jpg"), expected);
+    }
+}
+
+#[test]
+fn folders_that_a_decision_contradicts_are_no_classes() {
+    let classes = |names: [&'static str; 2]| move |at: usize| names[at / 4].to_owned();
+    let mut project = Project::listed(Objective::SingleLabel, "label", classes(["bee", "ant"]));
+    let rows = project.row("inbox/0.jpg", "labelled,ant,")
+        + &project.row("data/ant/2.jpg", "confirmed,bee,bee");
+    project.finish_round(HEADER, &rows);
+    project.store_labels(false);
+    project.write_list("label", classes(["drone", "emmet"]));
+    let rows = project.row("inbox/1.jpg", "labelled,drone,");
+    let (_, manifest) = project.resolve(HEADER, &[rows]).unwrap();
+    assert_eq!(project.state(&manifest, "inbox/0.jpg"), "absent");
+}
+
+#[test]
+fn decisions_do_not_pass_from_a_dropped_label_to_an_unrelated_one() {
+    let header = HEADER.replace("class", "labels");
+    // The new label is on the only image that had the old one, or on all of its images and on several others.
+    for (wet, outdoor) in [(2..3, 2..3), (0..4, 0..7)] {
+        for has_labels in [true, false] {
+            let marks = |name: &'static str, images: &Range<usize>| {
+                let images = images.clone();
+                move |at: usize| {
+                    let animal = ["cat", "dog"][at / 4];
+                    if images.contains(&at) {
+                        format!("{animal}|{name}")
+                    } else {
+                        animal.to_owned()
+                    }
+                }
+            };
+            let mut project = Project::listed(Objective::MultiLabel, "labels", marks("wet", &wet));
+            let rows = project.row("data/ant/2.jpg", "confirmed,cat|wet,cat|wet")
+                + &project.row("inbox/0.jpg", "labelled,wet,");
+            project.finish_round(&header, &rows);
+            project.store_labels(has_labels);
+            project.write_list("labels", marks("outdoor", &outdoor));
+            let rows = project.row("inbox/1.jpg", "labelled,cat,");
+            let (resolved, manifest) = project.resolve(&header, &[rows]).unwrap();
+            assert_eq!(project.state(&manifest, "inbox/0.jpg"), " Train");
+            let notes = resolved.notes.concat();
+            assert!(!notes.contains("is now"), "{notes}");
+        }
+    }
+}
+
+#[test]
+fn decisions_follow_a_renamed_class_that_has_also_lost_an_image() {
+    let before = |at: usize| ["cat", "dog"][at / 6].to_owned();
+    let mut project = Project::listed(Objective::SingleLabel, "label", before);
+    project.finish_round(HEADER, &project.row("inbox/0.jpg", "labelled,cat,"));
+    project.write_list("label", |at| ["felis", "dog"][at / 5].to_owned());
+    let rows = project.row("inbox/1.jpg", "labelled,dog,");
+    let (_, manifest) = project.resolve(HEADER, &[rows]).unwrap();
+    assert_eq!(project.state(&manifest, "inbox/0.jpg"), "felis Train");
 }

@@ -61,6 +61,15 @@ bench-students: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare a student of 5
 	$(WITH_PACKAGE) benchmarks/accuracy/students.py --programs $(TARGET)/release \
 	    --sources "$(or $(SOURCES),data)" --state $(TARGET)/recipes $(if $(SETS),--sets $(SETS))
 
+# What is in benchmarks/accuracy/batch_norm.jsonl is not measured again. `ARGS=--help` lists the options.
+.PHONY: bench-batch-norm
+bench-batch-norm: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare precise BN and frozen BatchNorm with the running statistics in short runs (SOURCES= PYTHON= ARGS=)
+	$(BUILD)
+	for model in mobilenetv3_large_100 efficientnet_b0 resnet18; do \
+	    $(TARGET)/release/coordinator fetch weights --model $$model --data-dir data || exit; done
+	$(WITH_PACKAGE) benchmarks/accuracy/batch_norm.py --programs $(TARGET)/release \
+	    --sources "$(or $(SOURCES),data)" --state $(TARGET)/recipes $(ARGS)
+
 # CI does not run this.
 .PHONY: model-sweep
 model-sweep: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Export and train a model of each timm architecture (PYTHON= ARGS=)

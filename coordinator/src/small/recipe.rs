@@ -82,7 +82,7 @@ pub(super) fn freeze_first_stages(settings: &mut Given, draft: &RunConfig) {
     if draft.preprocessing.channels() <= 3 && settings.or("freeze", FROZEN) {
         settings.or("freeze-batch-norm", "true");
     } else if !settings.has("freeze-batch-norm") {
-        // With batch statistics in these stages, the model can learn its training images and yet validate at chance.
+        // On few images, the pretrained statistics usually validate better than those of the batches, even with precise BN.
         settings.or("batch-norm", "frozen");
     }
 }

@@ -26,10 +26,10 @@ impl Assessment {
 impl Training {
     /// Returns the next thing to try, as a clause that starts in lower case.
     pub(crate) fn next_step(&self, results: &Assessment) -> String {
-        let sets = || results.sets.iter();
-        let is_weak = sets().any(|set| results.weakness(set).is_some());
-        let is_leaking = results.leaks.spoil_held_out_images();
-        let headline = sets().next().and_then(|set| set.evaluation.headline());
+        let headline = results
+            .sets
+            .first()
+            .and_then(|set| set.evaluation.headline());
         let is_perfect = headline.is_some_and(|(metric, estimate)| {
             metric.is_fraction() && estimate.value >= NEARLY_PERFECT
         });
@@ -43,7 +43,23 @@ impl Training {
             "keep the earlier model, or train on its images together with the new ones"
         } else if let Some(advice) = self.mirror_advice(results) {
             return advice;
-        } else if self.setting("class-weights") == Some("none")
+        } else if let Some(advice) = self.batch_norm_advice(results).filter(|_| !is_perfect) {
+            return format!(
+                "{advice}; otherwise {}",
+                self.usual_step(results, is_perfect)
+            );
+        } else {
+            return self.usual_step(results, is_perfect);
+        };
+        step.to_owned()
+    }
+
+    /// Returns the next step that follows from the figures and the data of a complete run.
+    fn usual_step(&self, results: &Assessment, is_perfect: bool) -> String {
+        let sets = || results.sets.iter();
+        let is_weak = sets().any(|set| results.weakness(set).is_some());
+        let is_leaking = results.leaks.spoil_held_out_images();
+        let step = if self.setting("class-weights") == Some("none")
             && self.neglects_small_classes(results)
         {
             "try --class-weights balanced, so that the small classes count as much as the large ones"

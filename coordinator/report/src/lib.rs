@@ -3,6 +3,7 @@
 
 mod advice;
 pub mod assessment;
+mod batch_norm;
 pub mod duplicates;
 mod earlier;
 pub mod facts;

@@ -2,7 +2,9 @@
 
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::{Ended, KEPT, NO_TIMEOUTS, Run, SMALL, STEADY, tasks, words};
+use integration_tests::{
+    Ended, KEPT, NO_TIMEOUTS, Run, SMALL, STEADY, assert_lacks, demo_set, flag, tasks, words,
+};
 
 use crate::training::backbones::{EXACT, pretrained};
 use crate::training::own_models::MODEL;
@@ -26,8 +28,12 @@ fn a_short_run_of_the_auto_recipe_validates_and_saves_statistics_that_fit_its_we
         "--recipe=auto --freeze=none --hflip=0 --vflip=0 --augment=none --batch-norm=ghost --image-size=36 \
          --limit-per-class=24 --global-batch=64 --layer-lr=1e-2 --epochs=4 --patience=9 --test-fraction=0.2",
     );
-    let precise = Run::small(1, &auto).finish();
-    let stale = Run::small(1, &[&auto[..], &["--precise-batch-norm=0"]].concat()).finish();
+    let data = flag("data", demo_set());
+    let run = |more: &[&str]| Run::small(1, &[&auto[..], &[data.as_str()], more].concat()).finish();
+    let precise = run(&[]);
+    let stale = run(&["--precise-batch-norm=0"]);
+    stale.assert_said(0, &["try --precise-batch-norm 256"]);
+    assert_lacks(&precise.said(), &["--precise-batch-norm"]);
     assert_eq!(precise.column("train_loss"), stale.column("train_loss"));
     let losses = |run: &Ended| {
         let test = run.json("test.json")["test_loss"].as_f64().unwrap();

@@ -200,7 +200,7 @@ fn divide(
             };
             let sets = files.divide(spec)?;
             let paths = |set: &[u32]| set.iter().map(path).collect();
-            let split = rundir::Split {
+            let mut split = rundir::Split {
                 fingerprint: manifest.fingerprint(),
                 classes: manifest.classes.clone(),
                 train: paths(&sets.split.train),
@@ -208,6 +208,11 @@ fn divide(
                 test: paths(&sets.split.test),
                 ..rundir::Split::default()
             };
+            if objective.targets(&manifest.classes).is_empty() {
+                split.labels = all.iter().map(|file| file.label).collect();
+            } else {
+                split.targets = all.iter().map(|file| file.targets.clone()).collect();
+            }
             let untrained = sets.untrained.iter().map(ToString::to_string).collect();
             (method(all, spec), split, untrained)
         }

@@ -121,6 +121,8 @@ fn kills_during_the_trials_and_during_training_change_no_bit() {
 
 /// A learning rate this high ruins the backbone, so the linear probe wins.
 const PROBE_WINS: &[&str] = &[
+    // Precise BN would rescue the fine-tuned candidates.
+    "--precise-batch-norm=0",
     "--limit-per-class=16",
     "--epochs=3",
     "--lr=0.5",

@@ -124,7 +124,14 @@ impl EnsembleArgs {
             &location,
             Some(ensemble.map_err(Failure::internal)?.to_bytes()),
         )?;
-        print(&summary(&study, &members, &mean, &truth, &location))
+        print(&summary(
+            &study,
+            &members,
+            &mean,
+            temperature,
+            &truth,
+            &location,
+        ))
     }
 }
 
@@ -187,15 +194,16 @@ fn summary(
     study: &StudyRecord,
     members: &[&Scored],
     mean: &[f32],
+    temperature: f64,
     truth: &Truth<'_>,
     location: &Path,
 ) -> String {
     let metric = Metric::headline(truth.objective);
-    let figures = |outputs: &[f32], seconds: f64| {
+    let figures = |outputs: &[f32], temperature: f64, seconds: f64| {
         let (value, milliseconds) = (format_value(metric, truth.headline(outputs)), 1e3 * seconds);
         format!(
             "validation loss {}, {} {value}, {milliseconds:.1} ms per image",
-            loss(truth.loss(outputs)),
+            loss(truth.loss_at(outputs, temperature)),
             metric.title()
         )
     };
@@ -215,13 +223,14 @@ fn summary(
         members[0],
         members.iter().map(|member| member.seconds).sum::<f64>(),
     );
+    // The winner's outputs are calibrated already.
     lines.push(format!(
         "winner    {}",
-        figures(&winner.outputs, winner.seconds)
+        figures(&winner.outputs, 1.0, winner.seconds)
     ));
     lines.push(format!(
         "ensemble  {}, which is {:.1} times the winner's",
-        figures(mean, seconds),
+        figures(mean, temperature, seconds),
         seconds / winner.seconds
     ));
     lines.push(

@@ -86,7 +86,7 @@ impl Logits<'_> {
         self.rows().map(loss)
     }
 
-    fn cross_entropy(&self, temperature: f64) -> f64 {
+    pub(crate) fn cross_entropy(&self, temperature: f64) -> f64 {
         self.cross_entropies(temperature).sum::<f64>() / self.labels.len() as f64
     }
 

@@ -54,6 +54,14 @@ impl<'a> Truth<'a> {
         }
     }
 
+    /// Returns the mean loss, for classes at this `temperature`.
+    pub fn loss_at(self, outputs: &'a [f32], temperature: f64) -> f64 {
+        match self.logits(outputs) {
+            Some(logits) => logits.cross_entropy(temperature),
+            None => self.loss(outputs),
+        }
+    }
+
     /// Returns the loss of each image. Their mean is [`Self::loss`].
     pub fn image_losses(self, outputs: &'a [f32]) -> Vec<f64> {
         match self.logits(outputs) {

@@ -126,7 +126,7 @@ mod slow {
         let folder = tempfile::tempdir().unwrap();
         let weights = flag("pretrained", write_weights(folder.path(), "tiny"));
         link_demo_set(folder.path());
-        let own = "--recipe=auto --model=tiny --workers=2 --global-batch=32 --limit-per-class=16 --lr=0.5 --test-fraction=0.2";
+        let own = "--recipe=auto --model=tiny --workers=2 --global-batch=32 --limit-per-class=16 --lr=0.5 --precise-batch-norm=0 --test-fraction=0.2";
         let start = || Run::start_in(&folder, &[FEW, &words(own), &[&weights]].concat());
         let decisions = |run: &Run| run.events("recipe_chosen").len();
         let of_first = |run: &Run, kind| events(&run.path().join("candidates/1"), kind).len();

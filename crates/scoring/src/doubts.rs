@@ -29,7 +29,7 @@ pub enum Doubt {
         /// The class or the label whose share most exceeds that in the test set, and both shares.
         output: usize,
         shares: [f64; 2],
-        /// Both results in a form that the proportions do not affect: the accuracy with those of the test set, or AUROC.
+        /// Both results in a metric that class proportions do not affect: AUROC, or accuracy reweighted to the test set.
         metric: Metric,
         values: [f64; 2],
         /// Whether these still differ by more than chance explains.

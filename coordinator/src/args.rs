@@ -1,31 +1,33 @@
 //! The command line and its help. This module only parses; `config` supplies the values of missing flags.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 
 use clap::builder::PossibleValue;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use common::command_line::{self, Refusal};
-use coordinator::app::exit_code::ExitCode;
-use coordinator_config::{Given, SweepArgs, TrainArgs, transfer_default};
+use coordinator_config::{SweepArgs, TrainArgs, transfer_default};
+use coordinator_job::exit_code::ExitCode;
 use fetch::FetchArgs;
 
-use crate::cache::CacheArgs;
-use crate::compare::CompareArgs;
-use crate::doctor::DoctorArgs;
-use crate::embed::EmbedArgs;
-use crate::ensemble::EnsembleArgs;
-use crate::evaluate::EvaluateArgs;
-use crate::export::ExportArgs;
+use crate::commands::cache::CacheArgs;
+use crate::commands::check::CheckArgs;
+use crate::commands::compare::CompareArgs;
+use crate::commands::completions::CompletionsArgs;
+use crate::commands::doctor::DoctorArgs;
+use crate::commands::download::DownloadArgs;
+use crate::commands::embed::EmbedArgs;
+use crate::commands::ensemble::EnsembleArgs;
+use crate::commands::evaluate::EvaluateArgs;
+use crate::commands::export::ExportArgs;
+use crate::commands::health::HealthArgs;
+use crate::commands::man::ManArgs;
+use crate::commands::predict::PredictArgs;
+use crate::commands::report::ReportArgs;
+use crate::commands::review::ReviewArgs;
+use crate::commands::runs::RunsArgs;
+use crate::commands::settings::SettingsArgs;
+use crate::commands::upload::UploadArgs;
 use crate::foreign_flags::with_tips;
-use crate::given::SettingsArgs;
-use crate::health::HealthArgs;
-use crate::predict::PredictArgs;
-use crate::report::ReportArgs;
-use crate::review::ReviewArgs;
-use crate::runs::RunsArgs;
-use crate::shell::{CompletionsArgs, ManArgs};
-use crate::transfer::{DownloadArgs, UploadArgs};
 
 /// Fine-tunes an image classifier with data-parallel worker processes under one coordinator.
 ///
@@ -40,39 +42,6 @@ pub struct Cli {
 
     #[command(subcommand)]
     pub command: Option<Command>,
-}
-
-#[derive(Debug, Clone, clap::Args)]
-#[command(next_help_heading = "Run")]
-pub struct CheckArgs {
-    /// Print the result as one JSON object
-    #[arg(long)]
-    pub json: bool,
-
-    /// Also analyse the images with a pretrained model: find label errors, near-duplicates and outliers, and
-    /// estimate the accuracy with a linear probe. If a run's split would divide duplicates, write a list with
-    /// groups to runs/
-    #[arg(long)]
-    pub images: bool,
-
-    /// Write the findings of --images to this HTML file, with thumbnails
-    #[arg(long, value_name = "FILE.html", requires = "images")]
-    pub report: Option<PathBuf>,
-
-    /// Overwrite the --report file if it exists
-    #[arg(long, requires = "report")]
-    pub force: bool,
-
-    /// Check resuming the run in DIR (or `latest`) instead of starting a new run
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "run_dir"])]
-    pub resume: Option<PathBuf>,
-
-    /// TOML file with settings, as for `train`
-    #[arg(long, value_name = "FILE", env = "FINETUNE_CONFIG")]
-    pub config: Option<PathBuf>,
-
-    #[command(flatten)]
-    pub settings: Given,
 }
 
 impl Cli {
@@ -251,6 +220,8 @@ Exit codes (* = retryable: the same command or --resume may succeed without any 
 
 #[cfg(test)]
 mod tests {
+    use coordinator_config::Given;
+
     use super::*;
 
     #[test]

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use common::logging::{asks_for_json, last_value};
-use coordinator::app::find::{self, Needs};
+use coordinator_job::stored::find::{self, Needs};
 use rundir::CONFIG;
 
 /// Returns whether logs are JSON, according to the command line, then the environment, then the configuration

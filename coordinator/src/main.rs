@@ -4,14 +4,17 @@ use std::process::ExitCode as ProcessExit;
 
 use clap::CommandFactory;
 use common::logging::report_fatal;
-use coordinator::app::exit::Failure;
-use coordinator::app::exit_code::ExitCode;
-use coordinator::app::run::{FollowUp, run};
-use coordinator_cli::args::{Cli, Command};
-use coordinator_cli::check::check;
-use coordinator_cli::survey::folds;
-use coordinator_cli::{cache, download, follow_up, log_format, small, start_worker};
+use coordinator::args::{Cli, Command};
+use coordinator::commands::check::check;
+use coordinator::commands::{cache, fetch};
+use coordinator::survey::folds;
+use coordinator::{log_format, start_worker};
 use coordinator_config::TrainArgs;
+use coordinator_job::exit::Failure;
+use coordinator_job::exit_code::ExitCode;
+use coordinator_job::follow_up;
+use coordinator_job::stages::teaching;
+use coordinator_job::start::{FollowUp, run};
 
 fn main() -> ProcessExit {
     let arguments: Vec<_> = std::env::args_os().collect();
@@ -43,7 +46,7 @@ fn execute(command: Command, json: bool) -> Result<ProcessExit, Failure> {
     };
     let code = match command {
         Command::Settings(arguments) => arguments.run().map(done)?,
-        Command::Fetch(arguments) => download::run(arguments).map(done)?,
+        Command::Fetch(arguments) => fetch::run(arguments).map(done)?,
         Command::Cache(arguments) => arguments.run().map(done)?,
         Command::Doctor(arguments) => arguments.run().map(done)?,
         Command::Ensemble(arguments) => arguments.run().map(done)?,
@@ -68,7 +71,7 @@ fn execute(command: Command, json: bool) -> Result<ProcessExit, Failure> {
 }
 
 fn train(mut arguments: TrainArgs, json: bool) -> Result<ExitCode, Failure> {
-    small::prepare(&mut arguments, json)?;
+    teaching::prepare(&mut arguments, json)?;
     if let Some(count) = arguments.folds {
         return folds::cross_validate(arguments, count, json);
     }

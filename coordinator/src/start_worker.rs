@@ -7,12 +7,11 @@ use std::path::Path;
 use std::process::Command;
 
 use common::logging::{self, Stderr, last_value};
-use coordinator::app::exit::Failure;
-use coordinator::launcher::{LibtorchError, Package};
+use coordinator_job::error;
+use coordinator_job::exit::Failure;
+use coordinator_server::launcher::{LibtorchError, Package};
 use input::text::printable;
 use processes::gpus;
-
-use crate::error;
 
 pub const COMMAND: &str = "start-worker";
 

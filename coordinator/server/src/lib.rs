@@ -1,17 +1,14 @@
-//! Runs one training job. `coordinator_core` makes the decisions; this crate connects it to the workers, the local
+//! Serves one run. `coordinator_core` makes the decisions; this crate connects it to the workers, the local
 //! processes, the run directory and the observers.
+//!
+//! Each log message names its target, because users select those in filters such as `RUST_LOG=coordinator::rpc=debug`.
 
 pub mod admin;
-pub mod app;
 pub mod launcher;
 pub mod net;
 pub mod observe;
 pub mod rpc;
 pub mod runtime;
-
-#[cfg(test)]
-#[path = "../../tests/fixture/run_directory.rs"]
-mod fixture;
 
 /// Asserts that `text` contains each of `parts`.
 #[cfg(test)]

@@ -4,16 +4,18 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use common::inference::Findings;
-use coordinator::app::exit::Failure;
-use coordinator::app::exit_code::ExitCode;
-use coordinator::app::remote::config_file;
-use coordinator::app::request::JobRequest;
-use coordinator::app::{lineage, weight_check};
 use coordinator_config::{RunConfig, TrainArgs};
 use coordinator_core::event::SplitNote;
 use coordinator_core::split::{Groups, Pair, Set};
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::{count, few};
+use coordinator_job::error;
+use coordinator_job::exit::Failure;
+use coordinator_job::exit_code::ExitCode;
+use coordinator_job::output::print;
+use coordinator_job::request::{JobRequest, lineage};
+use coordinator_job::stored::remote::config_file;
+use coordinator_job::weights::{backbone, weight_check};
 use dataset::manifest::{DataFile, Manifest, Part};
 use input::text::printable;
 use scoring::{Accuracy, Metric};
@@ -21,8 +23,6 @@ use scoring::{Accuracy, Metric};
 use super::pass::{self, Pass, Score, most_images};
 use super::targets;
 use super::text::subset_advice;
-use crate::output::print;
-use crate::{backbone, error};
 
 pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<ExitCode, Failure> {
     let file = arguments.config.as_deref().map(config_file).transpose()?;

@@ -6,12 +6,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf, absolute};
 
 use coordinator_config::{DEFAULT_RUNS, RunConfig};
+use coordinator_job::error::unwritable;
 use dataset::image_file::ImageFile;
 use dataset::manifest::{Manifest, Part};
 use rundir::write_output;
 use scoring::Objective;
-
-use crate::error::unwritable;
 
 /// Writes the list to `runs/NAME-groups.csv`, and returns its path. `groups` has the group of each file. A run
 /// may depend on an earlier list, so a different one gets the next free number instead of replacing it.

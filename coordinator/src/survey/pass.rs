@@ -7,16 +7,16 @@ use std::path::Path;
 use std::time::Instant;
 
 use common::inference::{Findings, SurveyLine};
-use coordinator::app::exit::Failure;
 use coordinator_config::RunConfig;
 use coordinator_core::split::{Duplicates, Groups};
+use coordinator_job::error;
+use coordinator_job::exit::Failure;
+use coordinator_job::inference::workers::{WorkerArgs, print_warnings, run_workers};
+use coordinator_job::output::PROGRESS_INTERVAL;
+use coordinator_job::weights::backbone;
 use dataset::manifest::{DataFile, Manifest};
 use serde_json::{Value, json};
 use settings::training::{ClassWeights, Training};
-
-use crate::answers::{WorkerArgs, print_warnings, run_workers};
-use crate::output::PROGRESS_INTERVAL;
-use crate::{backbone, error};
 
 /// The maximum number of images whose features are computed. More would take hours and too much memory.
 const MOST: usize = 100_000;
@@ -46,7 +46,7 @@ pub(super) struct Score {
 }
 
 /// Returns the maximum number of images whose features a pass computes, with the classes of `manifest`.
-pub(crate) fn most_images(manifest: &Manifest) -> usize {
+pub fn most_images(manifest: &Manifest) -> usize {
     MOST.min(MOST_PROBABILITIES / manifest.classes.len().max(1))
 }
 

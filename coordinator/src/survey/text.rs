@@ -1,13 +1,12 @@
 //! Formats the findings of `--images` for a terminal, in the layout of `coordinator check`.
 
 use coordinator_core::words::count;
+use coordinator_job::output::line;
 use report::scores::format_estimate;
 use report::survey::{Image, Survey};
 use report::wording::Wording;
 use report::words;
 use scoring::{Metric, Objective};
-
-use crate::output::line;
 
 /// The number of findings of each kind that are listed. The rest are only counted.
 const NAMED: usize = 10;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use coordinator::observe::metrics::{GRPC_PREFIX, Kind, PREFIX, TABLE};
+use coordinator_server::observe::metrics::{GRPC_PREFIX, Kind, PREFIX, TABLE};
 
 fn deploy() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy")

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::CommandFactory;
 use clap::error::ErrorKind::{DisplayHelp, DisplayVersion};
-use coordinator_cli::args::Cli;
+use coordinator::args::Cli;
 use coordinator_config::RunConfig;
 
 use crate::worker_cli;

@@ -4,10 +4,10 @@
 use std::path::Path;
 
 use clap::{Arg, Command, CommandFactory, ValueEnum};
-use coordinator::app::exit_code::ExitCode;
-use coordinator::observe::metrics::{Process, TABLE};
-use coordinator_cli::args::Cli;
+use coordinator::args::Cli;
 use coordinator_config::{OTHER_VARIABLES, RunConfig, transfer_default};
+use coordinator_job::exit_code::ExitCode;
+use coordinator_server::observe::metrics::{Process, TABLE};
 use prometheus::core::Collector;
 
 use crate::worker_cli;

@@ -1,8 +1,8 @@
 //! Checks that the flags, metrics and exit codes of release e2ac17a3, listed in `released.txt`, still exist.
 //! Each flag of `train` is also a `config.toml` key and an environment variable.
 
-use coordinator::observe::metrics::TABLE;
-use coordinator_cli::args::Cli;
+use coordinator::args::Cli;
+use coordinator_server::observe::metrics::TABLE;
 
 fn released(kind: &str) -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
     let lines = include_str!("../released.txt").lines();

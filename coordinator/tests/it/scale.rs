@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use coordinator::rpc::convert;
 use coordinator_core::event::{
     EpochReport, Fact, Phases, Report, StepReport, ValidationSum, WorkerId,
 };
 use coordinator_core::{Action, Command, Event};
+use coordinator_server::rpc::convert;
 use proto::v1;
 use rustix::time::{ClockId, clock_gettime};
 use v1::worker_message::Message as Up;

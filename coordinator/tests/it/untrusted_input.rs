@@ -4,12 +4,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coordinator::app::spec;
-use coordinator::rpc::convert;
 use coordinator_config::{RunConfig, Sources};
 use coordinator_core::event::WorkerId;
 use coordinator_core::split::Signature;
 use coordinator_core::{Action, Command, Event, Run};
+use coordinator_job::run::spec;
+use coordinator_server::rpc::convert;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use prost::Message;

@@ -12,20 +12,20 @@ const OWNER: &str = "proto/protocol/src/warning.rs";
 /// about speed, storage, or a command that trains nothing.
 const CONSOLE_ONLY: [(&str, usize); 14] = [
     ("coordinator/mirror/src/uploads.rs", 3),
-    ("coordinator/server/src/app/changed_data.rs", 2),
-    ("coordinator/server/src/app/ending.rs", 2),
-    ("coordinator/server/src/app/find.rs", 1),
-    ("coordinator/server/src/app/foreign_rank.rs", 1),
-    ("coordinator/server/src/app/open.rs", 1),
-    ("coordinator/server/src/app/request.rs", 1),
-    ("coordinator/server/src/app/study/comparison.rs", 1),
+    ("coordinator/job/src/request/changed_data.rs", 2),
+    ("coordinator/job/src/run/ending.rs", 2),
+    ("coordinator/job/src/stored/find.rs", 1),
+    ("coordinator/job/src/request/foreign_rank.rs", 1),
+    ("coordinator/job/src/run/open.rs", 1),
+    ("coordinator/job/src/request/mod.rs", 1),
+    ("coordinator/job/src/stages/comparison/mod.rs", 1),
     ("coordinator/server/src/observe/messages.rs", 4),
     // This one repeats a run's stored warnings after its name.
-    ("coordinator/src/compare.rs", 1),
-    ("coordinator/src/download.rs", 1),
-    ("coordinator/src/export.rs", 1),
+    ("coordinator/src/commands/compare.rs", 1),
+    ("coordinator/src/commands/fetch.rs", 1),
+    ("coordinator/src/commands/export.rs", 1),
     // Both are about latency.
-    ("coordinator/src/small/delivery.rs", 2),
+    ("coordinator/job/src/stages/export.rs", 2),
     ("crates/bucket/src/patience.rs", 1),
 ];
 

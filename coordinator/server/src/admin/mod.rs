@@ -81,7 +81,7 @@ impl AdminServer {
             };
             let serving = axum::serve(listener, router).with_graceful_shutdown(until);
             if let Err(error) = serving.await {
-                tracing::error!(%error, "the admin endpoint failed");
+                tracing::error!(target: "coordinator::admin", %error, "the admin endpoint failed");
             }
         });
         Ok(Self {

@@ -94,9 +94,9 @@ pub struct Observers {
     exits: BTreeMap<u32, WorkerExit>,
     class_note: Option<ClassNote>,
     /// The uploads of a run that is kept in a bucket.
-    pub(crate) uploads: Option<Watch>,
+    pub uploads: Option<Watch>,
     /// Receives the incidents of a candidate, whose own console is a file.
-    pub(crate) incidents: Option<Box<dyn Fn(JournalEntry) + Send>>,
+    pub incidents: Option<Box<dyn Fn(JournalEntry) + Send>>,
     /// Whether the bucket has the results.
     is_uploaded: bool,
 }

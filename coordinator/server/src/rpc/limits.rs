@@ -45,7 +45,7 @@ pub fn raise_descriptors() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::debug!(%error, "cannot raise the file descriptor limit");
+        tracing::debug!(target: "coordinator::rpc::limits", %error, "cannot raise the file descriptor limit");
     }
 }
 

@@ -31,8 +31,12 @@ impl Refusals {
     pub(super) fn say(&self, reason: Reason, remote: impl Display, why: &str) {
         match self.suppressed(reason, Instant::now()) {
             None => {}
-            Some(0) => tracing::warn!("refused {remote}: {why}"),
-            Some(more) => tracing::warn!("refused {remote}: {why} ({more} more suppressed)"),
+            Some(0) => {
+                tracing::warn!(target: "coordinator::rpc::refusals", "refused {remote}: {why}")
+            }
+            Some(more) => {
+                tracing::warn!(target: "coordinator::rpc::refusals", "refused {remote}: {why} ({more} more suppressed)")
+            }
         }
     }
 

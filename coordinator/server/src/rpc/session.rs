@@ -110,8 +110,12 @@ impl Sessions {
                 // Workers also disconnect when they exit normally, so the run itself reports a broken
                 // connection if it means a lost worker. Other errors are protocol violations by the worker.
                 match status.source() {
-                    Some(_) => tracing::debug!(%worker, "session closed: {}", status.message()),
-                    None => tracing::warn!(%worker, "session closed: {}", status.message()),
+                    Some(_) => {
+                        tracing::debug!(target: "coordinator::rpc::session", %worker, "session closed: {}", status.message())
+                    }
+                    None => {
+                        tracing::warn!(target: "coordinator::rpc::session", %worker, "session closed: {}", status.message())
+                    }
                 }
                 // Sending fails if the client has disconnected.
                 let _ = end.send(status);

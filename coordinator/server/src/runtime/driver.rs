@@ -258,7 +258,7 @@ impl Driver {
                 return None;
             }
             upload => {
-                tracing::debug!(%worker, ?upload, "ignored an upload that was not asked for");
+                tracing::debug!(target: "coordinator::runtime::driver", %worker, ?upload, "ignored an upload that was not asked for");
                 return None;
             }
         }

@@ -90,7 +90,7 @@ impl Effects {
 
     pub(super) fn record(&mut self, job: Job) {
         let Some(recorder) = &self.recorder else {
-            return tracing::debug!("the run is over, and the recorder closed");
+            return tracing::debug!(target: "coordinator::runtime::effects", "the run is over, and the recorder closed");
         };
         if let Err(error) = recorder.hand_over(job) {
             let error = error.to_string();

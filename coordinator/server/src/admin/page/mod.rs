@@ -50,7 +50,7 @@ async fn predictions(State(shared): State<Shared>, asked: HeaderMap) -> Response
             return (StatusCode::NOT_FOUND, "no predictions yet\n").into_response();
         }
         Err(error) => {
-            tracing::warn!(%error, "the predictions grid cannot be read");
+            tracing::warn!(target: "coordinator::admin::page", %error, "the predictions grid cannot be read");
             return StatusCode::INTERNAL_SERVER_ERROR.into_response();
         }
     };

@@ -108,7 +108,9 @@ impl Screen {
         for line in lines {
             match line {
                 Line::Text(line) => self.say(&line),
-                Line::Log(line) => tracing::info!("{line}"),
+                Line::Log(line) => {
+                    tracing::info!(target: "coordinator::observe::console::screen", "{line}")
+                }
                 Line::Bar(text) => self.draw(text),
                 Line::NoBar => self.clear(),
             }
@@ -120,7 +122,9 @@ impl Screen {
     fn say(&mut self, line: &str) {
         let out = match &mut self.out {
             Out::Text(out) => out,
-            Out::Log => return tracing::info!("{line}"),
+            Out::Log => {
+                return tracing::info!(target: "coordinator::observe::console::screen", "{line}");
+            }
         };
         // A closed pipe, as with `| head`, must not end the run.
         let mut write = || drop(writeln!(out, "{line}").and_then(|()| out.flush()));

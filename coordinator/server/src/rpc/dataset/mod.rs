@@ -131,7 +131,7 @@ impl Dataset {
             Err(error @ ReadError::Bucket(_)) => return Err(lost(format!("it {error}"))),
             // The worker finds no image in these zeros, and skips it as a worker with the data would.
             Err(error) => {
-                tracing::warn!("{} {error}", printable(&entry.path));
+                tracing::warn!(target: "coordinator::rpc::dataset", "{} {error}", printable(&entry.path));
                 vec![0; entry.size as usize]
             }
         };

@@ -46,9 +46,9 @@ impl TlsReloader {
                 Ok(config) => {
                     loaded.config = config;
                     let path = self.files.cert.display();
-                    tracing::info!("the certificate in {path} was renewed");
+                    tracing::info!(target: "coordinator::rpc::transport::tls_reload", "the certificate in {path} was renewed");
                 }
-                Err(error) => tracing::warn!(
+                Err(error) => tracing::warn!(target: "coordinator::rpc::transport::tls_reload",
                     "the certificate in use is kept, because the new one cannot be used: {error}"
                 ),
             }

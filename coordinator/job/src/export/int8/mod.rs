@@ -1,0 +1,152 @@
+//! `coordinator export --int8`: quantises the backbone, and measures what that costs on the validation set.
+//!
+//! A worker preprocesses the images, the Python package quantises and runs the model with ONNX Runtime, and
+//! [`verdict`] judges the outputs. The head stays in float32, so a probe that has been refitted to the validation images
+//! is measured with its earlier head, and is written with its final one.
+
+mod agreement;
+mod drift;
+mod quantizer;
+mod verdict;
+
+use std::path::Path;
+
+use clap::ValueEnum;
+use dataset::content_id::ContentId;
+use export::{Dtype, Interface, Trained};
+use quantizer::Quantizer;
+use scoring::Truth;
+
+use crate::exit::Failure;
+use crate::inference::latency::processor;
+use crate::stored::find;
+pub use verdict::Verdict;
+
+use super::to_onnx;
+use crate::error;
+use crate::inference::candidate::validated_model;
+use crate::inference::samples::{CellArgs, Samples, SplitChoice};
+use crate::inference::weights::Weights;
+use crate::output::print;
+
+const CALIBRATION_IMAGES: usize = 64;
+/// The most validation images. Training images fill a smaller set up to this number, for the agreement of the models.
+const VALIDATION_IMAGES: usize = 1000;
+/// The room that the preprocessing and the metadata may add to a measured model.
+const INTERFACE_BYTES: u64 = 100_000;
+
+/// The modes, in the order in which they are tried.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Int8Mode {
+    /// Weights and activations of all layers
+    Full,
+    /// Weights and activations, except those of the first fifth of the layers and of depthwise convolutions
+    Partial,
+    /// Only the stored weights of the layers of `partial`. The model computes in float32
+    Weights,
+}
+
+/// Fails if a Python package is missing. `purpose` says what needs it.
+pub fn check_packages(purpose: &str) -> Result<(), Failure> {
+    Quantizer::new(purpose).map(drop)
+}
+
+/// Tries the `named` mode, or each one until it is good enough and within `max_bytes`. Returns the ONNX file of the best
+/// one, with the verdict.
+pub fn quantize(
+    run: &Path,
+    mut trained: Trained,
+    interface: Interface,
+    named: Option<Int8Mode>,
+    max_bytes: u64,
+) -> Result<(Vec<u8>, Verdict), Failure> {
+    let quantizer = Quantizer::new("--int8")?;
+    let weights = Weights::find(&find::best_weights(run)?)?;
+    // A model that has no such file is refused before the work.
+    trained
+        .to_onnx(interface, Dtype::F32)
+        .map_err(super::unusable(&weights.path))?;
+    let validated = validated_model(&bucket::cache::origin(run))?.ok_or_else(|| {
+        error::data(
+            "--int8 cannot be measured: the head has seen the validation images, and the checkpoint from before is \
+             gone; train again with --refit=false",
+        )
+    })?;
+    let validation = sample(run, SplitChoice::Validation, VALIDATION_IMAGES)?;
+    let further = VALIDATION_IMAGES - validation.files.len();
+    let training = sample(run, SplitChoice::Train, further.max(CALIBRATION_IMAGES))?;
+    let float = to_onnx(&validated, &weights.path, Interface::Tensors, Dtype::F32)?;
+    quantizer.store_inputs(&weights, &training, &validation)?;
+    let truth = Truth {
+        objective: weights.objective,
+        labels: &Vec::from_iter(validation.files.iter().map(|(_, label)| *label)),
+        targets: &validation.targets,
+        stats: &weights.outputs,
+    };
+    let float = quantizer.measure_float(&float, weights.names.len())?;
+    let mut verdict = Verdict::new(truth, &float, processor()).map_err(error::data)?;
+    let mut mode = named.unwrap_or(Int8Mode::Full);
+    loop {
+        let measured = quantizer.measure(mode, float.width)?;
+        verdict.add(mode, truth, &float, &measured);
+        let fits = measured.bytes + INTERFACE_BYTES <= max_bytes;
+        if !fits {
+            print("this mode leaves too little room within --max-model-size\n")?;
+        }
+        let is_good = verdict.is_faithful() && fits;
+        match Int8Mode::value_variants().get(mode as usize + 1) {
+            Some(next) if named.is_none() && !is_good => mode = *next,
+            _ => break,
+        }
+    }
+    if weight_files::metadata(&weights.path, "refit").is_some() {
+        print(
+            "These figures are of the probe before its refit. The file has the refitted head.\n",
+        )?;
+    }
+    let temperature = trained
+        .temperature()
+        .map_err(super::unusable(&weights.path))?;
+    // Only the complete file shows whether a mode that has left little room is small enough after all.
+    let mut file = Vec::new();
+    for mode in verdict.ranking() {
+        verdict.choose(mode);
+        let drift = verdict.drift();
+        trained.set_calibration(
+            drift.temperature(temperature),
+            &drift.stats(&weights.outputs),
+        );
+        let float = to_onnx(&trained, &weights.path, interface, Dtype::F32)?;
+        file = quantizer.insert(mode, &float)?;
+        if file.len() as u64 <= max_bytes {
+            break;
+        }
+    }
+    Ok((file, verdict))
+}
+
+/// Returns a reproducible random sample of at `most` so many images of a set.
+fn sample(run: &Path, set: SplitChoice, most: usize) -> Result<Samples, Failure> {
+    fn drawn<T: Clone>(all: &[T], most: usize) -> Vec<T> {
+        let mut order = Vec::from_iter(0..all.len());
+        order.sort_by_cached_key(|at| ContentId::of(&at.to_le_bytes()));
+        order.iter().take(most).map(|at| all[*at].clone()).collect()
+    }
+    let samples = Samples::of(run, None, Some(set), &CellArgs::default()).map_err(|failure| {
+        // This command has no --data, so a remedy with that flag is replaced.
+        let advised = failure.message.split_once("--data");
+        let cause = match advised.and_then(|(start, _)| start.rsplit_once([':', ';'])) {
+            Some((cause, _)) => format!("{cause}; restore them, or link to their new place"),
+            None => failure.message,
+        };
+        Failure::new(
+            failure.code,
+            format!("--int8 reads the run's images: {cause}"),
+        )
+    })?;
+    Ok(Samples {
+        files: drawn(&samples.files, most),
+        targets: drawn(&samples.targets, most),
+        ..samples
+    })
+}

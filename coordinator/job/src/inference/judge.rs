@@ -1,0 +1,207 @@
+//! Evaluates the best weights of a run on labelled images. Worker processes decode the images and compute the
+//! loss and the predictions, as they do during validation.
+
+use std::io;
+
+use common::inference::{InferenceRequest, Outcome, Prediction, Response, Score};
+use common::marks::{Mark, Tally};
+use coordinator_server::observe::mistakes::with_heat_map;
+use dataset::image_file::ImageFile;
+use report::assessment::{EvaluatedSet, Example, SetKind};
+use rundir::MistakeImage;
+use scoring::{Evaluated, Evaluation, Mistake, Predictions};
+
+use super::samples::Samples;
+use crate::error;
+use crate::exit::Failure;
+use crate::inference::weights::Weights;
+use crate::inference::workers::{WorkerArgs, ask_rows, progress, run_workers};
+
+/// The side length in pixels of a misclassified image's thumbnail.
+const SIZE: u16 = 224;
+
+/// The weights to evaluate, the images, and the workers that run the model.
+#[derive(Clone, Copy)]
+pub struct Evaluator<'a> {
+    pub weights: &'a Weights,
+    pub samples: &'a Samples,
+    pub workers: &'a WorkerArgs,
+}
+
+/// The images that the model cannot read, or that are unlike those of its training.
+#[derive(Default)]
+pub struct Problems {
+    /// A line for each unreadable image.
+    pub unreadable: Vec<String>,
+    /// The path and the marks of each marked image.
+    pub marked: Vec<(String, Vec<Mark>)>,
+    pub tally: Tally,
+}
+
+impl Problems {
+    /// Notes what is wrong with an image, and returns its result if it has one.
+    fn note<T>(&mut self, response: Response<T>) -> Option<T> {
+        let path = response.path;
+        match response.outcome {
+            Outcome::Failed { error } => {
+                self.unreadable.push(format!("{path}: {error}"));
+                None
+            }
+            Outcome::Done(result) => {
+                self.tally.add(&path, &response.warnings);
+                if !response.warnings.is_empty() {
+                    self.marked.push((path, response.warnings));
+                }
+                Some(result)
+            }
+        }
+    }
+}
+
+impl Evaluator<'_> {
+    /// Returns the results on the readable images.
+    pub fn judge(self, kind: SetKind) -> Result<(EvaluatedSet, Problems), Failure> {
+        let mut problems = Problems::default();
+        let (loss, evaluation) = match self.weights.outputs.is_empty() {
+            true => self.classify(&mut problems)?,
+            false => self.score_rows(kind, &mut problems)?,
+        };
+        if evaluation.samples == 0 {
+            return Err(error::data("no image can be read"));
+        }
+        let example = |mistake: &Mistake| Example {
+            path: self.samples.files[mistake.sample as usize]
+                .0
+                .path()
+                .to_owned(),
+            thumbnail: None,
+        };
+        let set = EvaluatedSet {
+            examples: evaluation.mistakes.iter().map(example).collect(),
+            ..EvaluatedSet::new(kind, evaluation, Some(loss))
+        };
+        Ok((set, problems))
+    }
+
+    /// Has the workers classify the images. Returns the loss, and an evaluation that lists every mistake.
+    fn classify(self, problems: &mut Problems) -> Result<(f64, Evaluation), Failure> {
+        let (arguments, samples) = (self.weights.arguments(&["--top=1"]), self.samples);
+        let requests = samples
+            .files
+            .iter()
+            .map(|(file, truth)| InferenceRequest::WithTarget(file, *truth));
+        let mut truths = (0..).zip(samples.files.iter().map(|(_, truth)| *truth));
+        let (mut evaluated, mut top5_correct) = (Vec::new(), 0);
+        let mut advance = progress("evaluated", samples.files.len());
+        let record = |response: Response<Score>| {
+            let (sample, truth) = truths.next().unwrap_or_default();
+            advance();
+            if let Some(score) = problems.note(response) {
+                evaluated.push(Evaluated {
+                    sample,
+                    truth,
+                    predicted: score.predicted,
+                    loss: score.loss.unwrap_or(f64::NAN),
+                });
+                top5_correct += u64::from(score.among_five);
+            }
+            Ok(())
+        };
+        run_workers(self.workers, &arguments, &Vec::from_iter(requests), record)?;
+        let loss = evaluated.iter().map(|image| image.loss).sum::<f64>() / evaluated.len() as f64;
+        let evaluation = Evaluation::of_classes(
+            samples.classes.len() as u32,
+            evaluated.iter().copied(),
+            top5_correct,
+        );
+        Ok((loss, evaluation.with_all_mistakes(&evaluated)))
+    }
+
+    /// Has the workers compute a row of outputs for each image. Returns the loss and the evaluation.
+    fn score_rows(
+        self,
+        kind: SetKind,
+        problems: &mut Problems,
+    ) -> Result<(f64, Evaluation), Failure> {
+        let (weights, samples) = (self.weights, self.samples);
+        let images = Vec::from_iter(samples.files.iter().map(|(file, _)| file));
+        let (mut all, mut readable, mut outputs) =
+            ((0..).zip(&samples.targets), Vec::new(), Vec::new());
+        let mut advance = progress("evaluated", images.len());
+        ask_rows(
+            self.workers,
+            &weights.arguments(&["--raw"]),
+            &images,
+            |response| {
+                advance();
+                let sample = all.next();
+                if let Some(row) = problems.note(response) {
+                    readable.extend(sample);
+                    outputs.extend(row.values());
+                }
+                Ok(())
+            },
+        )?;
+        let predictions = Predictions {
+            objective: weights.objective,
+            samples: readable,
+            outputs: &outputs,
+        };
+        let evaluation = match kind {
+            SetKind::Validation => predictions.evaluate_tuned(&weights.outputs),
+            _ => predictions.evaluate(&weights.outputs),
+        };
+        Ok((predictions.loss(&weights.outputs), evaluation.bootstrap()))
+    }
+
+    /// Attaches a thumbnail, rendered by a worker, to each example of `set`.
+    pub fn draw_mistakes(self, set: &mut EvaluatedSet) -> Result<(), Failure> {
+        let mistakes = set.evaluation.mistakes.iter().take(set.examples.len());
+        // The heat map of a misclassified image shows the predicted class, which needs no index.
+        let questions = mistakes.map(|mistake| {
+            let (file, _) = &self.samples.files[mistake.sample as usize];
+            match mistake.confused_with {
+                Some(_) => InferenceRequest::Image(file),
+                None => InferenceRequest::WithTarget(file, mistake.output),
+            }
+        });
+        let thumbnails = self.thumbnails(&Vec::from_iter(questions))?;
+        for (example, thumbnail) in set.examples.iter_mut().zip(thumbnails) {
+            example.thumbnail = thumbnail;
+        }
+        Ok(())
+    }
+
+    /// Returns a thumbnail with a heat map for each question, unless its file has become unreadable. Only that of a
+    /// class has a probability.
+    fn thumbnails(
+        self,
+        questions: &[InferenceRequest<&ImageFile>],
+    ) -> Result<Vec<Option<MistakeImage>>, Failure> {
+        let size = format!("--thumbnails={SIZE}");
+        let arguments = self.weights.arguments(&["--top=1", &size]);
+        let mut images = Vec::new();
+        run_workers(
+            self.workers,
+            &arguments,
+            questions,
+            |answer: Response<Prediction>| {
+                let probability = match answer.outcome {
+                    Outcome::Done(Prediction::Classes { probabilities, .. }) => {
+                        probabilities.first().copied()
+                    }
+                    _ => None,
+                };
+                let (at, probability) =
+                    (images.len() as u32, probability.unwrap_or(f64::NAN) as f32);
+                let pixels = answer.thumbnail.zip(answer.plain_thumbnail);
+                let drawn = pixels.map(|(pixels, plain)| {
+                    with_heat_map(at, probability, [&pixels.0, &plain.0], SIZE)
+                });
+                images.push(drawn.transpose().map_err(io::Error::other)?);
+                Ok(())
+            },
+        )?;
+        Ok(images)
+    }
+}

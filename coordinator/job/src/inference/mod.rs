@@ -1,0 +1,10 @@
+//! Applies a model to images, in worker processes on this machine. Stages and subcommands share this code.
+
+pub mod candidate;
+pub mod images;
+pub mod inventory;
+pub mod judge;
+pub mod latency;
+pub mod samples;
+pub mod weights;
+pub mod workers;

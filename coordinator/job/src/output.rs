@@ -1,0 +1,94 @@
+//! Printing to standard output, and plain-text tables.
+
+use std::fmt::Display;
+use std::io::{ErrorKind, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use input::text::printable;
+
+use crate::error;
+use crate::exit::Failure;
+
+/// The minimum time between two progress lines of a command.
+pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Prints `text` to standard output. A broken pipe, as with `| head`, is not an error.
+pub fn print(text: &str) -> Result<(), Failure> {
+    let mut output = std::io::stdout().lock();
+    let written = output.write_all(text.as_bytes());
+    match written.and_then(|()| output.flush()) {
+        Err(source) if source.kind() != ErrorKind::BrokenPipe => {
+            let path = Path::new("the standard output");
+            Err(error::unwritable(path, source).into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns the folder of a command's default output: the directory of the run that the user calls `name`, or the
+/// current one for a run in a bucket, which only its coordinator writes.
+pub fn output_folder<'a>(name: &Path, run: &'a Path) -> &'a Path {
+    if bucket::is_url(name) {
+        Path::new("")
+    } else {
+        run
+    }
+}
+
+pub fn printable_path(path: impl AsRef<Path>) -> String {
+    printable(&path.as_ref().to_string_lossy())
+}
+
+/// Appends a line with aligned name and value columns, as in the summary of a run.
+pub fn line(text: &mut String, name: &str, value: impl Display) {
+    *text += &format!("  {name:<16} {}\n", printable(&value.to_string()));
+}
+
+/// Formats `rows` as a table in which each column is as wide as its widest cell. The first `left` columns are
+/// left-aligned and the others right-aligned.
+pub fn table(rows: &[Vec<String>], left: usize) -> String {
+    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
+    let width = |column: usize| {
+        let cells = rows.iter().filter_map(|row| row.get(column));
+        let widest = cells.map(|cell| cell.chars().count()).max();
+        // `format!` panics on a width above `u16::MAX`.
+        widest.unwrap_or(0).min(usize::from(u16::MAX))
+    };
+    let widths: Vec<usize> = (0..columns).map(width).collect();
+    let mut text = String::new();
+    for row in rows {
+        let cells = row.iter().zip(&widths).enumerate();
+        let cells = cells.map(|(column, (cell, &width))| match column < left {
+            true => format!("{cell:<width$}"),
+            false => format!("{cell:>width$}"),
+        });
+        let line = cells.collect::<Vec<_>>().join("  ");
+        text.push_str(line.trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cells_stand_below_each_other() {
+        let row = |cells: [&str; 3]| cells.map(str::to_owned).to_vec();
+        let rows = [
+            row(["RUN", "STATE", "LOSS"]),
+            row(["runs/é", "ended", "0.1"]),
+        ];
+        assert_eq!(
+            table(&rows, 2),
+            "RUN     STATE  LOSS\nruns/é  ended   0.1\n"
+        );
+        let long = "x".repeat(99_999);
+        assert_eq!(
+            table(&[row([&long, "a", "b"])], 2),
+            format!("{long}  a  b\n")
+        );
+    }
+}

@@ -1,0 +1,346 @@
+//! `--corrections`: reads the files of decisions, and finds the run whose review they come from.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use coordinator_config::{DEFAULT_RUNS, Given, RunConfig, Sources};
+use coordinator_core::event::ListedFile;
+use coordinator_core::warning::{Warning, WarningKind, one_per_kind};
+use coordinator_core::words::count;
+use dataset::manifest::corrections::{Corrections, ReviewedRun};
+use dataset::manifest::{Layout, Source, exists};
+use decisions::{DecisionFile, EarlierRound, Resolved};
+use input::text::{printable, quoted};
+use rundir::{CONFIG, CORRECTIONS, StoredRun, run_directories};
+
+use crate::exit::Failure;
+use crate::exit_code::ExitCode;
+use crate::stored::find::{self, Needs};
+use crate::stored::remote::{config_file, mount_data};
+
+const SETTING: &str = "corrections";
+/// The largest file of decisions, which has room for more than 200,000.
+const MAX_BYTES: u64 = 64 << 20;
+
+fn refused(line: impl ToString) -> Failure {
+    Failure::new(ExitCode::Data, printable(&line.to_string()))
+}
+
+/// Returns the corrections that `sources` ask for. The `config.toml` of a run repeats that run's own.
+pub(crate) fn of_new_run(sources: &Sources) -> Result<Option<Resolved>, Failure> {
+    let asked = sources.merged()?;
+    if asked.has("teacher") {
+        // A student gets them from its teacher, or from the run that it repeats.
+        return mount(
+            &asked,
+            sources
+                .stored_corrections()?
+                .unwrap_or_default()
+                .collections(),
+        )
+        .map(|()| None);
+    }
+    let Some(names) = asked.text(SETTING) else {
+        let line = "--unlabelled images train only once they have labels: have --teacher RUN label them, or label some \
+                    with `coordinator review RUN --unlabelled DATA`, and give its decisions as --corrections";
+        let has_limits = asked.has("max-model-size") || asked.has("max-latency");
+        return match asked.has("unlabelled") && !has_limits {
+            true => Err(Failure::usage(line.to_owned())),
+            false => Ok(None),
+        };
+    };
+    let source = uncorrected(&asked)?;
+    let resolved = match repeated(sources, &names)? {
+        Some(stored) => {
+            mount(&asked, stored.collections())?;
+            repeat(&stored, &names, &source)
+        }
+        None => resolve(sources, &asked, &read(&names)?, &source)?,
+    };
+    Ok(Some(Resolved {
+        corrections: resolved.corrections,
+        notes: resolved.notes.iter().map(|note| printable(note)).collect(),
+        warnings: one_per_kind(
+            resolved
+                .warnings
+                .into_iter()
+                .map(|warning| warning.map_text(printable)),
+        ),
+    }))
+}
+
+/// Returns the corrections of a run if `names` is its `corrections.json`, or comes from its `config.toml`.
+fn repeated(sources: &Sources, names: &str) -> Result<Option<Arc<Corrections>>, Failure> {
+    let file = match named_files(sources)? {
+        None => sources.file.clone(),
+        Some(_) => Some(PathBuf::from(names)).filter(|path| path.ends_with(CORRECTIONS)),
+    };
+    Ok(Sources {
+        file,
+        ..Sources::default()
+    }
+    .stored_corrections()?)
+}
+
+fn repeat(stored: &Corrections, names: &str, source: &Source) -> Resolved {
+    let has_changed = read(names).is_ok_and(|files| !are_those_of(&files, stored));
+    let cause = format!(
+        "{names} has changed since the run that this one repeats, whose decisions are used"
+    );
+    let warning = Warning::new(
+        WarningKind::UnusedDecisions,
+        cause,
+        "to use the file, name it with --corrections",
+    );
+    Resolved {
+        corrections: stored.clone(),
+        notes: vec![decisions::summary(stored, source.layout.objective())],
+        warnings: Vec::from_iter(has_changed.then_some(warning)),
+    }
+}
+
+fn are_those_of(files: &[DecisionFile], stored: &Corrections) -> bool {
+    BTreeSet::from_iter(files.iter().map(|file| file.id)) == stored.files
+}
+
+fn resolve(
+    sources: &Sources,
+    asked: &Given,
+    files: &[DecisionFile],
+    source: &Source,
+) -> Result<Resolved, Failure> {
+    let runs = reviewed_runs(files, sources)?;
+    let earlier = runs.last().map(earlier_round).transpose()?;
+    let origins = files
+        .iter()
+        .flat_map(|file| &file.rows)
+        .filter_map(|row| row.origin.as_ref());
+    let inherited = earlier
+        .iter()
+        .flat_map(|earlier| earlier.corrections.collections());
+    mount(
+        asked,
+        origins
+            .map(|origin| origin.collection.as_path())
+            .chain(inherited)
+            .collect(),
+    )?;
+    if let Some(path) = source
+        .paths()
+        .chain(source.unlabelled.as_deref())
+        .find(|path| !exists(path))
+    {
+        return Err(refused(format!(
+            "there is no {}: --corrections needs the images on the coordinator's machine",
+            path.display()
+        )));
+    }
+    let mut resolved = decisions::resolve(files, earlier.as_ref(), source).map_err(refused)?;
+
+    // Only the newest reviewed run hands on its decisions, although the command may name others that have some.
+    let mut others = Vec::from_iter(sources.stored_corrections()?);
+    for run in &runs {
+        others.extend(run.corrections()?.map(Arc::new));
+    }
+    let decisions = others
+        .iter()
+        .flat_map(|corrections| corrections.decisions.values());
+    let mut dropped = BTreeSet::from_iter(decisions.map(|decision| decision.id));
+    let inherited = earlier
+        .iter()
+        .flat_map(|earlier| earlier.corrections.decisions.values());
+    for decision in resolved.corrections.decisions.values().chain(inherited) {
+        dropped.remove(&decision.id);
+    }
+    resolved.warnings.extend(dropped.first().map(|_| {
+        let cause = format!(
+            "an earlier run, which --config or a file of decisions refers to, has {} that this one lacks",
+            count(dropped.len(), "decision")
+        );
+        Warning::new(
+            WarningKind::UnusedDecisions,
+            cause,
+            "add that run's files to --corrections",
+        )
+    }));
+    Ok(resolved)
+}
+
+/// Refuses to resume a run with other decisions than its own, and mounts the images that those add.
+pub(crate) fn check_resume(sources: &Sources) -> Result<(), Failure> {
+    let stored = sources.stored_corrections()?.unwrap_or_default();
+    if let Some(names) = named_files(sources)?
+        && !are_those_of(&read(&names)?, &stored)
+    {
+        let config = sources.file.clone().unwrap_or_default();
+        return Err(Failure::usage(printable(&format!(
+            "a resume cannot change the labels; start a new run with `coordinator --config {} --corrections {}`",
+            quoted(&config.to_string_lossy()),
+            quoted(&names)
+        ))));
+    }
+    mount(&sources.merged()?, stored.collections())
+}
+
+/// Returns the value of the setting if a flag or a variable gives it.
+fn named_files(sources: &Sources) -> Result<Option<String>, Failure> {
+    Ok(Sources {
+        file: None,
+        ..sources.clone()
+    }
+    .merged()?
+    .text(SETTING))
+}
+
+fn mount(asked: &Given, collections: BTreeSet<&Path>) -> Result<(), Failure> {
+    let named = asked.text("unlabelled");
+    mount_collections(named.as_deref().map(Path::new), collections)
+}
+
+/// Mounts the places of added images that are URLs. If `unlabelled` names a new place, the `recorded` ones may be gone.
+pub fn mount_collections(
+    unlabelled: Option<&Path>,
+    recorded: BTreeSet<&Path>,
+) -> Result<(), Failure> {
+    mount_data(unlabelled)?;
+    let failures = Vec::from_iter(
+        recorded
+            .into_iter()
+            .filter_map(|collection| mount_data([collection]).err()),
+    );
+    let mut failures = failures.into_iter();
+    failures
+        .find(|failure| unlabelled.is_none() || failure.code.is_retryable())
+        .map_or(Ok(()), Err)
+}
+
+/// Returns the data as the settings name it.
+fn uncorrected(asked: &Given) -> Result<Source, Failure> {
+    let lacking = |remedy| {
+        Failure::usage(format!(
+            "--corrections needs the images that it corrects: {remedy}"
+        ))
+    };
+    let data = match asked.text("data") {
+        None => {
+            return Err(lacking(
+                "add --config RUN/config.toml of the reviewed run, or --data",
+            ));
+        }
+        Some(data) if data == "demo" => {
+            return Err(lacking("for the demo set, add --data data/demo"));
+        }
+        Some(data) => data,
+    };
+    let layout = settings::read(settings::values::<Layout>(|key| asked.text(key)));
+    let layout = layout.map_err(|error| Failure::usage(error.to_string()))?;
+    Ok(Source {
+        validation: asked.text("validation").map(PathBuf::from),
+        unlabelled: asked.text("unlabelled").map(|path| lasting(path.as_ref())),
+        limit_per_class: asked
+            .text("limit-per-class")
+            .and_then(|limit| limit.parse().ok()),
+        ..RunConfig::source_at(&lasting(data.as_ref()), layout)
+    })
+}
+
+/// Returns a name for `path` that holds in any working directory.
+pub fn lasting(path: &Path) -> PathBuf {
+    match bucket::is_url(path) {
+        true => path.to_owned(),
+        false => std::path::absolute(path).unwrap_or_else(|_| path.to_owned()),
+    }
+}
+
+fn read(names: &str) -> Result<Vec<DecisionFile>, Failure> {
+    let file = |name: &str| {
+        let path = config_file(name.as_ref())?;
+        if path.metadata().is_ok_and(|file| file.len() > MAX_BYTES) {
+            return Err(refused(format!(
+                "{name} is larger than {} MiB: give so many labels as a list with --data",
+                MAX_BYTES >> 20
+            )));
+        }
+        let bytes = std::fs::read(path).map_err(|error| {
+            refused(format!("cannot read the decisions in {name}: {error}; a browser saves them among its downloads"))
+        })?;
+        DecisionFile::parse(name, &bytes).map_err(refused)
+    };
+    match Path::new(names).is_file() {
+        true => Ok(vec![file(names)?]),
+        false => names.split(',').map(file).collect(),
+    }
+}
+
+/// Finds the runs that the decisions are about, the newest last. The older ones may have been deleted.
+fn reviewed_runs(files: &[DecisionFile], sources: &Sources) -> Result<Vec<StoredRun>, Failure> {
+    let named = files
+        .iter()
+        .flat_map(|file| &file.rows)
+        .filter_map(|row| row.run.as_ref());
+    let named = BTreeSet::from_iter(named);
+    let Some(first) = named.first() else {
+        return Ok(Vec::new());
+    };
+    let beside_config = sources.file.as_deref().and_then(Path::parent);
+    let found = named
+        .iter()
+        .filter_map(|run| find_reviewed(run, beside_config));
+    let mut runs = Vec::from_iter(found);
+    runs.sort_by(|one, other| one.record.began().cmp(&other.record.began()));
+    if runs.is_empty() {
+        return Err(refused(format!(
+            "the decisions are about a run that is no longer in {}: name it with --config RUN/{CONFIG}, or clear their \
+             column `run` to draw a new split",
+            first.location.display()
+        )));
+    }
+    Ok(runs)
+}
+
+fn earlier_round(run: &StoredRun) -> Result<EarlierRound, Failure> {
+    let split = run.split()?.unwrap_or_default();
+    let files = run.files()?;
+    let label = |(at, file): (usize, &ListedFile)| {
+        let class = split.labels.get(at);
+        let targets = split.targets.get(at);
+        let label = (
+            class.copied().unwrap_or_default(),
+            targets.cloned().unwrap_or_default(),
+        );
+        (class.is_some() || targets.is_some()).then(|| (file.path.clone(), label))
+    };
+    Ok(EarlierRound {
+        labels: files.iter().enumerate().filter_map(label).collect(),
+        run: reviewed(run),
+        outputs: split.classes.clone(),
+        images: split
+            .listed(&files)
+            .map(|(file, set)| (file.clone(), set))
+            .collect(),
+        corrections: run.corrections()?.unwrap_or_default(),
+    })
+}
+
+/// Returns how decisions refer to `run`.
+pub fn reviewed(run: &StoredRun) -> ReviewedRun {
+    ReviewedRun {
+        id: run.record.run_id().unwrap_or_default().to_owned(),
+        location: lasting(&bucket::cache::origin(&run.path)),
+    }
+}
+
+/// Looks for a run in the directory `hint`, where it was, and in `runs/`.
+pub fn find_reviewed(wanted: &ReviewedRun, hint: Option<&Path>) -> Option<StoredRun> {
+    let is_wanted = |run: &StoredRun| run.record.run_id().unwrap_or_default() == wanted.id;
+    let read = |path: &Path| StoredRun::read(path).ok().filter(is_wanted);
+    hint.and_then(read)
+        .or_else(|| read(&find::run(&wanted.location, Needs::Nothing).ok()?))
+        .or_else(|| {
+            run_directories(DEFAULT_RUNS.as_ref())
+                .ok()?
+                .iter()
+                .find_map(|path| read(path))
+        })
+}

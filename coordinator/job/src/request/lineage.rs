@@ -1,0 +1,132 @@
+//! What a new run takes over from the run that trained its initial weights: the model, and the sets of the images.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use coordinator_config::{Given, RunConfig};
+use coordinator_core::event::Checksum;
+use coordinator_core::split::{Set, Usage, UsedImages};
+use dataset::manifest::Manifest;
+use report::duplicates::checksum_for;
+use rundir::{BEST_WEIGHTS, Lineage, StoredRun};
+use settings::preprocessing::Preprocessing;
+use weight_files::metadata;
+
+/// Returns the images of all runs that have trained the initial weights of `config`.
+pub fn of(config: &RunConfig) -> Lineage {
+    let selection = config.selection.as_ref();
+    let first = selection.and_then(|selection| selection.candidates.first());
+    let mut weights = first.unwrap_or(config).pretrained.clone();
+    let (mut lineage, mut visited) = (Lineage::default(), BTreeSet::new());
+    while let Some(file) = weights.take().and_then(|file| file.canonicalize().ok()) {
+        if !is_of_a_run(&file) || visited.contains(&file) {
+            break;
+        }
+        visited.insert(file.clone());
+        let classes = weight_files::class_names(&file).unwrap_or_default();
+        if visited.len() == 1 {
+            lineage.classes.clone_from(&classes);
+        }
+        let Some(run) = add_run(&mut lineage, &file) else {
+            lineage.untraced_classes.extend(classes);
+            break;
+        };
+        if let Ok(Some(earlier)) = run.lineage() {
+            earlier
+                .files()
+                .for_each(|(file, usage)| lineage.add(file, usage));
+            lineage.untraced_classes.extend(earlier.untraced_classes);
+        } else {
+            // Older versions recorded only the path of their initial weights.
+            weights = initial_weights(&run);
+            let is_gone = |file: &Path| file.ends_with(BEST_WEIGHTS) && !file.exists();
+            if weights.as_deref().is_some_and(is_gone) {
+                lineage.untraced_classes.extend(classes);
+            }
+        }
+    }
+    lineage
+}
+
+/// Returns whether a run has written the file `weights`, wherever that is now.
+pub fn is_of_a_run(weights: &Path) -> bool {
+    metadata(weights, "validation_loss").is_some()
+}
+
+/// Adds the images of the run whose best weights are `weights`, and returns that run. Returns `None` if the file
+/// is not in a run directory that lists its images.
+fn add_run(lineage: &mut Lineage, weights: &Path) -> Option<StoredRun> {
+    if !weights.ends_with(BEST_WEIGHTS) {
+        return None;
+    }
+    let run = StoredRun::read(weights.parent()?).ok()?;
+    let split = run.split().ok()??;
+    let files = run.files().ok().filter(|files| !files.is_empty())?;
+    let (is_refitted, is_probe) = (run.is_refitted(), is_linear_probe(&run));
+    for (file, set) in split.listed(&files) {
+        let has_trained = is_refitted && set == Set::Validation;
+        let set = if has_trained { Set::Train } else { set };
+        let is_head_only = is_probe && set == Set::Train;
+        lineage.add(file.clone(), Usage { set, is_head_only });
+    }
+    Some(run)
+}
+
+/// Returns whether the best weights of `run` are a linear probe, whose backbone is that of its initial weights.
+fn is_linear_probe(run: &StoredRun) -> bool {
+    let settings: toml::Table = run.settings.parse().unwrap_or_default();
+    let head = settings.get("head").and_then(toml::Value::as_str);
+    head == Some("probe") && run.record.best_epoch() == Some(1)
+}
+
+/// Returns the path of the initial weights of `run`. A relative path may have been written in another working
+/// directory, so the folders above the run are tried first.
+fn initial_weights(run: &StoredRun) -> Option<PathBuf> {
+    let settings: toml::Table = run.settings.parse().ok()?;
+    let path = Path::new(settings.get("pretrained")?.as_str()?);
+    let mut candidates = run.path.ancestors().skip(1).map(|folder| folder.join(path));
+    let found = candidates.find(|file| file.is_file());
+    Some(found.unwrap_or_else(|| path.to_owned()))
+}
+
+/// Reads the checksums that tell whether the images of `manifest` are among `images`, for a command without workers.
+pub fn checksums(images: &UsedImages, manifest: &Manifest) -> Vec<Option<Checksum>> {
+    let files = Vec::from_iter(manifest.files.iter().zip(0..));
+    dataset::storage::read_each(&files, |(file, sample)| {
+        checksum_for(images, file.size, || manifest.read(*sample).ok())
+    })
+}
+
+/// Returns notes on how `config` differs from the run that trained `weights`. `asked` are the user's own settings.
+pub(crate) fn notes(weights: &Path, config: &RunConfig, asked: &Given) -> Vec<String> {
+    let mut now = config.values::<Preprocessing>();
+    // The normalization follows the weights by default.
+    now.retain(|(key, _)| !["mean", "std"].contains(&key.as_str()));
+
+    let differs = |(key, value): (String, String)| {
+        let earlier =
+            metadata(weights, &key.replace('-', "_")).filter(|earlier| *earlier != value)?;
+        (!asked.has(&key)).then(|| (format!("--{key} {earlier}"), format!("--{key} {value}")))
+    };
+    let (earlier, now): (Vec<_>, Vec<_>) = now.into_iter().filter_map(differs).unzip();
+    let mut notes = Vec::new();
+    if !earlier.is_empty() {
+        let instead = match asked.text("recipe").as_deref() {
+            Some("auto") => "its own settings".to_owned(),
+            _ => now.join(" "),
+        };
+        notes.push(format!(
+            "weights: the earlier run read its images differently, and this one uses {instead}; to keep its \
+             settings, add {}",
+            earlier.join(" ")
+        ));
+    }
+    if metadata(weights, "refit").is_some() {
+        notes.push(
+            "weights: the earlier run is a linear probe that was refitted to its validation images, so those cannot \
+             validate this run; its backbone is unchanged, so you lose nothing without --pretrained"
+                .to_owned(),
+        );
+    }
+    notes
+}

@@ -1,0 +1,171 @@
+//! Loads the settings of a new or a resumed run, with the defaults that follow from its data and its initial weights.
+
+use std::path::{Path, PathBuf};
+
+use coordinator_config::{Given, Loaded, Preset, RunConfig, Sources};
+use models::bands::Declarations;
+use raster::survey::Choice;
+
+use crate::exit::Failure;
+use crate::request::{corrections, lineage, measurements};
+use crate::stored::find;
+
+/// Loads the settings of a new run, with its corrections.
+pub(crate) fn new(mut sources: Sources) -> Result<Loaded, Failure> {
+    let Some(resolved) = corrections::of_new_run(&sources)? else {
+        return with_bands(sources);
+    };
+    sources.corrections = Some(resolved.corrections.into());
+    let mut loaded = with_bands(sources)?;
+    loaded.notes.splice(0..0, resolved.notes);
+    loaded.warnings.extend(resolved.warnings);
+    Ok(loaded)
+}
+
+/// Loads the settings with the bands and the intensity range that the training images call for.
+fn with_bands(mut sources: Sources) -> Result<Loaded, Failure> {
+    let asked = sources.merged()?;
+    let draft = with_earlier_model(sources.clone(), &asked)?;
+    let choice = match with_earlier_bands(&sources, &asked) {
+        Some(choice) => Some(choice),
+        None => measurements::choose(&draft.config, &asked)?,
+    };
+    let Some(choice) = choice else {
+        let preprocessing = &draft.config.preprocessing;
+        if preprocessing.declarations != Declarations::Auto || !preprocessing.reads_measurements() {
+            return Ok(draft);
+        }
+        // Without a look at the files, a given range is taken to be in their stored values.
+        sources
+            .flags
+            .set("declarations", &Declarations::Masks.to_string());
+        return with_earlier_model(sources, &asked);
+    };
+    sources.flags.set("bands", &choice.bands.to_string());
+    sources
+        .flags
+        .set("intensity-range", &choice.intensity_range.to_string());
+    sources
+        .flags
+        .set("declarations", &choice.declarations.to_string());
+    let mut loaded = with_earlier_model(sources, &asked)?;
+    loaded.notes.splice(0..0, choice.notes);
+    loaded.warnings.extend(choice.warnings);
+    Ok(loaded)
+}
+
+/// Chooses with the bands of the run that trained the initial weights. Returns `None` if the user has `asked` for other
+/// bands, or if the images do not have those.
+fn with_earlier_bands(sources: &Sources, asked: &Given) -> Option<Choice> {
+    let weights = earlier_weights(asked).filter(|_| !asked.has("bands"))?;
+    let mut sources = sources.clone();
+    sources
+        .flags
+        .set("bands", &weight_files::metadata(&weights, "bands")?);
+    let draft = with_earlier_model(sources, asked).ok()?;
+    measurements::choose(&draft.config, asked).ok()?
+}
+
+/// Returns the initial weights that the user has `asked` for, if an earlier run trained them.
+fn earlier_weights(asked: &Given) -> Option<PathBuf> {
+    let name = asked.text("pretrained");
+    let name = name.filter(|name| !["auto", "none"].contains(&name.as_str()))?;
+    let weights = find::initial_weights(name.as_ref()).ok();
+    weights.filter(|weights| lineage::is_of_a_run(weights))
+}
+
+/// Sets `flags` to the reading of files that a run has `chosen`, where the `asked` settings leave it open.
+/// The command that started a run then also continues it.
+pub(crate) fn keep_reading(flags: &mut Given, asked: &Given, chosen: &Given) {
+    for key in ["bands", "intensity-range", "declarations"] {
+        if let (Some(asked), Some(value)) = (asked.text(key), chosen.text(key))
+            && (asked == "auto" || asked == "all" && value.starts_with("all:"))
+        {
+            flags.set(key, &value);
+        }
+    }
+}
+
+/// Loads the settings. If the initial weights are those of an earlier run, that run's model is the default.
+/// `asked` are the user's own settings.
+fn with_earlier_model(mut sources: Sources, asked: &Given) -> Result<Loaded, Failure> {
+    let Some(weights) = earlier_weights(asked) else {
+        return load(&sources);
+    };
+    // `latest` may mean another run by the time the trials of `--recipe auto` have ended.
+    sources.flags.set("pretrained", &weights.to_string_lossy());
+    if let Some(model) = weight_files::metadata(&weights, "model").filter(|_| !asked.has("model")) {
+        sources.flags.set("model", &model);
+    }
+    let mut loaded = load(&sources)?;
+    if asked
+        .text("pretrained")
+        .is_some_and(|name| weights != Path::new(&name))
+    {
+        loaded.notes.push(format!("weights: {}", weights.display()));
+    }
+    loaded
+        .notes
+        .extend(lineage::notes(&weights, &loaded.config, asked));
+    Ok(loaded)
+}
+
+/// Loads the settings for a resume. Also returns the original settings, as saved in the run's `file`.
+pub(crate) fn resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), Failure> {
+    let mut now = Sources::of_process(Some(file.clone()), settings);
+    let mut saved = Sources {
+        file: Some(file),
+        ..Sources::default()
+    };
+    corrections::check_resume(&now)?;
+    let asked = now.merged()?;
+    keep_reading(&mut now.flags, &asked, &saved.merged()?);
+    let is_auto = |key| asked.text(key).as_deref() == Some("auto");
+    if saved.merged()?.has_to_choose() {
+        if !asked.has_to_choose() {
+            let line = "the run to resume has not chosen its model yet; leave --model out, or start a new run";
+            return Err(Failure::usage(line.to_owned()));
+        }
+        // No model is chosen yet, so the weights of all candidates are still needed.
+        saved.shared_weights.clone_from(&now.shared_weights);
+        saved.environment.clone_from(&now.environment);
+        (saved.environment).retain(|(name, _)| !name.as_encoded_bytes().starts_with(b"FINETUNE_"));
+        return Ok((load(&now)?, RunConfig::load(&saved)?.config));
+    }
+    let saved = RunConfig::load(&saved)?.config;
+    if is_auto("model") {
+        // Replace `auto` with the selected model, so that the command that started the run also resumes it.
+        now.flags.set("model", saved.training.model.name());
+        let weights = saved.saved.text("pretrained");
+        now.flags
+            .set("pretrained", weights.as_deref().unwrap_or("none"));
+    }
+    if let (Preset::Auto, Some(lrs)) = (saved.recipe, saved.saved.text("layer-lr"))
+        && is_auto("layer-lr")
+    {
+        // The same holds for the learning rate that the recipe has chosen.
+        now.flags.set("layer-lr", &lrs);
+    }
+    now.shared_weights = None;
+    Ok((load(&now)?, saved))
+}
+
+/// Loads the settings. If `--pretrained` names a run, resolves it to that run's best weights.
+pub(crate) fn load(sources: &Sources) -> Result<Loaded, Failure> {
+    let mut loaded = RunConfig::load(sources)?;
+    let configs = match &mut loaded.config.selection {
+        Some(selection) => &mut selection.candidates[..],
+        None => std::slice::from_mut(&mut loaded.config),
+    };
+    for config in configs {
+        let Some(name) = &config.pretrained else {
+            continue;
+        };
+        let weights = find::initial_weights(name)?;
+        if weights != *name {
+            loaded.notes.push(format!("weights: {}", weights.display()));
+            config.set_pretrained(weights);
+        }
+    }
+    Ok(loaded)
+}

@@ -1,0 +1,122 @@
+//! Adds the further values of `--vary` to a sweep that is resumed. Its candidates keep their numbers and results.
+
+use std::collections::BTreeMap;
+
+use coordinator_config::{
+    Given, RunConfig, Sources, Sweep, TrainArgs, divide_settings, is_amendable,
+};
+use coordinator_server::observe::console::Progress;
+use rundir::study::{CandidateRecord, StudyRecord};
+
+use super::sweep;
+use crate::exit::Failure;
+use crate::request::JobRequest;
+
+type Settings = BTreeMap<String, String>;
+
+/// Plans the wider `sweep` as if it were new, and gives the study of `request` the candidates that it lacks.
+pub(crate) fn add_candidates(
+    request: &mut JobRequest,
+    sweep: &Sweep,
+    arguments: &TrainArgs,
+    progress: &mut Progress,
+) -> Result<(), Failure> {
+    let Some(study) = &mut request.study else {
+        return Ok(());
+    };
+    let (asked, _) = divide_settings(
+        &Sources::of_process(arguments.config.clone(), arguments.settings.clone()).merged()?,
+    );
+    let (_, mut of_job) = divide_settings(&request.config.saved);
+    if of_job.has("corrections") {
+        of_job.set(
+            "corrections",
+            &request
+                .config
+                .run_dir
+                .join(rundir::CORRECTIONS)
+                .to_string_lossy(),
+        );
+    }
+    // The candidates of an older version lack these settings, and further ones must behave as they do.
+    let is_lacking = |key: &str| {
+        let lacks = |candidate: &CandidateRecord| !candidate.settings.contains_key(key);
+        study.candidates.iter().any(lacks)
+    };
+    let fixed = [("declarations", "ignore"), ("precise-batch-norm", "0")]
+        .into_iter()
+        .filter(|(key, _)| is_lacking(key))
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .chain(study.fixed.clone())
+        .chain(asked.texts());
+    let fixed = fixed.filter(|(key, _)| !sweep.varies(key));
+    let anew = TrainArgs {
+        config: None,
+        settings: Given::from_iter(of_job.texts().chain(fixed)),
+        ..arguments.clone()
+    };
+    let planned = sweep::plan(sweep, &anew, progress)?;
+    request.warnings.extend(planned.warnings);
+    let planned = planned
+        .study
+        .ok_or_else(|| Failure::internal("a sweep has no study"))?;
+    let kept = study.candidates.len();
+    merge(study, planned, &request.config)?;
+    let count = study.candidates.len();
+    request
+        .changes
+        .push(format!("the sweep grows from {kept} to {count} candidates"));
+    Ok(())
+}
+
+/// Appends the candidates that only the `planned` study has. Fails unless it has all of `study` too.
+fn merge(study: &mut StudyRecord, planned: StudyRecord, job: &RunConfig) -> Result<(), Failure> {
+    // A resume stores the settings that it changes as they were typed, and only in the candidates that can continue.
+    let fixed = planned.fixed.clone();
+    let resolved = |candidate: &CandidateRecord| {
+        let config = job.with_candidate(&candidate.settings, None)?;
+        let mut settings = config.candidate_settings();
+        settings.retain(|key, _| !(is_amendable(key) && fixed.contains_key(key)));
+        Ok::<_, Failure>(settings)
+    };
+    let mut left = Vec::new();
+    for candidate in planned.candidates {
+        left.push((resolved(&candidate)?, candidate));
+    }
+    for candidate in &mut study.candidates {
+        let own = resolved(candidate)?;
+        let differences = left.iter().map(|(other, _)| differences(&own, other));
+        let nearest = differences.enumerate().min_by_key(|(_, all)| all.len());
+        match nearest {
+            Some((at, differences)) if differences.is_empty() => {
+                candidate.name = left.remove(at).1.name;
+            }
+            nearest => {
+                let flags = nearest.map(|(_, all)| all.join(" ")).unwrap_or_default();
+                return Err(Failure::usage(format!(
+                    "the sweep to resume has the candidate {}, which these flags leave out, as it has {flags}; repeat \
+                     the sweep's flags and values beside the new ones, or start a new sweep",
+                    candidate.name
+                )));
+            }
+        }
+    }
+    study
+        .candidates
+        .extend(left.into_iter().map(|(_, candidate)| candidate));
+    study.varied = planned.varied;
+    study.fixed = planned.fixed;
+    Ok(())
+}
+
+/// Returns the settings of `own` that `other` does not share, as flags.
+fn differences(own: &Settings, other: &Settings) -> Vec<String> {
+    let different = own
+        .iter()
+        .filter(|(key, value)| other.get(*key) != Some(value));
+    let lacking = other.keys().filter(|key| !own.contains_key(*key));
+    let different = different.map(|(key, value)| format!("--{key} {value}"));
+    different
+        .chain(lacking.map(|key| format!("no --{key}")))
+        .collect()
+}

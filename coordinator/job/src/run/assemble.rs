@@ -1,0 +1,163 @@
+//! Connects the state machine of a run to its launcher, its recorder and its observers. Every run of a job starts here.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use common::trace::Spans;
+use coordinator_config::{RunConfig, layer_lr};
+use coordinator_core::run::Scope;
+use coordinator_server::launcher::{self, LaunchSpec, Launcher, Placement};
+use coordinator_server::observe::console::Progress;
+use coordinator_server::observe::status::{self, About};
+use coordinator_server::observe::{Dashboard, LrFinder, Observers, Setup};
+use coordinator_server::rpc::convert::{MessageContext, WorkerSharing};
+use coordinator_server::rpc::run_service::RunService;
+use coordinator_server::runtime::{Driver, Effects, Inputs, channels};
+use mirror::Watch;
+use report::leaderboard::Leaderboard;
+use rundir::record::RunRecord;
+use rundir::space::Footprint;
+use rundir::study::StudyRecord;
+use rundir::{LOGS, Recorder};
+use tokio::sync::mpsc;
+use tokio::task::block_in_place;
+
+use crate::exit::Failure;
+use crate::resources::job::Job;
+use crate::run::open::OpenedRun;
+use crate::run::spec;
+use crate::weights;
+
+/// The surroundings of a run.
+pub(crate) struct Wiring<'a> {
+    /// The candidates of the job, if it has several.
+    pub(crate) study: Option<&'a StudyRecord>,
+    pub(crate) sharing: WorkerSharing,
+    /// The socket to which the local workers connect, or `None` if the run has none.
+    pub(crate) socket_url: Option<&'a str>,
+    pub(crate) placement: Placement,
+    pub(crate) interrupts: mpsc::UnboundedReceiver<()>,
+    pub(crate) console: Progress,
+    pub(crate) uploads: Option<Watch>,
+}
+
+pub(crate) struct Running {
+    pub(crate) driver: Driver,
+    pub(crate) inputs: Inputs,
+    pub(crate) traces: Option<Spans>,
+    pub(crate) scope: Scope,
+}
+
+/// Returns the run, the service for its workers, and what it publishes.
+pub(crate) fn assemble(
+    job: &Job,
+    config: &RunConfig,
+    opened: OpenedRun,
+    mut wiring: Wiring<'_>,
+) -> Result<(Running, RunService, Dashboard), Failure> {
+    if opened.history.is_some() {
+        block_in_place(|| weights::replace_missing(config, &mut wiring.console));
+    }
+    let launch = |spec| Launcher::with_children(spec, job.children.clone());
+    let (launcher, processes) = launch_spec(job, config, &wiring).map(launch).unzip();
+    let wire = MessageContext::new(config, opened.run_id.clone(), opened.known_files());
+    let scope = opened.run.scope();
+    let wire = match scope {
+        Scope::Split => wire.without_model(),
+        _ => wire.sharing(wiring.sharing),
+    };
+    let (mailbox, inbox) = channels::mailbox();
+    let service = RunService::new(mailbox, wire, Arc::clone(&job.dataset), &config.run_dir);
+
+    let metrics = job.endpoint.metrics.of_run(config, wiring.study.is_some());
+    let (registry, metrics) = metrics.map_err(Failure::internal)?;
+    let mut about = job.endpoint.about(config);
+    if let Some(study) = wiring.study.filter(|_| scope != Scope::Candidate) {
+        metrics.show_candidates(study, |_| None);
+        let board = Leaderboard::new(study, config.layout.objective(), |_| None);
+        let winner = study.winner.map(|number| number - 1);
+        about.candidates = Some(status::leaderboard(&board, winner));
+    }
+    let unused_gpus = Placement::unused_gpus(config.device, config.local_workers());
+    let setup = setup(
+        config,
+        &opened,
+        about,
+        unused_gpus.filter(|_| wiring.study.is_none()),
+    )?;
+    let (mut observers, status) = Observers::new(setup, metrics, wiring.console);
+    observers.uploads = wiring.uploads;
+    let endpoint = config.otlp_endpoint.as_deref();
+    let traces = endpoint.and_then(|endpoint| observers.begin_traces(endpoint, job.trace));
+    if let Some(history) = &opened.history {
+        observers.resuming(history);
+    }
+    // A live page that reconnects must see the full state at once.
+    observers.tick(0, 0);
+
+    let footprint = Footprint::new(&config.training, config.preprocessing.input_shape());
+    let (recorder, recorded) =
+        Recorder::start(opened.store, opened.journal, footprint).map_err(Failure::internal)?;
+    let mut effects = Effects::new(launcher, recorder, observers);
+    effects.p2p_hangs = Arc::clone(&job.p2p_hangs);
+    for corrupt in opened.history.iter().flat_map(|history| &history.corrupt) {
+        effects.corrupt_checkpoint(corrupt);
+    }
+    let running = Running {
+        driver: Driver::new(opened.run, effects),
+        inputs: Inputs {
+            inbox,
+            // Without a launcher, the sender is dropped: this run starts no process.
+            processes: processes.unwrap_or_else(|| mpsc::unbounded_channel().1),
+            recorded,
+            interrupts: wiring.interrupts,
+        },
+        traces,
+        scope,
+    };
+    Ok((running, service, Dashboard { status, registry }))
+}
+
+fn launch_spec(job: &Job, config: &RunConfig, wiring: &Wiring<'_>) -> Option<LaunchSpec> {
+    let mut environment = Vec::from_iter(job.cache_variable.clone());
+    if job.p2p_hangs.load(Ordering::Relaxed) {
+        environment.push((proto::P2P_DISABLE_VARIABLE.into(), "1".into()));
+    }
+    Some(LaunchSpec {
+        binary: job.worker_program.clone()?,
+        coordinator_url: wiring.socket_url?.to_owned(),
+        advertise: launcher::advertised(job.endpoint.address),
+        logs: config.run_dir.join(LOGS),
+        placement: wiring.placement.clone(),
+        log_format: config.log_format,
+        environment,
+    })
+}
+
+fn setup(
+    config: &RunConfig,
+    opened: &OpenedRun,
+    about: About,
+    unused_gpus: Option<String>,
+) -> Result<Setup, Failure> {
+    let epochs = opened
+        .history
+        .as_ref()
+        .map(|history| history.record.epochs.clone());
+    Ok(Setup {
+        run_dir: config.run_dir.clone(),
+        about,
+        epochs: config.epochs,
+        lower_lrs: config.lower_lrs(),
+        unused_gpus,
+        card: spec::about(config),
+        tensorboard: (!config.no_tensorboard).then(|| spec::shown(config)),
+        lr_finder: (config.lr_finder)
+            .then(|| LrFinder::new(spec::schedule(config), layer_lr::shortest)),
+        record: RunRecord {
+            events: opened.journal.lines()?,
+            epochs: epochs.unwrap_or_default(),
+            stopping: opened.run.early_stopping(),
+        },
+    })
+}

@@ -1,0 +1,216 @@
+//! Combines the best candidates of a study into the model with which its run predicts.
+
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+
+use coordinator_config::Given;
+use export::Ensemble;
+use input::text::printable;
+use report::scores::{format_value, loss};
+use rundir::study::StudyRecord;
+use rundir::{CANDIDATES, ENSEMBLE, exports};
+use scoring::ensemble::{CONTENDERS_PER_MEMBER, select};
+use scoring::{Metric, Truth};
+
+use crate::exit::Failure;
+use crate::exit_code::ExitCode;
+use crate::inference::candidate::{Scored, validated_model};
+use crate::inference::samples::{CellArgs, Samples};
+use crate::inference::weights::Weights;
+use crate::inference::workers::WorkerArgs;
+use crate::output::{print, printable_path};
+use crate::stored::find::{self, Needs};
+use crate::stored::run_change::{change_run, update_documents};
+
+const REFITTED: &str =
+    "head has seen the validation images, and the checkpoint from before is gone";
+
+/// Replaces this process, which has trained the `run` with these `flags`, by the command that combines `size` of its
+/// candidates. That also restores the default handling of signals. Returns only if it fails.
+pub fn continue_with(run: &Path, size: u32, flags: &Given) -> Failure {
+    let mut command = Command::new(std::env::current_exe().unwrap_or_default());
+    command.arg("ensemble").arg(format!("--size={size}"));
+    for key in ["device", "worker-binary"] {
+        command.args(flags.text(key).map(|value| format!("--{key}={value}")));
+    }
+    let error = command.arg("--").arg(run).exec();
+    Failure::new(
+        ExitCode::Environment,
+        format!("cannot start `coordinator ensemble`: {error}"),
+    )
+}
+
+/// Combines up to `size` candidates of the run that is called `name`.
+pub fn build(name: &Path, size: u32, workers: &WorkerArgs) -> Result<(), Failure> {
+    let run = find::existing(name, Needs::Weights)?;
+    let location = bucket::cache::origin(&run);
+    let (study, order) = contenders(&run, size)?;
+    if order.len() < 2 {
+        store(&location, None)?;
+        return print("no ensemble: the run predicts with its best weights alone\n");
+    }
+    let samples = Samples::of(&run, None, None, &CellArgs::default())?;
+    let mut scored = Vec::new();
+    for number in order.iter().map(|index| index + 1) {
+        // The winner may have trained on since the study.
+        let is_winner = study.winner == Some(number);
+        let own = if is_winner {
+            location.clone()
+        } else {
+            location.join(CANDIDATES).join(number.to_string())
+        };
+        match validated_model(&own) {
+            Ok(Some(model)) => scored.push(Scored::new(number, &model, &samples, workers)?),
+            Ok(None) if is_winner => {
+                return print(&format!("no new ensemble: the winner's {REFITTED}\n"));
+            }
+            Ok(None) => eprintln!("candidate {number} is left out: its {REFITTED}"),
+            Err(failure) if is_winner || failure.code.is_retryable() => return Err(failure),
+            Err(failure) => eprintln!("candidate {number} is left out: {}", failure.message),
+        }
+    }
+    // Keep any existing ensemble, because it cannot be rebuilt without its candidates.
+    if scored.len() == 1 {
+        return print("no new ensemble: no other candidate can be used\n");
+    }
+    let winner = Weights::find(&find::best_weights(&run)?)?;
+    let truth = Truth {
+        objective: winner.objective,
+        labels: &Vec::from_iter(samples.files.iter().map(|(_, label)| *label)),
+        targets: &samples.targets,
+        stats: &winner.outputs,
+    };
+    let outputs = Vec::from_iter(scored.iter().map(|candidate| candidate.outputs.clone()));
+    let (members, mean) = select(&outputs, size as usize, |outputs| truth.loss(outputs));
+    if members.len() == 1 {
+        store(&location, None)?;
+        return print("no ensemble: no other candidate lowers the winner's validation loss\n");
+    }
+
+    let members = Vec::from_iter(members.iter().map(|index| &scored[*index]));
+    let mut models = members
+        .iter()
+        .map(|member| member.model())
+        .collect::<Result<Vec<_>, _>>()?;
+    let (temperature, stats) = truth.calibrate(&mean);
+    let ensemble = Ensemble::average(models.remove(0), models, temperature, &stats);
+    store(
+        &location,
+        Some(ensemble.map_err(Failure::internal)?.to_bytes()),
+    )?;
+    print(&summary(
+        &study,
+        &members,
+        &mean,
+        temperature,
+        &truth,
+        &location,
+    ))
+}
+
+/// Returns the run's study, and the indices of the candidates that an ensemble of `size` chooses from, the winner first.
+fn contenders(run: &Path, size: u32) -> Result<(StudyRecord, Vec<usize>), Failure> {
+    let study = StudyRecord::read(run)?.unwrap_or(StudyRecord::new(Vec::new(), 1));
+    if study.winner.is_none() && !study.candidates.is_empty() {
+        return Err(Failure::usage(
+            "the run's study has no winner yet; resume it first".to_owned(),
+        ));
+    }
+    if study.folds > 1 {
+        return Err(Failure::usage(
+            "the folds of a sweep share no validation set on which to choose an ensemble"
+                .to_owned(),
+        ));
+    }
+    if study.candidates.is_empty() {
+        eprintln!(
+            "the run has trained only one model; --candidates of --recipe auto, or a sweep, trains several"
+        );
+    }
+    let most = if size == 1 {
+        1
+    } else {
+        CONTENDERS_PER_MEMBER * size as usize
+    };
+    let order = study
+        .standings()
+        .iter()
+        .take(most)
+        .map(|standing| standing.candidate)
+        .collect();
+    Ok((study, order))
+}
+
+/// Writes or removes the ensemble of the run at `location`, which may be in a bucket.
+fn store(location: &Path, file: Option<Vec<u8>>) -> Result<(), Failure> {
+    change_run(location, |store| {
+        let directory = store.root();
+        if file.is_none() && !directory.join(ENSEMBLE).exists() {
+            return Ok(store.remove(ENSEMBLE)?);
+        }
+        if exports::set_aside_onnx(directory)? {
+            eprintln!(
+                "the ONNX export is outdated, and has moved to {}/; export again",
+                exports::PREVIOUS
+            );
+        }
+        file.as_ref().map_or_else(
+            || store.remove(ENSEMBLE),
+            |file| store.write(ENSEMBLE, file),
+        )?;
+        update_documents(store);
+        Ok(())
+    })
+}
+
+fn summary(
+    study: &StudyRecord,
+    members: &[&Scored],
+    mean: &[f32],
+    temperature: f64,
+    truth: &Truth<'_>,
+    location: &Path,
+) -> String {
+    let metric = Metric::headline(truth.objective);
+    let figures = |outputs: &[f32], temperature: f64, seconds: f64| {
+        let (value, milliseconds) = (format_value(metric, truth.headline(outputs)), 1e3 * seconds);
+        format!(
+            "validation loss {}, {} {value}, {milliseconds:.1} ms per image",
+            loss(truth.loss_at(outputs, temperature)),
+            metric.title()
+        )
+    };
+    let mut lines = vec![format!(
+        "ensemble of {} candidates, in {}:",
+        members.len(),
+        printable_path(location.join(ENSEMBLE))
+    )];
+    for member in members {
+        lines.push(format!(
+            "  {}: {}",
+            member.number,
+            printable(&study.candidates[member.number - 1].name)
+        ));
+    }
+    let (winner, seconds) = (
+        members[0],
+        members.iter().map(|member| member.seconds).sum::<f64>(),
+    );
+    // The winner's outputs are calibrated already.
+    lines.push(format!(
+        "winner    {}",
+        figures(&winner.outputs, 1.0, winner.seconds)
+    ));
+    lines.push(format!(
+        "ensemble  {}, which is {:.1} times the winner's",
+        figures(mean, temperature, seconds),
+        seconds / winner.seconds
+    ));
+    lines.push(
+        "The members were chosen on the validation set, so its figures flatter the ensemble. `coordinator evaluate \
+         --part test` measures it on a test set.\n"
+            .to_owned(),
+    );
+    lines.join("\n")
+}

@@ -1,0 +1,8 @@
+//! The work of each stage of a job.
+
+pub(crate) mod comparison;
+pub mod ensemble;
+pub(crate) mod export;
+pub mod paired;
+pub mod teaching;
+pub(crate) mod trials;

@@ -1,0 +1,341 @@
+//! `coordinator compare --paired`: measures two runs on the same held-out images and labels. A run with `--corrections`
+//! ends with this comparison, because the figures that the reviewed run has stored are of the former labels.
+
+mod correspondence;
+pub mod labels;
+mod scores;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+
+use common::inference::Outcome;
+use coordinator_config::{Given, LogFormat, PATH_SETTINGS, RunConfig, divide_settings};
+use coordinator_core::split::Set;
+use coordinator_core::words::count;
+use dataset::image_file::ImageFile;
+use dataset::manifest::{DataFile, Manifest, Part};
+use dataset::storage::read_each;
+use input::text::{printable, quoted};
+use labels::RunLabels;
+use report::assessment::objective;
+use report::duplicates::RunFiles;
+use report::facts::settings;
+use report::rounds::{COMPARISON_TITLE, describe_changes, describe_comparison};
+use rundir::{COMPARISON, CONFIG, ClassChange, Comparison, StoreError, StoredRun};
+use scores::Image;
+use scoring::Objective;
+
+use crate::error;
+use crate::exit::Failure;
+use crate::inference::candidate::{temporary_file, validated_model};
+use crate::inference::weights::Weights;
+use crate::inference::workers::{WorkerArgs, ask_rows};
+use crate::output::print;
+use crate::request::corrections::{find_reviewed, reviewed};
+use crate::stored::find::{self, Needs};
+use crate::stored::run_change::{change_run, update_documents};
+use crate::stored::run_data::RunData;
+
+/// The settings that results depend on although a resume may change them freely.
+const FURTHER_SETTINGS: [&str; 6] = [
+    "data",
+    "validation",
+    "unlabelled",
+    "teacher",
+    "workers",
+    "device",
+];
+
+pub fn run(names: &[PathBuf], workers: &WorkerArgs) -> Result<(), Failure> {
+    let [before, after] = names else {
+        return Err(Failure::usage(
+            "--paired compares two runs: name the earlier one first".to_owned(),
+        ));
+    };
+    let comparison = compare_and_store(&open(before)?, &open(after)?, workers)?;
+    print(&format!(
+        "{}\n",
+        printable(&describe_comparison(&comparison))
+    ))
+}
+
+/// Compares the run at `location` with the one that was reviewed for it. The run is complete without that, so a failure
+/// is only reported.
+pub fn after_training(location: &Path, config: &RunConfig) {
+    let workers = WorkerArgs {
+        workers: NonZeroUsize::MIN,
+        device: config.device,
+        worker_binary: config.worker_binary.clone(),
+    };
+    let Some(earlier) = config
+        .resolved_corrections
+        .as_ref()
+        .and_then(|corrections| corrections.reviewed.as_ref())
+    else {
+        return;
+    };
+    let compare = || {
+        let after = open(location)?;
+        if let Some(stored) = after.comparison().unwrap_or_default() {
+            return Ok(stored);
+        }
+        let before =
+            find_reviewed(earlier, None).ok_or_else(|| error::data("the reviewed run is gone"))?;
+        compare_and_store(&open(&reviewed(&before).location)?, &after, &workers)
+    };
+    let result = compare().map_or_else(
+        |failure| {
+            let [before, after] =
+                [&earlier.location, location].map(|run| quoted(&run.to_string_lossy()));
+            format!(
+                "not measured: {}; `coordinator compare --paired {before} {after}` tries again",
+                failure.message
+            )
+        },
+        |comparison| describe_comparison(&comparison),
+    );
+    let line = printable(&format!("{}: {result}", COMPARISON_TITLE.to_lowercase()));
+    match config.log_format {
+        LogFormat::Json => tracing::info!("{line}"),
+        LogFormat::Text => drop(print(&(line + "\n"))),
+    }
+}
+
+fn open(name: &Path) -> Result<StoredRun, Failure> {
+    Ok(StoredRun::read(&find::existing(name, Needs::Weights)?)?)
+}
+
+/// If `before` was reviewed for `after`, the result becomes a part of that run and of its report.
+fn compare_and_store(
+    before: &StoredRun,
+    after: &StoredRun,
+    workers: &WorkerArgs,
+) -> Result<Comparison, Failure> {
+    let mut comparison = compare(before, after, workers)?;
+    let [earlier, later] =
+        [before.corrections()?, after.corrections()?].map(Option::unwrap_or_default);
+    let is_next_round = later
+        .reviewed
+        .is_some_and(|run| run.id == reviewed(before).id);
+    if !is_next_round && earlier.decisions != later.decisions {
+        let values = [earlier.decisions, later.decisions]
+            .map(|all| Some(count(all.len(), "decision").to_string()));
+        comparison.settings.insert("corrections".to_owned(), values);
+    }
+    if is_next_round && after.comparison().unwrap_or_default().as_ref() != Some(&comparison) {
+        let stored = change_run(&bucket::cache::origin(&after.path), |store| {
+            store.write(
+                COMPARISON,
+                serde_json::json!(comparison).to_string().as_bytes(),
+            )?;
+            update_documents(store);
+            Ok(())
+        });
+        if let Err(failure) = stored {
+            eprintln!(
+                "the comparison is not stored in the run: {}",
+                failure.message
+            );
+        }
+    }
+    Ok(comparison)
+}
+
+fn compare(
+    before: &StoredRun,
+    after: &StoredRun,
+    workers: &WorkerArgs,
+) -> Result<Comparison, Failure> {
+    if objective(before) != objective(after) {
+        return Err(Failure::usage(
+            "--paired needs two runs of one --task".to_owned(),
+        ));
+    }
+    let RunData {
+        manifest, split, ..
+    } = RunData::of(after, None)?;
+    let (set, files, images) = held_out_by_both(before, &manifest)?;
+    let models = [
+        Outputs::of(before, set, &images, workers)?,
+        Outputs::of(after, set, &images, workers)?,
+    ];
+    let earlier = RunLabels::stored(before)?;
+    let later = RunLabels::current(after, &manifest)?;
+    if models[0].weights.names != earlier.names || models[1].weights.names != later.names {
+        return Err(error::data(
+            "the weights of a run have other classes than its split.json",
+        ));
+    }
+    let task = objective(after);
+    let correspondence = later.correspondence(&earlier, task);
+    let named: Vec<_> = files
+        .iter()
+        .map(|file| (file.path.as_str(), file.group))
+        .collect();
+    let groups = split.groups(&named);
+    let image = |at: usize| {
+        let outputs = models.each_ref().map(|model| model.rows[at].as_slice());
+        let (earlier, targets) = later.in_both(&earlier, &files[at].path)?;
+        outputs.iter().all(|row| !row.is_empty()).then_some(Image {
+            outputs,
+            targets,
+            earlier,
+            group: groups.numbers()[at],
+        })
+    };
+    let images: Vec<Image<'_>> = (0..files.len()).filter_map(image).collect();
+    let classes = correspondence.changes;
+    let scored = scores::difference(
+        task,
+        &models[1].weights.outputs,
+        &correspondence.matches,
+        &images,
+    );
+    let (groups, mut difference) = scored.ok_or_else(|| nothing_in_common(task, &classes))?;
+    let confounded =
+        !earlier.are_known() && classes.iter().any(|change| may_confound(task, change));
+    if confounded {
+        difference.interval = None;
+    }
+    Ok(Comparison {
+        weights: after.weights_id(),
+        set: if set == Set::Test {
+            "test"
+        } else {
+            "validation"
+        }
+        .to_owned(),
+        images: groups.numbers().len(),
+        difference,
+        groups: (!groups.are_independent()).then_some(groups.count()),
+        classes,
+        confounded,
+        settings: changed_settings(before, after)?,
+    })
+}
+
+/// Returns the test images of the later run's `manifest` that the run `before` has tested too, or else the validation
+/// images of both.
+fn held_out_by_both<'a>(
+    before: &StoredRun,
+    manifest: &'a Manifest,
+) -> Result<(Set, Vec<&'a DataFile>, Vec<ImageFile>), Failure> {
+    let known = RunFiles::read(before, &before.split()?.unwrap_or_default())?;
+    let shared = |(part, set)| {
+        let own = Vec::from_iter(
+            manifest
+                .files
+                .iter()
+                .zip(0..)
+                .filter(|(file, _)| file.part == part),
+        );
+        let both = read_each(&own, |(file, at)| {
+            let earlier = known.set_of(&file.path, file.size, || manifest.read(*at).ok());
+            (earlier == Some(set)).then_some((*file, manifest.image(*at)?))
+        });
+        let (files, images): (Vec<_>, Vec<_>) = both.into_iter().flatten().unzip();
+        (!files.is_empty()).then_some((set, files, images))
+    };
+    [(Part::Test, Set::Test), (Part::Validation, Set::Validation)]
+        .into_iter()
+        .find_map(shared)
+        .ok_or_else(|| error::data("the two runs have held out no common images"))
+}
+
+fn nothing_in_common(task: Objective, changes: &[ClassChange]) -> Failure {
+    let mut line = "the held-out images have no label that both runs predict".to_owned();
+    if !changes.is_empty() {
+        let [_, outputs] = task.output_nouns();
+        line += &format!(
+            ", because the {outputs} differ ({})",
+            describe_changes(changes)
+        );
+    }
+    error::data(printable(&line))
+}
+
+/// Returns whether a `change` that only the names show may have changed the meaning of a name that both runs have. A
+/// removed class may have been merged into it, and an added label split off it.
+fn may_confound(task: Objective, change: &ClassChange) -> bool {
+    match task {
+        Objective::SingleLabel => change.after.is_empty(),
+        Objective::MultiLabel => true,
+        Objective::Regression => false,
+    }
+}
+
+/// Returns both values of each setting that differs, and on which results depend.
+fn changed_settings(
+    before: &StoredRun,
+    after: &StoredRun,
+) -> Result<BTreeMap<String, [Option<String>; 2]>, StoreError> {
+    let both = [effective(before)?, effective(after)?];
+    let all: Given = both
+        .iter()
+        .flatten()
+        .map(|(key, value)| (key.clone(), value.clone()))
+        .collect();
+    let of_training = divide_settings(&all).0;
+    let keys = of_training.texts().map(|(key, _)| key);
+    let keys: BTreeSet<String> = keys.chain(FURTHER_SETTINGS.map(str::to_owned)).collect();
+    let place = |value: &Option<String>| Path::new(value.as_ref()?).canonicalize().ok();
+    let changed = keys.into_iter().filter_map(|key| {
+        let [before, after] = both.each_ref().map(|settings| settings.get(&key).cloned());
+        let is_path = PATH_SETTINGS.contains(&key.as_str());
+        let is_same_place =
+            is_path && place(&before).is_some_and(|before| Some(before) == place(&after));
+        (before != after && !is_same_place).then_some((key, [before, after]))
+    });
+    Ok(changed.collect())
+}
+
+struct Outputs {
+    weights: Weights,
+    /// The logits or regression values of each image. The row of an unreadable image is empty.
+    rows: Vec<Vec<f32>>,
+}
+
+impl Outputs {
+    /// Applies the best weights of `run` to `images` of this `set`, with a head that has not been fitted to them.
+    fn of(
+        run: &StoredRun,
+        set: Set,
+        images: &[ImageFile],
+        workers: &WorkerArgs,
+    ) -> Result<Self, Failure> {
+        let mut weights = Weights::find(&find::best_weights(&run.path)?)?;
+        let validated;
+        if set == Set::Validation && run.is_refitted() {
+            let gone = || {
+                error::data(
+                    "a head has seen the validation images, and the checkpoint from before is gone",
+                )
+            };
+            validated = temporary_file(
+                &validated_model(&bucket::cache::origin(&run.path))?.ok_or_else(gone)?,
+            )?;
+            weights.path = validated.path().to_owned();
+        }
+        let mut arguments = weights.arguments(&["--raw", "--cache-dir"]);
+        arguments.push(RunConfig::cache_dir().into());
+        let mut rows = Vec::new();
+        ask_rows(workers, &arguments, images, |response| {
+            rows.push(match response.outcome {
+                Outcome::Done(row) => row.values().collect(),
+                Outcome::Failed { .. } => Vec::new(),
+            });
+            Ok(())
+        })?;
+        rows.resize(images.len(), Vec::new());
+        Ok(Self { weights, rows })
+    }
+}
+
+/// Returns the settings of a run, with the defaults of any settings that its version did not have.
+pub fn effective(run: &StoredRun) -> Result<BTreeMap<String, String>, StoreError> {
+    match RunConfig::of_file(run.path.join(CONFIG)) {
+        Ok(loaded) => Ok(loaded.config.saved.texts().collect()),
+        Err(_) => settings(run),
+    }
+}

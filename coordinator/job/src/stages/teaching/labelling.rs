@@ -1,0 +1,266 @@
+//! Has the teacher compute the soft targets of its training images and of the unlabelled ones.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
+use std::time::Instant;
+
+use common::inference::Unreadable;
+use common::marks::Tally;
+use common::review::{Role, TeacherLine};
+use coordinator_config::RunConfig;
+use coordinator_core::warning::{Warning, one_per_kind};
+use coordinator_core::words::count;
+use dataset::manifest::corrections::{Corrections, Distillation, SoftTargets, UnlabelledImage};
+use input::text::printable;
+use scoring::{Objective, Targets};
+
+use super::screening::screen;
+use super::teacher::Teacher;
+use super::{say, soft_targets};
+use crate::error;
+use crate::exit::Failure;
+use crate::inference::inventory::{Image, Inventory};
+use crate::inference::weights::companions_of;
+use crate::inference::workers::{WorkerArgs, run_workers};
+use crate::output::{PROGRESS_INTERVAL, printable_path};
+use crate::request::corrections::{lasting, reviewed};
+
+// Workers get the soft targets in one message of at most 64 MiB.
+const MAX_IMAGES: usize = 100_000;
+const MAX_TARGETS: usize = 1_500_000;
+const MAX_BYTES: usize = 56 << 20;
+
+/// Refuses a number of labelled and unlabelled `images` that is too large for a student.
+pub(super) fn check_count(
+    images: usize,
+    objective: Objective,
+    outputs: usize,
+) -> Result<(), Failure> {
+    let most = match objective {
+        Objective::Regression => MAX_IMAGES.min(MAX_TARGETS / outputs.max(1)),
+        _ => MAX_IMAGES,
+    };
+    if images > most {
+        return Err(error::data(format!(
+            "a student takes at most {most} labelled and unlabelled images, and these are {images}: give a list of a random sample"
+        )));
+    }
+    Ok(())
+}
+
+/// Lists the teacher's images and the `unlabelled` ones.
+pub(super) fn list(teacher: &Teacher, unlabelled: Option<&Path>) -> Result<Inventory, Failure> {
+    let Teacher { data, weights, .. } = teacher;
+    let check = |further: usize| {
+        check_count(
+            data.manifest.files.len() + further,
+            weights.objective,
+            weights.names.len(),
+        )
+    };
+    check(0)?;
+    let mut inventory = Inventory::of_run(data)?;
+    let checksums: HashMap<_, _> = teacher
+        .run
+        .files()?
+        .into_iter()
+        .filter_map(|file| Some((file.path, file.checksum?)))
+        .collect();
+    let has_changed = |image: &&Image| {
+        checksums
+            .get(&image.name)
+            .is_some_and(|known| u64::from(*known) != image.id.checksum)
+    };
+    if let Some(image) = inventory.images.iter().find(has_changed) {
+        return Err(error::data(printable(&format!(
+            "{} is not the image that the teacher has known by this name: name the teacher's own images with --data, or \
+             train a new teacher",
+            image.request.file.path()
+        ))));
+    }
+    if let Some(collection) = unlabelled {
+        inventory.add_unlabelled(collection, companions_of(&weights.path), check)?;
+        inventory.add_groups(data);
+    }
+    Ok(inventory)
+}
+
+/// Returns the student's view of the data, and what casts doubt on it.
+pub(super) fn label(
+    teacher: &Teacher,
+    mut inventory: Inventory,
+    workers: &WorkerArgs,
+    json: bool,
+) -> Result<(Corrections, Vec<Warning>), Failure> {
+    let strangers = screen(
+        &inventory,
+        &teacher.weights.arguments(&["--top=1"]),
+        workers,
+    )?;
+    let answers = ask(teacher, &inventory, workers, json)?;
+    inventory.add_unreadable(&answers.unreadable)?;
+    let mut labelled = BTreeMap::new();
+    let mut unlabelled = Vec::new();
+    for (at, targets) in answers.targets {
+        let Image { request, id, name } = &inventory.images[at];
+        match request.role {
+            Role::Unlabelled => unlabelled.push(UnlabelledImage {
+                id: *id,
+                entry: name.clone(),
+                targets,
+            }),
+            _ => drop(labelled.insert(name.clone(), targets)),
+        }
+    }
+    let distillation = Distillation {
+        teacher: reviewed(&teacher.run),
+        outputs: teacher.weights.names.clone(),
+        labels: Distillation::digest(
+            &labelled,
+            &teacher.data.manifest.files,
+            teacher.weights.objective,
+        ),
+        teacher_weights: Some(teacher.class_weights(|path| labelled.contains_key(path))),
+        labelled,
+        collection: inventory.collection.as_deref().map(lasting),
+        unlabelled,
+    };
+    say(json, &summary(&distillation, &inventory)?);
+    let split = &teacher.data.split;
+    let corrections = Corrections {
+        reviewed: None,
+        validation: split.validation.iter().cloned().collect(),
+        test: split.test.iter().cloned().collect(),
+        distillation: Some(distillation),
+        ..teacher.run.corrections()?.unwrap_or_default()
+    };
+    if corrections.to_json().len() > MAX_BYTES {
+        return Err(error::data(format!(
+            "the paths and the soft targets of these images exceed {} MiB: use fewer images",
+            MAX_BYTES >> 20
+        )));
+    }
+    let marked = answers.marks.warnings().into_iter().map(|warning| Warning {
+        cause: format!(
+            "the student leaves out unlabelled images with {}",
+            warning.cause
+        ),
+        ..warning
+    });
+    let warnings = strangers
+        .into_iter()
+        .chain(marked)
+        .chain(inventory.warnings("student"))
+        .chain(teacher.new_images()?)
+        .chain(teacher.weakness()?);
+    Ok((
+        corrections,
+        one_per_kind(warnings.map(|warning| warning.map_text(printable))),
+    ))
+}
+
+fn summary(distillation: &Distillation, inventory: &Inventory) -> Result<String, Failure> {
+    const CAUSES: &str = "near duplicates of other images, in a held-out group, or unusable";
+    let labelled = count(distillation.labelled.len(), "labelled image");
+    let used = distillation.unlabelled.len();
+    Ok(match (&inventory.collection, inventory.unlabelled - used) {
+        (None, _) => format!(
+            "soft targets: {labelled}; a student gains most from further images, which --unlabelled adds"
+        ),
+        (Some(collection), _) if used == 0 => {
+            return Err(error::data(format!(
+                "all images of --unlabelled {} are {CAUSES}: give new ones, or leave the flag out",
+                printable_path(collection)
+            )));
+        }
+        (_, 0) => format!("soft targets: {labelled} and {used} unlabelled"),
+        (_, others) => format!(
+            "soft targets: {labelled} and {used} unlabelled; left out are {others} that are {CAUSES}"
+        ),
+    })
+}
+
+#[derive(Default)]
+struct Answers {
+    /// The targets of the images that train, by their indices in the inventory.
+    targets: BTreeMap<usize, SoftTargets>,
+    unreadable: Vec<Unreadable>,
+    marks: Tally,
+}
+
+fn ask(
+    teacher: &Teacher,
+    inventory: &Inventory,
+    workers: &WorkerArgs,
+    json: bool,
+) -> Result<Answers, Failure> {
+    let before_refit = teacher.before_refit()?;
+    let weights = before_refit
+        .as_ref()
+        .map_or(&*teacher.weights.path, |file| file.path());
+    let arguments = [
+        "teach".into(),
+        "--weights".into(),
+        weights.into(),
+        "--cache-dir".into(),
+        RunConfig::cache_dir().into(),
+    ];
+    let requests = Vec::from_iter(inventory.images.iter().map(|image| &image.request));
+    let objective = teacher.weights.objective;
+    let mut answers = Answers::default();
+    let mut marked = HashMap::new();
+    let mut said = Instant::now();
+    run_workers(workers, &arguments, &requests, |line| {
+        match line {
+            TeacherLine::Progress(done, all) if said.elapsed() >= PROGRESS_INTERVAL => {
+                said = Instant::now();
+                say(
+                    json,
+                    &format!("the teacher has seen {done} of {all} images"),
+                );
+            }
+            TeacherLine::Unreadable(image) => answers.unreadable.push(image),
+            TeacherLine::Marked(image, marks) => drop(marked.insert(image, marks)),
+            TeacherLine::Outputs(image, row) if !row.values().all(f32::is_finite) => {
+                answers.unreadable.push(Unreadable {
+                    image,
+                    error: "has no finite output in the teacher".to_owned(),
+                });
+            }
+            TeacherLine::Outputs(image, row) if !marked.contains_key(&image) => {
+                let label = label_of(&inventory.images[image], objective);
+                let most = MAX_TARGETS / requests.len();
+                answers.targets.insert(
+                    image,
+                    soft_targets::of(
+                        objective,
+                        &Vec::from_iter(row.values()),
+                        label.as_ref(),
+                        most,
+                    ),
+                );
+            }
+            TeacherLine::Progress(..) | TeacherLine::Outputs(..) => {}
+        }
+        Ok(())
+    })?;
+    for (at, request) in requests
+        .iter()
+        .enumerate()
+        .filter(|(_, request)| request.role == Role::Unlabelled)
+    {
+        answers
+            .marks
+            .add(request.file.path(), &marked.remove(&at).unwrap_or_default());
+    }
+    Ok(answers)
+}
+
+fn label_of(Image { request, .. }: &Image, objective: Objective) -> Option<Targets> {
+    let class = objective.class_of(request.label).map(|class| (class, 1.0));
+    let targets = request
+        .targets
+        .iter()
+        .map(|(output, value)| (*output, value.unwrap_or(f32::NAN)));
+    (request.role != Role::Unlabelled).then(|| class.into_iter().chain(targets).collect())
+}

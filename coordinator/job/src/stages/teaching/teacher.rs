@@ -1,0 +1,260 @@
+//! Opens the run that `--teacher` names, and says what a student takes over from it.
+
+use std::collections::{BTreeMap, HashSet};
+use std::path::{Path, PathBuf};
+
+use coordinator_config::{Given, RunConfig, decides_split};
+use coordinator_core::class_weights;
+use coordinator_core::warning::{Warning, WarningKind};
+use coordinator_core::words::{count, few};
+use input::text::printable;
+use models::ImageSize;
+use rundir::{CONFIG, ENSEMBLE, RunState, StoredRun};
+use settings::layout::Layout;
+use settings::preprocessing::Preprocessing;
+use settings::training::ClassWeights;
+use tempfile::NamedTempFile;
+
+use crate::error;
+use crate::exit::Failure;
+use crate::exit_code::ExitCode;
+use crate::inference::candidate::{temporary_file, validated_model};
+use crate::inference::weights::Weights;
+use crate::output::printable_path;
+use crate::request::corrections::{lasting, reviewed};
+use crate::stored::find::{self, Needs};
+use crate::stored::remote::mount_data;
+use crate::stored::run_data::{self, RunData};
+
+/// The settings of preprocessing that belong to a model, and not to the files.
+const OF_THE_MODEL: [&str; 4] = ["image-size", "jpeg-draft", "mean", "std"];
+
+pub(super) struct Teacher {
+    pub(super) run: StoredRun,
+    pub(super) data: RunData,
+    /// Its ensemble or its best weights.
+    pub(super) weights: Weights,
+    /// Its settings, with those that an older version has not stored.
+    config: RunConfig,
+}
+
+/// Whether the setting `key` decides what the images and their labels are. A student shares those with its teacher.
+pub(super) fn is_inherited(key: &str) -> bool {
+    let only = |other: &str| (other == key).then(String::new);
+    let is_listed = !settings::values::<Layout>(only).is_empty()
+        || !settings::values::<Preprocessing>(only).is_empty();
+    is_listed && !OF_THE_MODEL.contains(&key)
+}
+
+impl Teacher {
+    /// `asked` are the user's settings for the student.
+    pub(super) fn open(asked: &Given) -> Result<Self, Failure> {
+        let name = PathBuf::from(asked.text("teacher").unwrap_or_default());
+        Self::read(&name, asked).map_err(|failure| {
+            Failure::new(
+                failure.code,
+                printable(&format!(
+                    "--teacher {}: {}",
+                    name.display(),
+                    failure.message
+                )),
+            )
+        })
+    }
+
+    fn read(name: &Path, asked: &Given) -> Result<Self, Failure> {
+        let run = StoredRun::read(&find::existing(name, Needs::Weights)?)?;
+        if !matches!(run.state, RunState::Ended(_)) {
+            return Err(Failure::new(
+                ExitCode::RunDirectory,
+                "the run has not finished: wait for it, or continue it with --resume",
+            ));
+        }
+        let weights = Weights::find(&run.path)?;
+        let mut config = RunConfig::of_file(run.path.join(CONFIG))?.config;
+        config.saved.or("task", weights.objective.name());
+        for (key, value) in asked.texts() {
+            let is_fixed = key == "corrections" || key != "streaming" && decides_split(&key);
+            if is_fixed && config.saved.text(&key).as_ref() != Some(&value) {
+                return Err(Failure::usage(format!(
+                    "a student has its teacher's labels and split: leave out --{key} {value}, or train a teacher with it"
+                )));
+            }
+        }
+        let data = Self::data(&run, asked)?;
+        Ok(Self {
+            run,
+            data,
+            weights,
+            config,
+        })
+    }
+
+    fn data(run: &StoredRun, asked: &Given) -> Result<RunData, Failure> {
+        let moved = asked
+            .text("data")
+            .filter(|data| data != run_data::DEMO)
+            .map(PathBuf::from);
+        let unlabelled = asked.text("unlabelled").map(PathBuf::from);
+        let mut source = run_data::source(run, unlabelled.as_deref(), moved.is_none())?;
+        source.data = moved.unwrap_or(source.data);
+        source.validation = asked
+            .text("validation")
+            .map(PathBuf::from)
+            .or(source.validation);
+        mount_data(source.paths())?;
+        let place = printable_path(&source.data);
+        let unrelated = |cause: String| {
+            error::data(format!(
+                "{cause}; name the teacher's own images with --data, or train a teacher on {place}"
+            ))
+        };
+        let data = RunData::at(run, source).map_err(|failure| unrelated(failure.message))?;
+        if data.gone > 0 {
+            return Err(unrelated(format!(
+                "{place} lacks {} of that run",
+                count(data.gone, "image")
+            )));
+        }
+        if data.manifest.classes != data.split.classes {
+            let [own, other] =
+                [&data.split.classes, &data.manifest.classes].map(|names| few(names));
+            return Err(unrelated(format!(
+                "that run predicts {own}, but {place} has {other}"
+            )));
+        }
+        Ok(data)
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let name = printable_path(bucket::cache::origin(&self.run.path));
+        match self.weights.path.ends_with(ENSEMBLE) {
+            true => format!("the ensemble of {name}"),
+            false => name,
+        }
+    }
+
+    /// Gives a student's `settings` the teacher's data, and by default its way to read the files.
+    pub(super) fn hand_down(&self, settings: &mut Given) {
+        let source = &self.data.source;
+        settings.set("teacher", &reviewed(&self.run).location.to_string_lossy());
+        settings.set("data", &source.data.to_string_lossy());
+        if let Some(validation) = &source.validation {
+            settings.set("validation", &validation.to_string_lossy());
+        }
+        if let Some(unlabelled) = settings.text("unlabelled") {
+            settings.set(
+                "unlabelled",
+                &lasting(unlabelled.as_ref()).to_string_lossy(),
+            );
+        }
+        for (key, value) in self
+            .config
+            .saved
+            .texts()
+            .filter(|(key, _)| is_inherited(key) || key == "class-weights")
+        {
+            settings.or(&key, &value);
+        }
+    }
+
+    /// Returns the weight of each class in the teacher's loss, or of each label's positive images. It is empty for an
+    /// unweighted loss.
+    pub(super) fn class_weights(&self, has_trained: impl Fn(&str) -> bool) -> Vec<f64> {
+        if self.config.training.class_weights == ClassWeights::None {
+            return Vec::new();
+        }
+        let outputs = self.weights.names.len();
+        let files = self.data.manifest.files.iter();
+        let files: Vec<_> = files.filter(|file| has_trained(&file.path)).collect();
+        if self.weights.objective.has_classes() {
+            class_weights::balanced(outputs, files.iter().map(|file| file.label))
+        } else {
+            scoring::positive_weights(files.iter().map(|file| &file.targets), outputs)
+        }
+    }
+
+    /// Returns the settings of the teacher, or else of another candidate of its study, that has augmented its images.
+    pub(super) fn augmentation(&self) -> Result<Option<BTreeMap<String, String>>, Failure> {
+        // The candidates that have lost a sweep may have lost by their augmentation.
+        let study = self.run.study()?.filter(|study| !study.is_sweep());
+        let others = study
+            .into_iter()
+            .flat_map(|study| study.candidates)
+            .map(|candidate| candidate.settings);
+        let mut all = [self.config.candidate_settings()].into_iter().chain(others);
+        Ok(all.find(|settings| settings.get("augment").is_some_and(|kind| kind != "none")))
+    }
+
+    /// Returns a warning if the data has gained images since the teacher was trained.
+    pub(super) fn new_images(&self) -> Result<Option<Warning>, Failure> {
+        let known: HashSet<String> = self
+            .run
+            .files()?
+            .into_iter()
+            .map(|file| file.path)
+            .collect();
+        let new = self
+            .data
+            .unused
+            .iter()
+            .filter(|path| !known.contains(*path))
+            .count();
+        let cause = format!(
+            "the student leaves out {} that its teacher's run lacks",
+            count(new, "labelled image")
+        );
+        let warning = Warning::new(
+            WarningKind::UnlistedFiles,
+            cause,
+            "to use their labels, train a new teacher",
+        );
+        Ok((new > 0 && self.config.limit_per_class.is_none()).then(|| warning.with_count(new)))
+    }
+
+    /// Returns a warning if the teacher's own run has found it no better than a model that ignores the images.
+    pub(super) fn weakness(&self) -> Result<Option<Warning>, Failure> {
+        let own = self
+            .run
+            .warnings()?
+            .unwrap_or_default()
+            .into_iter()
+            .find(|warning| warning.kind == WarningKind::NotAboveBaseline);
+        Ok(own.map(|own| {
+            Warning::new(
+                WarningKind::SuspectLabels,
+                format!("the teacher may have nothing to teach: {}", own.cause),
+                "train a better teacher first",
+            )
+        }))
+    }
+
+    pub(super) fn image_size(&self) -> ImageSize {
+        self.config.preprocessing.image_size
+    }
+
+    /// Returns a typical image's size in pixels before resizing, as the geometric mean of its width and height.
+    pub(super) fn file_side(&self) -> Result<u32, Failure> {
+        Ok(self
+            .run
+            .original_size()?
+            .map_or(u32::MAX, |[width, height]| {
+                ImageSize::new(height, width).side()
+            }))
+    }
+
+    /// Returns a file with the head from before the refit, if there was one. The refitted head would pass on the labels
+    /// of the validation images.
+    pub(super) fn before_refit(&self) -> Result<Option<NamedTempFile>, Failure> {
+        if self.weights.path.ends_with(ENSEMBLE) || !self.run.is_refitted() {
+            return Ok(None);
+        }
+        let model = validated_model(&bucket::cache::origin(&self.run.path))?.ok_or_else(|| {
+            error::data(
+                "the teacher's head has seen the validation images, and the checkpoint from before is gone: train it \
+                 again with --config RUN/config.toml",
+            )
+        })?;
+        temporary_file(&model).map(Some)
+    }
+}

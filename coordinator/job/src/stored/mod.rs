@@ -1,0 +1,7 @@
+//! Finds, reads and changes the runs that are stored on disk or in a bucket.
+
+pub mod find;
+pub mod latest;
+pub mod remote;
+pub mod run_change;
+pub mod run_data;

@@ -1,0 +1,137 @@
+//! Finds the data of a stored run, with its corrections and its split.
+
+use std::collections::{HashMap, HashSet};
+use std::path::{Path, PathBuf};
+
+use coordinator_config::{RunConfig, resolve_path};
+use coordinator_core::warning::{Warning, WarningKind};
+use coordinator_core::words::count;
+use dataset::content_id::ContentId;
+use dataset::manifest::corrections::Label;
+use dataset::manifest::{DataFile, Layout, Manifest, Part, Source};
+use input::text::quoted;
+use rundir::{Split, StoredRun};
+
+use crate::error;
+use crate::exit::Failure;
+use crate::request::corrections::mount_collections;
+use crate::stored::remote::mount_data;
+
+/// The value of the `data` setting that stands for the generated demo set.
+pub const DEMO: &str = "demo";
+
+pub struct RunData {
+    pub source: Source,
+    pub split: Split,
+    /// The images of the run, each with its set and with the label that it has now.
+    pub manifest: Manifest,
+    /// The number of the run's images that are no longer in their places.
+    pub gone: usize,
+    /// The paths of the images in the data that the run has not used.
+    pub unused: Vec<String>,
+}
+
+impl RunData {
+    /// `unlabelled` is a further place in which to look for the images that the run's corrections add.
+    pub fn of(run: &StoredRun, unlabelled: Option<&Path>) -> Result<Self, Failure> {
+        Self::at(run, source(run, unlabelled, true)?)
+    }
+
+    pub fn at(run: &StoredRun, source: Source) -> Result<Self, Failure> {
+        let split = run.labelled_split()?.unwrap_or_default();
+        let held_out = Vec::from_iter(split.validation.iter().chain(&split.test));
+        let mut manifest = source
+            .read_with_paths(&split.classes, &held_out)
+            .map_err(error::data)?;
+        let gone = split.assign(&mut manifest.files).len();
+        let unused = manifest
+            .files
+            .iter()
+            .filter(|file| file.part == Part::Any)
+            .map(|file| file.path.clone())
+            .collect();
+        manifest.retain(|file| file.part != Part::Any);
+        Ok(Self {
+            source,
+            split,
+            manifest,
+            gone,
+            unused,
+        })
+    }
+}
+
+/// Warns if `manifest`, which is not the run's `own` data, has images with labels that the run's decisions have replaced.
+pub fn uncorrected_labels(own: &Source, manifest: &Manifest) -> Option<Warning> {
+    let objective = own.layout.objective();
+    let decisions = own.corrections.as_ref()?.decisions.values();
+    let labels: HashMap<_, _> = decisions
+        .map(|decision| (decision.id, decision.label.as_ref()))
+        .collect();
+    let sizes: HashSet<u64> = labels.keys().map(|id| id.size).collect();
+    let differs = |(file, at): (&DataFile, u32)| {
+        sizes.get(&file.size)?;
+        let decided = labels.get(&ContentId::of(&manifest.read(at).ok()?))?;
+        let given = Label::new(objective, &manifest.classes, file.label, &file.targets);
+        (decided.map(|label| label.text(objective)) != Some(given.text(objective))).then_some(())
+    };
+    let images = manifest.files.iter().zip(0..).filter_map(differs).count();
+    let cause = format!(
+        "--data is scored with its own labels, and the run's corrections differ for {}",
+        count(images, "image")
+    );
+    (images > 0).then(|| {
+        Warning::new(
+            WarningKind::UnusedDecisions,
+            cause,
+            "leave out --data to use them",
+        )
+        .with_count(images)
+    })
+}
+
+/// Returns the location of the run's own data. Data in a bucket is mounted if it `is_needed`.
+pub fn source(
+    run: &StoredRun,
+    unlabelled: Option<&Path>,
+    is_needed: bool,
+) -> Result<Source, Failure> {
+    let settings = report::facts::settings(run)?;
+    let there = |path: &str| PathBuf::from(resolve_path(&run.settings, &run.path, path));
+    let setting = |key: &str| settings.get(key).map(|path| there(path));
+    let Some(data) = setting("data").filter(|data| data.as_os_str() != DEMO) else {
+        let demo = RunConfig::demo_set(None);
+        let data = there(&demo.data.to_string_lossy());
+        if is_needed && !data.exists() {
+            return Err(error::data(format!(
+                "the demo set is not in {}: training with --data demo generates it again",
+                quoted(&data.to_string_lossy())
+            )));
+        }
+        return Ok(Source { data, ..demo });
+    };
+    let layout = settings::values::<Layout>(|key| settings.get(key).cloned());
+    let mut source = RunConfig::source_at(&data, settings::read(layout).map_err(error::data)?);
+    source.validation = setting("validation");
+    source.unlabelled = unlabelled
+        .map(Path::to_owned)
+        .or_else(|| setting("unlabelled"));
+    let mut corrections = run.corrections()?;
+    // Only the training of a student needs its unlabelled images.
+    if let Some(distillation) = corrections
+        .as_mut()
+        .and_then(|corrections| corrections.distillation.as_mut())
+    {
+        distillation.collection = None;
+    }
+    source.corrections = corrections.map(Into::into);
+    mount_data(source.paths().filter(|_| is_needed))?;
+    if let Some(corrections) = source
+        .corrections
+        .as_ref()
+        .filter(|corrections| is_needed && !corrections.collections().is_empty())
+    {
+        mount_collections(source.unlabelled.as_deref(), corrections.collections())?;
+    }
+    Ok(source)
+}

@@ -1,0 +1,50 @@
+//! Completes `--bands` and `--intensity-range` of a pretrained model from a sample of the images, as a new run does.
+
+use coordinator_config::Given;
+use dataset::image_file::ImageFile;
+use input::text::printable;
+use raster::survey::{self, Request, Summary};
+use settings::preprocessing::Preprocessing;
+
+use crate::error;
+use crate::exit::Failure;
+use crate::inference::workers::print_warnings;
+
+/// The most files that are read, and the bytes beyond which there are fewer, but at least [`MIN_FILES`].
+const MAX_FILES: usize = 256;
+const MAX_BYTES: usize = 256 << 20;
+const MIN_FILES: usize = 16;
+
+/// Sets what `asked` leaves open in `given`, and prints the choice.
+pub(super) fn complete(
+    given: &mut Given,
+    asked: &Preprocessing,
+    images: &[ImageFile],
+) -> Result<(), Failure> {
+    let first = images.iter().find_map(|image| image.read().ok());
+    let affordable = MAX_BYTES / first.map_or(1, |file| file.len().max(1));
+    let count = affordable.clamp(MIN_FILES, MAX_FILES).min(images.len());
+    let summary = |at: usize| {
+        let image = &images[at * images.len() / count];
+        let is_wanted = survey::may_hold_measurements(image.path())
+            && Summary::is_wanted(&image.start(survey::START).ok()?, asked);
+        let file = is_wanted.then(|| image.read().ok())??;
+        Summary::of(image.path().to_owned(), 0, &file, asked)
+    };
+    let request = Request {
+        preprocessing: asked,
+        prefers_all_bands: false,
+        has_bit_depth: false,
+    };
+    let summaries = Vec::from_iter((0..count).filter_map(summary));
+    let choice = survey::choose(&summaries, count, request);
+    let choice = choice.map_err(|line| error::data(printable(&line)))?;
+    for note in &choice.notes {
+        eprintln!("{}", printable(&note.replace("training images", "images")));
+    }
+    print_warnings(&choice.warnings);
+    given.set("bands", &choice.bands.to_string());
+    given.set("intensity-range", &choice.intensity_range.to_string());
+    given.set("declarations", &choice.declarations.to_string());
+    Ok(())
+}

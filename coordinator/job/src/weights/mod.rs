@@ -1,0 +1,153 @@
+//! Prepares the initial weights before a run starts: downloads the default pretrained weights, and validates
+//! the weights file that the settings name.
+
+pub mod backbone;
+pub mod weight_check;
+
+pub(super) mod head;
+
+use std::path::{Path, PathBuf};
+
+use coordinator_config::{AutoWeights, LogFormat, RunConfig, Selection, TrainArgs, fetch_command};
+use coordinator_core::warning::{Warning, WarningKind};
+use coordinator_server::observe::console::Progress;
+use models::Model;
+use rundir::Checkpoints;
+
+use crate::exit::Failure;
+use crate::exit_code::ExitCode;
+use crate::request::JobRequest;
+use crate::weights::weight_check::FileHead;
+
+/// Downloads the default pretrained weights if they are needed, and validates the initial weights. If the
+/// download fails, a ResNet falls back to random initialisation, for which `request` is rebuilt from
+/// `arguments`. This call blocks, as nothing else is running yet. Returns the head of the initial weights.
+pub(super) fn prepare(
+    request: &mut JobRequest,
+    arguments: TrainArgs,
+    progress: &mut Progress,
+) -> Result<Option<FileHead>, Failure> {
+    if let Some(selection) = &mut request.config.selection {
+        let json = request.config.log_format == LogFormat::Json;
+        prepare_candidates(selection, json, progress)?;
+        let available = selection
+            .candidates
+            .iter()
+            .filter(|candidate| candidate.pretrained.is_some());
+        request
+            .warnings
+            .extend(available.filter_map(random_weights).take(1));
+        return Ok(None);
+    }
+    // A resumed run takes its weights from its checkpoint.
+    if request.resume.is_some() {
+        return Ok(None);
+    }
+    let config = &request.config;
+    if let (AutoWeights::Download, Some(file)) = (config.auto_weights, &config.pretrained) {
+        let json = config.log_format == LogFormat::Json;
+        match download(config.training.model, file, json, progress) {
+            Ok(fetched) if fetched == *file => request.config.auto_weights = AutoWeights::Settled,
+            // The fallback has another file name, which `--pretrained auto` now finds.
+            Ok(_) => *request = JobRequest::load(arguments.config, None, arguments.settings)?,
+            // Only a ResNet trains well enough from random initialisation to be worth the run.
+            Err(error) if !config.training.model.is_resnet() => return Err(Failure::fetch(error)),
+            Err(error) => {
+                let said = |_: &Failure| progress.say(&format!("weights: {error}"));
+                *request = without(arguments).inspect_err(said)?;
+                let fetch = fetch_command(request.config.training.model);
+                let line = format!("weights: random: {error}; `{fetch}` downloads pretrained ones");
+                request.notes.insert(0, line);
+            }
+        }
+    }
+    request.warnings.extend(random_weights(&request.config));
+    Ok(weight_check::look(&request.config, None)?.head)
+}
+
+/// Returns a warning if the run starts from random weights although the user has not asked for that.
+fn random_weights(config: &RunConfig) -> Option<Warning> {
+    let pretrained = config.pretrained.as_deref();
+    let remedy = if config.auto_weights == AutoWeights::Lacking {
+        format!("`{}` downloads them", fetch_command(config.training.model))
+    } else if pretrained.is_some_and(weight_files::is_untrained) {
+        "if they are pretrained, export with pretrained=True".to_owned()
+    } else {
+        return None;
+    };
+    let cause = "the run began with random weights, and pretrained ones are usually better";
+    Some(Warning::new(WarningKind::RandomWeights, cause, remedy))
+}
+
+/// Downloads the default weights again if they have been removed, or the run has moved to this machine. It needs them
+/// only if it has no checkpoint, so a failure is left to the workers to report.
+pub(super) fn replace_missing(config: &RunConfig, progress: &mut Progress) {
+    let model = config.training.model;
+    if let (Some(file), Some(default), None) =
+        (&config.pretrained, model.pretrained(), &config.selection)
+        && file.ends_with(default.file_name())
+        && !file.exists()
+        && Checkpoints::open(&config.run_dir).bytes() == 0
+    {
+        progress.say(&format!("weights: downloaded once to {}", file.display()));
+        let folder = file.parent().unwrap_or(Path::new(""));
+        if let Err(error) = fetch::weights(model, folder, config.log_format == LogFormat::Json) {
+            progress.say(&format!("weights: {error}"));
+        }
+    }
+}
+
+/// Downloads and checks the weights of the candidates of `--model auto` or `--recipe auto`. A candidate without
+/// weights is left out.
+fn prepare_candidates(
+    selection: &mut Selection,
+    json: bool,
+    progress: &mut Progress,
+) -> Result<(), Failure> {
+    let option = selection.option();
+    for candidate in &mut selection.candidates {
+        let model = candidate.training.model;
+        if let (AutoWeights::Download, Some(file)) = (candidate.auto_weights, &candidate.pretrained)
+        {
+            candidate.pretrained = download(model, file, json, progress)
+                .inspect_err(|error| progress.say(&format!("weights: {error}")))
+                .ok();
+        }
+        match &candidate.pretrained {
+            Some(file) => weight_check::check_backbone(model, file)?,
+            None => progress.say(&format!(
+                "{option}: {} is left out, as its weights are not here",
+                model.name()
+            )),
+        }
+    }
+    let fetch = match &selection.candidates[..] {
+        all if all.iter().any(|candidate| candidate.pretrained.is_some()) => return Ok(()),
+        [only] if selection.constraints.is_some() => fetch_command(only.training.model),
+        _ => "coordinator fetch weights --model auto".to_owned(),
+    };
+    let line = format!("{option} needs pretrained weights: `{fetch}` downloads them");
+    Err(Failure::new(ExitCode::Weights, line))
+}
+
+/// Downloads the weights of `model` to `file`. The download prints a line of its own, except with `json` logs.
+fn download(
+    model: Model,
+    file: &Path,
+    json: bool,
+    progress: &mut Progress,
+) -> anyhow::Result<PathBuf> {
+    if json {
+        progress.say(&format!("weights: downloaded once to {}", file.display()));
+    }
+    fetch::weights(model, file.parent().unwrap_or(Path::new("")), json)
+}
+
+/// Builds the request for `arguments` with random initialisation, because pretrained weights are unavailable.
+fn without(arguments: TrainArgs) -> Result<JobRequest, Failure> {
+    let mut settings = arguments.settings;
+    settings.set("pretrained", "none");
+    let mut request = JobRequest::load(arguments.config, None, settings)?;
+    request.config.auto_weights = AutoWeights::Lacking;
+    Ok(request)
+}

@@ -1,0 +1,36 @@
+//! `coordinator ensemble`: combines the best candidates of a study into the model with which its run predicts.
+
+use std::path::PathBuf;
+
+use coordinator_config::MAX_ENSEMBLE;
+use coordinator_job::exit::Failure;
+use coordinator_job::inference::workers::WorkerArgs;
+use coordinator_job::stages::ensemble;
+use scoring::ensemble::DEFAULT_SIZE;
+
+#[derive(Debug, Clone, clap::Args)]
+#[command(after_help = AFTER_HELP)]
+pub struct EnsembleArgs {
+    /// Run directory of a sweep or of --recipe auto, or `latest` for the newest run in runs/ that has weights
+    #[arg(value_name = "RUN")]
+    pub run: PathBuf,
+    /// Most candidates to combine. 1 removes the ensemble
+    #[arg(long, value_name = "K", default_value_t = DEFAULT_SIZE as u32, value_parser = settings::whole::<u32>(1..=MAX_ENSEMBLE))]
+    pub size: u32,
+    #[command(flatten)]
+    pub workers: WorkerArgs,
+}
+
+const AFTER_HELP: &str = "\
+The ensemble starts with the winner, and takes further candidates for as long as they lower the validation loss. \
+predict, evaluate and the ONNX export then use it. best.safetensors stays the winner alone.
+
+Examples:
+  coordinator ensemble latest --size 4
+  coordinator evaluate latest --part test";
+
+impl EnsembleArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        ensemble::build(&self.run, self.size, &self.workers)
+    }
+}

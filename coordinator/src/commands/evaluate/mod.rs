@@ -1,0 +1,171 @@
+//! `coordinator evaluate`: the metrics and the mistakes of a run's best weights, on its own sets or on other images
+//! with the same classes, labels or targets. Worker processes run the model, as for `coordinator predict`.
+
+mod json;
+mod text;
+
+use std::path::PathBuf;
+
+use coordinator_job::exit::Failure;
+use coordinator_job::inference::judge::{Evaluator, Problems};
+use coordinator_job::inference::samples::{CellArgs, Samples, SplitChoice};
+use coordinator_job::inference::weights::Weights;
+use coordinator_job::inference::workers::WorkerArgs;
+use coordinator_job::output::print;
+use coordinator_job::stored::find::{self, Needs};
+use coordinator_job::stored::latest::note_skipped_run;
+use input::text::printable;
+use report::assessment::{Assessment, EvaluatedSet, SetKind};
+use report::html;
+use report::remarks::REFITTED;
+use rundir::{ENSEMBLE, StoredRun, check_output, write_output};
+use scoring::MISTAKES;
+
+#[derive(Debug, Clone, clap::Args)]
+#[command(after_help = AFTER_HELP)]
+pub struct EvaluateArgs {
+    /// Run directory, or `latest` for the newest run in runs/ that has weights
+    #[arg(value_name = "RUN")]
+    pub run: PathBuf,
+
+    /// Folder, archive, shards or CSV list of other images, with the run's classes, labels or targets [default: the
+    /// run's own data set]
+    #[arg(long, value_name = "DIR|FILE")]
+    pub data: Option<PathBuf>,
+
+    /// Split to evaluate, for the run's own data or data with predefined splits [default: validation; with
+    /// --data, all images except the training images and copies of them]
+    #[arg(long, value_enum, value_name = "PART")]
+    pub part: Option<SplitChoice>,
+
+    /// Print one JSON object with the metrics, the confusion matrix and the path of every misclassified
+    /// image. Above 10,000 classes the matrix is sparse: `confusion_counts` lists `[true class, predicted
+    /// class, count]`
+    #[arg(long)]
+    pub json: bool,
+
+    /// Also write an HTML report with per-class metrics, the confusion matrix and the worst mistakes
+    #[arg(long, value_name = "FILE.html")]
+    pub report: Option<PathBuf>,
+
+    /// Overwrite the --report file if it exists
+    #[arg(long, requires = "report")]
+    pub force: bool,
+
+    #[command(flatten)]
+    pub cells: CellArgs,
+
+    #[command(flatten)]
+    pub workers: WorkerArgs,
+}
+
+const AFTER_HELP: &str = "\
+Precision, recall, F1 and their averages are defined as in scikit-learn. Evaluation uses fp32, so \
+the metrics can differ slightly from those of a bf16 run. Unreadable images are skipped, and the \
+exit code is then 3.
+
+A multi-label or regression run is evaluated with its stored thresholds or prediction intervals. It has \
+metrics for each label or target in place of a confusion matrix, and --json lists its 24 worst mistakes.
+
+Examples:
+  coordinator evaluate latest
+  coordinator evaluate latest --part train --report mistakes.html
+                                                 often reveals label errors
+  coordinator evaluate runs/A --data images --workers 4 --json";
+
+impl EvaluateArgs {
+    /// Evaluates the run and prints the metrics. Returns whether every image was readable.
+    pub fn run(self) -> Result<bool, Failure> {
+        let run = find::existing(&self.run, Needs::Weights)?;
+        note_skipped_run(&self.run, &run);
+        // Report missing weights before scanning for images.
+        let weights = Weights::find(&find::model(&run)?)?;
+        if let Some(file) = &self.report {
+            check_output(file, self.force)?;
+        }
+        let samples = Samples::of(&run, self.data.as_deref(), self.part, &self.cells)?;
+        for note in &samples.notes {
+            eprintln!("{note}");
+        }
+        let kind = match (&self.data, self.part) {
+            (None, None | Some(SplitChoice::Validation)) => SetKind::Validation,
+            (None, Some(SplitChoice::Test)) => SetKind::Test,
+            _ if samples.is_validation_set => SetKind::Validation,
+            _ => SetKind::Other,
+        };
+        let evaluator = Evaluator {
+            weights: &weights,
+            samples: &samples,
+            workers: &self.workers,
+        };
+        let mut results = recorded(&StoredRun::read(&run)?, kind).unwrap_or_default();
+        if weights.path.ends_with(ENSEMBLE) {
+            if !self.json {
+                eprintln!("evaluating the run's ensemble");
+            }
+            results = Assessment {
+                data_warnings: results.data_warnings,
+                leaks: results.leaks,
+                ..Assessment::default()
+            };
+        }
+        (results.objective, results.names) = (weights.objective, samples.classes.clone());
+        results.data_warnings.extend(samples.warnings.clone());
+        // Refitted weights have seen the validation images, so the results from before the refit are shown.
+        let kept = results.set(kind).filter(|_| results.is_refitted).cloned();
+        let is_recorded = kept.is_some();
+        let (mut set, problems) = match kept {
+            Some(set) => (set, Problems::default()),
+            None => evaluator.judge(kind)?,
+        };
+        let marks = problems.tally.warnings().into_iter();
+        let marks = Vec::from_iter(marks.map(|warning| warning.map_text(printable)));
+        results.data_warnings.extend(marks.clone());
+        if !is_recorded {
+            results.examined = kind;
+            replace(&mut results, set.clone());
+        }
+        // The text has these remarks among its own lines.
+        for warning in samples.warnings.iter().chain(&marks).filter(|_| self.json) {
+            eprintln!("{}", warning.line());
+        }
+        if is_recorded && self.json {
+            eprintln!("refit: {REFITTED}");
+        }
+        print(&match self.json {
+            true => json::of(&results, &set, &problems).map_err(Failure::internal)? + "\n",
+            false => text::of(&results, &set, &problems.unreadable),
+        })?;
+        if let Some(file) = &self.report {
+            if !is_recorded {
+                set.examples.truncate(MISTAKES);
+                evaluator.draw_mistakes(&mut set)?;
+                replace(&mut results, set);
+            }
+            let report = html::evaluation(&run, &samples.title, &results);
+            write_output(file, report.as_bytes(), self.force)?;
+        }
+        Ok(problems.unreadable.is_empty())
+    }
+}
+
+/// Returns what the run has recorded that bears on an evaluation of this `kind`.
+fn recorded(run: &StoredRun, kind: SetKind) -> Option<Assessment> {
+    if kind == SetKind::Other {
+        return None;
+    }
+    let mut results = Assessment::read(run).ok()??;
+    results.training = None;
+    if kind == SetKind::Test {
+        results.sets.clear();
+        results.is_refitted = false;
+    }
+    Some(results)
+}
+
+/// Puts `set` in the place of the set of its kind.
+fn replace(results: &mut Assessment, set: EvaluatedSet) {
+    results.sets.retain(|other| other.kind != set.kind);
+    results.sets.push(set);
+    results.sets.sort_by_key(|set| set.kind);
+}

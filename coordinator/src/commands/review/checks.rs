@@ -1,0 +1,62 @@
+//! Refuses the runs and the numbers of images that a review cannot take.
+
+use coordinator_core::words::count;
+use coordinator_job::error;
+use coordinator_job::exit::Failure;
+use coordinator_job::output::printable_path;
+use coordinator_job::stored::run_data::RunData;
+
+use crate::survey::pass::most_images;
+
+/// The features of this many images take 1.5 to 4 GB.
+const MAX_UNLABELLED: usize = 500_000;
+
+pub(super) fn check_reviewable(data: &RunData) -> Result<(), Failure> {
+    let RunData {
+        manifest,
+        source,
+        gone,
+        ..
+    } = data;
+    if let Some(distillation) = source
+        .corrections
+        .as_ref()
+        .and_then(|corrections| corrections.distillation.as_ref())
+    {
+        return Err(Failure::usage(format!(
+            "a student has its teacher's labels: review {}, and distil the corrected run",
+            printable_path(&distillation.teacher.location)
+        )));
+    }
+    // A held-out image that is missing could be offered for training.
+    if *gone > 0 {
+        return Err(error::data(format!(
+            "{} of the run cannot be found in {}: restore the files, or train on the data as it is now, and review that run",
+            count(*gone, "image"),
+            Vec::from_iter(
+                source
+                    .paths()
+                    .chain(source.collections())
+                    .map(printable_path)
+            )
+            .join(" or ")
+        )));
+    }
+    if manifest.files.len() > most_images(manifest) {
+        return Err(error::data(format!(
+            "the run has {} labelled images, and a review takes at most {}: review a run with --limit-per-class",
+            manifest.files.len(),
+            most_images(manifest)
+        )));
+    }
+    Ok(())
+}
+
+pub(super) fn check_unlabelled(images: usize) -> Result<(), Failure> {
+    if images > MAX_UNLABELLED {
+        return Err(error::data(format!(
+            "--unlabelled has {images} images, and a review takes at most {MAX_UNLABELLED}: give a list of a random sample"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,112 @@
+//! Turns the worker's queues into the content of the page, and into the command's summary.
+
+use std::mem::take;
+use std::path::Path;
+
+use common::review::{Entry, Queues, Role};
+use coordinator_core::words::count;
+use coordinator_job::inference::inventory::Inventory;
+use coordinator_job::output::{line, printable_path};
+use dataset::manifest::corrections::Label;
+use input::text::printable;
+use report::review::{Item, Page};
+use report::rounds::describe_curve;
+use scoring::Objective;
+
+/// Moves the entries of `queues` into `page`.
+pub(super) fn fill(page: &mut Page, queues: &mut Queues, inventory: &Inventory) {
+    let objective = Objective::named(page.task).unwrap_or_default();
+    let item = |entry: Entry| {
+        let image = &inventory.images[entry.image];
+        let request = &image.request;
+        let targets = request
+            .targets
+            .iter()
+            .map(|(output, value)| (*output, value.unwrap_or(f32::NAN)));
+        let label = (request.role != Role::Unlabelled)
+            .then(|| Label::new(objective, &page.names, request.label, &targets.collect()));
+        Some(Item {
+            id: image.id.to_string(),
+            image: image.name.clone(),
+            previous: label
+                .as_ref()
+                .map(|label| label.text(objective))
+                .unwrap_or_default(),
+            label: label.map(|label| match label {
+                Label::Class(name) => vec![(name, 1.0)],
+                Label::Targets(values) => values
+                    .into_iter()
+                    .filter(|(_, value)| *value != 0.0 || objective == Objective::Regression)
+                    .collect(),
+            }),
+            jpeg: entry.jpeg?.into(),
+            predictions: entry.predictions,
+            heat_map: entry.heat_map,
+            cluster: entry.cluster,
+        })
+    };
+    let items = |entries: &mut Vec<Entry>| take(entries).into_iter().filter_map(item).collect();
+    page.suspects = items(&mut queues.suspects);
+    page.held_out = items(&mut queues.held_out);
+    page.unlabelled = items(&mut queues.unlabelled);
+    page.examples = items(&mut queues.examples);
+    page.outlook = queues
+        .curve
+        .as_ref()
+        .map(|curve| describe_curve(curve.labels, curve.with_quarter, &curve.last_doubling));
+}
+
+pub(super) fn summary(
+    page: &Page,
+    queues: &Queues,
+    inventory: &Inventory,
+    output: &Path,
+) -> String {
+    let mut text = format!("review: {}\n", printable_path(output));
+    if !page.run.is_empty() {
+        line(
+            &mut text,
+            "doubtful labels",
+            count(page.suspects.len(), "training image"),
+        );
+        line(
+            &mut text,
+            "held-out labels",
+            format!(
+                "{}, disputed or random",
+                count(page.held_out.len(), "image")
+            ),
+        );
+    }
+    if inventory.collection.is_some() {
+        let mut chosen = format!("{} of {}", page.unlabelled.len(), inventory.unlabelled);
+        if let withheld @ 1.. = inventory.repeated + queues.withheld {
+            chosen += &format!(
+                "; not offered: {withheld}, as copies, earlier decisions or members of held-out groups"
+            );
+        }
+        line(&mut text, "new images", chosen);
+    }
+    line(
+        &mut text,
+        "cached features",
+        format!(
+            "{} of {}",
+            queues.cached,
+            count(inventory.images.len(), "image")
+        ),
+    );
+    if !page.run.is_empty() {
+        let lacking =
+            "unknown: a learning curve needs the run's pretrained weights, and 40 images or groups";
+        line(
+            &mut text,
+            "more labels",
+            page.outlook.as_deref().unwrap_or(lacking),
+        );
+    }
+    text + &format!(
+        "open the page in a browser, save your decisions, and train with that file:\n  {} --corrections FILE.csv\n",
+        printable(&page.command)
+    )
+}

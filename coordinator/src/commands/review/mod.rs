@@ -1,0 +1,292 @@
+//! `coordinator review`: writes the page on which a person corrects labels and labels further images.
+//!
+//! `inventory` lists the images, a `worker review` process chooses among them, and `content` turns its queues into the
+//! page and the summary. The page saves a CSV file, which `--corrections` reads.
+
+mod checks;
+mod content;
+
+use std::ffi::OsString;
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use checks::{check_reviewable, check_unlabelled};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use common::review::{Queues, ReviewLine};
+use coordinator_config::{Device, RunConfig, resolve_path};
+use coordinator_job::error;
+use coordinator_job::exit::Failure;
+use coordinator_job::inference::inventory::Inventory;
+use coordinator_job::inference::weights::{Weights, companions_of};
+use coordinator_job::inference::workers::{WorkerArgs, print_warnings, run_workers};
+use coordinator_job::output::{PROGRESS_INTERVAL, output_folder, print};
+use coordinator_job::request::corrections::{lasting, reviewed};
+use coordinator_job::request::lineage::is_of_a_run;
+use coordinator_job::stored::find::{self, Needs};
+use coordinator_job::stored::latest::note_skipped_run;
+use coordinator_job::stored::run_data::{DEMO, RunData};
+use coordinator_job::weights::backbone;
+use dataset::manifest::Companions;
+use input::text::quoted;
+use report::review::Page;
+use rundir::{CONFIG, StoredRun, check_output, write_output};
+use scoring::Objective;
+
+use crate::rows::file::check_extension;
+
+const PAGE: &str = "review.html";
+/// The first backbone of `--recipe auto`, so the next review probably finds its features cached.
+const DEFAULT_MODEL: &str = "convnext_tiny";
+
+#[derive(Debug, Clone, clap::Args)]
+#[command(after_help = AFTER_HELP)]
+pub struct ReviewArgs {
+    /// Run directory, or `latest` for the newest run in runs/ that has weights. Without a run, the page offers a diverse
+    /// first batch of --unlabelled
+    #[arg(value_name = "RUN", required_unless_present = "unlabelled")]
+    pub run: Option<PathBuf>,
+
+    /// Folder, archive, shards or list of images without labels
+    #[arg(long, alias = "unlabeled", value_name = "DIR|FILE")]
+    pub unlabelled: Option<PathBuf>,
+
+    /// Most images in each queue, up to 1000
+    #[arg(long, value_name = "N", default_value_t = 120, value_parser = settings::whole::<usize>(1..=1000))]
+    pub count: usize,
+
+    /// File for the page [default: review.html in the run directory, which is overwritten; without a local run, in the
+    /// working directory]
+    #[arg(long, short, value_name = "FILE.html")]
+    pub output: Option<PathBuf>,
+
+    /// Overwrite the --output file if it exists
+    #[arg(long)]
+    pub force: bool,
+
+    /// Without a run: what the images are labelled with [default: single-label]
+    #[arg(long, value_name = "TASK", value_parser = PossibleValuesParser::new(Objective::ALL.map(Objective::name))
+        .map(|name| Objective::named(&name).unwrap_or_default()))]
+    pub task: Option<Objective>,
+
+    /// Without a run: the pretrained model that tells which images are similar [default: convnext_tiny]
+    #[arg(long, value_name = "NAME")]
+    pub model: Option<String>,
+
+    /// Without a run: the weights of --model [default: as in training]
+    #[arg(long, value_name = "PATH", requires = "model")]
+    pub pretrained: Option<String>,
+
+    /// Without a run: the input size of the model [default: as in training]
+    #[arg(long, value_name = "PIXELS|HxW")]
+    pub image_size: Option<String>,
+
+    /// Without a run: the bands that the model gets, as in training [default: auto]
+    #[arg(long, value_name = "auto|rgb|all|BANDS")]
+    pub bands: Option<String>,
+
+    /// Without a run: the values that become black and white, as in training [default: auto]
+    #[arg(
+        long,
+        value_name = "auto|none|per-image|LOW:HIGH",
+        allow_hyphen_values = true
+    )]
+    pub intensity_range: Option<String>,
+
+    /// Device on which the workers run the model
+    #[arg(long, value_enum, default_value_t = Device::Auto)]
+    pub device: Device,
+
+    /// Path of the worker program [default: `worker` next to this program]
+    #[arg(long, value_name = "FILE")]
+    pub worker_binary: Option<PathBuf>,
+}
+
+const AFTER_HELP: &str = "\
+The page works offline, and saves your decisions as a CSV file, with which --corrections trains again. Your images \
+and lists are never changed.
+
+Examples:
+  coordinator review latest
+  coordinator review latest --unlabelled inbox
+  coordinator review --unlabelled inbox";
+
+impl ReviewArgs {
+    pub fn run(self, json: bool) -> Result<(), Failure> {
+        match (&self.run, &self.unlabelled) {
+            (None, Some(images)) => self.first_batch(images, json),
+            (Some(images), None) if images.is_dir() && !images.join(CONFIG).exists() => {
+                self.first_batch(images, json)
+            }
+            (name, _) => self.of_run(&name.clone().unwrap_or_default()),
+        }
+    }
+
+    fn of_run(&self, name: &Path) -> Result<(), Failure> {
+        if let Some((flag, _)) = self.settings().next() {
+            return Err(Failure::usage(format!(
+                "--{flag} is for a review without a run, as a run has its own: leave it out"
+            )));
+        }
+        let run = StoredRun::read(&find::existing(name, Needs::Weights)?)?;
+        note_skipped_run(name, &run.path);
+        let weights = Weights::find(&find::best_weights(&run.path)?)?;
+        let output = self
+            .output
+            .clone()
+            .unwrap_or(output_folder(name, &run.path).join(PAGE));
+        let force = self.force || output == run.path.join(PAGE);
+        check_extension(&output, "html")?;
+        check_output(&output, force)?;
+
+        let data = RunData::of(&run, self.unlabelled.as_deref())?;
+        check_reviewable(&data)?;
+        let mut inventory = Inventory::of_run(&data)?;
+        if let Some(collection) = &self.unlabelled {
+            inventory.add_unlabelled(collection, companions_of(&weights.path), check_unlabelled)?;
+            inventory.add_groups(&data);
+        }
+        let settings = report::facts::settings(&run)?;
+        let mut arguments = vec!["--weights".into(), weights.path.into()];
+        let initial = settings
+            .get("pretrained")
+            .map(|path| PathBuf::from(resolve_path(&run.settings, &run.path, path)));
+        if let Some(initial) =
+            initial.filter(|path| !is_of_a_run(path) && !weight_files::is_untrained(path))
+        {
+            arguments.extend(["--initial-weights".into(), initial.into()]);
+        }
+        let mut command = format!(
+            "coordinator --config {}",
+            argument(&bucket::cache::origin(&run.path).join(CONFIG))
+        );
+        if settings.get("data").is_none_or(|data| data == DEMO) {
+            command += &format!(" --data {}", argument(&data.source.data));
+        }
+        let identity = reviewed(&run);
+        let page = Page {
+            name: report::facts::name(&identity.location),
+            task: weights.objective.name(),
+            names: weights.names,
+            thresholds: weights
+                .outputs
+                .iter()
+                .filter_map(|output| output.threshold)
+                .collect(),
+            run: format!("{}#{}", identity.location.display(), identity.id),
+            command,
+            ..Page::default()
+        };
+        self.write(page, inventory, arguments, &output, force)
+    }
+
+    fn first_batch(&self, collection: &Path, json: bool) -> Result<(), Failure> {
+        let output = self.output.clone().unwrap_or(PAGE.into());
+        check_extension(&output, "html")?;
+        check_output(&output, self.force)?;
+        let mut flags = self.model_flags();
+        let mut inventory = Inventory::default();
+        let companions = flags
+            .bands
+            .or(flags.intensity_range)
+            .map_or(Companions::Detected, |_| Companions::Kept);
+        inventory.add_unlabelled(collection, companions, check_unlabelled)?;
+        flags.model.get_or_insert(DEFAULT_MODEL);
+        flags.bands.get_or_insert("auto");
+        let files = Vec::from_iter(
+            inventory
+                .images
+                .iter()
+                .map(|image| image.request.file.clone()),
+        );
+        let (config, weights) = flags.resolve("review", &files, json)?;
+        let mut arguments = vec!["--weights".into(), weights.into()];
+        let _architecture = backbone::add_arguments(&config, &mut arguments)?;
+        let settings = String::from_iter(
+            self.settings()
+                .map(|(flag, value)| format!(" --{flag}={}", quoted(value))),
+        );
+        let page = Page {
+            name: report::facts::name(collection),
+            task: self.task.unwrap_or_default().name(),
+            command: format!(
+                "coordinator --workers auto --recipe auto --data {}{settings}",
+                argument(collection)
+            ),
+            ..Page::default()
+        };
+        self.write(page, inventory, arguments, &output, self.force)
+    }
+
+    fn model_flags(&self) -> backbone::Flags<'_> {
+        backbone::Flags {
+            model: self.model.as_deref(),
+            pretrained: self.pretrained.as_deref(),
+            image_size: self.image_size.as_deref(),
+            bands: self.bands.as_deref(),
+            intensity_range: self.intensity_range.as_deref(),
+        }
+    }
+
+    /// Returns the flags that stand in for the settings of a run.
+    fn settings(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        self.task
+            .map(|task| ("task", task.name()))
+            .into_iter()
+            .chain(self.model_flags().given())
+    }
+
+    fn write(
+        &self,
+        mut page: Page,
+        mut inventory: Inventory,
+        model: Vec<OsString>,
+        output: &Path,
+        force: bool,
+    ) -> Result<(), Failure> {
+        let mut queues = self.choose(&inventory, model)?;
+        inventory.add_unreadable(&queues.unreadable)?;
+        page.source = inventory
+            .collection
+            .as_deref()
+            .map(lasting)
+            .unwrap_or_default()
+            .display()
+            .to_string();
+        content::fill(&mut page, &mut queues, &inventory);
+        write_output(output, page.render().as_bytes(), force)?;
+        print_warnings(&[inventory.warnings("review"), queues.warnings.clone()].concat());
+        print(&content::summary(&page, &queues, &inventory, output))
+    }
+
+    /// Has a worker choose the images. `model` are its arguments that name the model.
+    fn choose(&self, inventory: &Inventory, model: Vec<OsString>) -> Result<Queues, Failure> {
+        let mut arguments = vec!["review".into(), format!("--count={}", self.count).into()];
+        arguments.extend(["--cache-dir".into(), RunConfig::cache_dir().into()]);
+        arguments.extend(model);
+        let workers = WorkerArgs {
+            workers: NonZeroUsize::MIN,
+            device: self.device,
+            worker_binary: self.worker_binary.clone(),
+        };
+        let requests = Vec::from_iter(inventory.images.iter().map(|image| &image.request));
+        let mut said = Instant::now();
+        let mut queues = None;
+        run_workers(&workers, &arguments, &requests, |line| {
+            match line {
+                ReviewLine::Progress(done, all) if said.elapsed() >= PROGRESS_INTERVAL => {
+                    said = Instant::now();
+                    eprintln!("extracted the features of {done} of {all} images");
+                }
+                ReviewLine::Progress(..) => {}
+                ReviewLine::Done(found) => queues = Some(*found),
+            }
+            Ok(())
+        })?;
+        queues.ok_or_else(|| error::data("no image can be read"))
+    }
+}
+
+fn argument(path: &Path) -> String {
+    quoted(&path.to_string_lossy())
+}

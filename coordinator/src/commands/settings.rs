@@ -1,0 +1,39 @@
+//! `coordinator settings`: merges the sources of settings for other programs, such as the Python package.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use coordinator_config::{Given, Sources};
+use coordinator_job::exit::Failure;
+use coordinator_job::output::print;
+
+#[derive(Debug, Clone, clap::Args)]
+#[command(next_help_heading = "Run")]
+pub struct SettingsArgs {
+    /// TOML file with settings, as for `train`
+    #[arg(long, value_name = "FILE", env = "FINETUNE_CONFIG")]
+    pub config: Option<PathBuf>,
+
+    /// Unless a source sets run-dir, create an empty directory with the name that a new run would get, and print it
+    /// under the key `reserved`
+    #[arg(long)]
+    pub reserve: bool,
+
+    #[command(flatten)]
+    pub settings: Given,
+}
+
+impl SettingsArgs {
+    pub fn run(self) -> Result<(), Failure> {
+        let given = Sources::of_process(self.config.clone(), self.settings).merged()?;
+        let mut values = BTreeMap::from_iter(given.texts());
+        if let Some(file) = self.config {
+            values.insert("config".to_owned(), file.display().to_string());
+        }
+        if self.reserve && !given.has("run-dir") {
+            let directory = rundir::claim(given.default_run_dir().as_ref())?;
+            values.insert("reserved".to_owned(), directory.display().to_string());
+        }
+        print(&format!("{}\n", serde_json::json!(values)))
+    }
+}

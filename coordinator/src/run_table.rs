@@ -1,0 +1,110 @@
+//! The cells of the tables in which `coordinator runs` and `coordinator compare` show runs.
+
+use coordinator_core::warning::{Warning, sort_by_effect};
+use input::text::printable;
+use report::assessment::{Assessment, SetKind};
+use report::scores::{epoch_metrics, format_interval, format_value};
+use rundir::{RunState, StoredRun};
+use scoring::{Estimate, Metric, Objective};
+
+/// A figure of several runs: its titles in the tables of `runs` and of `compare`, and its text for each run.
+pub(crate) type Figure = ([String; 2], Vec<String>);
+
+pub(crate) fn or_dash(text: Option<String>) -> String {
+    text.unwrap_or_else(|| "-".to_owned())
+}
+
+/// Returns the figures of the first `metrics` metrics of each objective among `runs`, and the numbers of their
+/// warnings, except the empty ones.
+pub(crate) fn figures<'a>(
+    runs: impl Iterator<Item = &'a StoredRun>,
+    metrics: usize,
+) -> Vec<Figure> {
+    let runs = Vec::from_iter(runs);
+    let counts = Vec::from_iter(runs.iter().map(|run| warnings(run).len()));
+    let ensembles = Vec::from_iter(runs.iter().map(|run| run.ensemble_size()));
+    let runs = Vec::from_iter(runs.into_iter().map(Assessment::read_figures));
+    let objectives = Objective::ALL
+        .into_iter()
+        .filter(|objective| runs.iter().any(|run| run.objective == *objective));
+    let mut figures = Vec::new();
+    for metric in objectives.flat_map(|objective| epoch_metrics(objective).take(metrics)) {
+        let mut add = |titles: [&str; 2], cell: &dyn Fn(&Assessment) -> Option<String>| {
+            if titles[0] == "VAL ACCURACY" || runs.iter().any(|run| cell(run).is_some()) {
+                let cells = runs.iter().map(cell).map(or_dash);
+                figures.push((titles.map(str::to_owned), cells.collect()));
+            }
+        };
+        let (name, text) = (metric.title(), |value| format_value(metric, value));
+        let between = if metric.is_fraction() { "–" } else { " to " };
+        for (short, set) in [("test", SetKind::Test), ("val", SetKind::Validation)] {
+            let estimate = |run: &Assessment| estimate(run, set, metric);
+            let short = format!("{short} {name}").to_uppercase();
+            let long = format!("{} {name}", set.name());
+            add([&short, &long], &|run| Some(text(estimate(run)?.value)));
+            add(["95 % CI", "  95 % CI"], &|run| {
+                Some(format_interval(metric, estimate(run)?.interval?, between))
+            });
+            // The baseline of an accuracy is worth a column only if the classes are unbalanced.
+            let is_unbalanced = |run: &Assessment| {
+                run.set(set)
+                    .is_some_and(|set| set.evaluation.is_unbalanced())
+            };
+            let mut baseline = "  baseline";
+            if metric == Metric::Accuracy {
+                baseline = "  majority baseline";
+                let title = short.replace("ACCURACY", "BALANCED");
+                add([&title, "  balanced accuracy"], &|run| {
+                    let balanced = run.set(set)?.evaluation.value(Metric::BalancedAccuracy);
+                    balanced.filter(|_| is_unbalanced(run)).map(text)
+                });
+            }
+            add(["BASELINE", baseline], &|run| {
+                let is_shown = metric != Metric::Accuracy || is_unbalanced(run);
+                estimate(run)?.baseline.filter(|_| is_shown).map(text)
+            });
+        }
+    }
+    if ensembles.iter().any(Option::is_some) {
+        let cell = |size: Option<usize>| match size {
+            Some(size) => format!("ensemble of {size}; figures are its winner's"),
+            None => "best weights".to_owned(),
+        };
+        let titles = ["PREDICTS WITH", "predicts with"].map(str::to_owned);
+        figures.push((titles, ensembles.into_iter().map(cell).collect()));
+    }
+    if counts.iter().any(|count| *count > 0) {
+        let titles = ["WARNINGS", "warnings"].map(str::to_owned);
+        figures.push((titles, counts.iter().map(usize::to_string).collect()));
+    }
+    figures
+}
+
+pub(crate) fn estimate(run: &Assessment, set: SetKind, metric: Metric) -> Option<Estimate> {
+    run.set(set)?.evaluation.metrics.get(&metric).copied()
+}
+
+/// Returns the warnings that a run stored when it ended, or else those of its journal.
+pub(crate) fn warnings(run: &StoredRun) -> Vec<Warning> {
+    let stored = run.warnings().unwrap_or_default();
+    let mut warnings = stored.unwrap_or_else(|| run.record.warnings().into_values().collect());
+    sort_by_effect(&mut warnings);
+    warnings
+}
+
+pub(crate) fn state(state: &RunState) -> String {
+    match state {
+        RunState::Running => "running".to_owned(),
+        RunState::Ended(reason) => format!("ended ({})", printable(reason)),
+        RunState::Interrupted => "interrupted".to_owned(),
+        RunState::Failed(reason) => {
+            const SHOWN: usize = 48;
+            let reason = printable(reason);
+            let mut short: String = reason.chars().take(SHOWN).collect();
+            if short.len() < reason.len() {
+                short.push('…');
+            }
+            format!("failed ({short})")
+        }
+    }
+}

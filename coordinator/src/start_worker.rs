@@ -9,8 +9,8 @@ use std::process::Command;
 use common::logging::{self, Stderr, last_value};
 use coordinator_job::error;
 use coordinator_job::exit::Failure;
+use coordinator_job::output::Output;
 use coordinator_server::launcher::{LibtorchError, Package};
-use input::text::printable;
 use processes::gpus;
 
 pub const COMMAND: &str = "start-worker";
@@ -53,19 +53,16 @@ fn need(arguments: &[OsString], has_coordinator_variable: bool) -> Need {
 }
 
 /// Starts the worker of the package of `launcher`. Returns only on failure.
-pub fn run(launcher: &Path, arguments: &[OsString], json: bool) -> Failure {
+pub fn run(launcher: &Path, arguments: &[OsString], output: &Output) -> Failure {
     let Some(package) = Package::of(launcher) else {
         let launcher = launcher.display();
         return error::worker(format!("{launcher} has no libtorch; install it again"));
     };
-    if json {
+    if output.is_json() {
         // Without a log, only the notes are lost.
-        let _ = logging::init(json, "info", Stderr);
+        let _ = logging::init(true, "info", Stderr);
     }
-    let say = &mut |line: &str| match json {
-        true => tracing::info!("{line}"),
-        false => eprintln!("{}", printable(line)),
-    };
+    let say = &mut |line: &str| output.note(line);
     let mut command = Command::new(package.program());
     let need = need(
         arguments,
@@ -79,7 +76,7 @@ pub fn run(launcher: &Path, arguments: &[OsString], json: bool) -> Failure {
             command.env(gpus::VISIBLE, "");
             package.bundled()
         }),
-        Need::Gpu => match package.for_gpus(json, say) {
+        Need::Gpu => match package.for_gpus(output.is_json(), say) {
             Ok(libtorch) => libtorch,
             Err(LibtorchError::Unusable(reason)) => {
                 command.env(UNUSABLE_VARIABLE, reason);

@@ -1,7 +1,7 @@
 //! Checks models against `--max-model-size` and `--max-latency` before they are trained.
 
 use common::inference::LatencyRequest;
-use coordinator_config::{Given, LogFormat, RunConfig};
+use coordinator_config::{Given, RunConfig};
 use coordinator_server::launcher::{Placement, prepare_libtorch, worker_program};
 use models::ImageSize;
 use report::trade_off::milliseconds;
@@ -10,7 +10,7 @@ use rundir::trade_off::Latency;
 use crate::exit::Failure;
 use crate::export::int8;
 use crate::inference::latency;
-use crate::stages::teaching::say;
+use crate::output::Output;
 use crate::weights::backbone;
 
 pub(crate) const LIMITS: [&str; 2] = ["max-model-size", "max-latency"];
@@ -63,7 +63,7 @@ pub(crate) fn largest_that_fits(
     config: &RunConfig,
     outputs: usize,
     sizes: &[ImageSize],
-    json: bool,
+    output: &Output,
 ) -> Result<ImageSize, Failure> {
     let model = config.training.model.title();
     if let Some(limit) = config
@@ -78,16 +78,15 @@ pub(crate) fn largest_that_fits(
             )));
         }
         int8::check_packages(&format!("int8, for a --max-model-size below {float},"))?;
-        say(
-            json,
-            &format!("size: {model} takes about {float} MB in float32, and {smallest} MB in int8"),
-        );
+        output.note(&format!(
+            "size: {model} takes about {float} MB in float32, and {smallest} MB in int8"
+        ));
     }
     let Some(limit) = config.max_latency else {
         return Ok(sizes[0]);
     };
     let pretrained = RunConfig {
-        pretrained: backbone::weights(config, json)?,
+        pretrained: backbone::weights(config, output)?,
         ..config.clone()
     };
     let latencies = measure(
@@ -113,7 +112,7 @@ pub(crate) fn largest_that_fits(
             "{measured}: raise --max-latency above {limit}, or name a smaller --model or --image-size"
         )));
     }
-    say(json, &format!("latency: {measured}"));
+    output.note(&format!("latency: {measured}"));
     Ok(size)
 }
 
@@ -129,7 +128,9 @@ pub(crate) fn measure(
     requests: &[LatencyRequest],
 ) -> Result<Vec<Latency>, Failure> {
     let program = worker_program(config.worker_binary.as_deref())?;
-    let json = config.log_format == LogFormat::Json;
-    prepare_libtorch(&program, &Placement::Cpu, json, &mut |line| say(json, line))?;
+    let output = Output::new(config.log_format);
+    prepare_libtorch(&program, &Placement::Cpu, output.is_json(), &mut |line| {
+        output.note(line)
+    })?;
     latency::measure(&program, requests)
 }

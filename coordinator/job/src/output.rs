@@ -1,10 +1,12 @@
-//! Printing to standard output, and plain-text tables.
+//! What a command prints: its results on standard output, and its notes and its progress on standard error.
 
 use std::fmt::Display;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use common::logging::report_fatal;
+use coordinator_config::LogFormat;
 use input::text::printable;
 
 use crate::error;
@@ -12,6 +14,38 @@ use crate::exit::Failure;
 
 /// The minimum time between two progress lines of a command.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The standard error of a command, on which it writes text for people or a JSON log.
+#[derive(Debug, Clone)]
+pub struct Output {
+    is_json: bool,
+}
+
+impl Output {
+    pub fn new(format: LogFormat) -> Self {
+        Self {
+            is_json: format == LogFormat::Json,
+        }
+    }
+
+    pub fn is_json(&self) -> bool {
+        self.is_json
+    }
+
+    /// Prints a line of progress or a remark. In JSON, a line is left out until the log has been started.
+    pub fn note(&self, line: &str) {
+        if self.is_json {
+            tracing::info!("{line}");
+        } else {
+            eprintln!("{}", printable(line));
+        }
+    }
+
+    /// Prints the error that ends the command.
+    pub fn fail(&self, failure: &Failure) {
+        report_fatal(self.is_json, &failure.message);
+    }
+}
 
 /// Prints `text` to standard output. A broken pipe, as with `| head`, is not an error.
 pub fn print(text: &str) -> Result<(), Failure> {

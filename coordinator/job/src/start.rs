@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use crate::conduct::Study;
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
+use crate::output::Output;
 use crate::request::{JobRequest, Startup, foreign_rank, sweep, widen};
 use crate::resources::job::Job;
 use crate::resources::reserved::Reserved;
@@ -65,14 +66,14 @@ impl FollowUp {
 /// loaded.
 pub async fn run(
     mut arguments: TrainArgs,
-    json: bool,
+    output: &Output,
     follow_up: &mut FollowUp,
 ) -> Result<ExitCode, Failure> {
-    let mut mirror = remote::open(&mut arguments, json).await?;
+    let mut mirror = remote::open(&mut arguments, output).await?;
     let patience = arguments.upload_timeout;
-    let result = run_locally(arguments, json, &mut mirror, follow_up).await;
+    let result = run_locally(arguments, output, &mut mirror, follow_up).await;
     match mirror {
-        Some(session) => remote::close(session, result, patience, json).await,
+        Some(session) => remote::close(session, result, patience, output).await,
         None => result,
     }
 }
@@ -80,7 +81,7 @@ pub async fn run(
 /// Performs the run in its local directory. If it gets as far as training, it also finishes the `mirror`.
 async fn run_locally(
     arguments: TrainArgs,
-    json: bool,
+    output: &Output,
     mirror: &mut Option<Session>,
     follow_up: &mut FollowUp,
 ) -> Result<ExitCode, Failure> {
@@ -94,8 +95,8 @@ async fn run_locally(
             follow_up.ensemble = request
                 .ensemble
                 .filter(|_| has_candidates && !request.config.run_dir.join(ENSEMBLE).exists());
-            if json {
-                logging::init(json, "info", Stderr).map_err(Failure::internal)?;
+            if output.is_json() {
+                logging::init(true, "info", Stderr).map_err(Failure::internal)?;
                 lines.iter().for_each(|line| tracing::info!("{line}"));
             } else {
                 lines

@@ -18,14 +18,14 @@ use coordinator_job::exit_code::ExitCode;
 use coordinator_job::inference::images::ImageArgs;
 use coordinator_job::inference::weights::{Weights, companions_of};
 use coordinator_job::inference::workers::{WorkerArgs, ask_rows, print_warnings, progress};
-use coordinator_job::output::{print, printable_path};
+use coordinator_job::output::{Output, print, printable_path};
 use coordinator_job::weights::backbone;
 use dataset::image_file::ImageFile;
 use dataset::manifest::Companions;
 use input::text::printable;
 
 use crate::rows::file::{OutputFile, check_extension};
-use crate::rows::output::Output;
+use crate::rows::row_files::RowFiles;
 use crate::rows::table::{path_cell, text_cell};
 
 /// The header of the list of paths, and that of a list in which some rows have a warning.
@@ -99,7 +99,7 @@ Examples:
 
 impl EmbedArgs {
     /// Writes both files. Returns whether every folder contained images, and every image was readable or need not be.
-    pub fn run(mut self, json: bool) -> Result<bool, Failure> {
+    pub fn run(mut self, output: &Output) -> Result<bool, Failure> {
         if self.images.paths.len() <= usize::from(self.model.is_none()) {
             let line = "name a run or a --model, then images: `coordinator embed latest photos --output features.npy`";
             return Err(Failure::usage(line.to_owned()));
@@ -145,12 +145,12 @@ impl EmbedArgs {
                     bands: self.bands.as_deref(),
                     intensity_range: self.intensity_range.as_deref(),
                 };
-                let (config, weights) = flags.resolve("embed", &images.files, json)?;
+                let (config, weights) = flags.resolve("embed", &images.files, output)?;
                 (weights, backbone::add_arguments(&config, &mut arguments)?)
             }
         };
         arguments.extend(["--weights".into(), weights.into()]);
-        let rows = self.write(&arguments, &images.files, files, &has_warnings, json)?;
+        let rows = self.write(&arguments, &images.files, files, &has_warnings, output)?;
         Ok((rows == images.files.len() || self.images.allow_unreadable) && images.empty.is_empty())
     }
 
@@ -169,7 +169,7 @@ impl EmbedArgs {
         images: &[ImageFile],
         files: [OutputFile; 2],
         has_warnings: &AtomicBool,
-        json: bool,
+        output: &Output,
     ) -> Result<usize, Failure> {
         let gpus = || match self.device {
             Device::Cpu => None,
@@ -182,7 +182,7 @@ impl EmbedArgs {
         };
         let (mut rows, mut features, mut advance) = (0, 0, progress("embedded", images.len()));
         let mut marks = Tally::default();
-        Output::write(files, json, |output| {
+        RowFiles::write(files, output, |files| {
             ask_rows(&workers, arguments, images, |answer: Response<Row>| {
                 advance();
                 let row = match answer.outcome {
@@ -200,7 +200,7 @@ impl EmbedArgs {
                     has_warnings.store(true, Ordering::Relaxed);
                     line += &format!(",{}", text_cell(&causes(&answer.warnings)));
                 }
-                output.append([&row.bytes.0, (line + "\n").as_bytes()])
+                files.append([&row.bytes.0, (line + "\n").as_bytes()])
             })?;
             match rows {
                 0 => Err(error::data("no image can be read")),

@@ -12,7 +12,7 @@ use coordinator_core::words::{count, few};
 use coordinator_job::error;
 use coordinator_job::exit::Failure;
 use coordinator_job::exit_code::ExitCode;
-use coordinator_job::output::print;
+use coordinator_job::output::{Output, print};
 use coordinator_job::request::{JobRequest, lineage};
 use coordinator_job::stored::remote::config_file;
 use coordinator_job::weights::{backbone, weight_check};
@@ -24,11 +24,15 @@ use super::pass::{self, Pass, Score, most_images};
 use super::targets;
 use super::text::subset_advice;
 
-pub fn cross_validate(arguments: TrainArgs, folds: u32, json: bool) -> Result<ExitCode, Failure> {
+pub fn cross_validate(
+    arguments: TrainArgs,
+    folds: u32,
+    output: &Output,
+) -> Result<ExitCode, Failure> {
     let file = arguments.config.as_deref().map(config_file).transpose()?;
     let config = JobRequest::load(file, None, arguments.settings)?.config;
     let (manifest, mut notes) = images(&config)?;
-    let weights = weights(&config, json)?;
+    let weights = weights(&config, output)?;
     let pass = Pass {
         weights: Some(&weights),
         folds,
@@ -169,14 +173,14 @@ fn images(config: &RunConfig) -> Result<(Manifest, Vec<String>), Failure> {
 }
 
 /// Returns the checked pretrained weights, after downloading them if a run would.
-fn weights(config: &RunConfig, json: bool) -> Result<PathBuf, Failure> {
+fn weights(config: &RunConfig, output: &Output) -> Result<PathBuf, Failure> {
     let usage = |message: &str| Err(Failure::usage(message.to_owned()));
     if config.selection.is_some() {
         return usage(
             "--folds uses one network: name it with --model, such as convnext_tiny, and without --recipe auto",
         );
     }
-    let Some(file) = backbone::weights(config, json)? else {
+    let Some(file) = backbone::weights(config, output)? else {
         return usage("--folds needs a pretrained model: name its weights with --pretrained");
     };
     weight_check::check_backbone(config.training.model, &file)?;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use common::inference::LatencyRequest;
-use coordinator_config::{LogFormat, RunConfig};
+use coordinator_config::RunConfig;
 use export::{Dtype, Interface};
 use models::Model;
 use report::assessment::{Assessment, SetKind};
@@ -12,12 +12,11 @@ use rundir::trade_off::{Latency, MeasuredModel};
 use rundir::{BEST_WEIGHTS, StoredRun, write_output};
 use scoring::Metric;
 
-use super::teaching::say;
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
 use crate::export::{best_model, int8, to_onnx};
 use crate::limits;
-use crate::output::{print, printable_path, table};
+use crate::output::{Output, print, printable_path, table};
 use crate::request::corrections::{find_reviewed, reviewed};
 use crate::stored::find::{self, Needs};
 use crate::stored::run_change::{change_run, record_measurements};
@@ -26,7 +25,7 @@ use crate::stored::run_change::{change_run, record_measurements};
 const TOO_SLOW: f64 = 1.1;
 
 pub(crate) fn run(location: &Path, config: &RunConfig) -> Result<(), Failure> {
-    let json = config.log_format == LogFormat::Json;
+    let output = Output::new(config.log_format);
     let run = open(location)?;
     let mut models = run.trade_off().models;
     if models.is_empty() {
@@ -36,10 +35,10 @@ pub(crate) fn run(location: &Path, config: &RunConfig) -> Result<(), Failure> {
                 record_measurements(location, &measured);
                 models = measured;
             }
-            Err(failure) => say(json, &format!("warning: {}", failure.message)),
+            Err(failure) => output.note(&format!("warning: {}", failure.message)),
         }
     }
-    if !json && !models.is_empty() {
+    if !output.is_json() && !models.is_empty() {
         let rows = trade_off::table(&models, Metric::headline(config.layout.objective()));
         print(&format!(
             "\n{}{}\n",
@@ -73,7 +72,7 @@ fn warn_if_slow(model: Option<&MeasuredModel>, config: &RunConfig) {
             milliseconds(latency),
             latency.runtime
         );
-        say(config.log_format == LogFormat::Json, &line);
+        Output::new(config.log_format).note(&line);
     }
 }
 

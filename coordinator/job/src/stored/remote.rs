@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use bucket::Url;
 use coordinator_config::{RunConfig, Sources, TrainArgs};
-use input::text::printable;
 use mirror::read::{self, Part};
 use mirror::{Ending, Intent, MirrorError, Session, WorkingCopy};
 use rundir::CONFIG;
@@ -13,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
+use crate::output::Output;
 
 /// The time for which a run that has not trained tries to release its lease.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,15 +28,6 @@ pub fn url(name: impl AsRef<Path>) -> Result<Option<Url>, MirrorError> {
 pub fn required_url(name: &str) -> Result<Url, Failure> {
     let message = format!("{name} is not in a bucket: name the run as s3://BUCKET/PATH");
     url(name)?.ok_or_else(|| Failure::usage(message))
-}
-
-/// Prints a line before the log exists. A JSON log must have no other lines, so it goes without.
-fn printer(json: bool) -> impl Fn(&str) + Sync {
-    move |line| {
-        if !json {
-            eprintln!("{}", printable(line));
-        }
-    }
 }
 
 /// Downloads the file of `--config` if that is a URL, and returns its local path.
@@ -58,7 +49,7 @@ pub fn config_file(name: &Path) -> Result<PathBuf, Failure> {
 /// If the run is kept in a bucket, takes its lease and points `arguments` to its working copy.
 pub(crate) async fn open(
     arguments: &mut TrainArgs,
-    json: bool,
+    output: &Output,
 ) -> Result<Option<Session>, Failure> {
     arguments.config = arguments.config.as_deref().map(config_file).transpose()?;
     let sources = Sources::of_process(arguments.config.clone(), arguments.settings.clone());
@@ -81,7 +72,7 @@ pub(crate) async fn open(
         return Ok(None);
     };
     let copy = WorkingCopy::new(&RunConfig::cache_dir(), &url);
-    let session = Session::start(copy, intent, printer(json)).await?;
+    let session = Session::start(copy, intent, |line| output.note(line)).await?;
     let directory = session.directory();
     match &mut arguments.resume {
         Some(name) => *name = directory,
@@ -96,12 +87,12 @@ pub(crate) async fn close(
     session: Session,
     result: Result<ExitCode, Failure>,
     patience: Duration,
-    json: bool,
+    output: &Output,
 ) -> Result<ExitCode, Failure> {
     // With a JSON log, a failure has been logged already and arrives as its exit code.
     if matches!(result, Ok(ExitCode::Success)) {
         session
-            .finish(Ending::Upload(patience), printer(json))
+            .finish(Ending::Upload(patience), |line| output.note(line))
             .await?;
     } else {
         // The first error matters more, and the lease expires by itself.

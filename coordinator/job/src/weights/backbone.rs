@@ -12,6 +12,7 @@ use tempfile::NamedTempFile;
 
 use crate::error;
 use crate::exit::Failure;
+use crate::output::Output;
 use crate::request::JobRequest;
 use crate::weights::weight_check;
 
@@ -44,7 +45,7 @@ impl<'a> Flags<'a> {
         self,
         command: &str,
         images: &[ImageFile],
-        json: bool,
+        output: &Output,
     ) -> Result<(RunConfig, PathBuf), Failure> {
         let mut given = Given::default();
         // Without any data, the defaults would be those of the demo set.
@@ -57,7 +58,7 @@ impl<'a> Flags<'a> {
             reading::complete(&mut given, &asked.preprocessing, images)?;
         }
         let config = JobRequest::load(None, None, given)?.config;
-        let (None, Some(weights)) = (&config.selection, weights(&config, json)?) else {
+        let (None, Some(weights)) = (&config.selection, weights(&config, output)?) else {
             return Err(Failure::usage(format!(
                 "{command} needs one pretrained model: name it with --model, such as convnext_tiny, or its weights with --pretrained"
             )));
@@ -68,12 +69,12 @@ impl<'a> Flags<'a> {
 }
 
 /// Returns the pretrained weights, if there are any, after downloading them if a run would.
-pub fn weights(config: &RunConfig, quiet: bool) -> Result<Option<PathBuf>, Failure> {
+pub fn weights(config: &RunConfig, output: &Output) -> Result<Option<PathBuf>, Failure> {
     let (AutoWeights::Download, Some(file)) = (config.auto_weights, &config.pretrained) else {
         return Ok(config.pretrained.clone());
     };
     let folder = file.parent().unwrap_or(Path::new(""));
-    let fetched = fetch::weights(config.training.model, folder, quiet);
+    let fetched = fetch::weights(config.training.model, folder, output.is_json());
     fetched.map(Some).map_err(Failure::fetch)
 }
 

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use common::cache_dirs::{self, DEFAULT_CACHE};
 use common::logging::last_value;
+use coordinator_job::output::Output;
 use rustix::io::{FdFlags, fcntl_setfd};
 
 use super::decision::Reason;
@@ -43,18 +44,16 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 /// Keeps the cache from being removed until the returned files are closed. It waits for a removal that is under way,
-/// and says so unless the log is `json`.
-pub fn hold(json: bool) -> Vec<File> {
+/// and says so.
+pub fn hold(output: &Output) -> Vec<File> {
     let hold = |path: PathBuf| {
         let file = open(&path).ok()?;
         // On a file system without locks, nothing is ever removed.
         if let Err(TryLockError::WouldBlock) = file.try_lock_shared() {
-            if !json {
-                eprintln!(
-                    "waiting for `coordinator cache`, which has locked {}",
-                    path.display()
-                );
-            }
+            output.note(&format!(
+                "waiting for `coordinator cache`, which has locked {}",
+                path.display()
+            ));
             file.lock_shared().ok()?;
         }
         Some(file)
@@ -64,8 +63,8 @@ pub fn hold(json: bool) -> Vec<File> {
 }
 
 /// Is like [`hold`], but the program that replaces this process inherits the locks.
-pub fn hold_across_exec(json: bool) -> Vec<File> {
-    let mut files = hold(json);
+pub fn hold_across_exec(output: &Output) -> Vec<File> {
+    let mut files = hold(output);
     files.retain(|file| fcntl_setfd(file, FdFlags::empty()).is_ok());
     files
 }

@@ -9,11 +9,11 @@ mod time;
 
 use std::path::{Path, PathBuf};
 
-use coordinator_config::{DEFAULT_RUNS, Given, RunConfig, Setting, Sources};
+use coordinator_config::{DEFAULT_RUNS, Given, LogFormat, RunConfig, Setting, Sources};
 use coordinator_core::words::count;
 use coordinator_job::exit::Failure;
 use coordinator_job::exit_code::ExitCode;
-use coordinator_job::output::{print, printable_path};
+use coordinator_job::output::{Output, print, printable_path};
 use coordinator_job::request::{JobRequest, lineage};
 use coordinator_job::resources::reserved::Reserved;
 use coordinator_job::run::spec;
@@ -151,7 +151,14 @@ fn images(config: &RunConfig, data: &mut data::Data, asked: &CheckArgs) -> Resul
         rundir::check_output(file, asked.force)?;
     }
     let config = &mut config.clone();
-    config.pretrained = backbone::weights(config, asked.json)?;
+    config.pretrained = backbone::weights(
+        config,
+        &Output::new(if asked.json {
+            LogFormat::Json
+        } else {
+            LogFormat::Text
+        }),
+    )?;
     found.split.assign(&mut found.manifest.files);
     let survey = survey::look(config, &found.manifest, asked.report.is_some())?;
     if let Some(file) = &asked.report {

@@ -15,14 +15,14 @@ use coordinator_job::exit::Failure;
 use coordinator_job::inference::images::ImageArgs;
 use coordinator_job::inference::weights::{Weights, companions_of};
 use coordinator_job::inference::workers::{WorkerArgs, print_warnings, progress, run_workers};
-use coordinator_job::output::{print, printable_path};
+use coordinator_job::output::{Output, print, printable_path};
 use input::text::printable;
 use report::plots::grid::{self, BEST_SIZE, Detail, MAX_TILES, Tile};
 use report::scores::format_number;
 use rundir::{check_output, write_output};
 
 use crate::rows::file::{OutputFile, check_extension};
-use crate::rows::output::Output;
+use crate::rows::row_files::RowFiles;
 use crate::rows::table::Table;
 
 const TOP: usize = 5;
@@ -96,7 +96,7 @@ Examples:
 
 impl PredictArgs {
     /// Predicts all images. Returns whether every folder contained images, and every image was readable or need not be.
-    pub fn run(self, json: bool) -> Result<bool, Failure> {
+    pub fn run(self, output: &Output) -> Result<bool, Failure> {
         if self.images.paths.is_empty() {
             let line = "name a run, then images: `coordinator predict latest photo.jpg`";
             return Err(Failure::usage(line.to_owned()));
@@ -136,10 +136,10 @@ impl PredictArgs {
             let table = Table::new(weights.objective, &weights.names, top);
             let (header, mut advance) = (table.header().into_bytes(), progress("predicted", all));
             let file = OutputFile::create(path, self.force, Box::new(move |_, _| header.clone()))?;
-            Output::write([file], json, |output| {
+            RowFiles::write([file], output, |files| {
                 predict(&mut |answer| {
                     advance();
-                    output.append([table.row(&answer).as_bytes()])
+                    files.append([table.row(&answer).as_bytes()])
                 })
             })?;
             let (path, rows) = (printable_path(path), count(all, "row"));

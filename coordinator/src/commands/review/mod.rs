@@ -20,7 +20,7 @@ use coordinator_job::exit::Failure;
 use coordinator_job::inference::inventory::Inventory;
 use coordinator_job::inference::weights::{Weights, companions_of};
 use coordinator_job::inference::workers::{WorkerArgs, print_warnings, run_workers};
-use coordinator_job::output::{PROGRESS_INTERVAL, output_folder, print};
+use coordinator_job::output::{Output, PROGRESS_INTERVAL, output_folder, print};
 use coordinator_job::request::corrections::{lasting, reviewed};
 use coordinator_job::request::lineage::is_of_a_run;
 use coordinator_job::stored::find::{self, Needs};
@@ -112,11 +112,11 @@ Examples:
   coordinator review --unlabelled inbox";
 
 impl ReviewArgs {
-    pub fn run(self, json: bool) -> Result<(), Failure> {
+    pub fn run(self, output: &Output) -> Result<(), Failure> {
         match (&self.run, &self.unlabelled) {
-            (None, Some(images)) => self.first_batch(images, json),
+            (None, Some(images)) => self.first_batch(images, output),
             (Some(images), None) if images.is_dir() && !images.join(CONFIG).exists() => {
-                self.first_batch(images, json)
+                self.first_batch(images, output)
             }
             (name, _) => self.of_run(&name.clone().unwrap_or_default()),
         }
@@ -180,10 +180,10 @@ impl ReviewArgs {
         self.write(page, inventory, arguments, &output, force)
     }
 
-    fn first_batch(&self, collection: &Path, json: bool) -> Result<(), Failure> {
-        let output = self.output.clone().unwrap_or(PAGE.into());
-        check_extension(&output, "html")?;
-        check_output(&output, self.force)?;
+    fn first_batch(&self, collection: &Path, output: &Output) -> Result<(), Failure> {
+        let file = self.output.clone().unwrap_or(PAGE.into());
+        check_extension(&file, "html")?;
+        check_output(&file, self.force)?;
         let mut flags = self.model_flags();
         let mut inventory = Inventory::default();
         let companions = flags
@@ -199,7 +199,7 @@ impl ReviewArgs {
                 .iter()
                 .map(|image| image.request.file.clone()),
         );
-        let (config, weights) = flags.resolve("review", &files, json)?;
+        let (config, weights) = flags.resolve("review", &files, output)?;
         let mut arguments = vec!["--weights".into(), weights.into()];
         let _architecture = backbone::add_arguments(&config, &mut arguments)?;
         let settings = String::from_iter(
@@ -215,7 +215,7 @@ impl ReviewArgs {
             ),
             ..Page::default()
         };
-        self.write(page, inventory, arguments, &output, self.force)
+        self.write(page, inventory, arguments, &file, self.force)
     }
 
     fn model_flags(&self) -> backbone::Flags<'_> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_config::RunConfig;
+use coordinator_config::{LogFormat, RunConfig};
 use coordinator_core::RunSpec;
 use coordinator_core::event::{EnvironmentError, ProcessStatus, RunError, StopReason};
 use coordinator_core::run::{NetworkTiming, Scope};
@@ -24,6 +24,7 @@ use super::candidate;
 use super::lineup::Plan;
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
+use crate::output::Output;
 use crate::resources::servers::GrpcTask;
 use crate::run::assemble::{Running, Wiring, assemble};
 use crate::run::open::OpenedRun;
@@ -91,7 +92,13 @@ impl Attempt {
                 Ok((Ending::Finished | Ending::Failed, _)) => ExitCode::Success,
                 _ => ExitCode::Interrupted,
             };
-            remote::close(session, Ok(code), self.plan.job.upload_timeout, true).await?;
+            remote::close(
+                session,
+                Ok(code),
+                self.plan.job.upload_timeout,
+                &Output::new(LogFormat::Json),
+            )
+            .await?;
         }
         ended
     }

@@ -15,14 +15,14 @@ use input::text::printable;
 use scoring::{Objective, Targets};
 
 use super::screening::screen;
+use super::soft_targets;
 use super::teacher::Teacher;
-use super::{say, soft_targets};
 use crate::error;
 use crate::exit::Failure;
 use crate::inference::inventory::{Image, Inventory};
 use crate::inference::weights::companions_of;
 use crate::inference::workers::{WorkerArgs, run_workers};
-use crate::output::{PROGRESS_INTERVAL, printable_path};
+use crate::output::{Output, PROGRESS_INTERVAL, printable_path};
 use crate::request::corrections::{lasting, reviewed};
 
 // Workers get the soft targets in one message of at most 64 MiB.
@@ -90,14 +90,14 @@ pub(super) fn label(
     teacher: &Teacher,
     mut inventory: Inventory,
     workers: &WorkerArgs,
-    json: bool,
+    output: &Output,
 ) -> Result<(Corrections, Vec<Warning>), Failure> {
     let strangers = screen(
         &inventory,
         &teacher.weights.arguments(&["--top=1"]),
         workers,
     )?;
-    let answers = ask(teacher, &inventory, workers, json)?;
+    let answers = ask(teacher, &inventory, workers, output)?;
     inventory.add_unreadable(&answers.unreadable)?;
     let mut labelled = BTreeMap::new();
     let mut unlabelled = Vec::new();
@@ -125,7 +125,7 @@ pub(super) fn label(
         collection: inventory.collection.as_deref().map(lasting),
         unlabelled,
     };
-    say(json, &summary(&distillation, &inventory)?);
+    output.note(&summary(&distillation, &inventory)?);
     let split = &teacher.data.split;
     let corrections = Corrections {
         reviewed: None,
@@ -192,7 +192,7 @@ fn ask(
     teacher: &Teacher,
     inventory: &Inventory,
     workers: &WorkerArgs,
-    json: bool,
+    output: &Output,
 ) -> Result<Answers, Failure> {
     let before_refit = teacher.before_refit()?;
     let weights = before_refit
@@ -214,10 +214,7 @@ fn ask(
         match line {
             TeacherLine::Progress(done, all) if said.elapsed() >= PROGRESS_INTERVAL => {
                 said = Instant::now();
-                say(
-                    json,
-                    &format!("the teacher has seen {done} of {all} images"),
-                );
+                output.note(&format!("the teacher has seen {done} of {all} images"));
             }
             TeacherLine::Unreadable(image) => answers.unreadable.push(image),
             TeacherLine::Marked(image, marks) => drop(marked.insert(image, marks)),

@@ -20,7 +20,6 @@ use std::num::NonZeroUsize;
 use std::path::Path;
 
 use coordinator_config::{Given, RunConfig, Sources, TrainArgs};
-use input::text::printable;
 use mirror::MirrorError;
 use rundir::{CONFIG, StoredRun};
 use settings::training::Head;
@@ -30,6 +29,7 @@ use teacher::Teacher;
 use crate::exit::Failure;
 use crate::inference::workers::WorkerArgs;
 use crate::limits::{self, LIMITS, has_limits};
+use crate::output::Output;
 use crate::request::JobRequest;
 use crate::request::corrections::reviewed;
 use crate::stored::find::{self, FindError, LATEST, Needs};
@@ -37,9 +37,9 @@ use crate::stored::remote;
 
 /// Completes the `arguments` of a student or of a run with limits, and leaves others alone. If a teacher has to train
 /// first, its command replaces this process.
-pub fn prepare(arguments: &mut TrainArgs, json: bool) -> Result<(), Failure> {
+pub fn prepare(arguments: &mut TrainArgs, output: &Output) -> Result<(), Failure> {
     if arguments.resume.is_some() {
-        return resume(arguments, json);
+        return resume(arguments, output);
     }
     arguments.config = arguments
         .config
@@ -66,10 +66,10 @@ pub fn prepare(arguments: &mut TrainArgs, json: bool) -> Result<(), Failure> {
         return Ok(());
     }
     let Some(teacher) = asked.text("teacher") else {
-        return stages::prepare(arguments, asked, json);
+        return stages::prepare(arguments, asked, output);
     };
     let is_second_stage = arguments.student_plan.is_some();
-    prepare_student(arguments, asked, json).map_err(|mut failure| {
+    prepare_student(arguments, asked, output).map_err(|mut failure| {
         if is_second_stage {
             failure.message += &format!(
                 "; the teacher is complete, so a new command can name it as --teacher {teacher}"
@@ -148,7 +148,11 @@ fn is_repeated(sources: &Sources) -> Result<bool, Failure> {
     Ok(is_stored && !own.texts().any(|(key, _)| changes(&key)))
 }
 
-fn prepare_student(arguments: &mut TrainArgs, asked: Given, json: bool) -> Result<(), Failure> {
+fn prepare_student(
+    arguments: &mut TrainArgs,
+    asked: Given,
+    output: &Output,
+) -> Result<(), Failure> {
     let plan = arguments
         .student_plan
         .take()
@@ -207,15 +211,15 @@ fn prepare_student(arguments: &mut TrainArgs, asked: Given, json: bool) -> Resul
         largest,
     );
     let size = match plan.is_none() && draft.has_limits() {
-        true => limits::largest_that_fits(&draft, teacher.weights.names.len(), &sizes, json)?,
+        true => limits::largest_that_fits(&draft, teacher.weights.names.len(), &sizes, output)?,
         false => sizes[0],
     };
     settings.set("image-size", &size.to_string());
     let config = load(arguments, &settings)?;
-    crate::weights::backbone::weights(&config, json)?;
-    announce(&config, &teacher, json);
+    crate::weights::backbone::weights(&config, output)?;
+    announce(&config, &teacher, output);
     let (corrections, warnings) =
-        labelling::label(&teacher, inventory, &one_worker(&config), json)?;
+        labelling::label(&teacher, inventory, &one_worker(&config), output)?;
     arguments.settings = settings
         .texts()
         .filter(|(key, _)| !is_varied(key))
@@ -225,18 +229,18 @@ fn prepare_student(arguments: &mut TrainArgs, asked: Given, json: bool) -> Resul
     Ok(())
 }
 
-fn announce(student: &RunConfig, teacher: &Teacher, json: bool) {
+fn announce(student: &RunConfig, teacher: &Teacher, output: &Output) {
     let line = format!(
         "student: {} at {} px, taught by {}",
         student.training.model.title(),
         student.preprocessing.image_size,
         teacher.describe()
     );
-    say(json, &line);
+    output.note(&line);
 }
 
 /// Lets `--resume` continue a command with limits in whichever stage it has stopped.
-fn resume(arguments: &mut TrainArgs, json: bool) -> Result<(), Failure> {
+fn resume(arguments: &mut TrainArgs, output: &Output) -> Result<(), Failure> {
     let name = arguments.resume.clone().unwrap_or_default();
     // The resume itself reports a run that cannot be read.
     let run = match named_run(&name) {
@@ -249,8 +253,7 @@ fn resume(arguments: &mut TrainArgs, json: bool) -> Result<(), Failure> {
         Err(_) => return Ok(()),
     };
     if arguments.settings.has("unlabelled") && run.distillation()?.is_some() {
-        say(
-            json,
+        output.note(
             "a resume adds no images: --unlabelled only names the place of the student's own",
         );
     }
@@ -328,13 +331,5 @@ fn one_worker(config: &RunConfig) -> WorkerArgs {
             config.device
         },
         worker_binary: config.worker_binary.clone(),
-    }
-}
-
-/// Prints a line of progress. Before the job has begun its JSON log, that goes without the line.
-pub(crate) fn say(json: bool, line: &str) {
-    match json {
-        true => tracing::info!("{line}"),
-        false => eprintln!("{}", printable(line)),
     }
 }

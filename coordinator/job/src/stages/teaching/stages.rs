@@ -19,10 +19,11 @@ use serde::{Deserialize, Serialize};
 
 use super::screening::screen;
 use super::teacher::is_inherited;
-use super::{check_new, labelling, load, one_worker, recipe, say, stored_run};
+use super::{check_new, labelling, load, one_worker, recipe, stored_run};
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
 use crate::inference::inventory::Inventory;
+use crate::output::Output;
 use crate::request::corrections::lasting;
 use crate::request::{JobRequest, lineage};
 use crate::weights::backbone;
@@ -70,7 +71,7 @@ impl StudentPlan {
 pub(super) fn prepare(
     arguments: &mut TrainArgs,
     mut asked: Given,
-    json: bool,
+    output: &Output,
 ) -> Result<(), Failure> {
     if !asked.is("pretrained", "none") && asked.or("recipe", "auto") {
         arguments.settings.set("recipe", "auto");
@@ -88,7 +89,7 @@ pub(super) fn prepare(
     let outputs = manifest
         .as_ref()
         .map_or(DEMO_CLASSES, |manifest| manifest.classes.len());
-    if !needs_teacher(&config, outputs, json)? {
+    if !needs_teacher(&config, outputs, output)? {
         let cause = "--unlabelled is not used, because this run meets its limits without a student";
         let warning = Warning::new(
             WarningKind::UnlistedFiles,
@@ -110,19 +111,16 @@ pub(super) fn prepare(
         &asked,
         manifest.map_or(0, |manifest| manifest.files.len()),
         outputs,
-        json,
+        output,
     )?;
     let student = named.map_or_else(|| rundir::claim(&config.run_dir), Ok)?;
     let teacher = teacher_location(&student);
     check_new(&teacher)?;
-    say(
-        json,
-        &format!(
-            "limits: a teacher trains in {}, and then its student in {}",
-            teacher.display(),
-            student.display()
-        ),
-    );
+    output.note(&format!(
+        "limits: a teacher trains in {}, and then its student in {}",
+        teacher.display(),
+        student.display()
+    ));
     Err(replace_process(
         &divide(&asked).0,
         &teacher,
@@ -136,7 +134,7 @@ fn has_unlabelled(config: &RunConfig) -> bool {
 }
 
 /// Only the auto recipe trains a teacher. With other settings, this fails unless they are within their limits.
-fn needs_teacher(config: &RunConfig, outputs: usize, json: bool) -> Result<bool, Failure> {
+fn needs_teacher(config: &RunConfig, outputs: usize, output: &Output) -> Result<bool, Failure> {
     let candidates = config
         .selection
         .as_ref()
@@ -149,7 +147,7 @@ fn needs_teacher(config: &RunConfig, outputs: usize, json: bool) -> Result<bool,
                 candidate,
                 outputs,
                 &[candidate.preprocessing.image_size],
-                json,
+                output,
             )?;
         }
         return Ok(false);
@@ -157,10 +155,7 @@ fn needs_teacher(config: &RunConfig, outputs: usize, json: bool) -> Result<bool,
     let is_named = candidates.len() == 1;
     let is_needed = is_named && has_unlabelled(config) || !limits::all_fit(candidates, outputs)?;
     if !is_needed {
-        say(
-            json,
-            "limits: every model that this run may choose fits, so it trains no student",
-        );
+        output.note("limits: every model that this run may choose fits, so it trains no student");
     }
     Ok(is_needed)
 }
@@ -170,7 +165,7 @@ fn plan(
     asked: &Given,
     labelled: usize,
     outputs: usize,
-    json: bool,
+    output: &Output,
 ) -> Result<StudentPlan, Failure> {
     let mut settings = asked.clone();
     settings.set("teacher", SUFFIX);
@@ -183,13 +178,13 @@ fn plan(
         u32::MAX,
         u32::MAX,
     );
-    let size = limits::largest_that_fits(&draft, outputs, &sizes, json)?;
+    let size = limits::largest_that_fits(&draft, outputs, &sizes, output)?;
 
     let check = |further: usize| {
         labelling::check_count(labelled + further, draft.layout.objective(), outputs)
     };
     check(0)?;
-    let weights = backbone::weights(&draft, json)?;
+    let weights = backbone::weights(&draft, output)?;
     if let Some(collection) = &draft.unlabelled {
         let companions = if draft.preprocessing.reads_measurements() {
             Companions::Kept

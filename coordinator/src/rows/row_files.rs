@@ -6,12 +6,11 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use common::logging::report_fatal;
 use common::signals::StopRequests;
 use coordinator_core::words::count;
 use coordinator_job::exit::Failure;
 use coordinator_job::exit_code::ExitCode;
-use coordinator_job::output::printable_path;
+use coordinator_job::output::{Output, printable_path};
 use tokio::sync::oneshot;
 
 use super::file::OutputFile;
@@ -20,17 +19,17 @@ use super::file::OutputFile;
 const SIGNAL_DELAY: Duration = Duration::from_millis(50);
 
 /// Files that have the same rows.
-pub(crate) struct Output<const N: usize>(Mutex<Option<[OutputFile; N]>>);
+pub(crate) struct RowFiles<const N: usize>(Mutex<Option<[OutputFile; N]>>);
 
-impl<const N: usize> Output<N> {
+impl<const N: usize> RowFiles<N> {
     /// Lets `fill` append the rows, and then publishes the files, the first one last. A signal meanwhile ends the
-    /// process. `json` selects the format of its message.
+    /// process.
     pub(crate) fn write(
         files: [OutputFile; N],
-        json: bool,
+        output: &Output,
         fill: impl FnOnce(&Self) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let output = Self(Mutex::new(Some(files)));
+        let rows = Self(Mutex::new(Some(files)));
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_all().build().map_err(Failure::internal)?;
         let stop = runtime.block_on(async { StopRequests::watch() });
@@ -39,15 +38,15 @@ impl<const N: usize> Output<N> {
             let (done, is_done) = oneshot::channel();
             scope.spawn(|| {
                 if runtime.block_on(is_interrupted(stop, is_done)) {
-                    output.exit(json);
+                    rows.exit(output);
                 }
             });
-            fill(&output).inspect(|()| {
+            fill(&rows).inspect(|()| {
                 // After a signal, nobody listens.
                 let _ = done.send(());
             })
         });
-        let files = output.files().take();
+        let files = rows.files().take();
         match filled {
             Ok(()) => files.map_or(Ok(()), publish),
             Err(mut failure) => {
@@ -71,9 +70,10 @@ impl<const N: usize> Output<N> {
     }
 
     /// Keeps the finished rows, and ends the process. The workers end when their pipes close.
-    fn exit(&self, json: bool) -> ! {
+    fn exit(&self, output: &Output) -> ! {
         let mut files = self.files();
-        report_fatal(json, &format!("interrupted{}", keep(files.take())));
+        let message = format!("interrupted{}", keep(files.take()));
+        output.fail(&Failure::new(ExitCode::Interrupted, message));
         std::process::exit(ExitCode::Interrupted.code().into())
     }
 }

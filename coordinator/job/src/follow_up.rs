@@ -15,7 +15,8 @@ use crate::start::FollowUp;
 pub fn run(follow_up: FollowUp, arguments: &TrainArgs) -> Result<ExitCode, Failure> {
     if let Some(config) = follow_up.comparison {
         let run = follow_up.run.clone();
-        if until_signal(move || after_training(&run, &config))
+        let output = crate::output::Output::new(config.log_format);
+        if until_signal(move || after_training(&run, &config, &output))
             .map_err(Failure::internal)?
             .is_none()
         {

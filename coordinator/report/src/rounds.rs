@@ -12,6 +12,14 @@ pub const COMPARISON_TITLE: &str = "Since the review";
 /// A gain below this share of the metric's value does not repay twice as many labels.
 const NEGLIGIBLE: f64 = 0.02;
 
+/// Returns the metric of both models, as in `accuracy from 69.58 % to 72.31 %`.
+pub fn summarize_comparison(comparison: &Comparison) -> String {
+    let difference = &comparison.difference;
+    let [before, after] =
+        [difference.before, difference.after].map(|value| format_value(difference.metric, value));
+    format!("{} from {before} to {after}", difference.metric.title())
+}
+
 pub fn describe_comparison(comparison: &Comparison) -> String {
     let Difference {
         metric,

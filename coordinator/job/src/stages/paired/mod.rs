@@ -10,7 +10,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use common::inference::Outcome;
-use coordinator_config::{Given, LogFormat, PATH_SETTINGS, RunConfig, divide_settings};
+use coordinator_config::{Given, PATH_SETTINGS, RunConfig, divide_settings};
 use coordinator_core::split::Set;
 use coordinator_core::words::count;
 use dataset::image_file::ImageFile;
@@ -21,7 +21,9 @@ use labels::RunLabels;
 use report::assessment::objective;
 use report::duplicates::RunFiles;
 use report::facts::settings;
-use report::rounds::{COMPARISON_TITLE, describe_changes, describe_comparison};
+use report::rounds::{
+    COMPARISON_TITLE, describe_changes, describe_comparison, summarize_comparison,
+};
 use rundir::{COMPARISON, CONFIG, ClassChange, Comparison, StoreError, StoredRun};
 use scores::Image;
 use scoring::Objective;
@@ -31,7 +33,7 @@ use crate::exit::Failure;
 use crate::inference::candidate::{temporary_file, validated_model};
 use crate::inference::weights::Weights;
 use crate::inference::workers::{WorkerArgs, ask_rows};
-use crate::output::print;
+use crate::output::{Output, print};
 use crate::request::corrections::{find_reviewed, reviewed};
 use crate::stored::find::{self, Needs};
 use crate::stored::run_change::{change_run, update_documents};
@@ -61,8 +63,8 @@ pub fn run(names: &[PathBuf], workers: &WorkerArgs) -> Result<(), Failure> {
 }
 
 /// Compares the run at `location` with the one that was reviewed for it. The run is complete without that, so a failure
-/// is only reported.
-pub fn after_training(location: &Path, config: &RunConfig) {
+/// is only reported. Prints the comparison, and returns its result in a few words.
+pub fn after_training(location: &Path, config: &RunConfig, output: &Output) -> String {
     let workers = WorkerArgs {
         workers: NonZeroUsize::MIN,
         device: config.device,
@@ -73,7 +75,7 @@ pub fn after_training(location: &Path, config: &RunConfig) {
         .as_ref()
         .and_then(|corrections| corrections.reviewed.as_ref())
     else {
-        return;
+        return "no run was reviewed".to_owned();
     };
     let compare = || {
         let after = open(location)?;
@@ -84,22 +86,28 @@ pub fn after_training(location: &Path, config: &RunConfig) {
             find_reviewed(earlier, None).ok_or_else(|| error::data("the reviewed run is gone"))?;
         compare_and_store(&open(&reviewed(&before).location)?, &after, &workers)
     };
-    let result = compare().map_or_else(
-        |failure| {
+    let (result, details) = match compare() {
+        Ok(comparison) => (
+            summarize_comparison(&comparison),
+            describe_comparison(&comparison),
+        ),
+        Err(failure) => {
             let [before, after] =
                 [&earlier.location, location].map(|run| quoted(&run.to_string_lossy()));
-            format!(
+            let details = format!(
                 "not measured: {}; `coordinator compare --paired {before} {after}` tries again",
                 failure.message
-            )
-        },
-        |comparison| describe_comparison(&comparison),
-    );
-    let line = printable(&format!("{}: {result}", COMPARISON_TITLE.to_lowercase()));
-    match config.log_format {
-        LogFormat::Json => tracing::info!("{line}"),
-        LogFormat::Text => drop(print(&(line + "\n"))),
+            );
+            ("not measured".to_owned(), details)
+        }
+    };
+    let line = printable(&format!("{}: {details}", COMPARISON_TITLE.to_lowercase()));
+    if output.is_json() {
+        output.note(&line);
+    } else {
+        drop(print(&(line + "\n")));
     }
+    result
 }
 
 fn open(name: &Path) -> Result<StoredRun, Failure> {

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-use coordinator_config::MAX_ENSEMBLE;
+use coordinator_config::{LogFormat, MAX_ENSEMBLE};
 use coordinator_job::exit::Failure;
 use coordinator_job::inference::workers::WorkerArgs;
+use coordinator_job::output::{Output, print};
 use coordinator_job::stages::ensemble;
 use scoring::ensemble::DEFAULT_SIZE;
 
@@ -31,6 +32,8 @@ Examples:
 
 impl EnsembleArgs {
     pub fn run(self) -> Result<(), Failure> {
-        ensemble::build(&self.run, self.size, &self.workers)
+        let output = Output::new(LogFormat::Text);
+        let result = ensemble::run(&self.run, self.size, &self.workers, &output)?;
+        print(&format!("{result}\n"))
     }
 }

@@ -19,7 +19,7 @@ use crate::inference::candidate::{Scored, validated_model};
 use crate::inference::samples::{CellArgs, Samples};
 use crate::inference::weights::Weights;
 use crate::inference::workers::WorkerArgs;
-use crate::output::{print, printable_path};
+use crate::output::{Output, print, printable_path};
 use crate::stored::find::{self, Needs};
 use crate::stored::run_change::{change_run, update_documents};
 
@@ -41,14 +41,19 @@ pub fn continue_with(run: &Path, size: u32, flags: &Given) -> Failure {
     )
 }
 
-/// Combines up to `size` candidates of the run that is called `name`.
-pub fn build(name: &Path, size: u32, workers: &WorkerArgs) -> Result<(), Failure> {
+/// Combines up to `size` candidates of the run that is called `name`, and returns the result.
+pub fn run(
+    name: &Path,
+    size: u32,
+    workers: &WorkerArgs,
+    output: &Output,
+) -> Result<String, Failure> {
     let run = find::existing(name, Needs::Weights)?;
     let location = bucket::cache::origin(&run);
     let (study, order) = contenders(&run, size)?;
     if order.len() < 2 {
         store(&location, None)?;
-        return print("no ensemble: the run predicts with its best weights alone\n");
+        return Ok("no ensemble: the run predicts with its best weights alone".to_owned());
     }
     let samples = Samples::of(&run, None, None, &CellArgs::default())?;
     let mut scored = Vec::new();
@@ -63,16 +68,19 @@ pub fn build(name: &Path, size: u32, workers: &WorkerArgs) -> Result<(), Failure
         match validated_model(&own) {
             Ok(Some(model)) => scored.push(Scored::new(number, &model, &samples, workers)?),
             Ok(None) if is_winner => {
-                return print(&format!("no new ensemble: the winner's {REFITTED}\n"));
+                return Ok(format!("no new ensemble: the winner's {REFITTED}"));
             }
-            Ok(None) => eprintln!("candidate {number} is left out: its {REFITTED}"),
+            Ok(None) => output.note(&format!("candidate {number} is left out: its {REFITTED}")),
             Err(failure) if is_winner || failure.code.is_retryable() => return Err(failure),
-            Err(failure) => eprintln!("candidate {number} is left out: {}", failure.message),
+            Err(failure) => output.note(&format!(
+                "candidate {number} is left out: {}",
+                failure.message
+            )),
         }
     }
     // Keep any existing ensemble, because it cannot be rebuilt without its candidates.
     if scored.len() == 1 {
-        return print("no new ensemble: no other candidate can be used\n");
+        return Ok("no new ensemble: no other candidate can be used".to_owned());
     }
     let winner = Weights::find(&find::best_weights(&run)?)?;
     let truth = Truth {
@@ -85,7 +93,9 @@ pub fn build(name: &Path, size: u32, workers: &WorkerArgs) -> Result<(), Failure
     let (members, mean) = select(&outputs, size as usize, |outputs| truth.loss(outputs));
     if members.len() == 1 {
         store(&location, None)?;
-        return print("no ensemble: no other candidate lowers the winner's validation loss\n");
+        return Ok(
+            "no ensemble: no other candidate lowers the winner's validation loss".to_owned(),
+        );
     }
 
     let members = Vec::from_iter(members.iter().map(|index| &scored[*index]));
@@ -106,6 +116,13 @@ pub fn build(name: &Path, size: u32, workers: &WorkerArgs) -> Result<(), Failure
         temperature,
         &truth,
         &location,
+    ))?;
+    let metric = Metric::headline(truth.objective);
+    let value = format_value(metric, truth.headline(&mean));
+    Ok(format!(
+        "{} candidates, validation {} {value}",
+        members.len(),
+        metric.title()
     ))
 }
 

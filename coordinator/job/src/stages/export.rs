@@ -25,7 +25,18 @@ use crate::stored::run_change::{change_run, record_measurements};
 const TOO_SLOW: f64 = 1.1;
 
 pub(crate) fn run(location: &Path, config: &RunConfig) -> Result<(), Failure> {
-    let output = Output::new(config.log_format);
+    let result = deliver(location, config, false, &Output::new(config.log_format))?;
+    print(&format!("{result}\n"))
+}
+
+/// Measures the run's model, writes its ONNX file if the job has limits, and returns the result. `has_own_teacher`
+/// says whether the job has trained the teacher itself, because of a limit.
+pub(crate) fn deliver(
+    location: &Path,
+    config: &RunConfig,
+    _has_own_teacher: bool,
+    output: &Output,
+) -> Result<String, Failure> {
     let run = open(location)?;
     let mut models = run.trade_off().models;
     if models.is_empty() {
@@ -55,7 +66,7 @@ pub(crate) fn run(location: &Path, config: &RunConfig) -> Result<(), Failure> {
                 .iter()
                 .find(|model| model.name.starts_with(role(config))),
         ),
-        false => Ok(()),
+        false => Ok(format!("{} models measured", models.len())),
     }
 }
 
@@ -146,7 +157,7 @@ fn export(
     run: &StoredRun,
     config: &RunConfig,
     own: Option<&MeasuredModel>,
-) -> Result<(), Failure> {
+) -> Result<String, Failure> {
     let limit = config.max_model_size.unwrap_or(f64::INFINITY);
     let max_bytes = (1e6 * limit) as u64;
     let (weights, trained) = best_model(&run.path)?;
@@ -164,7 +175,7 @@ fn export(
         .metadata()
         .is_ok_and(|file| file.len() <= max_bytes)
     {
-        return print(&format!("{output} exists already\n"));
+        return Ok(format!("{output} exists already"));
     }
     if needs_int8 {
         let verdict;
@@ -192,5 +203,5 @@ fn export(
     change_run(location, |store| {
         Ok(write_output(&store.root().join(name), &file, true)?)
     })?;
-    print(&format!("{output}: {:.1} MB\n", file.len() as f64 / 1e6))
+    Ok(format!("{output}: {:.1} MB", file.len() as f64 / 1e6))
 }

@@ -5,4 +5,5 @@ pub mod ensemble;
 pub(crate) mod export;
 pub mod paired;
 pub mod teaching;
+pub mod test;
 pub(crate) mod trials;

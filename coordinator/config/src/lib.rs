@@ -9,6 +9,7 @@ mod candidate;
 mod error;
 pub mod exposure;
 mod given;
+pub mod key;
 pub mod layer_lr;
 mod listed;
 mod model_file;

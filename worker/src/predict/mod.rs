@@ -28,7 +28,7 @@ use crate::features::StoredFeatures;
 use crate::model::{Explained, Network, Statistics, no_grad};
 use crate::objective::activation_maps;
 use crate::trainer::cam_overlay::tile;
-use crate::trainer::evaluate::evaluate_sample;
+use crate::trainer::evaluate_sample;
 
 /// The batch size for inference.
 const BATCH_SIZE: usize = 32;

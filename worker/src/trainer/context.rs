@@ -12,12 +12,13 @@ use worker_data::Batches;
 use super::activity::ActivityTracker;
 use super::best::profile::InputProfile;
 use super::data::Data;
-use super::device::{self, Compute};
 use super::failure::weights_failure;
 use super::link::{Download, Link, Outgoing, Scanned};
+use super::machine::device::{self, Compute};
+use super::machine::locality;
+use super::machine::processors;
 use super::replica::Replica;
 use super::setup::{Settings, Setup};
-use super::{locality, processors};
 use crate::features::StoredFeatures;
 use crate::model::weights::Pretrained;
 

@@ -1,75 +1,57 @@
 //! The training thread. It owns every tensor and performs the tasks that `worker_control` schedules, one at a
-//! time. It knows nothing of gRPC messages or sessions.
+//! time. It knows nothing of gRPC messages or sessions. `Worker::perform` leads from each task to its folder.
 
 pub mod activity;
-pub(crate) mod cam_overlay;
-pub mod ema;
 pub mod link;
-pub mod optimizer;
-mod overflows;
 pub mod setup;
 
+mod all_reduce;
 mod best;
-mod calibration;
-mod checkpoint;
-mod checksum;
 mod context;
 mod data;
-mod device;
-mod earlier;
-mod epoch;
-pub(crate) mod evaluate;
 mod failure;
-mod feature_cache;
-mod finish;
-mod form;
-mod frozen;
-mod grad_scaler;
-mod group;
 mod head;
-mod images;
-mod locality;
-mod micro_batch;
-mod out_of_fold;
-mod precise_batch_norm;
-mod predict;
-mod prepare;
-mod probe;
-pub mod processors;
-mod reduction;
+mod machine;
+mod recovery;
 mod replica;
-mod snapshot;
-mod statistics;
 mod step;
-mod step_graph;
-mod timing;
 mod trial;
-mod warm_up;
+mod validation;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
 use activity::ActivityTracker;
+use all_reduce::group::{self, RankHandle};
+use all_reduce::timing;
+pub(crate) use best::cam_overlay;
+use best::earlier;
+use best::finish::BestModel;
 use common::trace::Spans;
 use context::Context;
-use epoch::EpochRun;
+use data::feature_cache::FeatureCache;
+use data::prepare;
 use failure::{catching, check_gpu, diagnose, internal};
-use feature_cache::FeatureCache;
-use finish::BestModel;
-use group::RankHandle;
+use head::out_of_fold;
 use link::{Download, LazyFile, Link, Outgoing, SharedInbox, Upload};
-use precise_batch_norm::PreciseBatchNorm;
+use machine::device;
+pub use machine::processors;
 use protocol::{
     Activity, Chunk, EpochPlan, EpochReport, ProbePlan, Report, SaveState, ValidationSum,
 };
+use recovery::snapshot::Snapshot;
+use recovery::warm_up::WarmUp;
+use recovery::{checkpoint, form};
 use replica::Replica;
+pub use replica::{ema, optimizer};
 use setup::{BatchNorm, DeviceChoice, Setup};
-use snapshot::Snapshot;
+use step::epoch::EpochRun;
 use step::{Step, Stepper};
 use tch::Device;
 use trial::Trial;
-use warm_up::WarmUp;
+pub(crate) use validation::evaluate::evaluate_sample;
+use validation::precise_batch_norm::PreciseBatchNorm;
 use worker_control::{Control, Done, Prepare, Task, TrainError};
 
 use crate::model::{no_grad, weights};

@@ -11,7 +11,7 @@ use raster::profile::Profile;
 use worker_data::decode::decode_and_observe;
 use worker_data::{DataFile, Manifest, OnDemand, Transform};
 
-use crate::trainer::images::ImageLink;
+use crate::trainer::data::images::ImageLink;
 use crate::trainer::link::Link;
 use crate::trainer::setup::{Images, Setup};
 

@@ -3,7 +3,7 @@
 use models::Model;
 
 use super::*;
-use crate::trainer::reduction::tests::settings;
+use crate::trainer::all_reduce::reduction::tests::settings;
 
 /// Saves and loads the model's and the optimizer's state dicts. ResNet and MobileNet need no such test, because the
 /// integration tests resume their runs from a checkpoint.

@@ -11,7 +11,7 @@ use worker_control::TrainError;
 use worker_data::Augmentation;
 
 use super::{Trial, rounded};
-use crate::trainer::group::RankHandle;
+use crate::trainer::all_reduce::group::RankHandle;
 
 /// The scales of the stages' standardized features, beside the classifier's usual input, among which
 /// cross-validation chooses. The first leaves them out.

@@ -11,10 +11,10 @@ use worker_data::Augmentation;
 use super::throughput::Throughput;
 use super::{MEASURED_FILES, Trial, rounded};
 use crate::probe::logistic::LinearProbe;
+use crate::trainer::all_reduce::group::RankHandle;
+use crate::trainer::data::feature_cache::FeatureCache;
+use crate::trainer::data::frozen;
 use crate::trainer::failure::{internal, loading};
-use crate::trainer::feature_cache::FeatureCache;
-use crate::trainer::frozen;
-use crate::trainer::group::RankHandle;
 
 /// The number of image files whose proportions are measured.
 const PROPORTIONED_FILES: usize = 41;

@@ -11,8 +11,8 @@ use worker_control::TrainError;
 use worker_data::Augmentation;
 
 use super::{Trial, rounded};
+use crate::trainer::all_reduce::group::RankHandle;
 use crate::trainer::failure::internal;
-use crate::trainer::group::RankHandle;
 
 /// The side length of the thumbnail whose gradients join the features. They show small marks in a fixed place, which
 /// pooled features miss.

@@ -1,0 +1,145 @@
+//! The feature cache: the outputs of the frozen stages, in GPU memory or in [`Records`]. It uses at most as
+//! much space as it leaves free. An output that is not cached is recomputed.
+
+use std::collections::HashMap;
+use std::error::Error;
+
+use models::Model;
+use tch::{Kind, Tensor};
+use worker_control::TrainError;
+use worker_data::Records;
+
+use crate::features::StoredFeatures;
+use crate::trainer::context::Context;
+use crate::trainer::failure::environment;
+
+/// An upper bound on the bytes of the classifier's input for one image, among the backbones of `--recipe auto`.
+const POOLED_BYTES: usize = 8 << 10;
+/// The distance between the regions of a study's candidates. The file is sparse, and ext4 allows 512 of them.
+const REGION_BYTES: u64 = 32 << 30;
+
+/// The cached output of the frozen stages for each image. All outputs have the same shape and dtype.
+#[derive(Debug, Default)]
+pub(crate) struct FeatureCache {
+    place: Place,
+    /// A hash that identifies the weights that computed the outputs.
+    key: u64,
+    /// The shape and dtype of an output; `None` until the first is stored.
+    layout: Option<(Vec<i64>, Kind)>,
+    is_full: bool,
+    /// The features on disk that stand in for computing a missing output.
+    pub(crate) stored: Option<StoredFeatures>,
+}
+
+#[derive(Debug, Default)]
+enum Place {
+    #[default]
+    Nowhere,
+    Gpu(u32, HashMap<u32, Tensor>),
+    File(Records),
+}
+
+impl FeatureCache {
+    /// Opens a feature cache in the memory of `gpu`, if given, and otherwise in `records`, the file that the
+    /// workers of this machine share.
+    pub(crate) fn open(gpu: Option<u32>, records: Records) -> Self {
+        Self {
+            place: gpu.map_or(Place::File(records), |gpu| Place::Gpu(gpu, HashMap::new())),
+            ..Self::default()
+        }
+    }
+
+    /// Opens the worker's feature cache for `model`. Each backbone of `--recipe auto` has its own part of the file, so
+    /// that the features of its trial are still there if it is chosen.
+    pub(crate) fn of_model(context: &Context<'_>, model: Model) -> Result<Self, TrainError> {
+        let setup = context.setup;
+        let file = setup.cache.features.try_clone().map_err(environment)?;
+        let region = &setup.cache_region;
+        let owner = format!("{} {:?}", region.owner, setup.settings.transform);
+        let earlier = Model::BACKBONES.iter().position(|other| *other == model);
+        let skipped = earlier.unwrap_or(0) * context.data.cache.images() * POOLED_BYTES;
+        let start = u64::from(region.features) * REGION_BYTES + skipped as u64;
+        let records = Records::new(file, &owner).starting_at(start);
+        Ok(Self::open(context.compute.gpu(), records))
+    }
+
+    /// Selects the frozen weights by their `key`. Outputs stored under another key are no longer returned.
+    pub(crate) fn select(&mut self, key: u64) {
+        if key != self.key {
+            (self.key, self.layout, self.is_full) = (key, None, false);
+            if let Place::Gpu(_, outputs) = &mut self.place {
+                outputs.clear();
+            }
+        }
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        !matches!(self.place, Place::Nowhere)
+    }
+
+    pub(crate) fn holds_gpu_memory(&self) -> bool {
+        matches!(&self.place, Place::Gpu(_, outputs) if !outputs.is_empty())
+    }
+
+    /// Disables the cache and frees its space, including entries that other workers stored.
+    pub(crate) fn close(&mut self) {
+        if let Place::File(records) = std::mem::take(&mut self.place)
+            && let Err(reason) = records.clear()
+        {
+            tracing::warn!(%reason, "cannot free the feature cache");
+        }
+    }
+
+    pub(crate) fn get(&self, image: u32) -> Option<Tensor> {
+        match &self.place {
+            Place::Nowhere => None,
+            Place::Gpu(_, outputs) => outputs.get(&image).map(Tensor::shallow_clone),
+            Place::File(records) => {
+                let (shape, kind) = self.layout.as_ref()?;
+                let length = shape.iter().product::<i64>() as usize * kind.elt_size_in_bytes();
+                let bytes = records.get(self.key, image, length)?;
+                Tensor::f_from_data_size(&bytes, shape, *kind).ok()
+            }
+        }
+    }
+
+    /// Stores one row of `outputs` for each of `images`, unless the cache is full.
+    pub(crate) fn put(&mut self, images: &[u32], outputs: &Tensor) {
+        self.layout = Some((outputs.size().split_off(1), outputs.kind()));
+        if !self.is_full
+            && let Err(reason) = self.write(images, outputs)
+        {
+            self.is_full = true;
+            tracing::warn!(
+                %reason,
+                "the feature cache is full: the features of the remaining images are recomputed in each epoch"
+            );
+        }
+    }
+
+    fn write(&mut self, images: &[u32], outputs: &Tensor) -> Result<(), Box<dyn Error>> {
+        let length = outputs.numel() / images.len() * outputs.kind().elt_size_in_bytes();
+        match &mut self.place {
+            Place::Nowhere => {}
+            Place::Gpu(gpu, kept) => {
+                let taken = (kept.len() * length) as u64;
+                if taken >= c10d::cuda::free_memory(*gpu)? {
+                    return Err(format!("it uses {} MiB of GPU memory", taken >> 20).into());
+                }
+                // Copy, because a view would keep its whole base tensor alive.
+                let mut own = outputs.f_empty_like()?;
+                own.f_copy_(outputs)?;
+                kept.extend(images.iter().copied().zip(own.f_unbind(0)?));
+            }
+            Place::File(records) => {
+                records.check_room()?;
+                let mut bytes = vec![0; images.len() * length];
+                outputs.f_copy_data_u8(&mut bytes, outputs.numel())?;
+                for (image, record) in images.iter().zip(bytes.chunks(length)) {
+                    records.put(self.key, *image, record.to_vec())?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,355 @@
+//! This worker's copy of the data set: its files, their targets, and the decoded images in host or GPU memory. The
+//! [`feature_cache`] keeps what the [`frozen`] stages compute from them.
+
+pub(super) mod feature_cache;
+pub(super) mod frozen;
+pub(super) mod images;
+pub(super) mod prepare;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use dataset::manifest::Source;
+use models::bands::{Bands, IntensityRange};
+use protocol::EpochPlan;
+use protocol::groups::{Groups, Pair};
+use protocol::warning::{Warning, WarningKind};
+use raster::survey::{self, Summary};
+use tch::{Kind, Tensor};
+use worker_control::TrainError;
+use worker_data::{
+    Batch, Batches, Cache, Loader, Manifest, Resident, Transform, demo, fits_in_memory,
+};
+
+use self::images::ImageLink;
+use super::failure::{data_failure, device, environment, internal, loading};
+use super::link::Link;
+use super::machine::device::Compute;
+use super::setup::{Images, Setup};
+use crate::objective::{Subset, Supervision};
+use crate::probe::folds::{in_whole_groups, scored_in_trial, stratified_folds, trial_folds};
+use crate::probe::logistic::Samples;
+
+pub(super) struct Data {
+    pub(super) manifest: Arc<Manifest>,
+    pub(super) supervision: Supervision,
+    pub(super) cache: Cache,
+    /// The pairs of duplicates that the coordinator has found.
+    pub(super) duplicates: Vec<Pair>,
+    /// The samples on which an earlier run fine-tuned the initial backbone, in ascending order.
+    pub(super) fine_tuned: Vec<u32>,
+    location: ImageLocation,
+}
+
+/// The memory from which batches of decoded images are read.
+#[derive(Debug)]
+enum ImageLocation {
+    /// Not yet decided. The choice is made before the first epoch on these images.
+    Undecided,
+    /// The cache of decoded images in host memory.
+    Cpu,
+    Gpu(Box<Resident>),
+}
+
+impl Data {
+    /// Lists the files, and opens the image cache.
+    pub(super) fn open(setup: &Setup, link: &Link) -> Result<Self, TrainError> {
+        let manifest = Arc::new(scan(setup)?);
+        let link = image_link(setup, link, &manifest);
+        let file = setup.cache.images.try_clone().map_err(environment)?;
+        let (transform, region) = (setup.settings.transform, &setup.cache_region);
+        Ok(Self {
+            supervision: Supervision::new(
+                setup.settings.objective,
+                &manifest,
+                setup.distillation.as_ref(),
+                setup.settings.training.class_weights,
+            ),
+            cache: Cache::open(
+                file,
+                &region.owner,
+                &region.earlier_copies,
+                Arc::clone(&manifest),
+                transform,
+                link,
+            ),
+            duplicates: Vec::new(),
+            fine_tuned: Vec::new(),
+            location: ImageLocation::Undecided,
+            manifest,
+        })
+    }
+
+    /// Returns the images as another `transform` decodes them. None is stored, so the run's cache stays as it is.
+    pub(super) fn uncached(
+        &self,
+        setup: &Setup,
+        link: &Link,
+        transform: Transform,
+    ) -> Result<Cache, TrainError> {
+        // The length of a cache's file is its size limit.
+        let empty = std::fs::File::open("/dev/null").map_err(environment)?;
+        let (link, manifest) = (
+            image_link(setup, link, &self.manifest),
+            Arc::clone(&self.manifest),
+        );
+        Ok(Cache::open(empty, "", &[], manifest, transform, link))
+    }
+
+    /// Returns a warning if some files need `--bands` or `--intensity-range`, which the coordinator has left open
+    /// because it has not seen them.
+    pub(super) fn reading_warning(&self, setup: &Setup) -> Option<Warning> {
+        const SAMPLED: usize = 4;
+        let (preprocessing, files) = (
+            &setup.settings.transform.preprocessing,
+            &self.manifest.files,
+        );
+        let is_open = preprocessing.bands == Bands::Auto
+            && preprocessing.intensity_range == IntensityRange::Auto;
+        // A resumed run may be older than these settings, and must keep its reading.
+        (is_open
+            && matches!(setup.images, Images::Own { .. })
+            && setup.settings.known_files.is_empty())
+        .then_some(())?;
+        let summary = |sample: usize| {
+            let (file, path) = (self.manifest.image(sample as u32)?, &files[sample].path);
+            (survey::may_hold_measurements(path)
+                && Summary::is_wanted(&file.start(survey::START).ok()?, preprocessing))
+            .then_some(())?;
+            Summary::of(
+                path.clone(),
+                files[sample].label,
+                &file.read().ok()?,
+                preprocessing,
+            )
+        };
+        let samples = (0..files.len()).step_by(files.len().div_ceil(SAMPLED).max(1));
+        let request = survey::Request {
+            preprocessing,
+            prefers_all_bands: true,
+            has_bit_depth: false,
+        };
+        let choice = survey::choose(
+            &Vec::from_iter(samples.clone().filter_map(summary)),
+            samples.len(),
+            request,
+        )
+        .ok()?;
+        let (bands, range) = (choice.bands, choice.intensity_range);
+        let declarations = choice.declarations;
+        (bands != Bands::Rgb || range.is_fixed()).then(|| {
+            Warning::new(
+                WarningKind::UnexaminedFiles,
+                "these files are not photographs, and the coordinator has not read them",
+                format!("start it with --bands {bands} --intensity-range={range} --declarations {declarations}"),
+            )
+        })
+    }
+
+    /// Returns a warning if the image cache has no room for all images.
+    pub(super) fn cache_warning(&self, transform: Transform) -> Option<String> {
+        let (fit, images) = (self.cache.capacity(), self.cache.images());
+        let mebibytes = (images * transform.bytes()).div_ceil(1 << 20);
+        (fit < images).then(|| {
+            format!(
+                "the image cache holds {fit} of {images} images, and the others are decoded in each \
+                 epoch; all would take {mebibytes} MiB (--cache-size)"
+            )
+        })
+    }
+
+    /// Rules out GPU memory unless all images are decoded in advance, because the copy must not start with decoding them.
+    pub(super) fn reset_location(&mut self, streams: bool) {
+        self.location = match streams || self.cache.capacity() < self.cache.images() {
+            true => ImageLocation::Cpu,
+            false => ImageLocation::Undecided,
+        };
+    }
+
+    /// Copies the decoded images to the GPU if they fit. It runs before the first epoch, when all workers
+    /// that share the cache have decoded their parts.
+    pub(super) fn choose_location(&mut self, compute: &Compute) -> Result<(), TrainError> {
+        let ImageLocation::Undecided = self.location else {
+            return Ok(());
+        };
+        self.location = ImageLocation::Cpu;
+        let Some(gpu) = compute.gpu() else {
+            return Ok(());
+        };
+        let image_bytes = self
+            .cache
+            .transform()
+            .preprocessing
+            .bytes_at(self.cache.size());
+        let needed = (self.cache.images() * image_bytes) as u64 + self.supervision.labels.bytes();
+        let free = c10d::cuda::free_memory(gpu).map_err(device)?;
+        let (needed_mib, free_mib) = (needed >> 20, free >> 20);
+        if !fits_in_memory(needed, free) {
+            tracing::info!(
+                needed_mib,
+                free_mib,
+                "the decoded images stay in host memory: they need more than half of the free \
+                 GPU memory"
+            );
+            return Ok(());
+        }
+        let cache = self.cache.share(compute.threads);
+        let resident =
+            Resident::new(&cache, &self.supervision.labels, compute.device).map_err(loading)?;
+        tracing::info!(
+            needed_mib,
+            free_mib,
+            "the decoded images are cached in GPU memory"
+        );
+        self.location = ImageLocation::Gpu(Box::new(resident));
+        Ok(())
+    }
+
+    /// Returns a loader of `batches` without augmentation, from wherever the images are.
+    pub(super) fn batches(
+        &self,
+        batches: Vec<Vec<u32>>,
+        compute: &Compute,
+        kind: Kind,
+    ) -> Result<Batches, TrainError> {
+        if let ImageLocation::Gpu(resident) = &self.location {
+            let batches = resident.batches(batches, kind).map(Batches::Resident);
+            return batches.map_err(internal);
+        }
+        let images = worker_data::Images::Cached(self.cache.share(compute.threads));
+        let labels = self.supervision.labels.clone();
+        let loader = Loader::new(images, labels, batches, compute.device, kind);
+        loader.map(Batches::Loaded).map_err(internal)
+    }
+
+    /// Returns those of `samples` that could be decoded, and their rows of `features`.
+    pub(super) fn without_skipped(&self, samples: &[u32], features: Tensor) -> (Vec<u32>, Tensor) {
+        let sound = (0..)
+            .zip(samples)
+            .filter(|(_, sample)| !self.cache.is_bad(**sample));
+        let (rows, sound): (Vec<i64>, Vec<u32>) = sound.unzip();
+        if sound.len() == samples.len() {
+            return (sound, features);
+        }
+        let rows = Tensor::from_slice(&rows).to_device(features.device());
+        (sound, features.index_select(0, &rows))
+    }
+
+    /// Returns the group of each sample: that of the data set, joined by the duplicates.
+    fn groups(&self) -> Vec<u32> {
+        let mut groups = Groups::by_key(self.manifest.files.iter().map(|file| file.group));
+        groups.join(&self.duplicates);
+        groups.numbers()
+    }
+
+    /// Returns for each of `samples` whether it is new to the backbone.
+    pub(super) fn unseen(&self, samples: &[u32]) -> Vec<bool> {
+        let is_unseen = |sample| self.fine_tuned.binary_search(sample).is_err();
+        samples.iter().map(is_unseen).collect()
+    }
+
+    /// Returns those of the linear probe's `samples` that are new to the backbone, and whose group lies in one fold.
+    pub(super) fn held_out_with_their_groups(&self, mut samples: Vec<u32>) -> Vec<u32> {
+        samples.retain(|sample| self.fine_tuned.binary_search(sample).is_err());
+        let (all, groups) = (&self.supervision, self.groups());
+        let folds = stratified_folds(all.objective, &all.strata, &groups);
+        in_whole_groups(samples, &groups, &folds)
+    }
+
+    /// Returns the linear probe's inputs for those of this rank's `samples` that could be decoded.
+    pub(super) fn probe_samples(
+        &self,
+        plan: &EpochPlan,
+        samples: &[u32],
+        features: Tensor,
+    ) -> Result<Samples, TrainError> {
+        let (all, weights) = (&self.supervision, &plan.class_weights);
+        let objective = all.objective;
+        let (samples, features) = self.without_skipped(samples, features);
+        let folds = stratified_folds(objective, &all.strata, &self.groups());
+        let folds = select(&folds, &samples);
+        let labels = all.labels.batch(&samples, |_| false).map_err(internal)?;
+        let mut inputs = Samples::new(objective, features, &labels, &folds, weights);
+        if let Some(soft_targets) = &all.soft_targets {
+            let targets = soft_targets.batch(&samples, |_| false).map_err(internal)?;
+            inputs = inputs.with_soft_targets(&targets);
+            if all.weighs_probabilities {
+                inputs = inputs.with_weighted_probabilities(weights);
+            }
+        }
+        Ok(inputs.with_unseen(&self.unseen(&samples)))
+    }
+
+    /// Returns the linear probe's inputs for the `samples` of a trial. Their folds are drawn among them alone, because
+    /// those of the whole data set would be unbalanced in a small sample.
+    pub(super) fn subset_samples(
+        &self,
+        subset: &Subset,
+        samples: &[u32],
+        features: Tensor,
+    ) -> Result<Samples, TrainError> {
+        let (objective, weights) = (self.supervision.objective, &subset.weights);
+        let strata = select(&subset.strata, samples);
+        let groups = select(&self.groups(), samples);
+        let folds = trial_folds(objective, &strata, &groups);
+        let scored = scored_in_trial(self.unseen(samples), &groups, &folds);
+        let labels = subset.labels.batch(samples, |_| false).map_err(internal)?;
+        let inputs = Samples::new(objective, features, &labels, &folds, weights);
+        Ok(inputs.with_unseen(&scored))
+    }
+}
+
+/// Returns the next batch, which must exist.
+pub(super) fn next_batch(batches: &mut Batches) -> Result<Batch, TrainError> {
+    let ended = || internal("the batch loader ended early");
+    batches.next().ok_or_else(ended)?.map_err(loading)
+}
+
+fn image_link(setup: &Setup, link: &Link, manifest: &Arc<Manifest>) -> Box<ImageLink> {
+    Box::new(ImageLink {
+        link: link.clone(),
+        downloaded: matches!(setup.images, Images::Coordinator(_)).then(|| Arc::clone(manifest)),
+    })
+}
+
+fn select<T: Copy>(all: &[T], samples: &[u32]) -> Vec<T> {
+    samples.iter().map(|sample| all[*sample as usize]).collect()
+}
+
+/// Lists the data if it is in a bucket. The coordinator has reached the store, so an outage is worth waiting for.
+fn mount(source: &Source, download_limit: Option<u64>) -> Result<(), TrainError> {
+    let paths = Vec::from_iter(source.paths().chain(source.collections()));
+    let give_up = Instant::now() + bucket::data::PATIENCE;
+    loop {
+        let Err(error) = bucket::data::mount(&paths, &source.cache_dir, download_limit) else {
+            return Ok(());
+        };
+        if error.kind != bucket::Kind::Unavailable || Instant::now() >= give_up {
+            let advice = "a worker without access to the bucket needs --data coordinator";
+            return Err(data_failure(format!("{error}; {advice}")));
+        }
+        tracing::warn!("{error}; the listing is retried");
+        std::thread::sleep(Duration::from_secs(5));
+    }
+}
+
+fn scan(setup: &Setup) -> Result<Manifest, TrainError> {
+    let scanned = match &setup.images {
+        Images::Coordinator(listed) => return Ok(listed.clone()),
+        Images::Demo {
+            folder,
+            limit_per_class,
+        } => {
+            let folder = demo::ensure(folder).map_err(data_failure)?;
+            Manifest::scan(&folder, *limit_per_class)
+        }
+        Images::Own {
+            source,
+            download_limit,
+        } => {
+            mount(source, *download_limit)?;
+            source.read_known(&setup.settings.known_files)
+        }
+    };
+    scanned.map_err(data_failure)
+}

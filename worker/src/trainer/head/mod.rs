@@ -1,0 +1,156 @@
+//! Initializes the classifier by logistic regression on the pretrained features of the training images. One forward
+//! pass replaces the epochs in which a random classifier would disturb the backbone.
+//!
+//! `--head fitted` and `soft` use a fixed L2 penalty. The objectives without classes cross-validate it instead, as does
+//! the linear [`probe`] of `--head probe`.
+
+pub(super) mod out_of_fold;
+mod probe;
+
+use protocol::{Activity, EpochPlan};
+use settings::training::Head;
+use tch::Tensor;
+use worker_control::TrainError;
+use worker_data::Labels;
+
+use super::all_reduce::group::RankHandle;
+use super::context::Context;
+use super::data::feature_cache::FeatureCache;
+use super::data::frozen;
+use super::failure::{collective, internal, loading};
+use super::link::Outgoing;
+use super::replica::Replica;
+use super::step::epoch::batches;
+use crate::model::no_grad;
+use crate::objective::class_weights;
+use crate::probe::fixed_penalty::{Problem, with_ones};
+use crate::probe::logistic::LinearProbe;
+
+/// The factor by which [`Head::Soft`] scales the logits.
+const SOFT: f64 = 0.3;
+
+/// A fit of the classifier before the first step of a run. All ranks take part, each with its shard of the first epoch.
+pub(super) struct HeadFit<'a> {
+    pub(super) context: &'a Context<'a>,
+    pub(super) plan: &'a EpochPlan,
+    pub(super) rank: &'a RankHandle,
+    pub(super) replica: &'a mut Replica,
+    pub(super) cache: &'a mut FeatureCache,
+}
+
+impl HeadFit<'_> {
+    /// Fits the rows of the classes whose weights are zero.
+    pub(super) fn fit_empty_rows(mut self, kind: Head) -> Result<(), TrainError> {
+        let (plan, data, all_reduce) = (self.plan, &self.context.data, self.rank.all_reduce());
+        let [weight, bias] = self.replica.model.head();
+        let per_class = weight.count_nonzero(1);
+        let kept = match per_class.count_nonzero(None).int64_value(&[]) {
+            0 => None,
+            all if all == bias.size()[0] => return Ok(()),
+            _ => Some(Tensor::cat(&[&weight, &bias.unsqueeze(1)], 1)),
+        };
+        // New rows are fitted to the scale of the kept ones.
+        let scale = if kept.is_some() { 1.0 } else { scale(kind) };
+        let steps = no_grad(|| {
+            self.features_of_steps(|cache, replica, samples, images| {
+                replica.features(&frozen::outputs(cache, replica, samples, images)?)
+            })
+        })?;
+        let inputs = self.without_placeholders(steps.iter().map(with_ones));
+        let samples = &plan.samples[..inputs.size()[0] as usize];
+        let features = weight.size()[1];
+        if let Labels::Targets(..) = data.supervision.labels {
+            let samples = data.probe_samples(plan, samples, inputs.narrow(1, 0, features))?;
+            let [new_weight, new_bias] = no_grad(|| {
+                LinearProbe::new(samples, bias.size()[0], &all_reduce)?.fit_scaled(scale)
+            })?;
+            let is_kept = per_class.ne(0);
+            return self.set_head([
+                weight.where_self(&is_kept.unsqueeze(1), &new_weight),
+                bias.where_self(&is_kept, &new_bias),
+            ]);
+        }
+        let (samples, inputs) = data.without_skipped(samples, inputs);
+        let labels = data.supervision.labels.batch(&samples, |_| false);
+        let on = inputs.device();
+        let labels = labels.map_err(internal)?.to_device(on);
+        let weights = class_weights(&plan.class_weights, on);
+        let problem = Problem {
+            inputs: &inputs,
+            labels: &labels,
+            classes: bias.size()[0],
+            sample_weights: weights.map(|weights| weights.index_select(0, &labels)),
+            kept,
+        };
+        let fitted = no_grad(|| problem.solve(&all_reduce))? * scale;
+        self.set_head([fitted.narrow(1, 0, features), fitted.select(1, features)])
+    }
+
+    /// Concatenates the rows of this rank's samples from all `steps`.
+    pub(super) fn without_placeholders(&self, steps: impl Iterator<Item = Tensor>) -> Tensor {
+        let steps = steps.zip(&self.plan.local_counts);
+        let rows = steps.map(|(rows, count)| rows.narrow(0, 0, (*count).into()));
+        Tensor::cat(&Vec::from_iter(rows), 0)
+    }
+
+    /// Broadcasts rank 0's fitted weight and bias. Each rank's own result can differ in the last bits between
+    /// processor types.
+    pub(super) fn of_rank_0(&self, fitted: [Tensor; 2]) -> Result<[Tensor; 2], TrainError> {
+        let fitted = fitted.map(|part| part.contiguous());
+        if let Some(group) = self.rank.group() {
+            group.broadcast(&fitted, 0).map_err(collective)?;
+            group.confirm().map_err(collective)?;
+        }
+        Ok(fitted)
+    }
+
+    /// Copies rank 0's fitted weight and bias into every rank's classifier.
+    pub(super) fn set_head(&self, fitted: [Tensor; 2]) -> Result<(), TrainError> {
+        let fitted = self.of_rank_0(fitted)?;
+        for (mut own, fitted) in self.replica.model.head().into_iter().zip(&fitted) {
+            own.copy_(fitted);
+        }
+        self.report_fitting(steps_of_head(self.plan));
+        self.replica.restart_ema()
+    }
+
+    fn report_fitting(&self, batches: usize) {
+        if self.rank.rank == 0 {
+            self.context.link.send(Outgoing::Preparing(batches as u32));
+        }
+    }
+
+    /// Computes the `features` of this rank's samples for each step that the classifier is fitted to. A step
+    /// without samples yields the features of one placeholder image.
+    pub(super) fn features_of_steps(
+        &mut self,
+        features: impl Fn(&mut FeatureCache, &Replica, &[u32], &Tensor) -> Result<Tensor, TrainError>,
+    ) -> Result<Vec<Tensor>, TrainError> {
+        // cuDNN keeps its first plan for a shape, so the training steps would otherwise never be benchmarked.
+        self.context.compute.set_cudnn_benchmark(true);
+        let mut samples = batches(self.plan, false);
+        samples.truncate(steps_of_head(self.plan));
+        let (mut steps, all_reduce) = (Vec::new(), self.rank.all_reduce());
+        let batches = self.context.batches(self.replica, samples.clone())?;
+        for (batch, samples) in batches.zip(&samples) {
+            self.report_fitting(steps.len());
+            self.context.activity.enter(Activity::Forward);
+            let batch = batch.map_err(loading)?;
+            steps.push(features(self.cache, self.replica, samples, &batch.images)?);
+            // This acts as a barrier. A rank that ran far ahead would otherwise exceed the collective
+            // timeout.
+            all_reduce(&mut batch.labels.zeros_like().narrow(0, 0, 1))?;
+        }
+        Ok(steps)
+    }
+}
+
+/// Returns the factor by which a head of this kind scales the logits of its fit.
+pub(super) fn scale(kind: Head) -> f64 {
+    if kind == Head::Soft { SOFT } else { 1.0 }
+}
+
+fn steps_of_head(plan: &EpochPlan) -> usize {
+    let batch = plan.global_counts.first().copied().unwrap_or_default();
+    protocol::steps_of_head(plan.global_counts.len(), batch as usize)
+}

@@ -1,0 +1,5 @@
+//! What this worker runs on: its [`device`], its [`processors`], and its [place in the network](locality).
+
+pub(super) mod device;
+pub(super) mod locality;
+pub mod processors;

@@ -1,0 +1,66 @@
+//! Precise BN (Wu, Johnson: "Rethinking 'batch' in BatchNorm", 2021). The running statistics average the batches of the
+//! last dozens of steps, whose weights were different. In a short run they therefore do not fit the final weights.
+//!
+//! Every rank recomputes them from the same images in the same ghost groups, in a copy of the network. That needs no
+//! collective, and changes nothing of the replicated state, so ranks whose processors round differently stay in step.
+
+use protocol::{EpochPlan, Grouping};
+use worker_control::TrainError;
+use worker_data::Batches;
+
+use crate::trainer::context::Context;
+use crate::trainer::data::feature_cache::FeatureCache;
+use crate::trainer::data::frozen;
+use crate::trainer::data::next_batch;
+use crate::trainer::replica::Replica;
+
+/// The pass of one epoch over the images of precise BN. They are not augmented, like those that the model will predict.
+pub(crate) struct PreciseBatchNorm {
+    groups: Vec<Vec<u32>>,
+    batches: Batches,
+}
+
+impl PreciseBatchNorm {
+    /// Copies the weights that are validated, and starts the loader.
+    pub(crate) fn begin(
+        context: &Context<'_>,
+        replica: &mut Replica,
+        plan: &EpochPlan,
+    ) -> Result<Self, TrainError> {
+        let samples = &plan.batch_norm_samples;
+        let groups: Vec<_> = (0..Grouping::GHOST.count(samples.len()))
+            .map(|group| samples[Grouping::GHOST.samples(samples.len(), group..group + 1)].to_vec())
+            .collect();
+        replica.copy_for_validation()?;
+        Ok(Self {
+            batches: context.batches(replica, groups.clone())?,
+            groups,
+        })
+    }
+
+    /// Adds the next group, which has this `index`. The last one completes the replica's validated state.
+    pub(crate) fn add_group(
+        &mut self,
+        context: &Context<'_>,
+        replica: &mut Replica,
+        cache: &mut FeatureCache,
+        index: usize,
+    ) -> Result<(), TrainError> {
+        let samples = &self.groups[index];
+        let images = next_batch(&mut self.batches)?.images;
+        // cuDNN keeps its first plan for a shape, which a training step may share.
+        context.compute.set_cudnn_benchmark(true);
+        let inputs = if replica.validates_from_cache {
+            frozen::outputs(cache, replica, samples, &images)?
+        } else {
+            replica.validated_frozen(&images)?
+        };
+        // With keys, an exported model runs in train mode. No epoch has the number 0, so each draws the same masks here.
+        let keys = context.settings.sample_keys(0, samples, replica.device());
+        replica.add_to_statistics(&inputs, keys.as_ref(), index)?;
+        if index + 1 == self.groups.len() {
+            replica.keep_recomputed_statistics();
+        }
+        Ok(())
+    }
+}

@@ -8,9 +8,9 @@ use std::error::Error;
 use protocol::Objective;
 use serde::Deserialize;
 use tch::Tensor;
-use worker::review::audit::{Labelled, by_decreasing};
-use worker::review::selection::{choose, uncertainty};
-use worker::review::{rows_of, values};
+use worker::inference::review::audit::{Labelled, by_decreasing};
+use worker::inference::review::selection::{choose, uncertainty};
+use worker::inference::review::{rows_of, values};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]

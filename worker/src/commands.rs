@@ -6,8 +6,8 @@ use clap::Parser;
 use common::command_line;
 use common::logging::report_fatal;
 
-use crate::predict::{self, PredictError};
-use crate::{review, survey};
+use crate::inference::predict::{self, PredictError};
+use crate::inference::{latency, review, survey, teach};
 
 /// Runs the subcommand and returns its exit code. Returns `None` if `arguments` name none.
 pub fn run(arguments: &[OsString]) -> Option<i32> {
@@ -15,8 +15,8 @@ pub fn run(arguments: &[OsString]) -> Option<i32> {
         "predict" => Some(done(arguments, predict::run)),
         "embed" => Some(done(arguments, predict::embed)),
         "review" => Some(done(arguments, review::run)),
-        "teach" => Some(done(arguments, review::teach::run)),
-        "latency" => Some(done(arguments, predict::latency::run)),
+        "teach" => Some(done(arguments, teach::run)),
+        "latency" => Some(done(arguments, latency::run)),
         "survey" => Some(done(arguments, survey::run)),
         _ => None,
     }

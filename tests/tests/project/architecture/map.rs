@@ -5,14 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::source::{self, Module};
 
 /// The modules of the worker that are components of their own. The rest of its program is `worker/agent`.
-const OF_THE_WORKER: [&str; 8] = [
+const OF_THE_WORKER: [&str; 6] = [
     "features",
+    "inference",
     "model",
     "objective",
-    "predict",
     "probe",
-    "review",
-    "survey",
     "trainer",
 ];
 

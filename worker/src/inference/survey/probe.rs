@@ -102,7 +102,7 @@ pub(super) fn cross_validate(
 pub(super) mod tests {
     use super::*;
 
-    pub(in crate::survey) fn settings(folds: usize, seed: u64) -> Settings {
+    pub(in crate::inference::survey) fn settings(folds: usize, seed: u64) -> Settings {
         Settings {
             folds,
             seed,

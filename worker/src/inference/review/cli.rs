@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 
-use crate::predict::EmbedArgs;
+use crate::inference::predict::EmbedArgs;
 
 /// Chooses the images that a person should look at. `coordinator review` starts this command.
 #[derive(Debug, Parser)]

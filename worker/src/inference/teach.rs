@@ -13,9 +13,9 @@ use tch::{Device, Kind, Tensor};
 
 use super::extract::extract;
 use super::relations::Relations;
-use super::{BATCH_SIZE, Image, Model, fatal, read_images, say, values};
+use super::review::{BATCH_SIZE, Image, Model, fatal, read_images, say, values};
+use crate::inference::predict::{ComputeArgs, Failed, PredictError, Trained, decode_all};
 use crate::model::no_grad;
-use crate::predict::{ComputeArgs, Failed, PredictError, Trained, decode_all};
 
 /// Applies a teacher to the images of its student. `coordinator --teacher` starts this command.
 #[derive(Debug, Parser)]

@@ -4,19 +4,15 @@
 //! [`common::inference`] defines the lines of standard input and output. They are answered in batches, and an empty
 //! line ends a batch early, for a caller that waits for the answers.
 
-mod cli;
-mod inputs;
-pub mod latency;
-mod model;
 mod outputs;
 
 use std::io::{self, BufRead, Write};
 
-pub(crate) use cli::parse_model;
-pub use cli::{ComputeArgs, EmbedArgs, PredictArgs};
+pub(crate) use super::cli::parse_model;
+pub use super::cli::{ComputeArgs, EmbedArgs, PredictArgs};
+pub(crate) use super::model::{Trained, l2_normalize, pretrained};
+pub(crate) use super::pass::{Reader, decode_all};
 use common::inference::{self, Bytes, Outcome, Prediction, Response, Row, Score};
-pub(crate) use inputs::{Reader, decode_all};
-pub(crate) use model::{Trained, l2_normalize, pretrained};
 use serde_json::{Value, json};
 use tch::{Device, Kind, Tensor};
 use worker_data::cache::batch_shape;

@@ -7,10 +7,10 @@ use protocol::{Objective, SplitMix64};
 use tch::{Device, Kind, Tensor};
 
 use super::audit::{Labelled, by_decreasing};
-use super::relations::Relations;
 use super::selection::{choose, uncertainty};
 use super::{Image, rows_of, values};
-use crate::predict::{Failed, Trained};
+use crate::inference::predict::{Failed, Trained};
+use crate::inference::relations::Relations;
 
 /// The share of the training images that is shown, and of the held-out images for each of the two reasons.
 const SUSPECT_SHARE: f64 = 0.15;

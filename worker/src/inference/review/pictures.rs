@@ -9,8 +9,8 @@ use tch::Tensor;
 use worker_data::pictures::as_seen;
 
 use super::{BATCH_SIZE, Image, Model, values};
+use crate::inference::predict::{Failed, decode_all, normalized};
 use crate::objective::activation_maps;
-use crate::predict::{Failed, decode_all, normalized};
 use crate::trainer::cam_overlay::brightness;
 
 /// The frames of an image that is decided on and of an example. They are wide for lines of text and spectrograms.

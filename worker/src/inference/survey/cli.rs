@@ -6,7 +6,7 @@ use protocol::Objective;
 use settings::preprocessing::Preprocessing;
 use worker_data::Transform;
 
-use crate::predict::{ComputeArgs, parse_model};
+use crate::inference::predict::{ComputeArgs, parse_model};
 
 /// Finds wrong labels, duplicates and outliers in a data set. `coordinator check --images` starts this
 /// command.

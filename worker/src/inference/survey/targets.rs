@@ -106,7 +106,7 @@ impl Problem<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::survey::probe::tests::settings;
+    use crate::inference::survey::probe::tests::settings;
 
     /// Returns the outputs for 60 images in 20 groups, whose features are their number. The first target is wrong.
     fn predict(objective: Objective, target: fn(u8) -> f32) -> Vec<f32> {

@@ -25,8 +25,8 @@ use worker_data::decode::decode_file;
 use worker_data::pictures::{self, SHOWN_INPUTS, framed};
 use worker_data::{Augmentation, ImageFile, Transform};
 
+use crate::inference::predict::{PredictError, Reader, decode_all, normalized, pretrained};
 use crate::model::{Network, Statistics, no_grad};
-use crate::predict::{PredictError, Reader, decode_all, normalized, pretrained};
 
 /// The batch size for feature extraction.
 const BATCH_SIZE: usize = 64;

@@ -10,40 +10,37 @@
 
 pub mod audit;
 mod cli;
-mod extract;
 mod pictures;
 mod queues;
-mod relations;
 pub mod selection;
-pub mod teach;
 
 use std::io::{self, Write};
 use std::path::Path;
 
+use super::extract::extract;
+use super::relations::Relations;
 pub use cli::ReviewArgs;
 use common::review::{Entry, Queues, ReviewImage, ReviewLine, Role};
-use extract::extract;
 use queues::{Evidence, PretrainedFeatures};
-use relations::Relations;
 use tch::{Device, Kind, Tensor};
 use worker_data::{ImageFile, Transform};
 
 use crate::features::Backbone;
+use crate::inference::predict::{Failed, PredictError, Reader, Trained, pretrained};
 use crate::model::{Network, no_grad};
-use crate::predict::{Failed, PredictError, Reader, Trained, pretrained};
 
-const BATCH_SIZE: usize = 16;
+pub(super) const BATCH_SIZE: usize = 16;
 
-type Image = ReviewImage<ImageFile>;
+pub(super) type Image = ReviewImage<ImageFile>;
 
 /// A network, with all that applying it to image files takes.
 #[derive(Clone, Copy)]
-struct Model<'a> {
-    network: &'a Network,
-    reader: Reader<'a>,
-    device: Device,
-    threads: u32,
-    cache_dir: &'a Path,
+pub(super) struct Model<'a> {
+    pub(super) network: &'a Network,
+    pub(super) reader: Reader<'a>,
+    pub(super) device: Device,
+    pub(super) threads: u32,
+    pub(super) cache_dir: &'a Path,
 }
 
 pub fn run(arguments: &ReviewArgs) -> Result<(), PredictError> {
@@ -85,14 +82,14 @@ pub fn run(arguments: &ReviewArgs) -> Result<(), PredictError> {
     Ok(say(&ReviewLine::Done(Box::new(queues.map_err(fatal)?)))?)
 }
 
-fn read_images() -> io::Result<Vec<Image>> {
+pub(super) fn read_images() -> io::Result<Vec<Image>> {
     io::stdin()
         .lines()
         .map(|line| Ok(serde_json::from_str(&line?)?))
         .collect()
 }
 
-fn fatal(error: Failed) -> PredictError {
+pub(super) fn fatal(error: Failed) -> PredictError {
     match error.downcast() {
         Ok(error) => *error,
         Err(error) => PredictError::Compute(error.to_string()),
@@ -202,7 +199,7 @@ fn first_batch(features: &Tensor, pool: &[usize], count: usize) -> Queues {
     }
 }
 
-fn say(line: &impl serde::Serialize) -> io::Result<()> {
+pub(super) fn say(line: &impl serde::Serialize) -> io::Result<()> {
     let mut output = io::stdout().lock();
     writeln!(output, "{}", serde_json::to_string(line)?)?;
     output.flush()

@@ -12,7 +12,7 @@ use protocol::{Objective, SplitMix64};
 use tch::{Kind, Tensor};
 
 use super::{rows_of, values};
-use crate::predict::l2_normalize;
+use crate::inference::predict::l2_normalize;
 
 /// The shortlist has this many doubtful images for each one that is chosen.
 const SHORTLIST_FACTOR: usize = 12;

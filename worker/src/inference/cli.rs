@@ -7,7 +7,7 @@ use models::Model;
 use settings::preprocessing::Preprocessing;
 use tch::Device;
 
-use super::PredictError;
+use super::predict::PredictError;
 use crate::trainer::choose_device;
 use crate::trainer::setup::DeviceChoice;
 

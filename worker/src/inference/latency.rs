@@ -8,7 +8,7 @@ use models::{ImageSize, InputShape, Model};
 use rustix::time::{ClockId, clock_gettime};
 use tch::{Device, Kind, Tensor};
 
-use super::{ComputeArgs, Failed, PredictError, Trained, pretrained};
+use super::predict::{ComputeArgs, Failed, PredictError, Trained, pretrained};
 use crate::model::{Network, Statistics, no_grad};
 use crate::trainer::setup::DeviceChoice;
 

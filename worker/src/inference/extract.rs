@@ -7,10 +7,10 @@ use dataset::content_id::ContentId;
 use protocol::signature::Signature;
 use tch::{Device, Kind, Tensor};
 
-use super::{BATCH_SIZE, Image, Model, say};
+use super::review::{BATCH_SIZE, Image, Model, say};
 use crate::features::{Backbone, Record, RecordFile, input_key};
+use crate::inference::predict::{Failed, decode_all, normalized};
 use crate::model::Statistics;
-use crate::predict::{Failed, decode_all, normalized};
 
 pub(super) struct Extracted {
     /// The pooled features `[images, width]`, on the CPU. The row of an unreadable image is all zeros.

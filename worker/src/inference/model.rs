@@ -13,7 +13,7 @@ use tch::{Device, Kind, Tensor};
 use weight_files::ensemble::{self, Member};
 use worker_data::Transform;
 
-use super::{Failed, PredictError, Reader};
+use super::predict::{Failed, PredictError, Reader};
 use crate::model::{Network, weights};
 
 type Metadata = HashMap<String, String>;

@@ -8,7 +8,7 @@ use raster::profile::{Profile, differences};
 use worker_data::decode::{DecodeError, decode_and_observe};
 use worker_data::{ImageFile, ReadError, Transform};
 
-use super::PredictError;
+use super::predict::PredictError;
 
 /// How a model reads images, and what it was trained on.
 #[derive(Clone, Copy)]

@@ -164,6 +164,46 @@ impl Run {
 
     /// Handles one event, and returns the actions to perform. After an [`Action::End`], all events are
     /// ignored.
+    ///
+    /// # Examples
+    ///
+    /// The caller owns the clock, the processes and the network. It reports what has happened, and is told what to do.
+    ///
+    /// ```standalone_crate
+    /// # use coordinator_core::{budget, early_stopping, event, run, schedule, split};
+    /// # #[path = "../fixtures.rs"]
+    /// # mod fixtures;
+    /// use coordinator_core::event::{Now, ProcessStatus, StopReason};
+    /// use coordinator_core::{Action, Command, Event, Run, WorkerId};
+    ///
+    /// # fn main() {
+    /// # let one_local_worker = fixtures::spec(1, 1);
+    /// let mut run = Run::new(one_local_worker);
+    /// let local_rank = 0;
+    /// let pid = 100;
+    ///
+    /// // On the first tick, the run asks for a worker process.
+    /// let actions = run.step(Now::ZERO, Event::Tick);
+    /// assert_eq!(actions, [Action::Launch { local_rank }]);
+    /// run.step(Now::ZERO, Event::ProcessStarted { local_rank, pid });
+    ///
+    /// // The worker connects, and is admitted.
+    /// let worker = WorkerId(1);
+    /// let host = "localhost".to_owned();
+    /// let joined = Event::Joined { worker, host, pid, instance: 1, local_rank: Some(local_rank) };
+    /// let actions = run.step(Now::from_secs(1), joined);
+    /// assert!(actions.contains(&Action::Send(worker, Command::Registered)));
+    ///
+    /// // Its process is killed, so the run asks for another.
+    /// let status = ProcessStatus::Signal(9);
+    /// let actions = run.step(Now::from_secs(2), Event::ProcessExited { local_rank, pid, status });
+    /// assert!(actions.contains(&Action::Launch { local_rank }));
+    ///
+    /// // Nothing has trained yet, so Ctrl-C ends the run at once.
+    /// let actions = run.step(Now::from_secs(3), Event::Interrupt);
+    /// assert_eq!(actions.last(), Some(&Action::End(Ok(StopReason::Interrupted))));
+    /// # }
+    /// ```
     pub fn step(&mut self, now: Now, event: Event) -> Vec<Action> {
         self.now = now;
         if !matches!(self.phase, Phase::Closed) {

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use tch::Tensor;
 use worker::inference::review::audit::{Labelled, by_decreasing};
 use worker::inference::review::selection::{choose, uncertainty};
-use worker::inference::review::{rows_of, values};
+use worker::inference::{rows_of, values};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -6,8 +6,8 @@ use clap::Parser;
 use common::command_line;
 use common::logging::report_fatal;
 
-use crate::inference::predict::{self, PredictError};
-use crate::inference::{latency, review, survey, teach};
+use crate::inference::{InferenceError, latency, predict, review, survey, teach};
+use crate::model::no_grad;
 
 /// Runs the subcommand and returns its exit code. Returns `None` if `arguments` name none.
 pub fn run(arguments: &[OsString]) -> Option<i32> {
@@ -22,28 +22,28 @@ pub fn run(arguments: &[OsString]) -> Option<i32> {
     }
 }
 
-fn done<A: Parser>(arguments: &[OsString], run: fn(&A) -> Result<(), PredictError>) -> i32 {
+fn done<A: Parser>(arguments: &[OsString], run: fn(&A) -> Result<(), InferenceError>) -> i32 {
     let mut arguments = arguments.to_vec();
     arguments.remove(1);
     let arguments: A = match command_line::parse(&arguments) {
         Ok(arguments) => arguments,
         Err(refusal) => return refusal.report(false).into(),
     };
-    let prepared = c10d::environment::prepare(None, None).map_err(|error| error.to_string());
+    let prepared = c10d::environment::prepare(None, None);
     kernels::keep_freed_memory();
-    let done = prepared.map_err(PredictError::Device);
+    let done = prepared.map_err(|error| InferenceError::Device(error.into()));
     let done = done.and_then(|()| Ok(bucket::data::inherit()?));
-    match done.and_then(|()| run(&arguments)) {
+    match done.and_then(|()| no_grad(|| run(&arguments))) {
         Ok(()) => 0,
         Err(error) => {
             report_fatal(false, &input::text::printable(&error.to_string()));
             // These match the exit codes in `coordinator --help`.
             match error {
-                PredictError::Bucket(error) if error.kind == bucket::Kind::Unavailable => 11,
-                PredictError::Bucket(_) => 3,
-                PredictError::Weights { .. } => 4,
-                PredictError::Device(_) => 8,
-                PredictError::Compute(_) | PredictError::Io(_) => 9,
+                InferenceError::Bucket(error) if error.kind == bucket::Kind::Unavailable => 11,
+                InferenceError::Bucket(_) => 3,
+                InferenceError::Weights { .. } => 4,
+                InferenceError::Device(_) => 8,
+                _ => 9,
             }
         }
     }

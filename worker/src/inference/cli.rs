@@ -1,4 +1,4 @@
-//! The flags of `worker predict` and `worker embed`.
+//! The flags that several inference commands share.
 
 use std::path::PathBuf;
 
@@ -7,45 +7,12 @@ use models::Model;
 use settings::preprocessing::Preprocessing;
 use tch::Device;
 
-use super::predict::PredictError;
+use super::model::{Trained, pretrained};
+use super::pass::{BatchSize, Pass, Reader};
+use super::{InferenceError, Result};
+use crate::model::Network;
 use crate::trainer::choose_device;
 use crate::trainer::setup::DeviceChoice;
-
-/// Applies the best weights of a run to images. `coordinator predict` starts this command.
-#[derive(Debug, Parser)]
-#[command(name = "worker predict", version)]
-pub struct PredictArgs {
-    /// The run's best.safetensors
-    #[arg(long, value_name = "FILE")]
-    pub weights: PathBuf,
-
-    /// Number of most probable classes to report per image
-    #[arg(long, value_name = "N", default_value_t = 5)]
-    pub top: usize,
-
-    /// Include a thumbnail of this side length, with its class activation map
-    #[arg(long, value_name = "PIXELS", value_parser = clap::value_parser!(u32).range(1..=1024))]
-    pub thumbnails: Option<u32>,
-
-    /// Skip temperature scaling and out-of-distribution detection
-    #[arg(long)]
-    pub uncalibrated: bool,
-
-    /// Report the model's outputs before their activation
-    #[arg(long, conflicts_with = "thumbnails")]
-    pub raw: bool,
-
-    /// Report the normalised input tensors, channels first, instead of running the model
-    #[arg(long, conflicts_with_all = ["raw", "thumbnails"])]
-    pub inputs: bool,
-
-    /// Cache directory whose features --raw reuses
-    #[arg(long, value_name = "DIR", requires = "raw")]
-    pub cache_dir: Option<PathBuf>,
-
-    #[command(flatten)]
-    pub compute: ComputeArgs,
-}
 
 /// Computes the pooled features of images. `coordinator embed` starts this command.
 #[derive(Debug, Parser)]
@@ -66,7 +33,24 @@ pub struct EmbedArgs {
     pub preprocessing: Preprocessing,
 }
 
-pub(crate) fn parse_model(name: &str) -> Result<Model, String> {
+impl EmbedArgs {
+    /// Loads the model, and calls `apply` with its network, its reader and, if a run has trained it, its metadata.
+    pub(super) fn with_model<T>(
+        &self,
+        device: Device,
+        apply: impl FnOnce(&Network, Reader<'_>, Option<&Trained>) -> Result<T>,
+    ) -> Result<T> {
+        let Some(model) = self.model else {
+            let trained = Trained::read(&self.weights, device)?;
+            return apply(&trained.model, trained.reader(), Some(&trained));
+        };
+        let shape = self.preprocessing.input_shape();
+        let network = pretrained(model, shape, &self.weights.to_string_lossy(), device)?;
+        apply(&network, Reader::plain(self.preprocessing), None)
+    }
+}
+
+pub(super) fn parse_model(name: &str) -> Result<Model, String> {
     let imported =
         || Model::import(&std::fs::read_to_string(name).map_err(|error| error.to_string())?);
     Model::named(name).map_or_else(imported, Ok)
@@ -85,8 +69,22 @@ pub struct ComputeArgs {
 
 impl ComputeArgs {
     /// Selects the device and sets the number of CPU threads.
-    pub(crate) fn select_device(&self) -> Result<Device, PredictError> {
+    pub(super) fn select_device(&self) -> Result<Device> {
         choose_device(self.device, self.threads)
-            .map_err(|error| PredictError::Device(error.to_string()))
+            .map_err(|error| InferenceError::Device(error.into()))
+    }
+
+    pub(super) fn pass<'a>(
+        &self,
+        readers: &'a [Reader<'a>],
+        batch_size: BatchSize,
+        device: Device,
+    ) -> Pass<'a> {
+        Pass {
+            readers,
+            batch_size,
+            device,
+            threads: self.threads,
+        }
     }
 }

@@ -1,112 +1,164 @@
-//! Gets the features and the signatures of images from the cache on disk, and computes those that it lacks.
+//! Collects the signatures and the features of images from a [`Pass`], or from the feature cache on disk.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
 
 use common::inference::Unreadable;
-use common::marks::Tally;
-use common::review::{ReviewLine, Role};
+use common::marks::{Mark, Tally};
+use common::review::{ReviewImage, Role};
 use dataset::content_id::ContentId;
 use protocol::signature::Signature;
-use tch::{Device, Kind, Tensor};
+use protocol::warning::Warning;
+use tch::kind::FLOAT_CPU;
+use tch::{Device, Tensor};
+use worker_data::ImageFile;
 
-use super::review::{BATCH_SIZE, Image, Model, say};
+use super::Result;
+use super::pass::{Input, Numbered, Pass, readable};
 use crate::features::{Backbone, Record, RecordFile, input_key};
-use crate::inference::predict::{Failed, decode_all, normalized};
-use crate::model::Statistics;
+use crate::model::{Network, Statistics};
+
+/// A line of the input of `worker review` and `worker teach`.
+pub(super) type Image = ReviewImage<ImageFile>;
 
 pub(super) struct Extracted {
     /// The pooled features `[images, width]`, on the CPU. The row of an unreadable image is all zeros.
     pub(super) features: Tensor,
     /// `None` for an unreadable image.
     pub(super) signatures: Vec<Option<Signature>>,
+    /// How each image differs from those of the training. A cached image has no marks.
+    pub(super) marks: Vec<Vec<Mark>>,
     pub(super) unreadable: Vec<Unreadable>,
-    /// How the unlabelled images differ from those of the training.
-    pub(super) marks: Tally,
+    /// The number of images that the cache had.
     pub(super) cached: usize,
 }
 
 impl Extracted {
-    fn set(&mut self, at: usize, record: Record) {
-        self.features
-            .get(at as i64)
-            .copy_(&Tensor::from_slice(&record.features));
-        self.signatures[at] = Some(record.signature);
+    /// Reads all `files`. Without a `network`, their features have a width of 0. After each batch, `progress` gets the
+    /// number of finished images before and after it.
+    pub(super) fn from_files<'a>(
+        pass: Pass<'_>,
+        network: Option<&Network>,
+        files: impl Iterator<Item = &'a ImageFile>,
+        progress: impl Fn(Range<usize>) -> io::Result<()>,
+    ) -> Result<Self> {
+        let files: Vec<_> = files.enumerate().collect();
+        let backbone = network.map(Backbone::of).transpose()?;
+        let mut extracted = Self::new(files.len(), backbone.map_or(0, |backbone| backbone.width))?;
+        extracted.compute(pass, network, &files, progress, |_, _, _, _| {})?;
+        Ok(extracted)
     }
-}
 
-pub(super) fn extract(model: Model<'_>, images: &[&Image]) -> Result<Extracted, Failed> {
-    let backbone = Backbone::of(model.network)?;
-    let transform = model.reader.transform;
-    let reading = ContentId::of(format!("{transform:?}").as_bytes()).checksum;
-    // The cache only saves time, so a read-only or full disk is no error.
-    let mut cache = RecordFile::append(&backbone.path(model.cache_dir), backbone.width).ok();
-    let mut extracted = Extracted {
-        features: Tensor::f_zeros(
-            [images.len() as i64, backbone.width as i64],
-            (Kind::Float, Device::Cpu),
-        )?,
-        signatures: vec![None; images.len()],
-        unreadable: Vec::new(),
-        marks: Tally::default(),
-        cached: 0,
-    };
-    let mut missing = Vec::new();
-    for (at, image) in images.iter().enumerate() {
-        let Some(record) = cache
-            .as_ref()
-            .and_then(|cache| cache.of_file(image.checksum ^ reading))
-        else {
-            missing.push(at);
-            continue;
-        };
-        extracted.set(at, record);
-        extracted.cached += 1;
-        if image.role == Role::Unlabelled {
-            extracted.marks.add(image.file.path(), &[]);
-        }
-    }
-    for (batch, done) in missing
-        .chunks(BATCH_SIZE)
-        .zip((extracted.cached..).step_by(BATCH_SIZE))
-    {
-        say(&ReviewLine::Progress(done, images.len()))?;
-        let files = Vec::from_iter(batch.iter().map(|at| &images[*at].file));
-        let mut readable = Vec::new();
-        for (at, decoded) in batch
-            .iter()
-            .zip(decode_all(&files, &[model.reader], model.threads)?)
-        {
-            match decoded {
-                Ok(input) => readable.push((*at, input)),
-                Err(error) => extracted.unreadable.push(Unreadable {
-                    image: *at,
-                    error: error.to_string(),
-                }),
-            }
-        }
-        if readable.is_empty() {
-            continue;
-        }
-        let pixels = Vec::from_iter(readable.iter().map(|(_, input)| &input.pixels[0][..]));
-        let inputs = normalized(&pixels.concat(), transform, model.device)?;
-        let features = model.network.features(0, &inputs, Statistics::Running)?;
-        for ((at, input), row) in readable.into_iter().zip(0..) {
-            let record = Record {
-                signature: transform.signature(&input.pixels[0]),
-                features: features.get(row).to_device(Device::Cpu).try_into()?,
-            };
-            let is_unlabelled = images[at].role == Role::Unlabelled;
-            if is_unlabelled {
-                extracted.marks.add(images[at].file.path(), &input.marks);
-            }
-            // An image with a warning is decoded again, so that each review repeats the warning.
-            if let Some(cache) = cache
-                .as_mut()
-                .filter(|_| !is_unlabelled || input.marks.is_empty())
+    /// Like [`Self::from_files`], but reads only the images that the cache lacks, and adds them to it.
+    pub(super) fn with_cache(
+        pass: Pass<'_>,
+        network: &Network,
+        images: &[&Image],
+        cache_dir: &Path,
+        progress: impl Fn(Range<usize>) -> io::Result<()>,
+    ) -> Result<Self> {
+        let backbone = Backbone::of(network)?;
+        let reading = ContentId::of(format!("{:?}", pass.readers[0].transform).as_bytes()).checksum;
+        // The cache only saves time, so a read-only or full disk is no error.
+        let mut cache = RecordFile::append(&backbone.path(cache_dir), backbone.width).ok();
+        let mut extracted = Self::new(images.len(), backbone.width)?;
+        let mut missing = Vec::new();
+        for (index, image) in images.iter().enumerate() {
+            match cache
+                .as_ref()
+                .and_then(|cache| cache.of_file(image.checksum ^ reading))
             {
-                let file_key = images[at].checksum ^ reading;
-                let _ = cache.put(file_key, input_key(&inputs.get(row)), &record);
+                Some(record) => extracted.set(index, record),
+                None => missing.push((index, &image.file)),
             }
-            extracted.set(at, record);
         }
+        extracted.cached = images.len() - missing.len();
+        let store = |index: usize, input: &Input, tensor: &Tensor, record: &Record| {
+            let image = images[index];
+            // An unlabelled image with a warning is decoded again, so that each review repeats the warning.
+            if let Some(cache) = &mut cache
+                && (image.role != Role::Unlabelled || input.marks.is_empty())
+            {
+                let _ = cache.put(image.checksum ^ reading, input_key(tensor), record);
+            }
+        };
+        extracted.compute(pass, Some(network), &missing, progress, store)?;
+        Ok(extracted)
     }
-    Ok(extracted)
+
+    /// Sums up the marks of the readable images among `files`.
+    pub(super) fn warnings<'a>(&self, files: impl Iterator<Item = Numbered<'a>>) -> Vec<Warning> {
+        let mut tally = Tally::default();
+        for (index, file) in files.filter(|(index, _)| self.is_readable(*index)) {
+            tally.add(file.path(), &self.marks[index]);
+        }
+        tally.warnings()
+    }
+
+    pub(super) fn is_readable(&self, index: usize) -> bool {
+        self.signatures[index].is_some()
+    }
+
+    fn new(images: usize, width: usize) -> Result<Self> {
+        Ok(Self {
+            features: Tensor::f_zeros([images as i64, width as i64], FLOAT_CPU)?,
+            signatures: vec![None; images],
+            marks: vec![Vec::new(); images],
+            unreadable: Vec::new(),
+            cached: 0,
+        })
+    }
+
+    /// Makes the pass over `files`. `store` gets each image that the network has seen, with its input tensor.
+    fn compute(
+        &mut self,
+        pass: Pass<'_>,
+        network: Option<&Network>,
+        files: &[Numbered<'_>],
+        progress: impl Fn(Range<usize>) -> io::Result<()>,
+        mut store: impl FnMut(usize, &Input, &Tensor, &Record),
+    ) -> Result<()> {
+        let signature = |input: &Input| pass.readers[0].transform.signature(&input.pixels[0]);
+        let mut done = self.cached;
+        for batch in pass.batches(files) {
+            let batch = batch?;
+            if let Some(network) = network
+                && let Some(images) = pass.tensors(&batch)?.first()
+            {
+                let features = network.features(0, images, Statistics::Running)?;
+                let features = features.f_to_device(Device::Cpu)?;
+                for ((index, input), row) in readable(&batch).zip(0..) {
+                    let record = Record {
+                        signature: signature(input),
+                        features: features.get(row).try_into()?,
+                    };
+                    store(index, input, &images.get(row), &record);
+                    self.set(index, record);
+                }
+            }
+            progress(done..done + batch.len())?;
+            done += batch.len();
+            for (index, decoded) in batch {
+                match decoded {
+                    Ok(input) => {
+                        self.signatures[index].get_or_insert_with(|| signature(&input));
+                        self.marks[index] = input.marks;
+                    }
+                    Err(error) => self.unreadable.push(Unreadable {
+                        image: index,
+                        error: error.to_string(),
+                    }),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, index: usize, record: Record) {
+        self.features
+            .get(index as i64)
+            .copy_(&Tensor::from_slice(&record.features));
+        self.signatures[index] = Some(record.signature);
+    }
 }

@@ -8,8 +8,10 @@ use models::{ImageSize, InputShape, Model};
 use rustix::time::{ClockId, clock_gettime};
 use tch::{Device, Kind, Tensor};
 
-use super::predict::{ComputeArgs, Failed, PredictError, Trained, pretrained};
-use crate::model::{Network, Statistics, no_grad};
+use super::model::{Trained, pretrained};
+use super::{InferenceError, Result, read_lines};
+use crate::model::{Network, Statistics};
+use crate::trainer::choose_device;
 use crate::trainer::setup::DeviceChoice;
 
 /// Between these numbers of passes, timing ends once it has taken [`ENOUGH_SECONDS`].
@@ -21,25 +23,17 @@ const ENOUGH_SECONDS: f64 = 0.3;
 #[command(name = "worker latency", version)]
 pub struct LatencyArgs {}
 
-pub fn run(_: &LatencyArgs) -> Result<(), PredictError> {
-    let device = ComputeArgs {
-        device: DeviceChoice::Cpu,
-        threads: 1,
-    }
-    .select_device()?;
-    for line in io::stdin().lines() {
-        let network = load(
-            serde_json::from_str(&line?).map_err(io::Error::from)?,
-            device,
-        )?;
-        let seconds = no_grad(|| median_seconds(&network))
-            .map_err(|error| PredictError::Compute(error.to_string()))?;
+pub fn run(_: &LatencyArgs) -> Result<()> {
+    let device = choose_device(DeviceChoice::Cpu, 1)
+        .map_err(|error| InferenceError::Device(error.into()))?;
+    for request in read_lines() {
+        let seconds = median_seconds(&load(request?, device)?)?;
         writeln!(io::stdout(), "{seconds}")?;
     }
     Ok(())
 }
 
-fn load(request: LatencyRequest, device: Device) -> Result<Network, PredictError> {
+fn load(request: LatencyRequest, device: Device) -> Result<Network> {
     match request {
         LatencyRequest::Trained(weights) => Ok(Trained::read(&weights, device)?.model),
         LatencyRequest::Backbone {
@@ -49,7 +43,7 @@ fn load(request: LatencyRequest, device: Device) -> Result<Network, PredictError
         } => {
             let model = Model::named(&model)
                 .map_or_else(|| Model::import(&model), Ok)
-                .map_err(PredictError::Compute)?;
+                .map_err(|reason| InferenceError::Other(reason.into()))?;
             let input = InputShape {
                 channels: channels as usize,
                 size: ImageSize { height, width },
@@ -62,7 +56,7 @@ fn load(request: LatencyRequest, device: Device) -> Result<Network, PredictError
     }
 }
 
-fn median_seconds(network: &Network) -> Result<f64, Failed> {
+fn median_seconds(network: &Network) -> Result<f64> {
     let shape = network.input_shape().channels_last(1);
     let image = Tensor::f_randn(shape, (Kind::Float, Device::Cpu))?.permute([0, 3, 1, 2]);
     let [fewest, most] = PASSES;

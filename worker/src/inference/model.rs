@@ -1,6 +1,7 @@
 //! Loads the best weights of a run, with the metadata in their file, or pretrained weights.
 
 use std::collections::HashMap;
+use std::error::Error;
 use std::path::Path;
 
 use data_encoding::BASE64;
@@ -13,50 +14,56 @@ use tch::{Device, Kind, Tensor};
 use weight_files::ensemble::{self, Member};
 use worker_data::Transform;
 
-use super::predict::{Failed, PredictError, Reader};
+use super::pass::Reader;
+use super::{InferenceError, Result};
 use crate::model::{Network, weights};
 
 type Metadata = HashMap<String, String>;
 
 /// A trained model with its class names, preprocessing and calibration.
-pub(crate) struct Trained {
-    pub(crate) model: Network,
-    pub(crate) objective: Objective,
+pub(super) struct Trained {
+    pub(super) model: Network,
+    pub(super) objective: Objective,
     /// The names of the classes, labels or targets.
-    pub(crate) classes: Vec<String>,
+    pub(super) classes: Vec<String>,
     /// The threshold or margin of each label or target. Empty for classes.
     pub(super) outputs: Vec<OutputStats>,
     pub(super) transform: Transform,
     /// What the model was trained on. Older files do not say.
     profile: Option<Profile>,
     /// The divisor of the logits for temperature scaling; 1 if the file has none.
-    pub(crate) temperature: f64,
+    pub(super) temperature: f64,
     /// The unit-length feature centroid of each class, `[classes, features]`, and a threshold. An image is
     /// out-of-distribution if its cosine similarity to the nearest centroid is below the threshold.
     pub(super) centroids: Option<(Tensor, f64)>,
     /// The factor of this model's outputs in an ensemble, and otherwise 1.
-    pub(crate) weight: f64,
+    pub(super) weight: f64,
     /// The further members, if this is the first of an ensemble.
-    pub(crate) others: Vec<Self>,
+    pub(super) others: Vec<Self>,
 }
 
 impl Trained {
     /// Reads the `best.safetensors` or the `ensemble.safetensors` of a run.
-    pub(crate) fn read(path: &Path, device: Device) -> Result<Self, PredictError> {
-        Self::load(path, device).map_err(|reason| PredictError::Weights {
+    pub(super) fn read(path: &Path, device: Device) -> Result<Self> {
+        Self::load(path, device).map_err(|reason| InferenceError::Weights {
             path: path.display().to_string(),
-            reason: reason.to_string(),
+            reason,
         })
     }
 
-    pub(crate) fn reader(&self) -> Reader<'_> {
+    /// Returns all members of an ensemble, or else the model alone.
+    pub(super) fn members(&self) -> impl Iterator<Item = &Self> {
+        [self].into_iter().chain(&self.others)
+    }
+
+    pub(super) fn reader(&self) -> Reader<'_> {
         Reader {
             transform: self.transform,
             profile: self.profile.as_ref(),
         }
     }
 
-    fn load(path: &Path, device: Device) -> Result<Self, Failed> {
+    fn load(path: &Path, device: Device) -> Result<Self, Box<dyn Error>> {
         let bytes = std::fs::read(path)?;
         let members = ensemble::members(&bytes)?
             .into_iter()
@@ -66,7 +73,10 @@ impl Trained {
         Ok(Self { others, ..first })
     }
 
-    fn of_member(Member { weight, file }: Member<'_>, device: Device) -> Result<Self, Failed> {
+    fn of_member(
+        Member { weight, file }: Member<'_>,
+        device: Device,
+    ) -> Result<Self, Box<dyn Error>> {
         let entries = weights::parse(file)?;
         let metadata = metadata(file).unwrap_or_default();
         let (classes, transform) = described(&metadata)?;
@@ -100,20 +110,20 @@ impl Trained {
 }
 
 /// Loads pretrained weights for feature extraction. `path` has the form that `--pretrained` takes.
-pub(crate) fn pretrained(
+pub(super) fn pretrained(
     model: Model,
     input: InputShape,
     path: &str,
     device: Device,
-) -> Result<Network, PredictError> {
-    let refused = |path: String, reason: String| PredictError::Weights { path, reason };
+) -> Result<Network> {
+    let refused = |path, reason| InferenceError::Weights { path, reason };
     let weights = weights::Pretrained::read(path)
-        .map_err(|error| refused(error.path.display().to_string(), error.cause.to_string()))?;
+        .map_err(|error| refused(error.path.display().to_string(), error.cause.into()))?;
     // The classifier is not used, so one class is enough.
     let mut network = Network::new(model, input, 1, device, 0);
     network
         .load_pretrained(weights.entries, weights.image_size)
-        .map_err(|error| refused(path.to_owned(), error.to_string()))?;
+        .map_err(|error| refused(path.to_owned(), error.into()))?;
     Ok(network)
 }
 
@@ -141,7 +151,7 @@ fn centroids(metadata: &Metadata, classes: i64) -> Option<Tensor> {
 }
 
 /// Scales each row to unit L2 norm.
-pub(crate) fn l2_normalize(rows: &Tensor) -> Tensor {
+pub(super) fn l2_normalize(rows: &Tensor) -> Tensor {
     rows / rows.norm_scalaropt_dim(2, [1], true).clamp_min(1e-12)
 }
 

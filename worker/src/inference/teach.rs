@@ -3,19 +3,21 @@
 //! It shares two parts with a review: the rule for which unlabelled images may train, and the feature cache on disk, which
 //! spares a second student or a repeated command the forward passes.
 
+use std::ops::Range;
 use std::path::PathBuf;
 
 use clap::Parser;
 use common::inference::{Row, Unreadable};
 use common::review::{Role, TeacherLine};
-use protocol::signature::Signature;
-use tch::{Device, Kind, Tensor};
+use tch::kind::FLOAT_CPU;
+use tch::{Device, Tensor};
 
-use super::extract::extract;
+use super::cli::ComputeArgs;
+use super::extract::{Extracted, Image};
+use super::model::Trained;
+use super::pass::{BatchSize, Pass};
 use super::relations::Relations;
-use super::review::{BATCH_SIZE, Image, Model, fatal, read_images, say, values};
-use crate::inference::predict::{ComputeArgs, Failed, PredictError, Trained, decode_all};
-use crate::model::no_grad;
+use super::{InferenceError, Result, read_lines, values, write_line};
 
 /// Applies a teacher to the images of its student. `coordinator --teacher` starts this command.
 #[derive(Debug, Parser)]
@@ -33,95 +35,55 @@ pub struct TeachArgs {
     compute: ComputeArgs,
 }
 
-pub fn run(arguments: &TeachArgs) -> Result<(), PredictError> {
+pub fn run(arguments: &TeachArgs) -> Result<()> {
     let device = arguments.compute.select_device()?;
     let teacher = Trained::read(&arguments.weights, device)?;
-    let images = read_images()?;
-    no_grad(|| teach(&teacher, &images, device, arguments)).map_err(fatal)
-}
+    let images: Vec<Image> = read_lines().collect::<Result<_, _>>()?;
+    let readers: Vec<_> = teacher.members().map(Trained::reader).collect();
+    let pass = arguments.compute.pass(&readers, BatchSize::Review, device);
+    let taught = choose_images(pass, &images)?;
+    let files: Vec<_> = taught.iter().map(|index| &images[*index]).collect();
 
-fn teach(
-    teacher: &Trained,
-    images: &[Image],
-    device: Device,
-    arguments: &TeachArgs,
-) -> Result<(), Failed> {
-    let members = Vec::from_iter([teacher].into_iter().chain(&teacher.others));
-    let threads = arguments.compute.threads;
-    let signatures = signatures(&members, images, threads)?;
-    let relations = Relations::new(
-        images,
-        &duplicates::find(&signatures, &vec![0; images.len()]),
-    );
-    let training = (0..images.len()).filter(|at| images[*at].role == Role::Train);
-    let taught = Vec::from_iter(
-        training
-            .chain(relations.offered)
-            .filter(|at| signatures[*at].is_some()),
-    );
-    let files = Vec::from_iter(taught.iter().map(|at| &images[*at]));
-
-    let mut outputs = Tensor::f_zeros(
-        [taught.len() as i64, teacher.classes.len() as i64],
-        (Kind::Float, Device::Cpu),
-    )?;
-    for member in members {
-        let model = Model {
-            network: &member.model,
-            reader: member.reader(),
-            device,
-            threads,
-            cache_dir: &arguments.cache_dir,
-        };
-        let extracted = extract(model, &files)?;
+    let width = teacher.classes.len();
+    let mut outputs = Tensor::f_zeros([files.len() as i64, width as i64], FLOAT_CPU)?;
+    let progress =
+        |batch: Range<usize>| write_line(&TeacherLine::Progress(batch.start, files.len()));
+    for (member, readers) in teacher.members().zip(readers.chunks(1)) {
+        let pass = Pass { readers, ..pass };
+        let extracted =
+            Extracted::with_cache(pass, &member.model, &files, &arguments.cache_dir, progress)?;
         if let Some(Unreadable { image, error }) = extracted.unreadable.first() {
-            return Err(format!(
-                "{} has changed while the teacher read it: {error}",
-                files[*image].file.path()
-            )
-            .into());
+            let path = files[*image].file.path();
+            let reason = format!("{path} has changed while the teacher read it: {error}");
+            return Err(InferenceError::Other(reason.into()));
         }
         let own = member
             .model
             .classify(&extracted.features.f_to_device(device)?);
         outputs += own.f_to_device(Device::Cpu)? * (member.weight / teacher.temperature);
     }
-    for (image, row) in taught
-        .into_iter()
-        .zip(values(&outputs).chunks(teacher.classes.len()))
-    {
-        say(&TeacherLine::Outputs(image, Row::new(row)))?;
+    for (index, row) in taught.into_iter().zip(values(&outputs).chunks(width)) {
+        write_line(&TeacherLine::Outputs(index, Row::new(row)))?;
     }
     Ok(())
 }
 
-/// Decodes all images, and reports those that are unreadable or marked. An unreadable image has no signature.
-fn signatures(
-    members: &[&Trained],
-    images: &[Image],
-    threads: u32,
-) -> Result<Vec<Option<Signature>>, Failed> {
-    let readers = Vec::from_iter(members.iter().map(|member| member.reader()));
-    let mut signatures = Vec::new();
-    for batch in images.chunks(BATCH_SIZE) {
-        let files = Vec::from_iter(batch.iter().map(|image| &image.file));
-        for decoded in decode_all(&files, &readers, threads)? {
-            let image = signatures.len();
-            signatures.push(
-                decoded
-                    .as_ref()
-                    .ok()
-                    .map(|input| readers[0].transform.signature(&input.pixels[0])),
-            );
-            match decoded {
-                Ok(input) if input.marks.is_empty() || images[image].role != Role::Unlabelled => {}
-                Ok(input) => say(&TeacherLine::Marked(image, input.marks))?,
-                Err(error) => say(&TeacherLine::Unreadable(Unreadable {
-                    image,
-                    error: error.to_string(),
-                }))?,
-            }
+/// Returns the indices of the images on which the student may train, and reports those that are unreadable or marked.
+fn choose_images(pass: Pass<'_>, images: &[Image]) -> Result<Vec<usize>> {
+    let files = images.iter().map(|image| &image.file);
+    let decoded = Extracted::from_files(pass, None, files, |_| Ok(()))?;
+    let mut unreadable = decoded.unreadable.into_iter().peekable();
+    for (index, marks) in decoded.marks.into_iter().enumerate() {
+        if let Some(image) = unreadable.next_if(|image| image.image == index) {
+            write_line(&TeacherLine::Unreadable(image))?;
+        } else if images[index].role == Role::Unlabelled && !marks.is_empty() {
+            write_line(&TeacherLine::Marked(index, marks))?;
         }
     }
-    Ok(signatures)
+    let duplicates = duplicates::find(&decoded.signatures, &vec![0; images.len()]);
+    let training = (0..images.len()).filter(|index| images[*index].role == Role::Train);
+    let taught = training.chain(Relations::new(images, &duplicates).offered);
+    Ok(taught
+        .filter(|index| decoded.signatures[*index].is_some())
+        .collect())
 }

@@ -1,68 +1,82 @@
-//! `worker predict` and `worker embed`: apply a model to images. The coordinator's commands start them as
-//! subprocesses and format the results. They do not connect to a coordinator.
+//! `worker predict` and `worker embed`: answer each image with a model's prediction, or with its features.
 //!
 //! [`common::inference`] defines the lines of standard input and output. They are answered in batches, and an empty
 //! line ends a batch early, for a caller that waits for the answers.
 
 mod outputs;
 
-use std::io::{self, BufRead, Write};
+use std::io::{self, BufRead};
+use std::path::PathBuf;
 
-pub(crate) use super::cli::parse_model;
-pub use super::cli::{ComputeArgs, EmbedArgs, PredictArgs};
-pub(crate) use super::model::{Trained, l2_normalize, pretrained};
-pub(crate) use super::pass::{Reader, decode_all};
-use common::inference::{self, Bytes, Outcome, Prediction, Response, Row, Score};
+use clap::Parser;
+use common::inference::{Bytes, InferenceRequest, Outcome, Prediction, Response, Row, Score};
 use serde_json::{Value, json};
 use tch::{Device, Kind, Tensor};
-use worker_data::cache::batch_shape;
 use worker_data::decode::decode_file;
 use worker_data::pictures::framed;
-use worker_data::{ImageFile, Normaliser, Transform};
+use worker_data::{ImageFile, Transform};
 
+use super::cli::{ComputeArgs, EmbedArgs};
+use super::model::{Trained, l2_normalize};
+use super::pass::{BatchSize, Pass, readable};
+use super::{InferenceError, Result, write_line};
 use crate::features::StoredFeatures;
-use crate::model::{Explained, Network, Statistics, no_grad};
+use crate::model::{Explained, Statistics};
 use crate::objective::activation_maps;
 use crate::trainer::cam_overlay::tile;
 use crate::trainer::evaluate_sample;
 
-/// The batch size for inference.
-const BATCH_SIZE: usize = 32;
+/// Applies the best weights of a run to images. `coordinator predict` starts this command.
+#[derive(Debug, Parser)]
+#[command(name = "worker predict", version)]
+pub struct PredictArgs {
+    /// The run's best.safetensors
+    #[arg(long, value_name = "FILE")]
+    pub weights: PathBuf,
 
-/// An error that ends a subcommand. An unreadable image is reported in the output
-/// instead.
-#[derive(Debug, thiserror::Error)]
-pub enum PredictError {
-    #[error(transparent)]
-    Bucket(#[from] bucket::Error),
-    #[error("{path}: {reason}")]
-    Weights { path: String, reason: String },
-    #[error("{0}")]
-    Device(String),
-    /// A computation failed, for example because libtorch ran out of memory.
-    #[error("{0}")]
-    Compute(String),
-    /// An input line is not valid, or a pipe broke.
-    #[error("cannot read standard input or write standard output: {0}")]
-    Io(#[from] io::Error),
+    /// Number of most probable classes to report per image
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    pub top: usize,
+
+    /// Include a thumbnail of this side length, with its class activation map
+    #[arg(long, value_name = "PIXELS", value_parser = clap::value_parser!(u32).range(1..=1024))]
+    pub thumbnails: Option<u32>,
+
+    /// Skip temperature scaling and out-of-distribution detection
+    #[arg(long)]
+    pub uncalibrated: bool,
+
+    /// Report the model's outputs before their activation
+    #[arg(long, conflicts_with = "thumbnails")]
+    pub raw: bool,
+
+    /// Report the normalised input tensors, channels first, instead of running the model
+    #[arg(long, conflicts_with_all = ["raw", "thumbnails"])]
+    pub inputs: bool,
+
+    /// Cache directory whose features --raw reuses
+    #[arg(long, value_name = "DIR", requires = "raw")]
+    pub cache_dir: Option<PathBuf>,
+
+    #[command(flatten)]
+    pub compute: ComputeArgs,
 }
 
-type FileRequest = inference::InferenceRequest<ImageFile>;
+type FileRequest = InferenceRequest<ImageFile>;
 /// The result for a readable image, and its thumbnails with and without the heat map.
 type Answer = (Outcome<Value>, Option<(Bytes, Bytes)>);
 
 /// Runs `worker predict`.
-pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
+pub fn run(arguments: &PredictArgs) -> Result<()> {
     let device = arguments.compute.select_device()?;
-    let threads = arguments.compute.threads;
     let trained = Trained::read(&arguments.weights, device)?;
-    let members = [&trained].into_iter().chain(&trained.others);
-    let readers = Vec::from_iter(members.map(Trained::reader));
+    let readers: Vec<_> = trained.members().map(Trained::reader).collect();
+    let pass = arguments.compute.pass(&readers, BatchSize::Predict, device);
     let stored = arguments
         .cache_dir
         .as_ref()
         .and_then(|folder| StoredFeatures::open(folder, &trained.model));
-    serve(&readers, device, threads, |requests, batches| {
+    serve(pass, |requests, batches| {
         let images = &batches[0];
         if arguments.inputs {
             return rows(&images.f_flatten(1, -1)?);
@@ -93,7 +107,7 @@ pub fn run(arguments: &PredictArgs) -> Result<(), PredictError> {
 }
 
 /// Returns the weighted outputs of the further members of an ensemble, on the CPU. Each has its own batch.
-fn other_outputs(trained: &Trained, batches: &[Tensor]) -> Result<Vec<Tensor>, Failed> {
+fn other_outputs(trained: &Trained, batches: &[Tensor]) -> Result<Vec<Tensor>> {
     let outputs = |(member, images): (&Trained, &Tensor)| {
         let outputs = member.model.forward(images, Statistics::Running)?;
         Ok(outputs.f_to_device(Device::Cpu)? * member.weight)
@@ -102,110 +116,76 @@ fn other_outputs(trained: &Trained, batches: &[Tensor]) -> Result<Vec<Tensor>, F
 }
 
 /// Runs `worker embed`.
-pub fn embed(arguments: &EmbedArgs) -> Result<(), PredictError> {
+pub fn embed(arguments: &EmbedArgs) -> Result<()> {
     let device = arguments.compute.select_device()?;
-    let features = |network: &Network, reader: Reader<'_>| {
-        serve(
-            &[reader],
-            device,
-            arguments.compute.threads,
-            |_, batches| rows(&network.features(0, &batches[0], Statistics::Running)?),
-        )
-    };
-    let Some(model) = arguments.model else {
-        let trained = Trained::read(&arguments.weights, device)?;
-        return features(&trained.model, trained.reader());
-    };
-    let shape = arguments.preprocessing.input_shape();
-    let network = pretrained(model, shape, &arguments.weights.to_string_lossy(), device)?;
-    let reader = Reader {
-        transform: Transform::plain(arguments.preprocessing),
-        profile: None,
-    };
-    features(&network, reader)
+    arguments.with_model(device, |network, reader, _| {
+        let readers = [reader];
+        let pass = arguments.compute.pass(&readers, BatchSize::Predict, device);
+        serve(pass, |_, batches| {
+            rows(&network.features(0, &batches[0], Statistics::Running)?)
+        })
+    })
 }
 
 /// Answers each line of standard input with a line of standard output. `answer` gets the requests of a batch whose
-/// images are readable, with the normalized images for each of the `readers`.
+/// images are readable, with the normalized images for each reader of the `pass`.
 fn serve(
-    readers: &[Reader<'_>],
-    device: Device,
-    threads: u32,
-    answer: impl Fn(&[&FileRequest], &[Tensor]) -> Result<Vec<Answer>, Failed>,
-) -> Result<(), PredictError> {
-    let mut output = io::stdout().lock();
+    pass: Pass<'_>,
+    answer: impl Fn(&[&FileRequest], &[Tensor]) -> Result<Vec<Answer>>,
+) -> Result<()> {
     let mut lines = io::stdin().lock().lines().peekable();
     while lines.peek().is_some() {
         let requests = next_batch(&mut lines)?;
-        let files = Vec::from_iter(requests.iter().map(FileRequest::image));
-        let decoded = decode_all(&files, readers, threads)?;
-        let (readable, inputs): (Vec<_>, Vec<_>) = (requests.iter().zip(&decoded))
-            .filter_map(|(request, decoded)| Some((request, decoded.as_ref().ok()?)))
-            .unzip();
-        let batch = |(at, reader): (usize, &Reader<'_>)| {
-            let pixels = Vec::from_iter(inputs.iter().map(|input| &input.pixels[at][..]));
-            normalized(&pixels.concat(), reader.transform, device)
-        };
-        let answers = match inputs.is_empty() {
-            true => Vec::new(),
-            false => (readers.iter().enumerate().map(batch))
-                .collect::<Result<Vec<_>, _>>()
-                .and_then(|batches| no_grad(|| answer(&readable, &batches)))
-                .map_err(|error| PredictError::Compute(error.to_string()))?,
-        };
-        let mut answers = answers.into_iter();
-        for (file, decoded) in files.iter().zip(decoded) {
-            let (outcome, thumbnails) = match &decoded {
-                Ok(_) => answers
-                    .next()
-                    .ok_or_else(|| PredictError::Compute("an image has no result".into()))?,
-                Err(error) => (
-                    Outcome::Failed {
-                        error: error.to_string(),
-                    },
-                    None,
-                ),
+        let files: Vec<_> = requests
+            .iter()
+            .map(FileRequest::image)
+            .enumerate()
+            .collect();
+        for batch in pass.batches(&files) {
+            let batch = batch?;
+            let asked: Vec<_> = readable(&batch)
+                .map(|(index, _)| &requests[index])
+                .collect();
+            let answers = if asked.is_empty() {
+                Vec::new()
+            } else {
+                answer(&asked, &pass.tensors(&batch)?)?
             };
-            let (thumbnail, plain_thumbnail) = thumbnails.unzip();
-            let line = json!(Response {
-                path: file.path().to_owned(),
-                outcome,
-                warnings: decoded.map(|input| input.marks).unwrap_or_default(),
-                thumbnail,
-                plain_thumbnail
-            });
-            output.write_all(format!("{line}\n").as_bytes())?;
+            let mut answers = answers.into_iter();
+            for (index, decoded) in batch {
+                let (outcome, thumbnails) = match decoded.as_ref().map_err(ToString::to_string) {
+                    Ok(_) => answers.next().ok_or_else(no_result)?,
+                    Err(error) => (Outcome::Failed { error }, None),
+                };
+                let (thumbnail, plain_thumbnail) = thumbnails.unzip();
+                write_line(&json!(Response {
+                    path: requests[index].image().path().to_owned(),
+                    outcome,
+                    warnings: decoded.map(|input| input.marks).unwrap_or_default(),
+                    thumbnail,
+                    plain_thumbnail
+                }))?;
+            }
         }
-        output.flush()?;
     }
     Ok(())
+}
+
+fn no_result() -> InferenceError {
+    InferenceError::Other("an image has no result".into())
 }
 
 fn next_batch(lines: impl Iterator<Item = io::Result<String>>) -> io::Result<Vec<FileRequest>> {
     let request = |line: io::Result<String>| serde_json::from_str(&line?).map_err(io::Error::from);
     let lines = lines.take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
-    lines.take(BATCH_SIZE).map(request).collect()
-}
-
-pub(crate) type Failed = Box<dyn std::error::Error>;
-
-pub(crate) fn normalized(
-    pixels: &[u8],
-    transform: Transform,
-    device: Device,
-) -> Result<Tensor, Failed> {
-    let (preprocessing, size) = (&transform.preprocessing, transform.size());
-    let shape = batch_shape(
-        pixels.len() / preprocessing.bytes_at(size),
-        preprocessing,
-        size,
-    );
-    let batch = Tensor::f_from_slice(pixels)?.f_view(shape)?;
-    Ok(Normaliser::new(transform.preprocessing, size, device, Kind::Float)?.apply(&batch)?)
+    lines
+        .take(BatchSize::Predict as usize)
+        .map(request)
+        .collect()
 }
 
 /// Returns an answer with each row of a matrix.
-fn rows(matrix: &Tensor) -> Result<Vec<Answer>, Failed> {
+fn rows(matrix: &Tensor) -> Result<Vec<Answer>> {
     let values = Vec::<f32>::try_from(matrix.f_to_device(Device::Cpu)?.f_reshape([-1])?)?;
     let answer = |row| (Outcome::Done(json!(Row::new(row))), None);
     let width = matrix.size2()?.1 as usize;
@@ -233,7 +213,7 @@ fn answer_one(
     request: &FileRequest,
     (explained, at): (&Explained, i64),
     arguments: &PredictArgs,
-) -> Result<Answer, Failed> {
+) -> Result<Answer> {
     let logits = &explained.logits.f_get(at)?;
     let outcome = match request {
         _ if !trained.outputs.is_empty() => {
@@ -255,7 +235,7 @@ fn answer_one(
             let sum = evaluate_sample(logits, *truth)?;
             Outcome::Done(json!(Score {
                 loss: sum.losses.first().copied(),
-                predicted: sum.predicted.first().copied().ok_or("no predicted class")?,
+                predicted: *sum.predicted.first().ok_or_else(no_result)?,
                 among_five: sum.top5_correct > 0,
             }))
         }

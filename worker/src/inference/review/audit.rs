@@ -7,7 +7,7 @@ use scoring::{ImageGroups, Objective, OutputStats, Targets, Truth, moments};
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
-use super::values;
+use crate::inference::values;
 use crate::probe::folds::stratified_folds;
 use crate::probe::logistic::{ALONE, LinearProbe, Samples};
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 
-use crate::inference::predict::EmbedArgs;
+use crate::inference::cli::EmbedArgs;
 
 /// Chooses the images that a person should look at. `coordinator review` starts this command.
 #[derive(Debug, Parser)]

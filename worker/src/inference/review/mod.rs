@@ -14,107 +14,64 @@ mod pictures;
 mod queues;
 pub mod selection;
 
-use std::io::{self, Write};
-use std::path::Path;
+use std::ops::Range;
 
-use super::extract::extract;
-use super::relations::Relations;
 pub use cli::ReviewArgs;
-use common::review::{Entry, Queues, ReviewImage, ReviewLine, Role};
+use common::review::{Entry, Queues, ReviewLine, Role};
 use queues::{Evidence, PretrainedFeatures};
-use tch::{Device, Kind, Tensor};
-use worker_data::{ImageFile, Transform};
+use tch::Tensor;
 
+use super::extract::{Extracted, Image};
+use super::model::{Trained, pretrained};
+use super::pass::{BatchSize, Pass};
+use super::relations::Relations;
+use super::{Result, read_lines, rows_of, write_line};
 use crate::features::Backbone;
-use crate::inference::predict::{Failed, PredictError, Reader, Trained, pretrained};
-use crate::model::{Network, no_grad};
+use crate::model::Network;
 
-pub(super) const BATCH_SIZE: usize = 16;
-
-pub(super) type Image = ReviewImage<ImageFile>;
-
-/// A network, with all that applying it to image files takes.
-#[derive(Clone, Copy)]
-pub(super) struct Model<'a> {
-    pub(super) network: &'a Network,
-    pub(super) reader: Reader<'a>,
-    pub(super) device: Device,
-    pub(super) threads: u32,
-    pub(super) cache_dir: &'a Path,
+pub fn run(arguments: &ReviewArgs) -> Result<()> {
+    let compute = &arguments.model.compute;
+    let device = compute.select_device()?;
+    let images: Vec<Image> = read_lines().collect::<Result<_, _>>()?;
+    let queues = arguments
+        .model
+        .with_model(device, |network, reader, trained| {
+            let readers = [reader];
+            let pass = compute.pass(&readers, BatchSize::Review, device);
+            review(pass, network, trained, &images, arguments)
+        })?;
+    Ok(write_line(&ReviewLine::Done(Box::new(queues)))?)
 }
 
-pub fn run(arguments: &ReviewArgs) -> Result<(), PredictError> {
-    let flags = &arguments.model;
-    let device = flags.compute.select_device()?;
-    let images = read_images()?;
-    let with = |network: &Network, reader: Reader<'_>, trained: Option<&Trained>| {
-        let model = Model {
-            network,
-            reader,
-            device,
-            threads: flags.compute.threads,
-            cache_dir: &arguments.cache_dir,
-        };
-        no_grad(|| review(model, trained, &images, arguments))
-    };
-    let queues = match flags.model {
-        Some(model) => {
-            let network = pretrained(
-                model,
-                flags.preprocessing.input_shape(),
-                &flags.weights.to_string_lossy(),
-                device,
-            )?;
-            with(
-                &network,
-                Reader {
-                    transform: Transform::plain(flags.preprocessing),
-                    profile: None,
-                },
-                None,
-            )
-        }
-        None => {
-            let trained = Trained::read(&flags.weights, device)?;
-            with(&trained.model, trained.reader(), Some(&trained))
-        }
-    };
-    Ok(say(&ReviewLine::Done(Box::new(queues.map_err(fatal)?)))?)
-}
-
-pub(super) fn read_images() -> io::Result<Vec<Image>> {
-    io::stdin()
-        .lines()
-        .map(|line| Ok(serde_json::from_str(&line?)?))
-        .collect()
-}
-
-pub(super) fn fatal(error: Failed) -> PredictError {
-    match error.downcast() {
-        Ok(error) => *error,
-        Err(error) => PredictError::Compute(error.to_string()),
-    }
+fn extract(
+    pass: Pass<'_>,
+    network: &Network,
+    images: &[&Image],
+    arguments: &ReviewArgs,
+) -> Result<Extracted> {
+    let progress =
+        |batch: Range<usize>| write_line(&ReviewLine::Progress(batch.start, images.len()));
+    Extracted::with_cache(pass, network, images, &arguments.cache_dir, progress)
 }
 
 fn review(
-    model: Model<'_>,
+    pass: Pass<'_>,
+    network: &Network,
     trained: Option<&Trained>,
     images: &[Image],
     arguments: &ReviewArgs,
-) -> Result<Queues, Failed> {
-    let extracted = extract(model, &Vec::from_iter(images))?;
-    let is_readable = |at: &usize| extracted.signatures[*at].is_some();
-    let with_roles = |roles: &[Role]| {
-        Vec::from_iter(
-            (0..images.len())
-                .filter(is_readable)
-                .filter(|at| roles.contains(&images[*at].role)),
-        )
+) -> Result<Queues> {
+    let all: Vec<_> = images.iter().collect();
+    let extracted = extract(pass, network, &all, arguments)?;
+    let with_roles = |roles: &[Role]| -> Vec<usize> {
+        (0..images.len())
+            .filter(|at| extracted.is_readable(*at) && roles.contains(&images[*at].role))
+            .collect()
     };
     // With one label for all images, altered copies are found among the unlabelled ones too.
     let duplicates = duplicates::find(&extracted.signatures, &vec![0; images.len()]);
     let mut relations = Relations::new(images, &duplicates);
-    relations.offered.retain(is_readable);
+    relations.offered.retain(|at| extracted.is_readable(*at));
 
     let pooled = with_roles(&[Role::Train, Role::Validation]);
     let mut queues = match trained.filter(|_| !pooled.is_empty()) {
@@ -128,55 +85,42 @@ fn review(
                 features: &extracted.features,
                 pooled,
                 test: with_roles(&[Role::Test]),
-                pretrained: pretrained_features(
-                    model,
-                    arguments.initial_weights.as_deref(),
-                    &labelled,
-                )?,
+                pretrained: pretrained_features(pass, network, &labelled, arguments)?,
             };
             let mut queues = evidence.queues(arguments.count)?;
             for entries in [&mut queues.suspects, &mut queues.unlabelled] {
-                pictures::add_heat_maps(entries, model, trained.objective, images)?;
+                pictures::add_heat_maps(entries, pass, trained, images)?;
             }
             queues
         }
     };
-    pictures::add_pictures(&mut queues, model, images);
+    pictures::add_pictures(&mut queues, pass, images);
+    let unlabelled = with_roles(&[Role::Unlabelled]);
     Ok(Queues {
-        withheld: with_roles(&[Role::Unlabelled]).len() - relations.offered.len(),
+        withheld: unlabelled.len() - relations.offered.len(),
         cached: extracted.cached,
-        warnings: extracted.marks.warnings(),
+        warnings: extracted.warnings(unlabelled.iter().map(|at| (*at, &images[*at].file))),
         unreadable: extracted.unreadable,
         ..queues
     })
 }
 
 fn pretrained_features(
-    model: Model<'_>,
-    weights: Option<&str>,
+    pass: Pass<'_>,
+    own: &Network,
     images: &[&Image],
-) -> Result<PretrainedFeatures, Failed> {
+    arguments: &ReviewArgs,
+) -> Result<PretrainedFeatures> {
     // The file may have been removed or replaced since the run.
-    let load = |path| {
-        pretrained(
-            model.network.model(),
-            model.network.input_shape(),
-            path,
-            model.device,
-        )
-        .ok()
-    };
-    let Some(network) = &weights.and_then(load) else {
+    let load = |path| pretrained(own.model(), own.input_shape(), path, pass.device).ok();
+    let Some(network) = &arguments.initial_weights.as_deref().and_then(load) else {
         return Ok(PretrainedFeatures::Unavailable);
     };
-    Ok(
-        match Backbone::of(network)? == Backbone::of(model.network)? {
-            true => PretrainedFeatures::Own,
-            false => {
-                PretrainedFeatures::Other(extract(Model { network, ..model }, images)?.features)
-            }
-        },
-    )
+    if Backbone::of(network)? == Backbone::of(own)? {
+        return Ok(PretrainedFeatures::Own);
+    }
+    let extracted = extract(pass, network, images, arguments)?;
+    Ok(PretrainedFeatures::Other(extracted.features))
 }
 
 /// Chooses diverse images from `pool`, and orders them by their clusters.
@@ -197,22 +141,4 @@ fn first_batch(features: &Tensor, pool: &[usize], count: usize) -> Queues {
         unlabelled,
         ..Queues::default()
     }
-}
-
-pub(super) fn say(line: &impl serde::Serialize) -> io::Result<()> {
-    let mut output = io::stdout().lock();
-    writeln!(output, "{}", serde_json::to_string(line)?)?;
-    output.flush()
-}
-
-pub fn rows_of(matrix: &Tensor, rows: &[usize]) -> Tensor {
-    matrix.index_select(
-        0,
-        &Tensor::from_slice(&Vec::from_iter(rows.iter().map(|row| *row as i64))),
-    )
-}
-
-/// Returns the elements of a tensor on the CPU, in row-major order.
-pub fn values(tensor: &Tensor) -> Vec<f32> {
-    Vec::try_from(tensor.to_kind(Kind::Float).flatten(0, -1)).unwrap_or_default()
 }

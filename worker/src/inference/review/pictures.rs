@@ -4,12 +4,13 @@ use common::inference::Bytes;
 use common::review::{Entry, Queues};
 use dataset::storage::read_each;
 use models::ImageSize;
-use protocol::Objective;
 use tch::Tensor;
 use worker_data::pictures::as_seen;
 
-use super::{BATCH_SIZE, Image, Model, values};
-use crate::inference::predict::{Failed, decode_all, normalized};
+use crate::inference::extract::Image;
+use crate::inference::model::Trained;
+use crate::inference::pass::{Pass, readable};
+use crate::inference::{Result, values};
 use crate::objective::activation_maps;
 use crate::trainer::cam_overlay::brightness;
 
@@ -22,8 +23,8 @@ const SMALL_BYTES: usize = 3_000_000;
 /// The most cells of a heat map along each axis.
 const HEAT_MAP_SIDE: i64 = 16;
 
-pub(super) fn add_pictures(queues: &mut Queues, model: Model<'_>, images: &[Image]) {
-    let preprocessing = model.reader.transform.preprocessing;
+pub(super) fn add_pictures(queues: &mut Queues, pass: Pass<'_>, images: &[Image]) {
+    let preprocessing = pass.readers[0].transform.preprocessing;
     let add = |entries: Vec<&mut Entry>, frame, bytes: usize| {
         let picture = |entry: &&mut Entry| {
             as_seen(
@@ -34,7 +35,7 @@ pub(super) fn add_pictures(queues: &mut Queues, model: Model<'_>, images: &[Imag
             )
         };
         // A decoded raster can take a GiB, so no more are decoded at once than there are threads.
-        let parts = entries.chunks(model.threads.max(1) as usize);
+        let parts = entries.chunks(pass.threads.max(1) as usize);
         let pictures = Vec::from_iter(parts.flat_map(|part| read_each(part, picture)));
         for (entry, jpeg) in entries.into_iter().zip(pictures) {
             entry.jpeg = jpeg.map(Bytes);
@@ -51,44 +52,38 @@ pub(super) fn add_pictures(queues: &mut Queues, model: Model<'_>, images: &[Imag
 
 pub(super) fn add_heat_maps(
     entries: &mut [Entry],
-    model: Model<'_>,
-    objective: Objective,
+    pass: Pass<'_>,
+    trained: &Trained,
     images: &[Image],
-) -> Result<(), Failed> {
-    for batch in entries.chunks_mut(BATCH_SIZE) {
-        let files = Vec::from_iter(batch.iter().map(|entry| &images[entry.image].file));
-        let mut pixels = Vec::new();
-        let mut outputs = Vec::new();
-        let mut readable = Vec::new();
-        for (entry, decoded) in
-            batch
-                .iter_mut()
-                .zip(decode_all(&files, &[model.reader], model.threads)?)
-        {
-            if let (Ok(input), Some((output, _))) = (decoded, entry.predictions.first()) {
-                pixels.extend(&input.pixels[0]);
-                outputs.push(i64::from(*output));
-                readable.push(entry);
-            }
-        }
-        if readable.is_empty() {
+) -> Result<()> {
+    let files: Vec<_> = entries
+        .iter()
+        .map(|entry| &images[entry.image].file)
+        .enumerate()
+        .collect();
+    for batch in pass.batches(&files) {
+        let mut batch = batch?;
+        batch.retain(|(at, _)| !entries[*at].predictions.is_empty());
+        let Some(inputs) = pass.tensors(&batch)?.pop() else {
             continue;
-        }
-        let inputs = normalized(&pixels, model.reader.transform, model.device)?;
-        let explained = model
-            .network
+        };
+        let outputs: Vec<i64> = readable(&batch)
+            .map(|(at, _)| entries[at].predictions[0].0.into())
+            .collect();
+        let explained = trained
+            .model
             .explain_outputs(&inputs, |_| Tensor::from_slice(&outputs))?;
-        let maps = activation_maps(objective, explained.cam);
+        let maps = activation_maps(trained.objective, explained.cam);
         let (_, height, width) = maps.size3()?;
         let maps = maps.adaptive_avg_pool2d([height, width].map(|side| side.min(HEAT_MAP_SIDE)));
-        for (entry, map) in readable.into_iter().zip(maps.unbind(0)) {
+        for ((at, _), map) in readable(&batch).zip(maps.unbind(0)) {
             let levels = |row: Tensor| {
                 values(&row)
                     .into_iter()
                     .map(|light| (255.0 * light) as u8)
                     .collect()
             };
-            entry.heat_map = brightness(&map)?
+            entries[at].heat_map = brightness(&map)?
                 .into_iter()
                 .flat_map(|map| map.unbind(0))
                 .map(levels)

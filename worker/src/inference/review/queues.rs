@@ -8,9 +8,10 @@ use tch::{Device, Kind, Tensor};
 
 use super::audit::{Labelled, by_decreasing};
 use super::selection::{choose, uncertainty};
-use super::{Image, rows_of, values};
-use crate::inference::predict::{Failed, Trained};
+use crate::inference::extract::Image;
+use crate::inference::model::Trained;
 use crate::inference::relations::Relations;
+use crate::inference::{Result, rows_of, values};
 
 /// The share of the training images that is shown, and of the held-out images for each of the two reasons.
 const SUSPECT_SHARE: f64 = 0.15;
@@ -47,7 +48,7 @@ pub(super) enum PretrainedFeatures {
 
 impl Evidence<'_> {
     /// Returns queues of at most `count` images, still without their pictures.
-    pub(super) fn queues(&self, count: usize) -> Result<Queues, Failed> {
+    pub(super) fn queues(&self, count: usize) -> Result<Queues> {
         let labelled = self.labelled(&self.pooled);
         let own = rows_of(self.features, &self.pooled);
         let mut outputs = labelled.second_opinion(&own)?;

@@ -11,8 +11,8 @@ use std::iter::zip;
 use protocol::{Objective, SplitMix64};
 use tch::{Kind, Tensor};
 
-use super::{rows_of, values};
-use crate::inference::predict::l2_normalize;
+use crate::inference::model::l2_normalize;
+use crate::inference::{rows_of, values};
 
 /// The shortlist has this many doubtful images for each one that is chosen.
 const SHORTLIST_FACTOR: usize = 12;

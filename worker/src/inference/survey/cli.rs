@@ -4,9 +4,8 @@ use clap::Parser;
 use models::Model;
 use protocol::Objective;
 use settings::preprocessing::Preprocessing;
-use worker_data::Transform;
 
-use crate::inference::predict::{ComputeArgs, parse_model};
+use crate::inference::cli::{ComputeArgs, parse_model};
 
 /// Finds wrong labels, duplicates and outliers in a data set. `coordinator check --images` starts this
 /// command.
@@ -62,10 +61,4 @@ pub struct SurveyArgs {
 
     #[command(flatten)]
     pub preprocessing: Preprocessing,
-}
-
-impl SurveyArgs {
-    pub(super) fn transform(&self) -> Transform {
-        Transform::plain(self.preprocessing)
-    }
 }

@@ -12,7 +12,7 @@ use worker_control::TrainError;
 
 use super::probe;
 use super::targets::Problem;
-use crate::inference::predict::l2_normalize;
+use crate::inference::model::l2_normalize;
 
 /// A label counts as wrong if another class is at least this many times as probable.
 const WRONG_LABEL_RATIO: f64 = 100.0;

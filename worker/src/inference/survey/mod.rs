@@ -12,70 +12,45 @@ mod findings;
 mod probe;
 mod targets;
 
-use std::io::{self, Write};
+use std::ops::Range;
 
 pub use cli::SurveyArgs;
-use common::inference::{Bytes, Findings, SurveyLine, Unreadable};
-use common::marks::Tally;
+use common::inference::{Bytes, Findings, SurveyLine};
 use findings::{Labelled, add_features, of_duplicates, shown_images};
-use protocol::signature::Signature;
 use settings::training::Training;
-use tch::{Device, Kind, Tensor};
 use worker_data::decode::decode_file;
 use worker_data::pictures::{self, SHOWN_INPUTS, framed};
 use worker_data::{Augmentation, ImageFile, Transform};
 
-use crate::inference::predict::{PredictError, Reader, decode_all, normalized, pretrained};
-use crate::model::{Network, Statistics, no_grad};
-
-/// The batch size for feature extraction.
-const BATCH_SIZE: usize = 64;
+use super::extract::Extracted;
+use super::model::pretrained;
+use super::pass::{BatchSize, Reader};
+use super::{InferenceError, Result, read_lines, rows_of, write_line};
 
 /// One line of standard input: an image, its class index, its group and its targets.
 type InputImage = (ImageFile, u32, Option<u32>, Vec<(u32, Option<f32>)>);
 
-/// The results of one pass over the images.
-#[derive(Default)]
-struct Pass {
-    /// The signature of the image on each input line, or `None` if it is unreadable.
-    signatures: Vec<Option<Signature>>,
-    unreadable: Vec<Unreadable>,
-    marks: Tally,
-    /// The features of each batch. Empty without a network.
-    features: Vec<Tensor>,
-}
-
-fn say(line: &SurveyLine) -> Result<(), PredictError> {
-    let mut output = io::stdout().lock();
-    serde_json::to_writer(&mut output, line).map_err(io::Error::from)?;
-    writeln!(output)?;
-    Ok(output.flush()?)
-}
-
-fn refused(error: impl ToString) -> PredictError {
-    PredictError::Compute(error.to_string())
-}
-
-pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
+pub fn run(arguments: &SurveyArgs) -> Result<()> {
     let device = arguments.compute.select_device()?;
-    let load = |weights| {
-        pretrained(
-            arguments.model,
-            arguments.preprocessing.input_shape(),
-            weights,
-            device,
-        )
-    };
+    let shape = arguments.preprocessing.input_shape();
+    let load = |weights| pretrained(arguments.model, shape, weights, device);
     let network = arguments.weights.as_deref().map(load).transpose()?;
-    let mut images: Vec<InputImage> = Vec::new();
-    for line in io::stdin().lines() {
-        images.push(serde_json::from_str(&line?).map_err(io::Error::from)?);
-    }
-    let mut pass = read(network.as_ref(), &images, arguments, device)?;
-    let lines = Vec::from_iter((0..images.len()).filter(|line| pass.signatures[*line].is_some()));
+    let images: Vec<InputImage> = read_lines().collect::<Result<_, _>>()?;
+    let readers = [Reader::plain(arguments.preprocessing)];
+    let pass = arguments.compute.pass(&readers, BatchSize::Survey, device);
+    let files = images.iter().map(|(file, ..)| file);
+    let progress = |batch: Range<usize>| write_line(&SurveyLine::Done(batch.end));
+    let extracted = Extracted::from_files(pass, network.as_ref(), files.clone(), progress)?;
+    let lines: Vec<_> = (0..images.len())
+        .filter(|line| extracted.is_readable(*line))
+        .collect();
     if lines.is_empty() {
-        return Err(PredictError::Compute("no image can be read".to_owned()));
+        return Err(InferenceError::Other("no image can be read".into()));
     }
+    let warnings = extracted.warnings(files.enumerate());
+    let features = rows_of(&extracted.features, &lines).f_to_device(device)?;
+    // The analysis of a large data set needs the memory.
+    drop((extracted.features, extracted.marks));
     let target = |(at, value): &(u32, Option<f32>)| (*at, value.unwrap_or(f32::NAN));
     let labelled = Labelled {
         labels: images.iter().map(|(_, label, ..)| *label).collect(),
@@ -87,17 +62,17 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
         objective: arguments.task,
         outputs: arguments.outputs as usize,
     };
-    let duplicates = duplicates::find(&std::mem::take(&mut pass.signatures), &labelled.labels);
+    let duplicates = duplicates::find(&extracted.signatures, &labelled.labels);
+    drop(extracted.signatures);
     let mut findings = of_duplicates(&labelled, &duplicates, lines);
     if network.is_some() {
-        let features = Tensor::cat(&std::mem::take(&mut pass.features), 0);
         let probe = probe::Settings {
             folds: arguments.folds as usize,
             seed: arguments.seed,
             balanced: arguments.balanced,
             skip_label_errors: arguments.skip_label_errors,
         };
-        no_grad(|| add_features(&mut findings, &features, &labelled, probe)).map_err(refused)?;
+        add_features(&mut findings, &features, &labelled, probe)?;
     }
     let shown = shown_images(&findings, arguments.pictures);
     let frame = arguments.thumbnails.into();
@@ -107,78 +82,37 @@ pub fn run(arguments: &SurveyArgs) -> Result<(), PredictError> {
         let pixels = decode_file(&images[image].0, transform).ok()?;
         Some((image, Bytes(framed(&pixels, fitted, frame))))
     };
-    say(&SurveyLine::Found(Box::new(Findings {
+    write_line(&SurveyLine::Found(Box::new(Findings {
         duplicates: [
             duplicates.identical,
             duplicates.copies,
             duplicates.altered,
             duplicates.look_alikes,
         ],
-        unreadable: pass.unreadable,
-        warnings: pass.marks.warnings(),
+        unreadable: extracted.unreadable,
+        warnings,
         inputs: (arguments.pictures > 0)
             .then(|| inputs(&images, arguments))
             .transpose()?,
         pictures: shown.into_iter().filter_map(picture).collect(),
         ..findings
-    })))
+    })))?;
+    Ok(())
 }
 
 /// Returns the picture of some images as the model sees them.
-fn inputs(images: &[InputImage], arguments: &SurveyArgs) -> Result<Bytes, PredictError> {
-    let training: Training = settings::read(arguments.training.clone()).map_err(refused)?;
+fn inputs(images: &[InputImage], arguments: &SurveyArgs) -> Result<Bytes> {
+    let training: Training = settings::read(arguments.training.clone())
+        .map_err(|error| InferenceError::Other(error.into()))?;
     let shown = images.iter().step_by(images.len().div_ceil(SHOWN_INPUTS));
     let files = Vec::from_iter(shown.filter_map(|(file, ..)| file.read().ok()));
     let transform = Transform {
         larger: training.augment.larger(arguments.preprocessing.image_size),
-        ..arguments.transform()
+        ..Transform::plain(arguments.preprocessing)
     };
     Ok(Bytes(pictures::inputs(
         &files,
         transform,
         Augmentation::new(&training, arguments.seed, 1),
     )))
-}
-
-/// Decodes the images, and computes their signatures and, with a `network`, their features.
-fn read(
-    network: Option<&Network>,
-    images: &[InputImage],
-    arguments: &SurveyArgs,
-    device: Device,
-) -> Result<Pass, PredictError> {
-    let transform = arguments.transform();
-    let reader = Reader {
-        transform,
-        profile: None,
-    };
-    let mut pass = Pass::default();
-    for (batch, first) in images.chunks(BATCH_SIZE).zip((0..).step_by(BATCH_SIZE)) {
-        let mut pixels = Vec::new();
-        let files: Vec<&ImageFile> = batch.iter().map(|(file, ..)| file).collect();
-        let decoded = decode_all(&files, &[reader], arguments.compute.threads)?;
-        for (decoded, line) in decoded.into_iter().zip(first..) {
-            let image = decoded.as_ref().ok();
-            pass.signatures
-                .push(image.map(|image| transform.signature(&image.pixels[0])));
-            match decoded {
-                Ok(image) => {
-                    pass.marks.add(images[line].0.path(), &image.marks);
-                    pixels.extend(&image.pixels[0]);
-                }
-                Err(error) => pass.unreadable.push(Unreadable {
-                    image: line,
-                    error: error.to_string(),
-                }),
-            }
-        }
-        if let Some(network) = network.filter(|_| !pixels.is_empty()) {
-            let batch = normalized(&pixels, transform, device).map_err(refused)?;
-            let features =
-                no_grad(|| network.features(0, &batch, Statistics::Running)).map_err(refused)?;
-            pass.features.push(features.to_kind(Kind::Float));
-        }
-        say(&SurveyLine::Done(first + batch.len()))?;
-    }
-    Ok(pass)
 }

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::builder::PossibleValue;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use common::command_line::{self, Refusal};
-use coordinator_config::{SweepArgs, TrainArgs, transfer_default};
+use coordinator_config::{SweepArgs, TrainArgs, key, transfer_default};
 use coordinator_job::exit_code::ExitCode;
 use fetch::FetchArgs;
 
@@ -78,16 +78,16 @@ impl FromArgMatches for Checked {
 
 /// The flags that most runs need. `-h` shows only these, and `--help` shows them first.
 const FIRST: [&str; 11] = [
-    "data",
-    "task",
-    "workers",
-    "epochs",
-    "global-batch",
-    "layer-lr",
-    "model",
-    "pretrained",
-    "image-size",
-    "recipe",
+    key::DATA,
+    key::TASK,
+    key::WORKERS,
+    key::EPOCHS,
+    key::GLOBAL_BATCH,
+    key::LAYER_LR,
+    key::MODEL,
+    key::PRETRAINED,
+    key::IMAGE_SIZE,
+    key::RECIPE,
     "resume",
 ];
 

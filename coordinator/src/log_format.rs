@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use common::logging::{asks_for_json, last_value};
+use coordinator_config::key;
 use coordinator_job::stored::find::{self, Needs};
 use rundir::CONFIG;
 
@@ -32,7 +33,7 @@ fn says_json(file: &Path) -> bool {
     text.lines().any(|line| {
         let setting = line.split_once('=');
         setting.is_some_and(|(key, value)| {
-            key.trim() == "log-format" && value.trim().trim_matches(['"', '\'']) == "json"
+            key.trim() == key::LOG_FORMAT && value.trim().trim_matches(['"', '\'']) == "json"
         })
     })
 }

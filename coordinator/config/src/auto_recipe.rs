@@ -12,24 +12,23 @@ use settings::training::{BatchNorm, GradientCompression, Head, Training};
 
 use super::selection::{RECIPE_AUTO, load_candidates, refuse_without_model};
 use super::sources::{Origin, Origins};
-use super::{BrokenRule, ConfigError, DataParallel, Given, Loaded, Preset, RunConfig, layer_lr};
+use super::{
+    BrokenRule, ConfigError, DataParallel, Given, Loaded, Preset, RunConfig, key, layer_lr,
+};
 
 /// The settings that the search chooses. A stored `config.toml` has all of them, so repeating it runs no trials.
 const SEARCHED: [&str; 7] = [
-    "model",
-    "image-size",
-    "freeze",
-    "epochs",
-    "layer-lr",
-    "hflip",
-    "vflip",
+    key::MODEL,
+    key::IMAGE_SIZE,
+    key::FREEZE,
+    key::EPOCHS,
+    key::LAYER_LR,
+    key::HFLIP,
+    key::VFLIP,
 ];
 
 /// The precise BN of `--recipe auto`. It has no effect on a candidate whose running statistics do not change.
-pub(super) const PRECISE_BATCH_NORM: (&str, &str) = ("precise-batch-norm", "256");
-
-const GRADIENT_COMPRESSION: &str = "gradient-compression";
-const DATA_PARALLEL: &str = "data-parallel";
+pub(super) const PRECISE_BATCH_NORM: (&str, &str) = (key::PRECISE_BATCH_NORM, "256");
 
 pub(super) fn is_set(given: &Given, key: &str) -> bool {
     given.text(key).is_some_and(|value| value != "auto")
@@ -38,8 +37,8 @@ pub(super) fn is_set(given: &Given, key: &str) -> bool {
 /// Whether the settings ask for `--recipe auto`, and leave it something to choose. A student runs no trials, because they
 /// would score its pseudo-labels.
 pub(super) fn is_open(given: &Given) -> bool {
-    given.is("recipe", "auto")
-        && !given.has("teacher")
+    given.is(key::RECIPE, "auto")
+        && !given.has(key::TEACHER)
         && !SEARCHED.iter().all(|key| is_set(given, key))
 }
 
@@ -49,15 +48,16 @@ pub(super) fn open_exchange(asked: &Given, config: &RunConfig) -> Option<Exchang
     let constraints = exchange_constraints(asked, config);
     let is_fixed = constraints.compresses.is_some() && constraints.stays_on_one_machine.is_some();
     let may_span_machines = config.no_spawn && config.max_workers > 1;
-    let has_no_trials = asked.is("recipe", "auto") && !is_open(asked) && !config.lr_finder;
+    let has_no_trials = asked.is(key::RECIPE, "auto") && !is_open(asked) && !config.lr_finder;
     (has_no_trials && may_span_machines && !is_fixed).then_some(constraints)
 }
 
 fn exchange_constraints(given: &Given, config: &RunConfig) -> ExchangeConstraints {
     let exchange = config.exchange();
     ExchangeConstraints {
-        compresses: is_set(given, GRADIENT_COMPRESSION).then_some(exchange.compresses),
-        stays_on_one_machine: is_set(given, DATA_PARALLEL).then_some(exchange.stays_on_one_machine),
+        compresses: is_set(given, key::GRADIENT_COMPRESSION).then_some(exchange.compresses),
+        stays_on_one_machine: is_set(given, key::DATA_PARALLEL)
+            .then_some(exchange.stays_on_one_machine),
         may_double_batch: false,
     }
 }
@@ -72,11 +72,11 @@ impl RunConfig {
             self.data_parallel = DataParallel::OneMachine;
         }
         self.saved.set(
-            GRADIENT_COMPRESSION,
+            key::GRADIENT_COMPRESSION,
             &settings::word(&self.training.gradient_compression),
         );
         self.saved
-            .set(DATA_PARALLEL, &settings::word(&self.data_parallel));
+            .set(key::DATA_PARALLEL, &settings::word(&self.data_parallel));
         self.open_exchange = None;
     }
 
@@ -85,8 +85,8 @@ impl RunConfig {
         let mut settled = self.saved.clone();
         if let Some(open) = self.open_exchange {
             for (key, value) in [
-                (GRADIENT_COMPRESSION, open.compresses),
-                (DATA_PARALLEL, open.stays_on_one_machine),
+                (key::GRADIENT_COMPRESSION, open.compresses),
+                (key::DATA_PARALLEL, open.stays_on_one_machine),
             ] {
                 if value.is_none() {
                     settled.remove(key);
@@ -104,43 +104,43 @@ pub(super) fn load(
 ) -> Result<Loaded, ConfigError> {
     let refuse = |key, why: &str| {
         let sentence = format!("recipe auto {why}, or name another recipe");
-        Err(BrokenRule::new(&["recipe", key], sentence).into())
+        Err(BrokenRule::new(&[key::RECIPE, key], sentence).into())
     };
-    if given.is("lr-finder", "true") {
+    if given.is(key::LR_FINDER, "true") {
         let why = "finds its own learning rate: leave out lr-finder";
-        return refuse("lr-finder", why);
+        return refuse(key::LR_FINDER, why);
     }
-    if given.is("pretrained", "none") {
+    if given.is(key::PRETRAINED, "none") {
         let why = "needs pretrained weights: leave out pretrained none";
-        return refuse("pretrained", why);
+        return refuse(key::PRETRAINED, why);
     }
-    given.or("effort", "normal");
+    given.or(key::EFFORT, "normal");
     let effort = effort_of(&given);
     let backbones = match effort {
         Effort::Thorough => Model::BACKBONES,
         Effort::Quick | Effort::Normal => &Model::BACKBONES[..Model::SMALL_BACKBONES],
     };
-    let models = match is_set(&given, "model") {
+    let models = match is_set(&given, key::MODEL) {
         true => vec![given.read()?.training.model],
         false => refuse_without_model(&given, RECIPE_AUTO)
             .map(|()| [backbones, &[Model::RESNET18]].concat())?,
     };
     let longest = |mut given: Given| {
-        given.or("epochs", &MAX_EPOCHS.to_string());
+        given.or(key::EPOCHS, &MAX_EPOCHS.to_string());
         if given
-            .text("image-size-schedule")
+            .text(key::IMAGE_SIZE_SCHEDULE)
             .is_none_or(|schedule| schedule == "none")
         {
-            given.or("image-size", &effort.max_image_size().to_string());
+            given.or(key::IMAGE_SIZE, &effort.max_image_size().to_string());
         }
-        given.or("image-size", "224");
+        given.or(key::IMAGE_SIZE, "224");
         load(given)
     };
     let mut loaded = load_candidates(given.clone(), &models, RECIPE_AUTO, longest)?;
     let model = loaded.config.training.model;
     let mut probe = given.clone();
-    probe.set("model", model.name());
-    probe.or("freeze", &backbone_groups(model));
+    probe.set(key::MODEL, model.name());
+    probe.or(key::FREEZE, &backbone_groups(model));
     let constraints = constraints(&given, &loaded.config, load(probe).is_ok());
     if let Some(selection) = &mut loaded.config.selection {
         selection.constraints = Some(constraints);
@@ -153,7 +153,8 @@ pub(super) fn load(
 
 /// Returns the value of `--effort`. An invalid one is reported when all settings are parsed.
 fn effort_of(given: &Given) -> Effort {
-    let effort = (given.text("effort")).and_then(|name| super::Effort::from_str(&name, false).ok());
+    let effort =
+        (given.text(key::EFFORT)).and_then(|name| super::Effort::from_str(&name, false).ok());
     effort.map(Into::into).unwrap_or_default()
 }
 
@@ -165,40 +166,40 @@ fn constraints(given: &Given, config: &RunConfig, suits_probe: bool) -> Constrai
     let may_probe = suits_probe
         && !given.is_untrained()
         && given.untrained_groups().is_empty()
-        && is_open("freeze")
-        && (is_open("head") || training.head == Head::Probe);
+        && is_open(key::FREEZE)
+        && (is_open(key::HEAD) || training.head == Head::Probe);
     let is_enough = |epochs: &u32| {
-        (is_open("warmup-epochs") || *epochs > config.warmup_epochs)
+        (is_open(key::WARMUP_EPOCHS) || *epochs > config.warmup_epochs)
             && *epochs >= training.unfreeze_epoch
             && training.image_size_schedule.smaller(*epochs).is_none()
     };
     let exchange = exchange_constraints(given, config);
-    let has_size = !is_open("image-size") || training.image_size_schedule.last.is_some();
+    let has_size = !is_open(key::IMAGE_SIZE) || training.image_size_schedule.last.is_some();
     Constraints {
         effort: effort_of(given),
         image_size: has_size.then_some(config.preprocessing.image_size),
-        tunes_resize: is_open("resize") && config.preprocessing.jpeg_draft == 0,
-        epochs: (!is_open("epochs")).then_some(config.epochs),
+        tunes_resize: is_open(key::RESIZE) && config.preprocessing.jpeg_draft == 0,
+        epochs: (!is_open(key::EPOCHS)).then_some(config.epochs),
         min_epochs: (1..config.epochs).find(is_enough).unwrap_or(config.epochs),
         may_probe: may_probe || only_probes,
         may_fine_tune: !only_probes,
         candidates: config.candidates,
         // `--ensemble` is not among the stored settings, so `JobRequest::run_spec` sets this.
         wants_ensemble: false,
-        tunes_model: is_open("model"),
-        tunes_lr: is_open("layer-lr"),
-        tunes_head: is_open("head"),
-        tunes_batch: is_open("global-batch") && training.batch_norm != BatchNorm::Sync,
+        tunes_model: is_open(key::MODEL),
+        tunes_lr: is_open(key::LAYER_LR),
+        tunes_head: is_open(key::HEAD),
+        tunes_batch: is_open(key::GLOBAL_BATCH) && training.batch_norm != BatchNorm::Sync,
         compresses: exchange.compresses,
         stays_on_one_machine: exchange.stays_on_one_machine,
-        tunes_crops: ["augment", "crop-scale", "affine-degrees"]
+        tunes_crops: [key::AUGMENT, key::CROP_SCALE, key::AFFINE_DEGREES]
             .into_iter()
             .all(is_open)
             && training.augment >= Augment::Standard,
         tunes: Augmentations {
-            hflip: is_open("hflip") && training.augment >= Augment::Flip,
-            vflip: is_open("vflip") && training.augment >= Augment::Flip,
-            affine: is_open("affine-degrees")
+            hflip: is_open(key::HFLIP) && training.augment >= Augment::Flip,
+            vflip: is_open(key::VFLIP) && training.augment >= Augment::Flip,
+            affine: is_open(key::AFFINE_DEGREES)
                 && training.augment >= Augment::Standard
                 && training.affine_degrees > 0.0,
         },
@@ -226,43 +227,43 @@ fn backbone_groups(model: Model) -> String {
 
 /// Whether the settings freeze the whole backbone for good, which makes the run a linear probe.
 pub(super) fn freezes_backbone(given: &Given, model: Model) -> bool {
-    let frozen = given.text("freeze").unwrap_or_default();
+    let frozen = given.text(key::FREEZE).unwrap_or_default();
     let is_frozen = |group: &str| frozen.split(',').any(|frozen| frozen.trim() == group);
-    let stays_frozen = !given.has("unfreeze-epoch") || given.is("unfreeze-epoch", "0");
+    let stays_frozen = !given.has(key::UNFREEZE_EPOCH) || given.is(key::UNFREEZE_EPOCH, "0");
     stays_frozen && backbone_groups(model).split(',').all(is_frozen)
 }
 
 /// Adds the settings that `choice` stands for, except those that the user set.
 pub(super) fn apply(choice: &Choice, given: &mut Given, origins: &mut Origins) {
     let mut chosen = vec![
-        ("model", choice.model.clone()),
-        ("image-size", choice.image_size.to_string()),
+        (key::MODEL, choice.model.clone()),
+        (key::IMAGE_SIZE, choice.image_size.to_string()),
     ];
     chosen.extend(
         choice
             .is_letterboxed
-            .then(|| ("resize", "letterbox".to_owned())),
+            .then(|| (key::RESIZE, "letterbox".to_owned())),
     );
     match choice.fine_tuning {
         Some(tuning) => {
-            chosen.push(("epochs", tuning.epochs.to_string()));
-            chosen.push(("layer-lr", tuning.lr.to_string()));
+            chosen.push((key::EPOCHS, tuning.epochs.to_string()));
+            chosen.push((key::LAYER_LR, tuning.lr.to_string()));
             chosen.extend(
                 tuning
                     .batch_size
-                    .map(|batch| ("global-batch", batch.to_string())),
+                    .map(|batch| (key::GLOBAL_BATCH, batch.to_string())),
             );
             // The weights settle only in the last fifth of the cosine schedule. But a user who sets up early
             // stopping, or asks for a probe as the first epoch, wants all epochs to be compared.
-            let probes_first = given.is("head", "probe");
-            if !(probes_first || given.has("patience") || given.has("min-delta")) {
+            let probes_first = given.is(key::HEAD, "probe");
+            if !(probes_first || given.has(key::PATIENCE) || given.has(key::MIN_DELTA)) {
                 let start = tuning.epochs - tuning.epochs / 5;
-                chosen.push(("early-stopping-start", start.to_string()));
+                chosen.push((key::EARLY_STOPPING_START, start.to_string()));
             }
             chosen.extend(variations(tuning).map(|(key, value)| (key, value.to_owned())));
         }
         None => chosen
-            .extend(Model::named(&choice.model).map(|model| ("freeze", backbone_groups(model)))),
+            .extend(Model::named(&choice.model).map(|model| (key::FREEZE, backbone_groups(model)))),
     }
     for (key, value) in chosen {
         if !is_set(given, key) {
@@ -282,19 +283,19 @@ fn variations(tuning: FineTuning) -> impl Iterator<Item = (&'static str, &'stati
     } = tuning.augmentations;
     let probability = |flips| if flips { "0.5" } else { "0" };
     let settings = [
-        Some(("hflip", probability(hflip))),
-        Some(("vflip", probability(vflip))),
-        (!affine).then_some(("affine-degrees", "0")),
-        tuning.has_whole_images.then_some(("augment", "flip")),
-        tuning.has_random_head.then_some(("head", "random")),
+        Some((key::HFLIP, probability(hflip))),
+        Some((key::VFLIP, probability(vflip))),
+        (!affine).then_some((key::AFFINE_DEGREES, "0")),
+        tuning.has_whole_images.then_some((key::AUGMENT, "flip")),
+        tuning.has_random_head.then_some((key::HEAD, "random")),
         tuning
             .exchange
             .compresses
-            .then_some((GRADIENT_COMPRESSION, "bf16")),
+            .then_some((key::GRADIENT_COMPRESSION, "bf16")),
         tuning
             .exchange
             .stays_on_one_machine
-            .then_some((DATA_PARALLEL, "one-machine")),
+            .then_some((key::DATA_PARALLEL, "one-machine")),
     ];
     settings.into_iter().flatten()
 }

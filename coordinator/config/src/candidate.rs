@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::on_resume::is_of_candidate;
-use super::{ConfigError, Given, RunConfig, Sources};
+use super::{ConfigError, Given, RunConfig, Sources, key};
 
 impl RunConfig {
     /// Returns the settings on which this run's results depend, keyed by flag name. They hold in any working directory.
@@ -13,7 +13,7 @@ impl RunConfig {
             BTreeMap::from_iter(self.saved.texts().filter(|(key, _)| is_of_candidate(key)));
         if let Some(Ok(weights)) = self.pretrained.as_ref().map(std::path::absolute) {
             settings.insert(
-                "pretrained".to_owned(),
+                key::PRETRAINED.to_owned(),
                 weights.to_string_lossy().into_owned(),
             );
         }
@@ -30,15 +30,15 @@ impl RunConfig {
         let of_job = self.saved.texts().filter(|(key, _)| !is_of_candidate(key));
         let mut flags: Given = of_job.chain(settings.clone()).collect();
         // The candidates of an older version lack these settings, and read all files as photographs.
-        flags.or("bands", "rgb");
-        flags.or("intensity-range", "none");
-        flags.or("declarations", "ignore");
+        flags.or(key::BANDS, "rgb");
+        flags.or(key::INTENSITY_RANGE, "none");
+        flags.or(key::DECLARATIONS, "ignore");
         // Those that lack this one validate the running statistics, whatever their recipe sets today.
-        flags.or("precise-batch-norm", "0");
+        flags.or(key::PRECISE_BATCH_NORM, "0");
         if let Some(workers) = workers {
-            flags.set("workers", &workers.to_string());
-            flags.set("min-workers", &self.min_workers.min(workers).to_string());
-            ["max-workers", "spares"]
+            flags.set(key::WORKERS, &workers.to_string());
+            flags.set(key::MIN_WORKERS, &self.min_workers.min(workers).to_string());
+            [key::MAX_WORKERS, key::SPARES]
                 .into_iter()
                 .for_each(|key| flags.remove(key));
         }
@@ -64,7 +64,12 @@ impl RunConfig {
             spares: job.spares,
             ..self.clone()
         };
-        for key in ["workers", "min-workers", "max-workers", "spares"] {
+        for key in [
+            key::WORKERS,
+            key::MIN_WORKERS,
+            key::MAX_WORKERS,
+            key::SPARES,
+        ] {
             match job.saved.text(key) {
                 Some(value) => config.saved.set(key, &value),
                 None => config.saved.remove(key),

@@ -14,9 +14,7 @@ use models::preprocessing::Channels;
 use serde::Deserialize;
 use settings::model::ModelParser;
 
-use super::{BrokenRule, ConfigError, RunConfig};
-
-const CORRECTIONS: &str = "corrections";
+use super::{BrokenRule, ConfigError, RunConfig, key};
 
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(from = "toml::Table")]
@@ -56,7 +54,7 @@ impl Given {
     /// Sets `key` to the canonical form of `text`, so that an alias is stored under its main name.
     pub fn set(&mut self, key: &str, text: &str) {
         let text = match key {
-            "layer-lr" => super::layer_lr::without_alias(text),
+            key::LAYER_LR => super::layer_lr::without_alias(text),
             _ => text,
         };
         let mut flags = FLAGS.get_arguments();
@@ -77,24 +75,28 @@ impl Given {
 
     /// Whether `--pretrained` names a file or a run.
     pub fn names_weights(&self) -> bool {
-        self.has("pretrained") && !self.is("pretrained", "auto") && !self.is("pretrained", "none")
+        self.has(key::PRETRAINED)
+            && !self.is(key::PRETRAINED, "auto")
+            && !self.is(key::PRETRAINED, "none")
     }
 
     /// Whether `--pretrained` names weights that have been trained.
     pub(super) fn is_pretrained(&self) -> bool {
-        self.text("pretrained").is_some_and(|from| from != "none") && !self.is_untrained()
+        self.text(key::PRETRAINED)
+            .is_some_and(|from| from != "none")
+            && !self.is_untrained()
     }
 
     /// Whether `--pretrained` names the random weights in the file of an exported model.
     pub(super) fn is_untrained(&self) -> bool {
-        self.text("pretrained")
+        self.text(key::PRETRAINED)
             .is_some_and(|from| weight_files::is_untrained(from.as_ref()))
     }
 
     /// Returns the parameter groups in which the exporter found untrained layers among the weights of `--pretrained`.
     pub(super) fn untrained_groups(&self) -> Vec<String> {
         let listed = |file: String| weight_files::listed(file.as_ref(), "untrained_groups");
-        self.text("pretrained").map(listed).unwrap_or_default()
+        self.text(key::PRETRAINED).map(listed).unwrap_or_default()
     }
 
     pub fn remove(&mut self, key: &str) {
@@ -200,15 +202,15 @@ impl Args for Given {
     fn augment_args(command: Command) -> Command {
         // These flags also take values that are resolved before the settings are parsed.
         RunConfig::augment_args(command).mut_args(|flag| match flag.get_long() {
-            Some("model") => flag.value_parser(ModelParser {
+            Some(key::MODEL) => flag.value_parser(ModelParser {
                 accepts_sources: true,
             }),
-            Some("workers") => flag.value_parser(|text: &str| match text {
+            Some(key::WORKERS) => flag.value_parser(|text: &str| match text {
                 "auto" => Ok(()),
                 _ => settings::whole::<usize>(1..)(text).map(drop),
             }),
             // Repeating another flag overrides it, which here would drop a person's work.
-            Some(CORRECTIONS) => flag.action(ArgAction::Append).num_args(1..),
+            Some(key::CORRECTIONS) => flag.action(ArgAction::Append).num_args(1..),
             _ => flag,
         })
     }
@@ -227,7 +229,7 @@ impl FromArgMatches for Given {
                 continue;
             }
             let value = matches.get_raw(id).and_then(|mut values| match id {
-                CORRECTIONS => Some(Vec::from_iter(values).join(OsStr::new(","))),
+                key::CORRECTIONS => Some(Vec::from_iter(values).join(OsStr::new(","))),
                 _ => values.next_back().map(OsStr::to_owned),
             });
             let (Some(name), Some(value)) = (argument.get_long(), value) else {

@@ -101,7 +101,7 @@ impl RunConfig {
     /// Merges the sources, resolves the automatic values, and validates the result.
     pub fn load(sources: &Sources) -> Result<Loaded, ConfigError> {
         let (mut given, mut origins, mut notes) = sources::merge(sources)?;
-        let run_dir = sources.flags.text("run-dir").map(PathBuf::from);
+        let run_dir = sources.flags.text(key::RUN_DIR).map(PathBuf::from);
         let stored = sources
             .file
             .clone()
@@ -118,7 +118,7 @@ impl RunConfig {
         if let Some((busy, note)) =
             devices.and_then(|devices| devices.fewer_workers(&loaded.config))
         {
-            given.set("workers", &busy.to_string());
+            given.set(key::WORKERS, &busy.to_string());
             loaded = Self::resolve_all(given, &origins, sources)?;
             notes.push(note);
         }
@@ -136,7 +136,7 @@ impl RunConfig {
         let load = |given| Self::resolve(given, origins.clone(), sources);
         if sources.choice.is_none() && auto_recipe::is_open(&given) {
             auto_recipe::load(given, load)
-        } else if given.is("model", Model::AUTO) {
+        } else if given.is(key::MODEL, Model::AUTO) {
             selection::refuse_without_model(&given, selection::MODEL_AUTO)?;
             selection::load_candidates(given, Model::CANDIDATES, selection::MODEL_AUTO, load)
         } else {
@@ -166,7 +166,7 @@ impl RunConfig {
     /// The value of `--model`.
     pub fn model_name(&self) -> &'static str {
         match &self.selection {
-            Some(selection) if !auto_recipe::is_set(&selection.given, "model") => Model::AUTO,
+            Some(selection) if !auto_recipe::is_set(&selection.given, key::MODEL) => Model::AUTO,
             _ => self.training.model.name(),
         }
     }
@@ -184,7 +184,7 @@ impl RunConfig {
     }
 
     pub fn set_pretrained(&mut self, weights: PathBuf) {
-        self.saved.set("pretrained", &weights.to_string_lossy());
+        self.saved.set(key::PRETRAINED, &weights.to_string_lossy());
         self.pretrained = Some(weights);
     }
 
@@ -307,7 +307,7 @@ impl RunConfig {
 impl Given {
     /// Whether the settings leave something for `--model auto` or `--recipe auto` to choose.
     pub fn has_to_choose(&self) -> bool {
-        self.is("model", Model::AUTO) || auto_recipe::is_open(self)
+        self.is(key::MODEL, Model::AUTO) || auto_recipe::is_open(self)
     }
 }
 

@@ -5,7 +5,7 @@ use settings::word;
 
 use super::given::FLAGS;
 use super::sources::Origin;
-use super::{Loaded, RunConfig};
+use super::{Loaded, RunConfig, key};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Setting {
@@ -40,9 +40,9 @@ impl Loaded {
 
 fn value(config: &RunConfig, key: &str) -> Option<String> {
     match key {
-        "run-dir" if config.run_dir_asked => Some(config.run_dir.display().to_string()),
-        "model" => Some(config.model_name().to_owned()),
-        "max-workers" => Some(config.max_workers.to_string()),
+        key::RUN_DIR if config.run_dir_asked => Some(config.run_dir.display().to_string()),
+        key::MODEL => Some(config.model_name().to_owned()),
+        key::MAX_WORKERS => Some(config.max_workers.to_string()),
         key => config.saved.text(key),
     }
 }

@@ -10,16 +10,16 @@ use models::graph::{FILE_NAME, METADATA_KEY};
 use settings::model::is_source;
 use weight_files::{Format, Unusable, metadata};
 
-use super::{BrokenRule, ConfigError, Given, normalization};
+use super::{BrokenRule, ConfigError, Given, key, normalization};
 
 const ADVICE: &str = "write a model file with finetune_rs.export_model(module, FILE), or pass weights to --pretrained";
 
 /// Replaces a model file in `given` by the name of its model. `config` is the configuration file, if any.
 pub(super) fn resolve(given: &mut Given, config: Option<&Path>) -> Result<(), ConfigError> {
-    let Some(value) = given.text("model") else {
+    let Some(value) = given.text(key::MODEL) else {
         return Ok(());
     };
-    let weights = given.text("pretrained").filter(|from| from != "auto");
+    let weights = given.text(key::PRETRAINED).filter(|from| from != "auto");
     let model = match Model::named(&value) {
         Some(model) => model,
         // The parser reports an unknown name.
@@ -28,7 +28,7 @@ pub(super) fn resolve(given: &mut Given, config: Option<&Path>) -> Result<(), Co
             stored(&value, config, weights.as_deref())?
         }
         None => {
-            given.set("pretrained", weights.as_ref().unwrap_or(&value));
+            given.set(key::PRETRAINED, weights.as_ref().unwrap_or(&value));
             let path = Path::new(&value);
             let json = metadata(path, METADATA_KEY).ok_or_else(|| why_no_model(path));
             import(path, json)?
@@ -39,15 +39,15 @@ pub(super) fn resolve(given: &mut Given, config: Option<&Path>) -> Result<(), Co
     };
     if !given.names_weights() {
         let sentence = "an exported model starts from the weights in its file: leave out pretrained; if they are random, export with pretrained=False";
-        return Err(BrokenRule::new(&["model", "pretrained"], sentence.to_owned()).into());
+        return Err(BrokenRule::new(&[key::MODEL, key::PRETRAINED], sentence.to_owned()).into());
     }
-    given.set("model", model.name());
-    given.or("convolution", "fused");
-    if !graph.resizable || !given.is("recipe", "auto") {
-        given.or("image-size", &graph.image_size.to_string());
+    given.set(key::MODEL, model.name());
+    given.or(key::CONVOLUTION, "fused");
+    if !graph.resizable || !given.is(key::RECIPE, "auto") {
+        given.or(key::IMAGE_SIZE, &graph.image_size.to_string());
     }
     // Other weights, such as a `.pth` file, may not state the model's normalization.
-    for key in ["mean", "std"] {
+    for key in [key::MEAN, key::STD] {
         if let Some(file) = &weights
             && normalization::stated(key, model, file.as_ref()).is_none()
             && let Some(stated) = metadata(value.as_ref(), key)
@@ -60,7 +60,7 @@ pub(super) fn resolve(given: &mut Given, config: Option<&Path>) -> Result<(), Co
 
 /// Returns what the exporter has warned of in the file that `--model` names.
 pub(super) fn warning(given: &Given) -> Option<Warning> {
-    let file = given.text("model").filter(|value| is_source(value))?;
+    let file = given.text(key::MODEL).filter(|value| is_source(value))?;
     let causes = weight_files::listed(file.as_ref(), "warnings");
     let cause = printable(&causes.join("; "));
     let remedy = "if that is not what you mean, change the model and export it again";
@@ -70,11 +70,13 @@ pub(super) fn warning(given: &Given) -> Option<Warning> {
 
 /// Makes `--precision auto` choose fp32 for a model that fails in mixed precision, and returns a note on that.
 pub(super) fn choose_precision(given: &mut Given) -> Option<String> {
-    let model = Model::named(&given.text("model")?)?;
+    let model = Model::named(&given.text(key::MODEL)?)?;
     let cause = printable(model.graph()?.autocast_error.as_ref()?);
-    let is_auto = given.text("precision").is_none_or(|value| value == "auto");
+    let is_auto = given
+        .text(key::PRECISION)
+        .is_none_or(|value| value == "auto");
     is_auto.then(|| {
-        given.set("precision", "fp32");
+        given.set(key::PRECISION, "fp32");
         format!("precision: fp32, as the model fails in mixed precision ({cause})")
     })
 }
@@ -83,12 +85,12 @@ pub(super) fn choose_precision(given: &mut Given) -> Option<String> {
 pub(super) fn note(model: Model, given: &Given) -> Option<String> {
     let graph = model.graph()?;
     let weights = if given.is_untrained() {
-        "random"
+        "random weights"
     } else {
-        "pretrained"
+        "pretrained weights"
     };
     Some(format!(
-        "model: {} with {weights} weights, and the head `{}` on {} features",
+        "model: {} with {weights}, and the head `{}` on {} features",
         graph.name, graph.classifier, graph.features
     ))
 }
@@ -108,7 +110,7 @@ fn stored(name: &str, config: Option<&Path>, weights: Option<&str>) -> Result<Mo
     }
     Model::named(name).ok_or_else(|| {
         let sentence = format!("model {name} is neither in {FILE_NAME} beside the settings nor in the initial weights: pass its file to --model");
-        BrokenRule::new(&["model"], sentence).into()
+        BrokenRule::new(&[key::MODEL], sentence).into()
     })
 }
 

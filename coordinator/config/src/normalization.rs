@@ -6,7 +6,7 @@ use models::preprocessing::{IMAGENET_MEAN, IMAGENET_STD};
 use models::{ImageSize, Model};
 use weight_files::{TimmConfig, metadata};
 
-use super::Given;
+use super::{Given, key};
 
 /// Returns the `mean` or `std` that the file `weights` states in its metadata, or that a `config.json` for `model`
 /// states beside it.
@@ -33,7 +33,7 @@ pub(super) fn size_note(model: Model, weights: &Path, default: ImageSize) -> Opt
 /// Adds the mean and the standard deviation that `weights` state. Returns a note if that changes anything.
 pub(super) fn fill(given: &mut Given, model: Model, weights: &Path) -> Option<String> {
     let mut changed = Vec::new();
-    for (key, usual) in [("mean", IMAGENET_MEAN), ("std", IMAGENET_STD)] {
+    for (key, usual) in [(key::MEAN, IMAGENET_MEAN), (key::STD, IMAGENET_STD)] {
         if stated(key, model, weights).is_some_and(|value| given.or(key, &value)) {
             let value = given.text(key).filter(|value| value != usual);
             changed.extend(value.map(|value| format!("--{key} {value}")));

@@ -8,7 +8,7 @@ use settings::layout::Layout;
 use settings::preprocessing::Preprocessing;
 use settings::training::{Head, Training as Hyperparameters};
 
-use super::{BrokenRule, ConfigError, RunConfig, given, layer_lr};
+use super::{BrokenRule, ConfigError, RunConfig, given, key, layer_lr};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum OnResume {
@@ -32,55 +32,67 @@ const BEST: &str = "it decided which epoch was the best, whose weights are kept"
 /// hyperparameters in `settings::training` may change by default, so only the fixed ones are listed.
 const TABLE: &[(&str, OnResume)] = &[
     // The paths may change, because the files themselves are compared with those of the run.
-    ("data", Free),
-    ("validation", Free),
-    ("unlabelled", Free),
+    (key::DATA, Free),
+    (key::VALIDATION, Free),
+    (key::UNLABELLED, Free),
     // A resume uses the run's own copy, and compares the files with it.
-    ("corrections", Free),
+    (key::CORRECTIONS, Free),
     // A resume uses the stored soft targets.
-    ("teacher", Free),
-    ("max-model-size", Fixed(LIMIT)),
-    ("max-latency", Fixed(LIMIT)),
-    ("strict-data", Free),
+    (key::TEACHER, Free),
+    (key::MAX_MODEL_SIZE, Fixed(LIMIT)),
+    (key::MAX_LATENCY, Fixed(LIMIT)),
+    (key::STRICT_DATA, Free),
     (
-        "streaming",
+        key::STREAMING,
         Fixed("it decides how corrupt images and duplicates are split"),
     ),
-    ("cache-size", Free),
-    ("data-bandwidth", Free),
+    (key::CACHE_SIZE, Free),
+    (key::DATA_BANDWIDTH, Free),
     // Only the first epoch starts from these weights.
-    ("pretrained", Free),
-    ("seed", Fixed(SAMPLES)),
-    ("validation-fraction", Fixed(SAMPLES)),
-    ("split", Fixed(SAMPLES)),
-    ("test-fraction", Fixed(SAMPLES)),
-    ("limit-per-class", Fixed(SAMPLES)),
-    ("recipe", Fixed("it only supplies defaults for a new run")),
-    ("effort", Fixed("the trials were planned with it")),
-    ("candidates", Fixed("the candidates were planned with it")),
-    ("epochs", Limit),
-    ("max-time", Limit),
-    ("patience", Limit),
-    ("min-delta", Fixed(BEST)),
-    ("early-stopping-start", Fixed(BEST)),
-    ("global-batch", Fixed(SAMPLES)),
-    ("layer-lr", Training),
-    ("lr-finder", Fixed("a range test is separate from training")),
-    ("layer-decay", Training),
-    ("lr-schedule", Training),
-    ("lr-interval", Training),
-    ("lr-step-epochs", Training),
-    ("lr-gamma", Training),
-    ("warmup-epochs", Training),
-    ("model", Fixed(INPUT)),
-    ("augment", Fixed("the cached images depend on it")),
-    ("optimizer", Fixed("checkpoints hold the optimizer's state")),
-    ("ema", Fixed("checkpoints hold the EMA weights")),
-    ("refit", Fixed("checkpoints hold the refitted head")),
-    ("batch-norm", Fixed(INPUT)),
-    ("micro-batch", Training),
-    ("data-parallel", Training),
-    ("precision", Training),
+    (key::PRETRAINED, Free),
+    (key::SEED, Fixed(SAMPLES)),
+    (key::VALIDATION_FRACTION, Fixed(SAMPLES)),
+    (key::SPLIT, Fixed(SAMPLES)),
+    (key::TEST_FRACTION, Fixed(SAMPLES)),
+    (key::LIMIT_PER_CLASS, Fixed(SAMPLES)),
+    (
+        key::RECIPE,
+        Fixed("it only supplies defaults for a new run"),
+    ),
+    (key::EFFORT, Fixed("the trials were planned with it")),
+    (
+        key::CANDIDATES,
+        Fixed("the candidates were planned with it"),
+    ),
+    (key::EPOCHS, Limit),
+    (key::MAX_TIME, Limit),
+    (key::PATIENCE, Limit),
+    (key::MIN_DELTA, Fixed(BEST)),
+    (key::EARLY_STOPPING_START, Fixed(BEST)),
+    (key::GLOBAL_BATCH, Fixed(SAMPLES)),
+    (key::LAYER_LR, Training),
+    (
+        key::LR_FINDER,
+        Fixed("a range test is separate from training"),
+    ),
+    (key::LAYER_DECAY, Training),
+    (key::LR_SCHEDULE, Training),
+    (key::LR_INTERVAL, Training),
+    (key::LR_STEP_EPOCHS, Training),
+    (key::LR_GAMMA, Training),
+    (key::WARMUP_EPOCHS, Training),
+    (key::MODEL, Fixed(INPUT)),
+    (key::AUGMENT, Fixed("the cached images depend on it")),
+    (
+        key::OPTIMIZER,
+        Fixed("checkpoints hold the optimizer's state"),
+    ),
+    (key::EMA, Fixed("checkpoints hold the EMA weights")),
+    (key::REFIT, Fixed("checkpoints hold the refitted head")),
+    (key::BATCH_NORM, Fixed(INPUT)),
+    (key::MICRO_BATCH, Training),
+    (key::DATA_PARALLEL, Training),
+    (key::PRECISION, Training),
 ];
 
 fn on_resume(key: &str) -> OnResume {
@@ -107,7 +119,7 @@ fn on_resume(key: &str) -> OnResume {
 
 /// Returns whether each candidate of a study has its own value of the setting `key`. The others belong to the job.
 pub(super) fn is_of_candidate(key: &str) -> bool {
-    key == "pretrained" || on_resume(key) != Free
+    key == key::PRETRAINED || on_resume(key) != Free
 }
 
 /// Returns whether results depend on the setting `key`, and a resume may change it nevertheless.
@@ -118,8 +130,8 @@ pub fn is_amendable(key: &str) -> bool {
 /// Returns whether the setting `key` decides which images a study has, and how they are split.
 pub fn decides_split(key: &str) -> bool {
     // The candidates of a study get the split that its first seed has drawn.
-    !["seed", "global-batch"].contains(&key)
-        && (on_resume(key) == Fixed(SAMPLES) || key == "streaming")
+    ![key::SEED, key::GLOBAL_BATCH].contains(&key)
+        && (on_resume(key) == Fixed(SAMPLES) || key == key::STREAMING)
 }
 
 struct Change {
@@ -175,7 +187,7 @@ impl RunConfig {
 
     /// Returns the settings that affect results, plus the run's data, initial weights and number of workers.
     pub fn result_settings(&self) -> impl Iterator<Item = (&'static str, &toml::Value)> {
-        let begins = ["data", "pretrained", "workers"];
+        let begins = [key::DATA, key::PRETRAINED, key::WORKERS];
         let counts = move |key: &&str| begins.contains(key) || on_resume(key) != Free;
         given::keys()
             .filter(counts)
@@ -217,7 +229,7 @@ impl RunConfig {
         let changes = given::keys().map(move |key| Change {
             key,
             on_resume: match key {
-                "head" if probes => Fixed("a linear probe is the first epoch"),
+                key::HEAD if probes => Fixed("a linear probe is the first epoch"),
                 _ => on_resume(key),
             },
             saved: saved.saved.text(key),

@@ -5,21 +5,23 @@ use std::path::{Path, PathBuf};
 
 use clap::Arg;
 
+use crate::key;
+
 /// The ids of the arguments, of any command, that take the URL of a bucket.
 const TAKE_URLS: [&str; 13] = [
     "config",
-    "corrections",
-    "data",
+    key::CORRECTIONS,
+    key::DATA,
     "folder",
     "paths",
-    "pretrained",
+    key::PRETRAINED,
     "resume",
     "run",
     "run_dir",
     "runs",
-    "teacher",
-    "unlabelled",
-    "validation",
+    key::TEACHER,
+    key::UNLABELLED,
+    key::VALIDATION,
 ];
 
 /// Refuses a `value` of `argument` that is meant as a URL, but would be used as a local path.
@@ -27,7 +29,7 @@ pub fn check_path(argument: &Arg, value: &Path) -> Result<(), bucket::Error> {
     let is_local = match argument.get_id().as_str() {
         id if TAKE_URLS.contains(&id) => return bucket::check_path_or_url(value),
         // `hf:/FOLDER` is a local model of Transformers.
-        "model" => !value.starts_with("hf:"),
+        key::MODEL => !value.starts_with("hf:"),
         _ => argument.get_value_parser().type_id() == TypeId::of::<PathBuf>(),
     };
     match is_local {

@@ -4,7 +4,7 @@
 use settings::image_sizes::ImageSizes;
 use settings::training::Head;
 
-use super::{Given, RunConfig};
+use super::{Given, RunConfig, key};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
@@ -25,25 +25,25 @@ fn number(settings: &Given, key: &str) -> u32 {
 
 /// Returns the phases that the resolved `settings` of a run schedule, each with its first epoch.
 pub fn scheduled_phases(settings: &Given) -> Vec<(Phase, u32)> {
-    let epochs = number(settings, "epochs");
-    let probes_first = settings.is("head", "probe");
-    if settings.is("lr-finder", "true") || probes_first && epochs == 1 {
+    let epochs = number(settings, key::EPOCHS);
+    let probes_first = settings.is(key::HEAD, "probe");
+    if settings.is(key::LR_FINDER, "true") || probes_first && epochs == 1 {
         return Vec::new();
     }
-    let mut warmup = number(settings, "warmup-epochs");
+    let mut warmup = number(settings, key::WARMUP_EPOCHS);
     if probes_first {
         // As in `Schedule`, the last epoch of such a run has the full rates.
         warmup = warmup.min(epochs.saturating_sub(2));
     }
     let full_rates = warmup.saturating_add(1 + u32::from(probes_first));
-    let unfrozen = number(settings, "unfreeze-epoch");
+    let unfrozen = number(settings, key::UNFREEZE_EPOCH);
     let sizes: ImageSizes = settings
-        .text("image-size-schedule")
+        .text(key::IMAGE_SIZE_SCHEDULE)
         .and_then(|text| text.parse().ok())
         .unwrap_or_default();
     let full_size = (1..=epochs).find(|epoch| sizes.smaller(*epoch).is_none());
-    let decays = settings.is("lr-schedule", "step") && !settings.is("lr-gamma", "1");
-    let decayed = full_rates.saturating_add(number(settings, "lr-step-epochs"));
+    let decays = settings.is(key::LR_SCHEDULE, "step") && !settings.is(key::LR_GAMMA, "1");
+    let decayed = full_rates.saturating_add(number(settings, key::LR_STEP_EPOCHS));
     let phases = [
         (Phase::Unfrozen, Some(unfrozen)),
         (Phase::FullRates, (warmup > 0).then_some(full_rates)),

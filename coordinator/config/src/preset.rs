@@ -7,7 +7,7 @@ use settings::layout::Objective;
 use settings::{preprocessing, word};
 
 use super::sources::{Origin, Origins};
-use super::{ConfigError, DataSource, Given, Preset, RunConfig, auto_recipe, batch};
+use super::{ConfigError, DataSource, Given, Preset, RunConfig, auto_recipe, batch, key};
 
 /// The help heading of the settings that recipes supply.
 pub(super) const HEADING: &str = "Model and recipe";
@@ -16,32 +16,32 @@ pub(super) const HEADING: &str = "Model and recipe";
 
 /// The values of `--recipe probe`. The recipe also freezes the whole backbone.
 const PROBE: &[(&str, &str)] = &[
-    ("head", "probe"),
-    ("freeze-batch-norm", "true"),
-    ("batch-norm", "frozen"),
-    ("global-batch", "32"),
-    ("epochs", "1"),
+    (key::HEAD, "probe"),
+    (key::FREEZE_BATCH_NORM, "true"),
+    (key::BATCH_NORM, "frozen"),
+    (key::GLOBAL_BATCH, "32"),
+    (key::EPOCHS, "1"),
 ];
 
 /// The values of `--recipe auto` that do not depend on its trials. A small data set gets a larger validation
 /// fraction; see `validation_size`.
 const AUTO: &[(&str, &str)] = &[
-    ("validation-fraction", "0.1"),
-    ("global-batch", "32"),
-    ("convolution", "fused"),
-    ("checkpoint-every", "auto"),
+    (key::VALIDATION_FRACTION, "0.1"),
+    (key::GLOBAL_BATCH, "32"),
+    (key::CONVOLUTION, "fused"),
+    (key::CHECKPOINT_EVERY, "auto"),
     auto_recipe::PRECISE_BATCH_NORM,
 ];
 
 /// The further values of `--recipe auto` if it fine-tunes.
 const AUTO_FINE_TUNING: &[(&str, &str)] = &[
-    ("batch-norm", "ghost"),
-    ("optimizer", "adamw"),
-    ("weight-decay", "0.05"),
-    ("filter-bias-and-norm", "true"),
-    ("lr-schedule", "cosine"),
-    ("lr-interval", "step"),
-    ("warmup-epochs", "1"),
+    (key::BATCH_NORM, "ghost"),
+    (key::OPTIMIZER, "adamw"),
+    (key::WEIGHT_DECAY, "0.05"),
+    (key::FILTER_BIAS_AND_NORM, "true"),
+    (key::LR_SCHEDULE, "cosine"),
+    (key::LR_INTERVAL, "step"),
+    (key::WARMUP_EPOCHS, "1"),
 ];
 
 /// Returns the regularization of `--recipe auto` if it fine-tunes. A crop rarely changes an image's class, but it can
@@ -49,41 +49,41 @@ const AUTO_FINE_TUNING: &[(&str, &str)] = &[
 fn auto_regularization(objective: Objective) -> &'static [(&'static str, &'static str)] {
     match objective {
         Objective::SingleLabel => &[
-            ("label-smoothing", "0.1"),
-            ("augment", "standard"),
-            ("crop-scale", "0.6"),
-            ("affine-degrees", "15"),
+            (key::LABEL_SMOOTHING, "0.1"),
+            (key::AUGMENT, "standard"),
+            (key::CROP_SCALE, "0.6"),
+            (key::AFFINE_DEGREES, "15"),
         ],
-        Objective::MultiLabel => &[("augment", "standard"), ("crop-scale", "0.8")],
-        Objective::Regression => &[("augment", "flip")],
+        Objective::MultiLabel => &[(key::AUGMENT, "standard"), (key::CROP_SCALE, "0.8")],
+        Objective::Regression => &[(key::AUGMENT, "flip")],
     }
 }
 
 /// The values of `--recipe finetune`; the frozen stages and the epochs depend on the model. Without a warmup,
 /// AdamW's first steps would undo the linear probe.
 const FINETUNE: &[(&str, &str)] = &[
-    ("head", "probe"),
-    ("freeze-batch-norm", "true"),
-    ("batch-norm", "frozen"),
-    ("global-batch", "32"),
-    ("optimizer", "adamw"),
-    ("weight-decay", "0.05"),
-    ("filter-bias-and-norm", "true"),
-    ("lr-schedule", "cosine"),
-    ("lr-interval", "step"),
-    ("warmup-epochs", "1"),
+    (key::HEAD, "probe"),
+    (key::FREEZE_BATCH_NORM, "true"),
+    (key::BATCH_NORM, "frozen"),
+    (key::GLOBAL_BATCH, "32"),
+    (key::OPTIMIZER, "adamw"),
+    (key::WEIGHT_DECAY, "0.05"),
+    (key::FILTER_BIAS_AND_NORM, "true"),
+    (key::LR_SCHEDULE, "cosine"),
+    (key::LR_INTERVAL, "step"),
+    (key::WARMUP_EPOCHS, "1"),
 ];
 
 /// The values of `--recipe transfer`; the frozen stages depend on the model. The trained stages use batch
 /// statistics: with running statistics, a ResNet only scales its logits up until no loss is left to learn
 /// from. Ghost BatchNorm needs no collective in the forward pass, so several GPUs can replay a CUDA graph.
 const TRANSFER: &[(&str, &str)] = &[
-    ("head", "soft"),
-    ("freeze-batch-norm", "true"),
-    ("global-batch", "32"),
-    ("lr-schedule", "cosine"),
-    ("batch-norm", "ghost"),
-    ("epochs", "3"),
+    (key::HEAD, "soft"),
+    (key::FREEZE_BATCH_NORM, "true"),
+    (key::GLOBAL_BATCH, "32"),
+    (key::LR_SCHEDULE, "cosine"),
+    (key::BATCH_NORM, "ghost"),
+    (key::EPOCHS, "3"),
 ];
 
 /// The settings that make `notebook` the default recipe of a pretrained ResNet, in the order of the help. They
@@ -97,20 +97,20 @@ const SWITCHES: &str = "patience min-delta layer-lr layer-decay lr-finder lr-sch
 /// The values of `--recipe strong`: four times as many steps as `notebook`, with decaying learning rates. The
 /// higher patience lets the schedule finish, and SyncBatchNorm suits the small per-worker batches.
 const STRONG: &[(&str, &str)] = &[
-    ("global-batch", "32"),
-    ("lr-schedule", "cosine"),
-    ("patience", "5"),
-    ("batch-norm", "sync"),
+    (key::GLOBAL_BATCH, "32"),
+    (key::LR_SCHEDULE, "cosine"),
+    (key::PATIENCE, "5"),
+    (key::BATCH_NORM, "sync"),
 ];
 
 /// The values of `--recipe quick`. BatchNorm's statistics must adapt to the data: with the pretrained
 /// statistics, training the backbone gains nothing over the linear probe.
 const QUICK: &[(&str, &str)] = &[
-    ("head", "fitted"),
-    ("global-batch", "32"),
-    ("lr-schedule", "cosine"),
-    ("batch-norm", "sync"),
-    ("epochs", "4"),
+    (key::HEAD, "fitted"),
+    (key::GLOBAL_BATCH, "32"),
+    (key::LR_SCHEDULE, "cosine"),
+    (key::BATCH_NORM, "sync"),
+    (key::EPOCHS, "4"),
 ];
 
 fn owned(values: &[(&'static str, &str)]) -> impl Iterator<Item = (&'static str, String)> {
@@ -122,11 +122,11 @@ impl Preset {
     fn values(self, model: Model, trained: usize) -> Vec<(&'static str, String)> {
         let (groups, tuning) = (model.groups(), model.fine_tuning());
         let freeze = |stages: usize| match stages {
-            0 => ("freeze", "none".to_owned()),
-            _ => ("freeze", groups[..stages].join(",")),
+            0 => (key::FREEZE, "none".to_owned()),
+            _ => (key::FREEZE, groups[..stages].join(",")),
         };
         let first_stages = || freeze(tuning.frozen_stages.min(trained));
-        let epochs = ("epochs", (1 + tuning.epochs).to_string());
+        let epochs = (key::EPOCHS, (1 + tuning.epochs).to_string());
         let (shared, own) = match self {
             Self::Auto => (AUTO, vec![]),
             Self::Probe => (PROBE, vec![freeze(groups.len() - 1)]),
@@ -160,9 +160,11 @@ fn auto_values(given: &Given, model: Model) -> Vec<(&'static str, String)> {
     let mut values = Preset::Auto.values(model, trained);
     if auto_recipe::freezes_backbone(given, model) {
         values.extend(Preset::Probe.values(model, trained));
-        values.push(("refit", "true".to_owned()));
+        values.push((key::REFIT, "true".to_owned()));
     } else {
-        let objective = given.text("task").and_then(|name| Objective::named(&name));
+        let objective = given
+            .text(key::TASK)
+            .and_then(|name| Objective::named(&name));
         values.extend(owned(AUTO_FINE_TUNING));
         values.extend(owned(auto_regularization(objective.unwrap_or_default())));
         // A head that is fitted with BatchNorm's pretrained statistics does not suit those of a batch.
@@ -172,16 +174,19 @@ fn auto_values(given: &Given, model: Model) -> Vec<(&'static str, String)> {
             "soft"
         };
         if !given.is_untrained() {
-            values.push(("head", head.to_owned()));
+            values.push((key::HEAD, head.to_owned()));
         }
         // The decay would leave untrained layers below the last stage with a tiny learning rate.
         if !given.is_untrained() && trained + 2 >= model.groups().len() {
-            values.push(("layer-decay", model.fine_tuning().layer_decay.to_string()));
+            values.push((
+                key::LAYER_DECAY,
+                model.fine_tuning().layer_decay.to_string(),
+            ));
         }
     }
-    if given.is("epochs", "1") {
+    if given.is(key::EPOCHS, "1") {
         // A warmup would take the whole run.
-        values.retain(|(key, _)| *key != "warmup-epochs");
+        values.retain(|(key, _)| *key != key::WARMUP_EPOCHS);
     }
     values
 }
@@ -189,7 +194,7 @@ fn auto_values(given: &Given, model: Model) -> Vec<(&'static str, String)> {
 /// Returns the BatchNorm mode that replaces a recipe's ghost BatchNorm if the user's settings rule that out.
 fn instead_of_ghost(given: &Given, preset: Preset, model: Model) -> Option<&'static str> {
     let micro_batch = given
-        .text("micro-batch")
+        .text(key::MICRO_BATCH)
         .and_then(|text| text.parse::<usize>().ok());
     let lacks_variance =
         |draft: RunConfig| model.lacks_variance_at(draft.preprocessing.input_shape());
@@ -202,7 +207,7 @@ fn instead_of_ghost(given: &Given, preset: Preset, model: Model) -> Option<&'sta
         return Some("frozen");
     }
     // Load balancing divides a batch at any sample.
-    given.is("balance", "auto").then_some("sync")
+    given.is(key::BALANCE, "auto").then_some("sync")
 }
 
 /// Returns the value that `--recipe transfer` gives to the setting `key` for the default model.
@@ -245,7 +250,7 @@ pub(super) fn choose(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) 
     if draft.data == DataSource::Demo {
         return None;
     }
-    let batch = if asked.has("global-batch") {
+    let batch = if asked.has(key::GLOBAL_BATCH) {
         draft.global_batch
     } else {
         batch::SMALLEST
@@ -269,20 +274,20 @@ pub(super) fn choose(asked: &Given, draft: &RunConfig, notes: &mut Vec<String>) 
 
 /// Adds the values of the selected recipe for all settings that the user did not set.
 pub(super) fn fill(given: &mut Given, origins: &mut Origins) -> Result<(), ConfigError> {
-    let Some(name) = given.text("recipe") else {
+    let Some(name) = given.text(key::RECIPE) else {
         return Ok(());
     };
     // An unknown name is reported by the parser of all settings.
     let Ok(preset) = Preset::from_str(&name, false) else {
         return given.read().map(drop);
     };
-    let model = given.text("model").and_then(|name| Model::named(&name));
-    let (optimizer, decay) = (given.text("optimizer"), given.text("weight-decay"));
+    let model = given.text(key::MODEL).and_then(|name| Model::named(&name));
+    let (optimizer, decay) = (given.text(key::OPTIMIZER), given.text(key::WEIGHT_DECAY));
     // AdamW and its weight decay go together. As an L2 penalty the value would be far too large, and AdamW
     // requires a weight decay above 0.
     let left_out = |key: &str| match key {
-        "weight-decay" => optimizer.as_deref().is_some_and(|name| name != "adamw"),
-        "optimizer" => decay.as_deref().is_some_and(|text| text.parse() == Ok(0.0)),
+        key::WEIGHT_DECAY => optimizer.as_deref().is_some_and(|name| name != "adamw"),
+        key::OPTIMIZER => decay.as_deref().is_some_and(|text| text.parse() == Ok(0.0)),
         _ => false,
     };
     let model = model.unwrap_or_default();

@@ -12,15 +12,15 @@ use settings::training::{Head, Optimizer, Training};
 
 use super::{
     AutoWeights, Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Origins,
-    Preset, RunConfig, Sources, auto_recipe, auto_weights, batch, layer_lr, model_file,
+    Preset, RunConfig, Sources, auto_recipe, auto_weights, batch, key, layer_lr, model_file,
     normalization, preset, validation_size,
 };
 
 /// The defaults for the demo set, with which it exceeds 98 % accuracy within 20 seconds on two CPUs.
 const DEMO: [(&str, &str); 3] = [
-    ("global-batch", "32"),
-    ("epochs", "5"),
-    ("lr-schedule", "cosine"),
+    (key::GLOBAL_BATCH, "32"),
+    (key::EPOCHS, "5"),
+    (key::LR_SCHEDULE, "cosine"),
 ];
 /// The default image size of the demo set.
 const DEMO_SIZE: u32 = 64;
@@ -39,10 +39,10 @@ pub(super) fn resolve(
     let mut notes = Vec::new();
     let (root, asked) = (&sources.root, given.clone());
     preset::fill(&mut given, origins)?;
-    if !given.has("data") {
-        given.set("data", data(root, &mut notes));
+    if !given.has(key::DATA) {
+        given.set(key::DATA, data(root, &mut notes));
     }
-    let is_demo = given.is("data", "demo");
+    let is_demo = given.is(key::DATA, "demo");
     if is_demo {
         demo(&mut given, &mut notes);
     }
@@ -51,55 +51,55 @@ pub(super) fn resolve(
     let mut draft = read(&given)?;
     notes.extend(model_file::note(draft.training.model, &given));
     let auto_weights = initial_weights(&mut given, &draft, is_demo, sources, &mut notes);
-    if draft.recipe.needs_pretrained() && !given.is_pretrained() && !asked.has("freeze") {
+    if draft.recipe.needs_pretrained() && !given.is_pretrained() && !asked.has(key::FREEZE) {
         let sentence = format!(
             "recipe {} needs pretrained weights, as it freezes the first layers: give --pretrained, or another --recipe",
             settings::word(&draft.recipe)
         );
-        return Err(BrokenRule::new(&["recipe", "pretrained"], sentence).into());
+        return Err(BrokenRule::new(&[key::RECIPE, key::PRETRAINED], sentence).into());
     }
     let mut adapts_batch = draft.recipe == Preset::Auto;
-    if !given.has("recipe")
+    if !given.has(key::RECIPE)
         && given.is_pretrained()
         && let Some(recipe) = preset::choose(&asked, &draft, &mut notes)
     {
-        given.set("recipe", &settings::word(&recipe));
+        given.set(key::RECIPE, &settings::word(&recipe));
         adapts_batch = true;
     }
     // The settings that older versions stored have no effort, and keep their fraction.
     if draft.recipe == Preset::Auto
         && draft.effort.is_some()
-        && !asked.has("validation-fraction")
+        && !asked.has(key::VALIDATION_FRACTION)
         && let Some(fraction) = validation_size::enlarged(&draft, root)
     {
-        given.set("validation-fraction", &fraction.to_string());
+        given.set(key::VALIDATION_FRACTION, &fraction.to_string());
     }
     let mut lr_factor = 1.0;
-    if adapts_batch && !asked.has("global-batch") {
+    if adapts_batch && !asked.has(key::GLOBAL_BATCH) {
         lr_factor = adapt_batch(&mut given, &draft, root, &mut notes);
     }
-    if !asked.has("recipe") {
+    if !asked.has(key::RECIPE) {
         preset::fill(&mut given, origins)?;
     }
     if !draft.training.model.has_batch_norm() {
         // All modes are equivalent then, and `frozen` restricts neither micro-batches nor --balance.
-        given.set("batch-norm", "frozen");
+        given.set(key::BATCH_NORM, "frozen");
     }
-    if draft.lr_finder && given.is("head", "probe") {
+    if draft.lr_finder && given.is(key::HEAD, "probe") {
         // The range test is a single epoch, which `--head probe` would spend on the linear probe.
-        given.set("head", "fitted");
+        given.set(key::HEAD, "fitted");
     }
     draft = read(&given)?;
-    if !given.has("global-batch")
-        && !given.has("recipe")
+    if !given.has(key::GLOBAL_BATCH)
+        && !given.has(key::RECIPE)
         && let Some(batch) = batch::choose(&draft, root, &mut notes)
     {
-        given.set("global-batch", &batch.to_string());
+        given.set(key::GLOBAL_BATCH, &batch.to_string());
     }
     notes.extend(feature_cache(&draft.training));
     learning_rates(&mut given, is_demo, lr_factor, &draft, &mut notes)?;
-    given.or("max-workers", &draft.workers.to_string());
-    given.or("run-dir", &given.default_run_dir());
+    given.or(key::MAX_WORKERS, &draft.workers.to_string());
+    given.or(key::RUN_DIR, &given.default_run_dir());
 
     let mut config = read(&given)?;
     config.auto_weights = auto_weights;
@@ -118,7 +118,9 @@ fn reader(
     sources: &Sources,
 ) -> Result<impl Fn(&Given) -> Result<RunConfig, ConfigError> + use<>, ConfigError> {
     let corrections = match &sources.corrections {
-        None if given.has("corrections") || given.has("teacher") => sources.stored_corrections()?,
+        None if given.has(key::CORRECTIONS) || given.has(key::TEACHER) => {
+            sources.stored_corrections()?
+        }
         resolved => resolved.clone(),
     };
     Ok(move |given: &Given| {
@@ -131,8 +133,8 @@ fn reader(
 
 /// Records the settings for which it matters whether the user has `asked` for them or they have their default.
 fn mark_asked(config: &mut RunConfig, asked: &Given) {
-    config.run_dir_asked = asked.has("run-dir");
-    config.metrics_listen_asked = asked.has("metrics-listen");
+    config.run_dir_asked = asked.has(key::RUN_DIR);
+    config.metrics_listen_asked = asked.has(key::METRICS_LISTEN);
     // Corrections keep the reviewed run's split whatever these settings say, and a note tells the user so.
     let is_fixed = config
         .resolved_corrections
@@ -155,10 +157,13 @@ fn initial_weights(
     notes: &mut Vec<String>,
 ) -> AutoWeights {
     let model = draft.training.model;
-    if given.text("pretrained").is_some_and(|from| from != "auto") {
+    if given
+        .text(key::PRETRAINED)
+        .is_some_and(|from| from != "auto")
+    {
         let weights = draft.pretrained.as_deref();
         notes.extend(weights.and_then(|weights| normalization::fill(given, model, weights)));
-        let at_default_size = weights.filter(|_| !given.has("image-size"));
+        let at_default_size = weights.filter(|_| !given.has(key::IMAGE_SIZE));
         let size_note =
             |weights| normalization::size_note(model, weights, draft.preprocessing.image_size);
         notes.extend(at_default_size.and_then(size_note));
@@ -167,7 +172,7 @@ fn initial_weights(
     // The demo runs offline. With remote workers, only `--recipe auto` downloads, as it needs the weights.
     let alone = is_demo || draft.no_spawn && draft.recipe != Preset::Auto;
     let (weights, left) = auto_weights::choose(model, sources, alone, notes);
-    given.set("pretrained", &weights);
+    given.set(key::PRETRAINED, &weights);
     left
 }
 
@@ -185,7 +190,7 @@ fn unbalanced(config: &RunConfig) -> Option<String> {
 fn adapt_batch(given: &mut Given, draft: &RunConfig, root: &Path, notes: &mut Vec<String>) -> f64 {
     let larger = batch::grow(draft, root, notes);
     if let Some(batch) = larger.or_else(|| batch::shrink(draft, root)) {
-        given.set("global-batch", &batch.to_string());
+        given.set(key::GLOBAL_BATCH, &batch.to_string());
     }
     larger.map_or(1.0, batch::lr_factor)
 }
@@ -203,14 +208,17 @@ fn data(root: &Path, notes: &mut Vec<String>) -> &'static str {
 }
 
 fn demo(given: &mut Given, notes: &mut Vec<String>) {
-    if !given.names_weights() && given.or("model", Model::TINY.name()) {
+    if !given.names_weights() && given.or(key::MODEL, Model::TINY.name()) {
         notes.push(String::from(
             "model: a small ResNet18, so that the demo is quick (--model resnet18 trains the full one)",
         ));
     }
-    let model = given.text("model").and_then(|name| Model::named(&name));
+    let model = given.text(key::MODEL).and_then(|name| Model::named(&name));
     let patch = model.and_then(Model::patch_size).unwrap_or(1);
-    given.or("image-size", &DEMO_SIZE.next_multiple_of(patch).to_string());
+    given.or(
+        key::IMAGE_SIZE,
+        &DEMO_SIZE.next_multiple_of(patch).to_string(),
+    );
     for (key, value) in DEMO {
         given.or(key, value);
     }
@@ -240,7 +248,9 @@ fn learning_rates(
     draft: &RunConfig,
     notes: &mut Vec<String>,
 ) -> Result<(), ConfigError> {
-    let text = given.text("layer-lr").unwrap_or_else(|| "auto".to_owned());
+    let text = given
+        .text(key::LAYER_LR)
+        .unwrap_or_else(|| "auto".to_owned());
     let is_pretrained = given.is_pretrained();
     if matches!(draft.training.head, Head::Fitted | Head::Soft) && draft.pretrained.is_none() {
         let line = "head: random, as there are no pretrained weights to fit it to";
@@ -290,8 +300,9 @@ fn learning_rates(
         (false, false) => layer_lr::SCRATCH.of(model),
     };
     let lrs = layer_lr::parse(&text, model, base);
-    let lrs = lrs.map_err(|reason| BrokenRule::new(&["layer-lr"], format!("layer-lr {reason}")))?;
-    given.set("layer-lr", &layer_lr::format(&lrs));
+    let lrs =
+        lrs.map_err(|reason| BrokenRule::new(&[key::LAYER_LR], format!("layer-lr {reason}")))?;
+    given.set(key::LAYER_LR, &layer_lr::format(&lrs));
     Ok(())
 }
 
@@ -300,17 +311,17 @@ fn learning_rates(
 fn saved(given: Given, asked: &Given, config: &RunConfig) -> Given {
     let mut saved: Given = settings::defaults::<RunConfig>().into_iter().collect();
     given.texts().for_each(|(key, text)| saved.set(&key, &text));
-    saved.remove("run-dir");
+    saved.remove(key::RUN_DIR);
     // These defaults are not saved, because a saved value would count as set by the user.
     let division = DivisionSetting::ALL.map(DivisionSetting::name);
-    for key in ["metrics-listen"].into_iter().chain(division) {
+    for key in [key::METRICS_LISTEN].into_iter().chain(division) {
         if !asked.has(key) {
             saved.remove(key);
         }
     }
     // Leave the default unsaved, so that it follows --workers when a resume adds workers.
     if config.max_workers == config.workers {
-        saved.remove("max-workers");
+        saved.remove(key::MAX_WORKERS);
     }
     saved
 }
@@ -318,7 +329,7 @@ fn saved(given: Given, asked: &Given, config: &RunConfig) -> Given {
 impl Given {
     /// Returns the directory of a run with these settings that starts now, unless `--run-dir` names one.
     pub fn default_run_dir(&self) -> String {
-        run_dir(self.is("lr-finder", "true"), SystemTime::now())
+        run_dir(self.is(key::LR_FINDER, "true"), SystemTime::now())
     }
 }
 

@@ -7,21 +7,23 @@ use dataset::manifest::exists;
 use models::preprocessing::{IMAGENET_MEAN, IMAGENET_STD};
 use weight_files::named;
 
+use crate::key;
+
 /// The start of the header's first line. The run directory follows, spelled as it was given to the run.
 const FIRST: &str = "# The effective settings of the run in ";
 /// The start of the header line that names the run's working directory. Older files lack this line.
 const FOLDER: &str = "# Relative paths are relative to ";
 /// The settings whose values are paths.
 pub const PATH_SETTINGS: [&str; 9] = [
-    "data",
-    "validation",
-    "unlabelled",
-    "pretrained",
-    "worker-binary",
-    "tls-cert",
-    "tls-key",
-    "tls-ca",
-    "token-file",
+    key::DATA,
+    key::VALIDATION,
+    key::UNLABELLED,
+    key::PRETRAINED,
+    key::WORKER_BINARY,
+    key::TLS_CERT,
+    key::TLS_KEY,
+    key::TLS_CA,
+    key::TOKEN_FILE,
 ];
 /// The values of [`PATH_SETTINGS`] settings that are keywords rather than paths.
 const WORDS: [&str; 3] = ["demo", "auto", "none"];
@@ -54,12 +56,12 @@ pub(super) fn overrides(text: &str, settings: &toml::Table, run: &Path) -> toml:
     }
     // A run that is older than a setting keeps the behaviour that it had. A run with `--recipe auto` is newer than
     // these settings, and lacks them only until it has chosen.
-    let is_newer = settings.get("recipe").and_then(toml::Value::as_str) == Some("auto");
+    let is_newer = settings.get(key::RECIPE).and_then(toml::Value::as_str) == Some("auto");
     let former = settings::preprocessing::TORCHVISION.iter();
     let further = [
-        ("convolution", "direct"),
-        ("mean", IMAGENET_MEAN),
-        ("std", IMAGENET_STD),
+        (key::CONVOLUTION, "direct"),
+        (key::MEAN, IMAGENET_MEAN),
+        (key::STD, IMAGENET_STD),
     ];
     for (key, value) in former.chain(&further) {
         if !is_newer && !settings.contains_key(*key) {
@@ -67,27 +69,27 @@ pub(super) fn overrides(text: &str, settings: &toml::Table, run: &Path) -> toml:
         }
     }
     // Every run that has chosen stores `resize`.
-    for (key, value) in [("bands", "rgb"), ("intensity-range", "none")] {
-        if (!is_newer || settings.contains_key("resize")) && !settings.contains_key(key) {
+    for (key, value) in [(key::BANDS, "rgb"), (key::INTENSITY_RANGE, "none")] {
+        if (!is_newer || settings.contains_key(key::RESIZE)) && !settings.contains_key(key) {
             overrides.insert(key.to_owned(), value.into());
         }
     }
     // A run that has chosen its bands has chosen this too, unless it is older.
     let has_chosen = !is_newer
-        || ["resize", "bands"]
+        || [key::RESIZE, key::BANDS]
             .iter()
             .any(|key| settings.contains_key(*key));
-    if has_chosen && !settings.contains_key("declarations") {
-        overrides.insert("declarations".to_owned(), "ignore".into());
+    if has_chosen && !settings.contains_key(key::DECLARATIONS) {
+        overrides.insert(key::DECLARATIONS.to_owned(), "ignore".into());
     }
     // Only `--recipe auto` turns precise BN on by itself, and its runs store that from their start.
-    if is_newer && !settings.contains_key("precise-batch-norm") {
-        overrides.insert("precise-batch-norm".to_owned(), 0.into());
+    if is_newer && !settings.contains_key(key::PRECISE_BATCH_NORM) {
+        overrides.insert(key::PRECISE_BATCH_NORM.to_owned(), 0.into());
     }
     // Older runs saved 60 as the default of both timeouts, a combination that validation rejects.
     let is_60 = |key| settings.get(key).and_then(toml::Value::as_integer) == Some(60);
-    if is_60("collective-timeout") && is_60("stall-timeout") {
-        overrides.insert("collective-timeout".to_owned(), 20.into());
+    if is_60(key::COLLECTIVE_TIMEOUT) && is_60(key::STALL_TIMEOUT) {
+        overrides.insert(key::COLLECTIVE_TIMEOUT.to_owned(), 20.into());
     }
     overrides
 }

@@ -7,7 +7,7 @@
 use coordinator_core::search::Constraints;
 use models::Model;
 
-use super::{AutoWeights, BrokenRule, ConfigError, Given, Loaded, RunConfig};
+use super::{AutoWeights, BrokenRule, ConfigError, Given, Loaded, RunConfig, key};
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Selection {
@@ -26,7 +26,7 @@ pub(super) const RECIPE_AUTO: &str = "recipe auto";
 impl Selection {
     /// Returns the initial weights that the user named, if any.
     pub fn asked_weights(&self) -> Option<String> {
-        self.given.text("pretrained")
+        self.given.text(key::PRETRAINED)
     }
 
     /// Returns the setting that asks for the choice, for messages.
@@ -38,14 +38,14 @@ impl Selection {
 /// Refuses the settings that only make sense for one model.
 pub(super) fn refuse_without_model(given: &Given, option: &str) -> Result<(), ConfigError> {
     for (key, neutral) in [
-        ("pretrained", "auto"),
-        ("lr-finder", "false"),
-        ("freeze", "none"),
+        (key::PRETRAINED, "auto"),
+        (key::LR_FINDER, "false"),
+        (key::FREEZE, "none"),
     ] {
         if given.text(key).is_some_and(|value| value != neutral) {
             let sentence =
                 format!("{key} needs a specific model, not {option}: name one with --model");
-            return Err(BrokenRule::new(&["model", key], sentence).into());
+            return Err(BrokenRule::new(&[key::MODEL, key], sentence).into());
         }
     }
     Ok(())
@@ -62,7 +62,7 @@ pub(super) fn load_candidates(
     let (mut suited, mut refused) = (Vec::new(), Vec::new());
     for model in models {
         let mut given = given.clone();
-        given.set("model", model.name());
+        given.set(key::MODEL, model.name());
         match load(given) {
             Ok(loaded) => suited.push(loaded),
             Err(error) => refused.push((model, error)),
@@ -78,8 +78,8 @@ pub(super) fn load_candidates(
     loaded.notes = refused.iter().map(left_out).collect();
     // Workers build a placeholder that never trains, so it needs no weights.
     (loaded.config.pretrained, loaded.config.auto_weights) = (None, AutoWeights::Settled);
-    given.remove("run-dir");
-    given.or("data", &loaded.config.data.describe());
+    given.remove(key::RUN_DIR);
+    given.or(key::DATA, &loaded.config.data.describe());
     loaded.config.selection = Some(Selection {
         candidates,
         constraints: None,

@@ -12,7 +12,7 @@ use dataset::manifest::corrections::{self, Corrections};
 use settings::word;
 
 use super::given::FLAGS;
-use super::{BrokenRule, ConfigError, Given, Preset, auto_weights, check_path, run_file};
+use super::{BrokenRule, ConfigError, Given, Preset, auto_weights, check_path, key, run_file};
 
 const PREFIX: &str = "FINETUNE_";
 /// The `FINETUNE_` variables that are not run settings: those of the worker, of `fetch` and of the container
@@ -300,7 +300,9 @@ fn read(path: &Path, names: &Names) -> Result<toml::Table, ConfigError> {
             return Err(ConfigError::Source(message));
         };
         let value = match key.as_str() {
-            "mean" | "std" | "image-size" | "bands" | "intensity-range" if value.is_array() => {
+            key::MEAN | key::STD | key::IMAGE_SIZE | key::BANDS | key::INTENSITY_RANGE
+                if value.is_array() =>
+            {
                 value.to_string().into()
             }
             _ => value,

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use super::on_resume::{decides_split, is_of_candidate};
 use super::sources::key_of;
 use super::validate::why_idle;
-use super::{ConfigError, Given, RunConfig, Sources};
+use super::{ConfigError, Given, RunConfig, Sources, key};
 
 /// The most candidates of a sweep, counting each fold. Each keeps its checkpoints.
 const MAX_CANDIDATES: usize = 256;
@@ -29,12 +29,14 @@ impl FromStr for Varied {
         let name = name.trim();
         let key =
             key_of(name).map_err(|advice| format!("there is no setting `{name}`; {advice}"))?;
-        if decides_split(&key) || ["data", "validation"].contains(&key.as_str()) {
+        if decides_split(&key) || [key::DATA, key::VALIDATION].contains(&key.as_str()) {
             return Err(format!(
                 "{key} cannot vary, because all candidates share one split of the same images"
             ));
         }
-        if !is_of_candidate(&key) || ["effort", "candidates", "lr-finder"].contains(&key.as_str()) {
+        if !is_of_candidate(&key)
+            || [key::EFFORT, key::CANDIDATES, key::LR_FINDER].contains(&key.as_str())
+        {
             return Err(format!(
                 "{key} cannot vary, because it is no setting of a candidate's training"
             ));

@@ -10,7 +10,7 @@ use settings::training::{BatchNorm, ClassWeights, Head, Optimizer};
 
 use super::exposure::Policy;
 use super::sources::{Origin, Origins};
-use super::{BrokenRule, ConfigError, DataSource, RunConfig, batch, layer_lr};
+use super::{BrokenRule, ConfigError, DataSource, RunConfig, batch, key, layer_lr};
 
 /// Adds a message about the listed settings to the broken rules, unless the condition holds.
 macro_rules! rule {
@@ -48,52 +48,52 @@ impl RunConfig {
             DataSource::Demo => batch,
             DataSource::Directory(_) => batch::most_workers(batch, self.recipe),
         };
-        rule!(broken, ["workers", "min-workers"], (1..=workers).contains(&least) =>
+        rule!(broken, [key::WORKERS, key::MIN_WORKERS], (1..=workers).contains(&least) =>
             "min-workers must be from 1 to workers {workers}, not {least}");
-        rule!(broken, ["workers", "max-workers", "global-batch"],
+        rule!(broken, [key::WORKERS, key::MAX_WORKERS, key::GLOBAL_BATCH],
             most == workers || (workers..=limit).contains(&most) =>
             "max-workers must be from workers {workers} to {limit} with global-batch {batch}, not {most}");
-        rule!(broken, ["max-workers", "spares"], self.spares <= most =>
+        rule!(broken, [key::MAX_WORKERS, key::SPARES], self.spares <= most =>
             "spares must be at most max-workers {most}, not {}", self.spares);
-        rule!(broken, ["workers", "global-batch"], workers <= limit =>
+        rule!(broken, [key::WORKERS, key::GLOBAL_BATCH], workers <= limit =>
             "global-batch {batch} is smaller than workers {workers}: each worker needs at least \
              one sample per step");
     }
 
     fn check_training(&self, broken: &mut Vec<BrokenRule>) {
         let training = &self.training;
-        rule!(broken, ["teacher", "head", "epochs"],
+        rule!(broken, [key::TEACHER, key::HEAD, key::EPOCHS],
             self.teacher.is_none() || training.head != Head::Probe || self.epochs == 1 =>
             "a student with head probe has only one epoch: use --recipe probe, or add --head random to fine-tune");
-        rule!(broken, ["nesterov", "optimizer", "momentum"],
+        rule!(broken, [key::NESTEROV, key::OPTIMIZER, key::MOMENTUM],
             !training.nesterov || (training.optimizer == Optimizer::Sgd && training.momentum > 0.0) =>
             "nesterov needs optimizer sgd and a momentum above 0");
-        rule!(broken, ["optimizer", "weight-decay"],
+        rule!(broken, [key::OPTIMIZER, key::WEIGHT_DECAY],
             training.optimizer != Optimizer::Adamw || training.weight_decay > 0.0 =>
             "optimizer adamw without weight-decay is the same as adam: set a weight-decay, such as 0.01");
-        rule!(broken, ["unfreeze-epoch", "epochs"], training.unfreeze_epoch <= self.epochs =>
+        rule!(broken, [key::UNFREEZE_EPOCH, key::EPOCHS], training.unfreeze_epoch <= self.epochs =>
             "unfreeze-epoch {} is after the last epoch, {}", training.unfreeze_epoch, self.epochs);
         let frozen = || training.freeze.iter().map(String::as_str);
         if let Err(reason) = layer_lr::check_groups(training.model, frozen()) {
-            broken.push(BrokenRule::new(&["freeze"], format!("freeze {reason}")));
+            broken.push(BrokenRule::new(&[key::FREEZE], format!("freeze {reason}")));
         }
         let trains = |(group, lr)| lr != 0.0 && !frozen().any(|frozen| frozen == group);
-        rule!(broken, ["freeze", "layer-lr"], training.freeze.is_empty() || self.layer_lr.iter().any(trains) =>
+        rule!(broken, [key::FREEZE, key::LAYER_LR], training.freeze.is_empty() || self.layer_lr.iter().any(trains) =>
             "freeze leaves nothing to train in the first epoch");
-        rule!(broken, ["unfreeze-epoch", "freeze"],
+        rule!(broken, [key::UNFREEZE_EPOCH, key::FREEZE],
             training.unfreeze_epoch == 0 || !training.freeze.is_empty() =>
             "unfreeze-epoch needs freeze, which names the groups to unfreeze");
     }
 
     fn check_task(&self, broken: &mut Vec<BrokenRule>) {
         let (task, training) = (self.layout.objective(), &self.training);
-        rule!(broken, ["task", "data"], task == Objective::default() || self.data != DataSource::Demo =>
+        rule!(broken, [key::TASK, key::DATA], task == Objective::default() || self.data != DataSource::Demo =>
             "task {task} needs your own data: each image of the demo set has one class");
-        rule!(broken, ["task", "limit-per-class"], task.supports("limit-per-class") || self.limit_per_class.is_none() =>
+        rule!(broken, [key::TASK, key::LIMIT_PER_CLASS], task.supports(key::LIMIT_PER_CLASS) || self.limit_per_class.is_none() =>
             "limit-per-class does not apply to task {task}, whose images are not divided into classes");
-        rule!(broken, ["task", "label-smoothing"], task.supports("label-smoothing") || training.label_smoothing == 0.0 =>
+        rule!(broken, [key::TASK, key::LABEL_SMOOTHING], task.supports(key::LABEL_SMOOTHING) || training.label_smoothing == 0.0 =>
             "label-smoothing does not apply to task {task}, whose targets are numbers");
-        rule!(broken, ["task", "class-weights"], task.supports("class-weights") || training.class_weights == ClassWeights::None =>
+        rule!(broken, [key::TASK, key::CLASS_WEIGHTS], task.supports(key::CLASS_WEIGHTS) || training.class_weights == ClassWeights::None =>
             "class-weights does not apply to task {task}, whose targets are numbers");
     }
 
@@ -103,10 +103,10 @@ impl RunConfig {
             self.training.image_size_schedule.last,
         );
         let draft = self.preprocessing.jpeg_draft;
-        rule!(broken, ["jpeg-draft", "image-size"], draft == 0 || draft >= size.side() =>
+        rule!(broken, [key::JPEG_DRAFT, key::IMAGE_SIZE], draft == 0 || draft >= size.side() =>
             "jpeg-draft {draft} would blur the images: it is in pixels, and must be 0 or at least image-size {size}");
         if let Some(graph) = self.training.model.graph().filter(|graph| !graph.resizable) {
-            rule!(broken, ["image-size", "image-size-schedule", "model"], size == graph.image_size && last.is_none() =>
+            rule!(broken, [key::IMAGE_SIZE, key::IMAGE_SIZE_SCHEDULE, key::MODEL], size == graph.image_size && last.is_none() =>
                 "{} takes only the image-size {} that it was exported with, and no image-size-schedule",
                 graph.name, graph.image_size);
         }
@@ -115,20 +115,20 @@ impl RunConfig {
                 self.training.model.name(),
                 size.map(|side| side.next_multiple_of(patch)),
             );
-            rule!(broken, ["image-size", "model"], size == above =>
+            rule!(broken, [key::IMAGE_SIZE, key::MODEL], size == above =>
                 "image-size {size} must be a multiple of {patch} for {model}, such as {} or {}",
                 above.map(|side| (side - patch).max(3 * patch)), above.map(|side| side.max(4 * patch)));
-            rule!(broken, ["image-size-schedule", "model"], last.is_none() =>
+            rule!(broken, [key::IMAGE_SIZE_SCHEDULE, key::MODEL], last.is_none() =>
                 "{model} takes images of one size, because of its position embeddings: leave out image-size-schedule");
         }
-        rule!(broken, ["image-size", "image-size-schedule"], last.is_none() || size.is_square() =>
+        rule!(broken, [key::IMAGE_SIZE, key::IMAGE_SIZE_SCHEDULE], last.is_none() || size.is_square() =>
             "image-size-schedule resizes only squares, but image-size is {size}; leave one out");
-        rule!(broken, ["image-size", "image-size-schedule"], last.is_none_or(|last| size == last.into()) || !size.is_square() =>
+        rule!(broken, [key::IMAGE_SIZE, key::IMAGE_SIZE_SCHEDULE], last.is_none_or(|last| size == last.into()) || !size.is_square() =>
             "image-size-schedule must end with image-size {size}, which validation uses");
-        rule!(broken, ["image-size-schedule", "epochs"],
+        rule!(broken, [key::IMAGE_SIZE_SCHEDULE, key::EPOCHS],
             self.training.image_size_schedule.smaller(self.epochs).is_none() =>
             "image-size-schedule does not reach {size} pixels by the last epoch, {}", self.epochs);
-        rule!(broken, ["max-time", "image-size-schedule"], last.is_none() || self.max_time.is_none() =>
+        rule!(broken, [key::MAX_TIME, key::IMAGE_SIZE_SCHEDULE], last.is_none() || self.max_time.is_none() =>
             "max-time expects epochs to take as long as those before, but image-size-schedule makes \
              them longer; leave one out");
     }
@@ -136,7 +136,7 @@ impl RunConfig {
     fn check_bands(&self, broken: &mut Vec<BrokenRule>) {
         let (preprocessing, model) = (&self.preprocessing, self.training.model);
         let channels = preprocessing.channels();
-        rule!(broken, ["bands", "model"], channels == 3 || model.graph().is_none() =>
+        rule!(broken, [key::BANDS, key::MODEL], channels == 3 || model.graph().is_none() =>
             "the exported model {} takes one band or three, not {channels}: select them with bands, or use a \
              built-in model", model.title());
         if let (IntensityRange::Fixed(windows), false) = (
@@ -144,29 +144,29 @@ impl RunConfig {
             preprocessing.bands.is_open(),
         ) {
             let (given, bands) = (windows.len(), preprocessing.bands.count().unwrap_or(3));
-            rule!(broken, ["intensity-range", "bands"], given == 1 || given == bands =>
+            rule!(broken, [key::INTENSITY_RANGE, key::BANDS], given == 1 || given == bands =>
                 "intensity-range has {given} ranges for {bands} bands: give one for all, or one for each");
         }
     }
 
     fn check_data(&self, broken: &mut Vec<BrokenRule>) {
         let size = self.preprocessing.image_size;
-        rule!(broken, ["micro-batch", "batch-norm"],
+        rule!(broken, [key::MICRO_BATCH, key::BATCH_NORM],
             self.micro_batch.is_none() || self.training.batch_norm != BatchNorm::Sync =>
             "micro-batch cannot be set with batch-norm sync, which needs the statistics of the whole \
              batch; use micro-batch auto, or batch-norm frozen");
         let group = Grouping::GHOST.size() as u32;
-        rule!(broken, ["micro-batch", "batch-norm"],
+        rule!(broken, [key::MICRO_BATCH, key::BATCH_NORM],
             self.micro_batch.is_none_or(|samples| samples.get() % group == 0)
                 || self.training.batch_norm != BatchNorm::Ghost =>
             "micro-batch must be a multiple of {group} with batch-norm ghost, which normalizes groups of \
              that size");
-        rule!(broken, ["image-size", "batch-norm"],
+        rule!(broken, [key::IMAGE_SIZE, key::BATCH_NORM],
             !self.training.model.lacks_variance_at(self.preprocessing.input_shape()) || self.training.batch_norm == BatchNorm::Frozen =>
             "image-size {size} leaves one pixel to the last layers, so BatchNorm has no variance on a \
              worker with one sample; use {} or more, or batch-norm frozen", size.side() + 1);
         let (validation, test) = (self.validation_fraction, self.test_fraction);
-        rule!(broken, ["validation-fraction", "test-fraction"], (0.0..1.0).contains(&(validation + test)) =>
+        rule!(broken, [key::VALIDATION_FRACTION, key::TEST_FRACTION], (0.0..1.0).contains(&(validation + test)) =>
             "validation-fraction {validation} and test-fraction {test} leave nothing to train on");
         self.check_validation(broken);
     }
@@ -177,7 +177,7 @@ impl RunConfig {
             return;
         };
         for setting in self.division_asked.iter().map(|asked| asked.name()) {
-            rule!(broken, [setting, "validation"], false =>
+            rule!(broken, [setting, key::VALIDATION], false =>
                 "{setting} contradicts validation, which supplies the whole validation set; leave \
                  one out");
         }
@@ -188,7 +188,7 @@ impl RunConfig {
         };
         if let Some(why) = alone {
             let data = self.data.describe();
-            rule!(broken, ["validation", "data"], false =>
+            rule!(broken, [key::VALIDATION, key::DATA], false =>
                 "validation cannot be used with {data}: {why}");
         }
     }
@@ -196,18 +196,18 @@ impl RunConfig {
     fn check_learning_rates(&self, broken: &mut Vec<BrokenRule>) {
         let (warmup, epochs) = (self.warmup_epochs, self.epochs);
         for (group, lr) in self.layer_lr.iter() {
-            rule!(broken, ["layer-lr"], lr >= 0.0 && lr.is_finite() =>
+            rule!(broken, [key::LAYER_LR], lr >= 0.0 && lr.is_finite() =>
                 "layer-lr of {group} must be 0 or a positive number, not {lr}");
         }
-        rule!(broken, ["layer-lr"], self.layer_lr.values().any(|lr| lr != 0.0) =>
+        rule!(broken, [key::LAYER_LR], self.layer_lr.values().any(|lr| lr != 0.0) =>
             "layer-lr is 0 for every group, so nothing would be trained");
-        rule!(broken, ["epochs", "warmup-epochs"], warmup < epochs || self.training.head == Head::Probe =>
+        rule!(broken, [key::EPOCHS, key::WARMUP_EPOCHS], warmup < epochs || self.training.head == Head::Probe =>
             "warmup-epochs {warmup} leaves no epoch of {epochs} at full learning rate");
     }
 
     fn check_timeouts(&self, broken: &mut Vec<BrokenRule>) {
         let (collective, stall) = (self.collective_timeout, self.stall_timeout);
-        rule!(broken, ["collective-timeout", "stall-timeout"], collective < stall =>
+        rule!(broken, [key::COLLECTIVE_TIMEOUT, key::STALL_TIMEOUT], collective < stall =>
             "collective-timeout {} must be shorter than stall-timeout {}: a rank whose peer hangs \
              must time out of its collective before it counts as stalled itself",
             collective.as_secs(), stall.as_secs());
@@ -215,10 +215,10 @@ impl RunConfig {
 
     fn check_network(&self, broken: &mut Vec<BrokenRule>) {
         let listen = self.listen;
-        rule!(broken, ["listen", "metrics-listen"], self.metrics_listen != listen || listen.port() == 0 =>
+        rule!(broken, [key::LISTEN, key::METRICS_LISTEN], self.metrics_listen != listen || listen.port() == 0 =>
             "listen and metrics-listen are both {listen}");
         if let Some(endpoint) = &self.otlp_endpoint {
-            rule!(broken, ["otlp-endpoint"], common::trace::is_endpoint(endpoint) =>
+            rule!(broken, [key::OTLP_ENDPOINT], common::trace::is_endpoint(endpoint) =>
                 "otlp-endpoint must be http://HOST:PORT, where a collector takes OTLP over gRPC, \
                  not {endpoint}");
         }
@@ -230,9 +230,9 @@ impl RunConfig {
         let missing = tls.iter().filter(|(_, file)| file.is_none());
         let missing: Vec<_> = missing.map(|(flag, _)| *flag).collect();
         let partly = !missing.is_empty() && missing.len() < tls.len();
-        rule!(broken, ["tls-cert", "tls-key", "tls-ca"], !partly =>
+        rule!(broken, [key::TLS_CERT, key::TLS_KEY, key::TLS_CA], !partly =>
             "--tls-cert, --tls-key and --tls-ca belong together; add {}", missing.join(" and "));
-        rule!(broken, ["listen"], partly || Policy::of(self).allows(listen) =>
+        rule!(broken, [key::LISTEN], partly || Policy::of(self).allows(listen) =>
             "listen {listen} can be reached from other machines: give --tls-cert, --tls-key and \
              --tls-ca, or --token-file, so that only your workers join, or --insecure to let every \
              process join");
@@ -242,51 +242,63 @@ impl RunConfig {
 /// The settings that take effect only if another setting has certain values, each with that setting and its
 /// values.
 const NEEDS: [(&str, (&str, &[&str])); 14] = [
-    ("candidates", ("recipe", &["auto"])),
-    ("effort", ("recipe", &["auto"])),
-    ("refit", ("head", &["probe"])),
-    ("lr-gamma", ("lr-schedule", &["step"])),
-    ("lr-step-epochs", ("lr-schedule", &["step"])),
-    ("momentum", ("optimizer", &["sgd"])),
-    ("affine-degrees", ("augment", &["standard", "randaugment"])),
-    ("crop-scale", ("augment", &["standard", "randaugment"])),
-    ("hflip", ("augment", &["flip", "standard", "randaugment"])),
-    ("vflip", ("augment", &["flip", "standard", "randaugment"])),
+    (key::CANDIDATES, (key::RECIPE, &["auto"])),
+    (key::EFFORT, (key::RECIPE, &["auto"])),
+    (key::REFIT, (key::HEAD, &["probe"])),
+    (key::LR_GAMMA, (key::LR_SCHEDULE, &["step"])),
+    (key::LR_STEP_EPOCHS, (key::LR_SCHEDULE, &["step"])),
+    (key::MOMENTUM, (key::OPTIMIZER, &["sgd"])),
     (
-        "precise-batch-norm",
-        ("batch-norm", &["per-rank", "ghost", "sync"]),
+        key::AFFINE_DEGREES,
+        (key::AUGMENT, &["standard", "randaugment"]),
     ),
-    ("worker-binary", ("no-spawn", &["false"])),
-    ("max-restarts", ("no-spawn", &["false"])),
-    ("quarantine", ("no-spawn", &["true"])),
+    (
+        key::CROP_SCALE,
+        (key::AUGMENT, &["standard", "randaugment"]),
+    ),
+    (
+        key::HFLIP,
+        (key::AUGMENT, &["flip", "standard", "randaugment"]),
+    ),
+    (
+        key::VFLIP,
+        (key::AUGMENT, &["flip", "standard", "randaugment"]),
+    ),
+    (
+        key::PRECISE_BATCH_NORM,
+        (key::BATCH_NORM, &["per-rank", "ghost", "sync"]),
+    ),
+    (key::WORKER_BINARY, (key::NO_SPAWN, &["false"])),
+    (key::MAX_RESTARTS, (key::NO_SPAWN, &["false"])),
+    (key::QUARANTINE, (key::NO_SPAWN, &["true"])),
 ];
 
 /// The settings that only steps of the optimizer read, apart from those in [`NEEDS`].
 const OF_STEPS: [&str; 24] = [
-    "layer-lr",
-    "layer-decay",
-    "lr-schedule",
-    "lr-interval",
-    "warmup-epochs",
-    "patience",
-    "min-delta",
-    "early-stopping-start",
-    "augment",
-    "random-erasing",
-    "mixup",
-    "cutmix",
-    "optimizer",
-    "weight-decay",
-    "filter-bias-and-norm",
-    "nesterov",
-    "clip-grad-norm",
-    "label-smoothing",
-    "freeze",
-    "freeze-batch-norm",
-    "unfreeze-epoch",
-    "ema",
-    "batch-norm",
-    "gradient-compression",
+    key::LAYER_LR,
+    key::LAYER_DECAY,
+    key::LR_SCHEDULE,
+    key::LR_INTERVAL,
+    key::WARMUP_EPOCHS,
+    key::PATIENCE,
+    key::MIN_DELTA,
+    key::EARLY_STOPPING_START,
+    key::AUGMENT,
+    key::RANDOM_ERASING,
+    key::MIXUP,
+    key::CUTMIX,
+    key::OPTIMIZER,
+    key::WEIGHT_DECAY,
+    key::FILTER_BIAS_AND_NORM,
+    key::NESTEROV,
+    key::CLIP_GRAD_NORM,
+    key::LABEL_SMOOTHING,
+    key::FREEZE,
+    key::FREEZE_BATCH_NORM,
+    key::UNFREEZE_EPOCH,
+    key::EMA,
+    key::BATCH_NORM,
+    key::GRADIENT_COMPRESSION,
 ];
 
 /// Returns why the setting `key` cannot affect the results of `config`, worded to follow "has no effect".
@@ -299,7 +311,11 @@ pub(super) fn why_idle(config: &RunConfig, key: &str) -> Option<String> {
     if needs_steps && training.head == Head::Probe && config.epochs == 1 {
         return Some("on a linear probe; use --recipe finetune with several epochs".to_owned());
     }
-    let of_batch_norm = ["batch-norm", "freeze-batch-norm", "precise-batch-norm"];
+    let of_batch_norm = [
+        key::BATCH_NORM,
+        key::FREEZE_BATCH_NORM,
+        key::PRECISE_BATCH_NORM,
+    ];
     if of_batch_norm.contains(&key) && !training.model.has_batch_norm() {
         return Some("on a model without BatchNorm".to_owned());
     }
@@ -309,11 +325,11 @@ pub(super) fn why_idle(config: &RunConfig, key: &str) -> Option<String> {
     }
     let never_flips = training.hflip == 0.0 && training.vflip == 0.0;
     let reason = match key {
-        "augment" if never_flips && training.augment <= Augment::Flip => {
+        key::AUGMENT if never_flips && training.augment <= Augment::Flip => {
             "without --hflip or --vflip"
         }
-        "filter-bias-and-norm" if training.weight_decay == 0.0 => "without --weight-decay",
-        "freeze-batch-norm" if training.freeze.is_empty() => "without --freeze",
+        key::FILTER_BIAS_AND_NORM if training.weight_decay == 0.0 => "without --weight-decay",
+        key::FREEZE_BATCH_NORM if training.freeze.is_empty() => "without --freeze",
         _ => return None,
     };
     Some(reason.to_owned())

@@ -7,7 +7,7 @@ use coordinator_core::scaling::{BATCH_PER_GPU, favours_one_cpu_worker};
 use coordinator_core::search::Effort;
 use coordinator_core::words::count;
 
-use super::{BrokenRule, ConfigError, Given, RunConfig, Sources};
+use super::{BrokenRule, ConfigError, Given, RunConfig, Sources, key};
 
 /// The most workers on a CPU. Two can train candidates side by side, and a default batch has two ghost groups.
 const ON_A_CPU: usize = 2;
@@ -38,10 +38,10 @@ impl Sources {
     /// of them busy, whatever their batch size. On CPUs, a resumed run keeps the number in its `stored` settings.
     pub fn with_all_workers(mut self, stored: Option<PathBuf>) -> Result<Given, ConfigError> {
         let mut given = self.merged()?;
-        if given.is("workers", "auto") {
+        if given.is(key::WORKERS, "auto") {
             resolve_here(&mut given, stored)?;
             self.flags
-                .set("workers", &given.text("workers").unwrap_or_default());
+                .set(key::WORKERS, &given.text(key::WORKERS).unwrap_or_default());
         }
         Ok(self.flags)
     }
@@ -52,7 +52,7 @@ pub(super) fn resolve_here(
     given: &mut Given,
     stored: Option<PathBuf>,
 ) -> Result<Option<Devices>, ConfigError> {
-    if !given.is("workers", "auto") {
+    if !given.is(key::WORKERS, "auto") {
         return Ok(None);
     }
     let file = Sources {
@@ -61,7 +61,7 @@ pub(super) fn resolve_here(
     };
     let stored = file
         .merged()?
-        .text("workers")
+        .text(key::WORKERS)
         .and_then(|text| text.parse().ok());
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     resolve(given, || processes::gpus::detect().len(), cores, stored)
@@ -77,21 +77,25 @@ fn resolve(
     cores: usize,
     stored: Option<usize>,
 ) -> Result<Option<Devices>, ConfigError> {
-    if given.is("no-spawn", "true") {
+    if given.is(key::NO_SPAWN, "true") {
         let sentence = "workers auto counts the GPUs of this machine: with no-spawn, give the number of workers";
-        return Err(BrokenRule::new(&["workers", "no-spawn"], sentence.to_owned()).into());
+        return Err(BrokenRule::new(&[key::WORKERS, key::NO_SPAWN], sentence.to_owned()).into());
     }
     let number = |key| given.text(key).and_then(|text| text.parse::<usize>().ok());
-    let gpus = if given.is("device", "cpu") { 0 } else { gpus() };
+    let gpus = if given.is(key::DEVICE, "cpu") {
+        0
+    } else {
+        gpus()
+    };
     let workers = match gpus {
         0 => {
-            let fitting = cores / number("threads-per-worker").unwrap_or(1).max(1);
-            let new = fitting.max(number("min-workers").unwrap_or(1));
+            let fitting = cores / number(key::THREADS_PER_WORKER).unwrap_or(1).max(1);
+            let new = fitting.max(number(key::MIN_WORKERS).unwrap_or(1));
             stored.unwrap_or(new).clamp(1, ON_A_CPU)
         }
-        gpus => gpus.saturating_sub(number("spares").unwrap_or(0)).max(1),
+        gpus => gpus.saturating_sub(number(key::SPARES).unwrap_or(0)).max(1),
     };
-    given.set("workers", &workers.to_string());
+    given.set(key::WORKERS, &workers.to_string());
     Ok(match gpus {
         0 => stored.is_none().then_some(Devices::Cores(cores)),
         gpus => Some(Devices::Gpus(gpus)),

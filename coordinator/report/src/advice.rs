@@ -1,5 +1,6 @@
 //! What to try next after a run.
 
+use coordinator_config::key;
 use scoring::{Accuracy, Doubt};
 
 use crate::assessment::{Assessment, SetKind, Training};
@@ -19,7 +20,7 @@ impl Assessment {
     pub fn is_of_student(&self) -> bool {
         self.training
             .as_ref()
-            .is_some_and(|training| training.setting("teacher").is_some())
+            .is_some_and(|training| training.setting(key::TEACHER).is_some())
     }
 }
 
@@ -37,7 +38,7 @@ impl Training {
             "continue the run with --resume"
         } else if self.has_non_finite_loss {
             "continue with --resume and --precision fp32 if the run computed in fp16, and otherwise with a lower --lr"
-        } else if matches!(self.setting("data"), None | Some("demo")) {
+        } else if matches!(self.setting(key::DATA), None | Some("demo")) {
             "train on your own images with --data"
         } else if results.worse_than_earlier_model().is_some() {
             "keep the earlier model, or train on its images together with the new ones"
@@ -59,7 +60,7 @@ impl Training {
         let sets = || results.sets.iter();
         let is_weak = sets().any(|set| results.weakness(set).is_some());
         let is_leaking = results.leaks.spoil_held_out_images();
-        let step = if self.setting("class-weights") == Some("none")
+        let step = if self.setting(key::CLASS_WEIGHTS) == Some("none")
             && self.neglects_small_classes(results)
         {
             "try --class-weights balanced, so that the small classes count as much as the large ones"
@@ -121,11 +122,11 @@ impl Training {
     /// Says how the model may get better, without repeating what the run has tried. If it has learned hardly
     /// anything, or its images are far from square, their resizing is the first suspect.
     fn improvement(&self, suspects_resizing: bool) -> String {
-        let step = match (self.setting("recipe"), self.setting("effort")) {
-            (Some("probe"), _) if self.setting("teacher").is_some() => {
+        let step = match (self.setting(key::RECIPE), self.setting(key::EFFORT)) {
+            (Some("probe"), _) if self.setting(key::TEACHER).is_some() => {
                 "if the student is behind its teacher, train a new one with more --unlabelled images or another --model"
             }
-            _ if self.setting("teacher").is_some() => {
+            _ if self.setting(key::TEACHER).is_some() => {
                 "if the student is behind its teacher, train a new one with more --unlabelled images, more --epochs or a larger --image-size"
             }
             (Some("auto"), Some("thorough")) => {
@@ -148,7 +149,7 @@ impl Training {
     fn squashing(&self) -> Option<String> {
         let [width, height] = self
             .original_size
-            .filter(|_| self.setting("resize") == Some("squash"))?;
+            .filter(|_| self.setting(key::RESIZE) == Some("squash"))?;
         let size = self.image_size()?;
         let stretch = (f64::from(width) * f64::from(size.height))
             / (f64::from(height.max(1)) * f64::from(size.width));
@@ -164,7 +165,7 @@ impl Training {
     }
 
     fn image_size(&self) -> Option<models::ImageSize> {
-        self.settings.get("image-size")?.clone().try_into().ok()
+        self.settings.get(key::IMAGE_SIZE)?.clone().try_into().ok()
     }
 
     /// Says how far the images have shrunk, if that is far.
@@ -175,7 +176,7 @@ impl Training {
             f64::from(width) / f64::from(size.width),
             f64::from(height) / f64::from(size.height),
         );
-        let scale = match self.setting("resize") {
+        let scale = match self.setting(key::RESIZE) {
             Some("crop") => across.min(down),
             _ => across.max(down),
         };

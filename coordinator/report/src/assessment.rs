@@ -4,6 +4,7 @@
 use std::collections::HashSet;
 use std::iter::zip;
 
+use coordinator_config::key;
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::{FinishedEpoch, ListedFile, StopReason, TestFigures};
 use coordinator_core::split::MirroredClasses;
@@ -207,7 +208,7 @@ pub enum Detection {
 /// Returns the objective that the settings of a run name.
 pub fn objective(run: &StoredRun) -> Objective {
     let settings: toml::Table = toml::from_str(&run.settings).unwrap_or_default();
-    let task = settings.get("task").and_then(toml::Value::as_str);
+    let task = settings.get(key::TASK).and_then(toml::Value::as_str);
     task.and_then(Objective::named).unwrap_or_default()
 }
 

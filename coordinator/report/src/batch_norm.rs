@@ -1,6 +1,7 @@
 //! Notices that BatchNorm may have kept a model from validating as well as it trains, and names the flags that help.
 //! docs/reference/benchmarks.md has the measurements behind the limits.
 
+use coordinator_config::key;
 use models::Model;
 
 use crate::assessment::{Assessment, SetKind, Training};
@@ -17,7 +18,7 @@ impl Training {
     /// Overfitting looks the same, so this is no warning.
     pub(crate) fn batch_norm_advice(&self, results: &Assessment) -> Option<String> {
         let progress = self.progress;
-        let model = self.setting("model").and_then(Model::named);
+        let model = self.setting(key::MODEL).and_then(Model::named);
         let validation = results.set(SetKind::Validation)?;
         // A ResNet loses by frozen statistics, and gains little from precise BN unless it has failed.
         let is_resnet = model.is_some_and(Model::is_resnet);
@@ -26,9 +27,9 @@ impl Training {
         if !(is_sensitive && has_gap && self.updates_statistics(model)) {
             return None;
         }
-        let batch = self.whole("global-batch").max(1);
+        let batch = self.whole(key::GLOBAL_BATCH).max(1);
         let steps = progress.epoch as usize * progress.training_images.div_ceil(batch);
-        let lagging = (steps <= FEW_STEPS && self.whole("precise-batch-norm") == 0).then(|| {
+        let lagging = (steps <= FEW_STEPS && self.whole(key::PRECISE_BATCH_NORM) == 0).then(|| {
             format!(
                 "--precise-batch-norm 256, because BatchNorm's running statistics may lag behind the weights after \
                  only {steps} steps"
@@ -37,8 +38,8 @@ impl Training {
         // The learning rates of the auto recipe are too large for frozen statistics.
         let may_freeze = progress.training_images <= FEW_IMAGES
             && !is_resnet
-            && self.setting("pretrained") != Some("none")
-            && self.setting("recipe") != Some("auto");
+            && self.setting(key::PRETRAINED) != Some("none")
+            && self.setting(key::RECIPE) != Some("auto");
         let noisy = may_freeze.then(|| {
             format!(
                 "--batch-norm frozen, because BatchNorm's pretrained statistics often serve better than those of only \
@@ -54,7 +55,7 @@ impl Training {
     fn updates_statistics(&self, model: Option<Model>) -> bool {
         let epoch = self.progress.epoch as usize;
         let frozen: Vec<_> = self
-            .setting("freeze")
+            .setting(key::FREEZE)
             .unwrap_or_default()
             .split(',')
             .collect();
@@ -64,11 +65,11 @@ impl Training {
             stages.iter().all(|stage| frozen.contains(&stage.as_str()))
         });
         let keeps_statistics = freezes_backbone
-            && self.settings.get("freeze-batch-norm") == Some(&true.into())
-            && !(1..=epoch).contains(&self.whole("unfreeze-epoch"));
-        let is_probe = self.setting("head") == Some("probe") && epoch == 1;
+            && self.settings.get(key::FREEZE_BATCH_NORM) == Some(&true.into())
+            && !(1..=epoch).contains(&self.whole(key::UNFREEZE_EPOCH));
+        let is_probe = self.setting(key::HEAD) == Some("probe") && epoch == 1;
         // A model without BatchNorm stores `frozen` too.
-        self.setting("batch-norm")
+        self.setting(key::BATCH_NORM)
             .is_some_and(|mode| mode != "frozen")
             && !keeps_statistics
             && !is_probe

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use coordinator_config::Given;
+use coordinator_config::{Given, key};
 use models::Model;
 use rundir::study::StudyRecord;
 use rundir::trade_off::MeasuredModel;
@@ -71,6 +71,6 @@ impl Report {
 
     /// Returns the name of the run's model, which is the default one for an older run without a `model` setting.
     pub(super) fn model(&self) -> &str {
-        self.setting("model").unwrap_or(Model::default().name())
+        self.setting(key::MODEL).unwrap_or(Model::default().name())
     }
 }

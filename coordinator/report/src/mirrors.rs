@@ -1,5 +1,6 @@
 //! Notices that a model confuses classes which are each other's mirror images, and says what to do about it.
 
+use coordinator_config::key;
 use coordinator_core::split::{Flip, MirroredClasses};
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
@@ -39,7 +40,7 @@ impl Training {
                 "train with {flags}, so that mirrored classes stay apart"
             ));
         }
-        let trains_all = self.setting("freeze") == Some("none") && !self.is_probe();
+        let trains_all = self.setting(key::FREEZE) == Some("none") && !self.is_probe();
         let Confused { cause, flags, .. } = self.confused(results, |_| !trains_all)?;
         Some(format!(
             "fine-tune all layers with --recipe auto --freeze none {flags}, because pretrained features hardly tell \
@@ -55,11 +56,13 @@ impl Training {
     }
 
     fn is_probe(&self) -> bool {
-        self.setting("head") == Some("probe") && self.number("epochs") == Some(1.0)
+        self.setting(key::HEAD) == Some("probe") && self.number(key::EPOCHS) == Some(1.0)
     }
 
     fn flips(&self, flip: Flip) -> bool {
-        let augments = self.setting("augment").is_some_and(|kind| kind != "none");
+        let augments = self
+            .setting(key::AUGMENT)
+            .is_some_and(|kind| kind != "none");
         augments && !self.is_probe() && self.number(key(flip)).is_some_and(|chance| chance > 0.0)
     }
 
@@ -101,8 +104,8 @@ impl Training {
 
 const fn key(flip: Flip) -> &'static str {
     match flip {
-        Flip::Horizontal => "hflip",
-        Flip::Vertical => "vflip",
+        Flip::Horizontal => key::HFLIP,
+        Flip::Vertical => key::VFLIP,
     }
 }
 

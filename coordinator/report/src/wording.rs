@@ -1,6 +1,7 @@
 //! What the console, the reports and the model card say differently for each task. They look it up here, and otherwise
 //! display an [`Evaluation`](scoring::Evaluation) without asking for its task.
 
+use coordinator_config::key;
 use scoring::{Mistake, Objective, OutputStats};
 
 use crate::scores::{format_number, percent};
@@ -70,7 +71,7 @@ const LABELS: Wording = Wording {
     predictions: "Validation images, each with its worst-predicted label",
     heat_map: "Brighter regions support the label.",
     purpose: "to apply the model to an image",
-    idle_settings: &["class-weights", "classes-from", "limit-per-class"],
+    idle_settings: &[key::CLASS_WEIGHTS, key::CLASSES_FROM, key::LIMIT_PER_CLASS],
     onnx_returns: [
         "each label's probability and whether that reaches its threshold",
         "probabilities, labels",

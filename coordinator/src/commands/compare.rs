@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use coordinator_config::layer_lr;
+use coordinator_config::{key, layer_lr};
 use coordinator_core::event::FinishedEpoch;
 use coordinator_job::exit::Failure;
 use coordinator_job::inference::workers::WorkerArgs;
@@ -174,7 +174,7 @@ fn other_classes(runs: &[StoredRun]) -> Result<String, StoreError> {
 /// Returns the shortest equivalent form of a setting's value. Only `layer-lr` is shortened.
 fn short(key: &str, value: &str) -> String {
     match layer_lr::listed(value) {
-        Ok(lrs) if key == "layer-lr" && lrs.groups().count() > 1 => layer_lr::shortest(lrs),
+        Ok(lrs) if key == key::LAYER_LR && lrs.groups().count() > 1 => layer_lr::shortest(lrs),
         _ => value.to_owned(),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use coordinator_config::{Given, Sources};
+use coordinator_config::{Given, Sources, key};
 use coordinator_job::exit::Failure;
 use coordinator_job::output::print;
 
@@ -30,7 +30,7 @@ impl SettingsArgs {
         if let Some(file) = self.config {
             values.insert("config".to_owned(), file.display().to_string());
         }
-        if self.reserve && !given.has("run-dir") {
+        if self.reserve && !given.has(key::RUN_DIR) {
             let directory = rundir::claim(given.default_run_dir().as_ref())?;
             values.insert("reserved".to_owned(), directory.display().to_string());
         }

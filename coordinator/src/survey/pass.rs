@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use common::inference::{Findings, SurveyLine};
-use coordinator_config::RunConfig;
+use coordinator_config::{RunConfig, key};
 use coordinator_core::split::{Duplicates, Groups};
 use coordinator_job::error;
 use coordinator_job::exit::Failure;
@@ -93,9 +93,9 @@ impl Pass<'_> {
     fn arguments(&self, config: &RunConfig, outputs: usize) -> Vec<OsString> {
         let options = [
             ("folds", self.folds.to_string()),
-            ("task", config.layout.objective().to_string()),
+            (key::TASK, config.layout.objective().to_string()),
             ("outputs", outputs.to_string()),
-            ("seed", config.seed.to_string()),
+            (key::SEED, config.seed.to_string()),
             ("pictures", self.pictures.to_string()),
             ("thumbnails", THUMBNAIL_SIZE.to_string()),
         ];
@@ -105,7 +105,7 @@ impl Pass<'_> {
         let training = config
             .values::<Training>()
             .into_iter()
-            .filter(|(key, _)| key != "model" && self.pictures > 0);
+            .filter(|(key, _)| key != key::MODEL && self.pictures > 0);
         arguments.extend(training.map(|(key, text)| format!("--training={key}={text}").into()));
         if let Some(weights) = self.weights {
             arguments.extend(["--weights".into(), weights.into()]);

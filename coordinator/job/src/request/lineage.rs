@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use coordinator_config::{Given, RunConfig};
+use coordinator_config::{Given, RunConfig, key};
 use coordinator_core::event::Checksum;
 use coordinator_core::split::{Set, Usage, UsedImages};
 use dataset::manifest::Manifest;
@@ -75,7 +75,7 @@ fn add_run(lineage: &mut Lineage, weights: &Path) -> Option<StoredRun> {
 /// Returns whether the best weights of `run` are a linear probe, whose backbone is that of its initial weights.
 fn is_linear_probe(run: &StoredRun) -> bool {
     let settings: toml::Table = run.settings.parse().unwrap_or_default();
-    let head = settings.get("head").and_then(toml::Value::as_str);
+    let head = settings.get(key::HEAD).and_then(toml::Value::as_str);
     head == Some("probe") && run.record.best_epoch() == Some(1)
 }
 
@@ -83,7 +83,7 @@ fn is_linear_probe(run: &StoredRun) -> bool {
 /// directory, so the folders above the run are tried first.
 fn initial_weights(run: &StoredRun) -> Option<PathBuf> {
     let settings: toml::Table = run.settings.parse().ok()?;
-    let path = Path::new(settings.get("pretrained")?.as_str()?);
+    let path = Path::new(settings.get(key::PRETRAINED)?.as_str()?);
     let mut candidates = run.path.ancestors().skip(1).map(|folder| folder.join(path));
     let found = candidates.find(|file| file.is_file());
     Some(found.unwrap_or_else(|| path.to_owned()))
@@ -101,7 +101,7 @@ pub fn checksums(images: &UsedImages, manifest: &Manifest) -> Vec<Option<Checksu
 pub(crate) fn notes(weights: &Path, config: &RunConfig, asked: &Given) -> Vec<String> {
     let mut now = config.values::<Preprocessing>();
     // The normalization follows the weights by default.
-    now.retain(|(key, _)| !["mean", "std"].contains(&key.as_str()));
+    now.retain(|(key, _)| ![key::MEAN, key::STD].contains(&key.as_str()));
 
     let differs = |(key, value): (String, String)| {
         let earlier =
@@ -111,7 +111,7 @@ pub(crate) fn notes(weights: &Path, config: &RunConfig, asked: &Given) -> Vec<St
     let (earlier, now): (Vec<_>, Vec<_>) = now.into_iter().filter_map(differs).unzip();
     let mut notes = Vec::new();
     if !earlier.is_empty() {
-        let instead = match asked.text("recipe").as_deref() {
+        let instead = match asked.text(key::RECIPE).as_deref() {
             Some("auto") => "its own settings".to_owned(),
             _ => now.join(" "),
         };

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Mutex;
 
-use coordinator_config::{Given, Preset, RunConfig};
+use coordinator_config::{Given, Preset, RunConfig, key};
 use coordinator_core::RunSpec;
 use coordinator_core::run::Files;
 use coordinator_core::split::Split;
@@ -97,7 +97,9 @@ pub(crate) fn choose(config: &RunConfig, asked: &Given) -> Result<Option<Choice>
     let request = survey::Request {
         preprocessing,
         prefers_all_bands: config.recipe == Preset::Auto,
-        has_bit_depth: asked.text("bit-depth").is_some_and(|depth| depth != "auto"),
+        has_bit_depth: asked
+            .text(key::BIT_DEPTH)
+            .is_some_and(|depth| depth != "auto"),
     };
     // The photographs count too, although they were not read.
     let represented = readable * split.train.len() / candidates.len().max(1);

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use coordinator_config::{DEFAULT_WEIGHTS, Given, Sources};
+use coordinator_config::{DEFAULT_WEIGHTS, Given, Sources, key};
 use input::text::printable;
 use models::Model;
 use rundir::{BEST_WEIGHTS, HUB_CONFIG};
@@ -31,18 +31,18 @@ pub(crate) fn resolve(sources: Sources) -> Result<Given, Failure> {
     let cache = sources
         .shared_weights
         .unwrap_or_else(|| DEFAULT_WEIGHTS.into());
-    let quiet = asked.text("log-format").as_deref() == Some("json");
-    let model = asked.text("model").filter(|value| is_source(value));
-    let weights = asked.text("pretrained").filter(|from| from != "auto");
+    let quiet = asked.text(key::LOG_FORMAT).as_deref() == Some("json");
+    let model = asked.text(key::MODEL).filter(|value| is_source(value));
+    let weights = asked.text(key::PRETRAINED).filter(|from| from != "auto");
     let named_weights = weights
         .as_ref()
         .filter(|from| from.starts_with("timm/") || Path::new(from).is_dir());
     if let Some(folder) =
         named_weights.map_or(Ok(None), |value| hub_folder(value, &cache, quiet))?
     {
-        flags.set("pretrained", &weights_in(&folder));
-        match asked.text("model") {
-            None => flags.set("model", architecture_in(&folder)?.name()),
+        flags.set(key::PRETRAINED, &weights_in(&folder));
+        match asked.text(key::MODEL) {
+            None => flags.set(key::MODEL, architecture_in(&folder)?.name()),
             Some(name) if !is_source(&name) => refuse_changed_architecture(&folder)?,
             Some(_) => {}
         }
@@ -54,18 +54,18 @@ pub(crate) fn resolve(sources: Sources) -> Result<Given, Failure> {
         .iter()
         .find(|(prefix, _)| model.starts_with(prefix));
     if let Some((_, packages)) = library {
-        let size = asked.text("image-size");
+        let size = asked.text(key::IMAGE_SIZE);
         let mut options = Vec::from_iter(size.map(|size| format!("--image-size={size}")));
         options.extend(weights.as_ref().map(|_| "--random".to_owned()));
         let file = export(&model, packages, &options, &cache, quiet)?;
-        flags.set("model", &file);
+        flags.set(key::MODEL, &file);
         if weights.as_deref() == Some("none") {
-            flags.set("pretrained", &file);
+            flags.set(key::PRETRAINED, &file);
         }
     } else if let Some(folder) = hub_folder(&model, &cache, quiet)? {
-        flags.set("model", architecture_in(&folder)?.name());
+        flags.set(key::MODEL, architecture_in(&folder)?.name());
         if weights.is_none() {
-            flags.set("pretrained", &weights_in(&folder));
+            flags.set(key::PRETRAINED, &weights_in(&folder));
         }
     }
     Ok(flags)

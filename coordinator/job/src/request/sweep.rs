@@ -1,7 +1,7 @@
 //! Turns the arguments of `coordinator sweep` into a study, or refuses them before anything trains.
 
 use coordinator_config::{
-    AutoWeights, Point, RunConfig, Sources, Sweep, TrainArgs, divide_settings, fetch_command,
+    AutoWeights, Point, RunConfig, Sources, Sweep, TrainArgs, divide_settings, fetch_command, key,
 };
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_server::observe::console::Progress;
@@ -86,7 +86,7 @@ pub(crate) fn plan(
 /// Returns a note if a varied setting would give a run of its own another split: the seed draws it, and the bands and
 /// their range decide which images are duplicates.
 fn split_note(sweep: &Sweep) -> Option<String> {
-    let mut keys = ["seed", "bands", "intensity-range"].into_iter();
+    let mut keys = [key::SEED, key::BANDS, key::INTENSITY_RANGE].into_iter();
     let key = keys.find(|key| sweep.varies(key))?;
     Some(format!(
         "split: all candidates use that of the first; with another --{key}, a candidate's config.toml may draw another \
@@ -177,7 +177,7 @@ fn check_different(points: &[Point], requests: &[JobRequest]) -> Result<(), Fail
 fn check_weights(sweep: &Sweep, points: &[Point], requests: &[JobRequest]) -> Result<(), Failure> {
     let configs = || requests.iter().map(|request| &request.config);
     let compares =
-        sweep.varies("pretrained") || configs().any(|config| config.pretrained.is_some());
+        sweep.varies(key::PRETRAINED) || configs().any(|config| config.pretrained.is_some());
     let mut named = points.iter().zip(configs());
     match named.find(|(_, config)| compares && config.auto_weights == AutoWeights::Lacking) {
         None => Ok(()),

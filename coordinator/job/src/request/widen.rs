@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coordinator_config::{
-    Given, RunConfig, Sources, Sweep, TrainArgs, divide_settings, is_amendable,
+    Given, RunConfig, Sources, Sweep, TrainArgs, divide_settings, is_amendable, key,
 };
 use coordinator_server::observe::console::Progress;
 use rundir::study::{CandidateRecord, StudyRecord};
@@ -28,9 +28,9 @@ pub(crate) fn add_candidates(
         &Sources::of_process(arguments.config.clone(), arguments.settings.clone()).merged()?,
     );
     let (_, mut of_job) = divide_settings(&request.config.saved);
-    if of_job.has("corrections") {
+    if of_job.has(key::CORRECTIONS) {
         of_job.set(
-            "corrections",
+            key::CORRECTIONS,
             &request
                 .config
                 .run_dir
@@ -43,12 +43,15 @@ pub(crate) fn add_candidates(
         let lacks = |candidate: &CandidateRecord| !candidate.settings.contains_key(key);
         study.candidates.iter().any(lacks)
     };
-    let fixed = [("declarations", "ignore"), ("precise-batch-norm", "0")]
-        .into_iter()
-        .filter(|(key, _)| is_lacking(key))
-        .map(|(key, value)| (key.to_owned(), value.to_owned()))
-        .chain(study.fixed.clone())
-        .chain(asked.texts());
+    let fixed = [
+        (key::DECLARATIONS, "ignore"),
+        (key::PRECISE_BATCH_NORM, "0"),
+    ]
+    .into_iter()
+    .filter(|(key, _)| is_lacking(key))
+    .map(|(key, value)| (key.to_owned(), value.to_owned()))
+    .chain(study.fixed.clone())
+    .chain(asked.texts());
     let fixed = fixed.filter(|(key, _)| !sweep.varies(key));
     let anew = TrainArgs {
         config: None,

@@ -4,7 +4,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-use coordinator_config::Given;
+use coordinator_config::{Given, key};
 use export::Ensemble;
 use input::text::printable;
 use report::scores::{format_value, loss};
@@ -31,7 +31,7 @@ const REFITTED: &str =
 pub fn continue_with(run: &Path, size: u32, flags: &Given) -> Failure {
     let mut command = Command::new(std::env::current_exe().unwrap_or_default());
     command.arg("ensemble").arg(format!("--size={size}"));
-    for key in ["device", "worker-binary"] {
+    for key in [key::DEVICE, key::WORKER_BINARY] {
         command.args(flags.text(key).map(|value| format!("--{key}={value}")));
     }
     let error = command.arg("--").arg(run).exec();

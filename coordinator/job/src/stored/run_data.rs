@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
-use coordinator_config::{RunConfig, resolve_path};
+use coordinator_config::{RunConfig, key, resolve_path};
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
 use dataset::content_id::ContentId;
@@ -99,7 +99,7 @@ pub fn source(
     let settings = report::facts::settings(run)?;
     let there = |path: &str| PathBuf::from(resolve_path(&run.settings, &run.path, path));
     let setting = |key: &str| settings.get(key).map(|path| there(path));
-    let Some(data) = setting("data").filter(|data| data.as_os_str() != DEMO) else {
+    let Some(data) = setting(key::DATA).filter(|data| data.as_os_str() != DEMO) else {
         let demo = RunConfig::demo_set(None);
         let data = there(&demo.data.to_string_lossy());
         if is_needed && !data.exists() {
@@ -112,10 +112,10 @@ pub fn source(
     };
     let layout = settings::values::<Layout>(|key| settings.get(key).cloned());
     let mut source = RunConfig::source_at(&data, settings::read(layout).map_err(error::data)?);
-    source.validation = setting("validation");
+    source.validation = setting(key::VALIDATION);
     source.unlabelled = unlabelled
         .map(Path::to_owned)
-        .or_else(|| setting("unlabelled"));
+        .or_else(|| setting(key::UNLABELLED));
     let mut corrections = run.corrections()?;
     // Only the training of a student needs its unlabelled images.
     if let Some(distillation) = corrections

@@ -5,7 +5,7 @@ mod reading;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use coordinator_config::{AutoWeights, Given, RunConfig};
+use coordinator_config::{AutoWeights, Given, RunConfig, key};
 use dataset::image_file::ImageFile;
 use settings::preprocessing::Preprocessing;
 use tempfile::NamedTempFile;
@@ -30,11 +30,11 @@ impl<'a> Flags<'a> {
     /// Returns the name and the value of those that are set.
     pub fn given(self) -> impl Iterator<Item = (&'static str, &'a str)> {
         let all = [
-            ("model", self.model),
-            ("pretrained", self.pretrained),
-            ("image-size", self.image_size),
-            ("bands", self.bands),
-            ("intensity-range", self.intensity_range),
+            (key::MODEL, self.model),
+            (key::PRETRAINED, self.pretrained),
+            (key::IMAGE_SIZE, self.image_size),
+            (key::BANDS, self.bands),
+            (key::INTENSITY_RANGE, self.intensity_range),
         ];
         all.into_iter()
             .filter_map(|(key, value)| Some((key, value?)))
@@ -49,9 +49,9 @@ impl<'a> Flags<'a> {
     ) -> Result<(RunConfig, PathBuf), Failure> {
         let mut given = Given::default();
         // Without any data, the defaults would be those of the demo set.
-        given.set("data", "/dev/null");
+        given.set(key::DATA, "/dev/null");
         // Nothing is trained, so no image size is too small for BatchNorm.
-        given.set("batch-norm", "frozen");
+        given.set(key::BATCH_NORM, "frozen");
         self.given().for_each(|(key, value)| given.set(key, value));
         if self.bands.is_some() || self.intensity_range.is_some() {
             let asked = JobRequest::load(None, None, given.clone())?.config;

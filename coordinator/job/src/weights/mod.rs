@@ -8,7 +8,9 @@ pub(super) mod head;
 
 use std::path::{Path, PathBuf};
 
-use coordinator_config::{AutoWeights, LogFormat, RunConfig, Selection, TrainArgs, fetch_command};
+use coordinator_config::{
+    AutoWeights, LogFormat, RunConfig, Selection, TrainArgs, fetch_command, key,
+};
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_server::observe::console::Progress;
 use models::Model;
@@ -146,7 +148,7 @@ fn download(
 /// Builds the request for `arguments` with random initialisation, because pretrained weights are unavailable.
 fn without(arguments: TrainArgs) -> Result<JobRequest, Failure> {
     let mut settings = arguments.settings;
-    settings.set("pretrained", "none");
+    settings.set(key::PRETRAINED, "none");
     let mut request = JobRequest::load(arguments.config, None, settings)?;
     request.config.auto_weights = AutoWeights::Lacking;
     Ok(request)

@@ -4,6 +4,7 @@
 use std::fmt::Display;
 use std::path::Path;
 
+use coordinator_config::key;
 use coordinator_core::words::count;
 use rundir::record::JournalEntry;
 use rundir::{BEST_WEIGHTS, RunState};
@@ -220,11 +221,11 @@ fn story(report: &Report) -> String {
 }
 
 fn beginning(report: &Report) -> String {
-    let data = match report.setting("data") {
+    let data = match report.setting(key::DATA) {
         None | Some("demo") => "the built-in demo set".to_owned(),
         Some(data) => data.to_owned(),
     };
-    let weights = match report.setting("pretrained") {
+    let weights = match report.setting(key::PRETRAINED) {
         None | Some("none") => "random weights".to_owned(),
         Some(file) => format!("the weights in {}", weights_name(file)),
     };
@@ -232,7 +233,7 @@ fn beginning(report: &Report) -> String {
     let Some(split) = &report.split else {
         return format!("{model} was to be trained from {weights} on {data}.");
     };
-    let taught = match ["teacher", "unlabelled"].map(|key| report.setting(key)) {
+    let taught = match [key::TEACHER, key::UNLABELLED].map(|key| report.setting(key)) {
         [None, _] => String::new(),
         [Some(teacher), None] => format!(" Its teacher was {teacher}."),
         [Some(teacher), Some(images)] => format!(

@@ -1,6 +1,7 @@
 //! Generates a run's model card in the format of the Hugging Face Hub
 //! (<https://huggingface.co/docs/hub/model-cards>). It performs no I/O.
 
+use coordinator_config::key;
 use models::Model;
 use models::preprocessing::{Preprocessing, Resize};
 use report::assessment::{Assessment, EvaluatedSet};
@@ -216,7 +217,7 @@ impl About {
             .replace("{std}", &format!("{std:?}"))
             .replace("{model}", self.model.name())
             .replace("{onnx_example}", &python)
-            .replace("{transparency}", self.setting("transparency"))
+            .replace("{transparency}", self.setting(key::TRANSPARENCY))
             .replace("{browser_limits}", &self.browser_limits())
     }
 
@@ -227,13 +228,13 @@ impl About {
 
     /// Returns sentences on the images that a canvas cannot hold as this run decoded them.
     fn browser_limits(&self) -> String {
-        let orientation = match self.setting("exif-orientation") {
+        let orientation = match self.setting(key::EXIF_ORIENTATION) {
             "ignore" => {
                 "Browsers apply the EXIF orientation and this run does not, so remove that tag from a photo first."
             }
             _ => "The image must be upright, as browsers draw a JPEG file.",
         };
-        let transparency = match self.setting("transparency") {
+        let transparency = match self.setting(key::TRANSPARENCY) {
             "ignore" => {
                 " This run uses the colours under transparent pixels, which a canvas discards, so the image must be opaque."
             }

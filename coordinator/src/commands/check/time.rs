@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use coordinator_config::{Given, RunConfig};
+use coordinator_config::{Given, RunConfig, key};
 use coordinator_core::event::{FinishedEpoch, Work};
 use coordinator_core::run::Limits;
 use rundir::{StoredRun, run_directories};
@@ -13,19 +13,19 @@ use super::data::Found;
 
 /// The settings that affect the time per step.
 const KEYS: [&str; 13] = [
-    "image-size",
-    "device",
-    "workers",
-    "model",
-    "augment",
-    "image-size-schedule",
-    "no-spawn",
-    "global-batch",
-    "precision",
-    "batch-norm",
-    "balance",
-    "micro-batch",
-    "threads-per-worker",
+    key::IMAGE_SIZE,
+    key::DEVICE,
+    key::WORKERS,
+    key::MODEL,
+    key::AUGMENT,
+    key::IMAGE_SIZE_SCHEDULE,
+    key::NO_SPAWN,
+    key::GLOBAL_BATCH,
+    key::PRECISION,
+    key::BATCH_NORM,
+    key::BALANCE,
+    key::MICRO_BATCH,
+    key::THREADS_PER_WORKER,
 ];
 
 #[derive(Debug, PartialEq, Serialize)]
@@ -108,7 +108,7 @@ pub(super) fn timeouts(config: &RunConfig) -> Vec<Timeout> {
     };
     let limits = Limits::new(config.stall_timeout, config.grace);
     let mut chain = vec![one(
-        "collective-timeout",
+        key::COLLECTIVE_TIMEOUT,
         config.collective_timeout,
         "a rank aborts a collective operation in which a peer hangs",
     )];
@@ -131,7 +131,7 @@ pub(super) fn timeouts(config: &RunConfig) -> Vec<Timeout> {
     let (step, rejoin) = (limits.of(Work::Step), config.rejoin_timeout);
     chain.extend([
         one(
-            "rejoin-timeout",
+            key::REJOIN_TIMEOUT,
             rejoin,
             "training continues without a replacement",
         ),
@@ -141,12 +141,12 @@ pub(super) fn timeouts(config: &RunConfig) -> Vec<Timeout> {
             "the longest time for which a hung rank can block the others",
         ),
         one(
-            "hold-timeout",
+            key::HOLD_TIMEOUT,
             config.hold_timeout,
             "workers stop waiting for a lost coordinator",
         ),
         one(
-            "grace",
+            key::GRACE,
             config.grace,
             "a silent worker is lost, and a stopping run no longer waits for its last checkpoint",
         ),

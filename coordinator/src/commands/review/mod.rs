@@ -14,7 +14,7 @@ use std::time::Instant;
 use checks::{check_reviewable, check_unlabelled};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use common::review::{Queues, ReviewLine};
-use coordinator_config::{Device, RunConfig, resolve_path};
+use coordinator_config::{Device, RunConfig, key, resolve_path};
 use coordinator_job::error;
 use coordinator_job::exit::Failure;
 use coordinator_job::inference::inventory::Inventory;
@@ -149,7 +149,7 @@ impl ReviewArgs {
         let settings = report::facts::settings(&run)?;
         let mut arguments = vec!["--weights".into(), weights.path.into()];
         let initial = settings
-            .get("pretrained")
+            .get(key::PRETRAINED)
             .map(|path| PathBuf::from(resolve_path(&run.settings, &run.path, path)));
         if let Some(initial) =
             initial.filter(|path| !is_of_a_run(path) && !weight_files::is_untrained(path))
@@ -160,7 +160,7 @@ impl ReviewArgs {
             "coordinator --config {}",
             argument(&bucket::cache::origin(&run.path).join(CONFIG))
         );
-        if settings.get("data").is_none_or(|data| data == DEMO) {
+        if settings.get(key::DATA).is_none_or(|data| data == DEMO) {
             command += &format!(" --data {}", argument(&data.source.data));
         }
         let identity = reviewed(&run);
@@ -231,7 +231,7 @@ impl ReviewArgs {
     /// Returns the flags that stand in for the settings of a run.
     fn settings(&self) -> impl Iterator<Item = (&'static str, &str)> {
         self.task
-            .map(|task| ("task", task.name()))
+            .map(|task| (key::TASK, task.name()))
             .into_iter()
             .chain(self.model_flags().given())
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::Url;
-use coordinator_config::RunConfig;
+use coordinator_config::{RunConfig, key};
 use coordinator_core::search::OVERHEAD;
 use coordinator_core::study::Deadline;
 use coordinator_server::launcher::Placement;
@@ -20,7 +20,13 @@ use crate::resources::job::Job;
 use crate::stored::remote;
 
 /// The settings on which the cached features depend, apart from the decoded images.
-const FEATURE_SETTINGS: [&str; 5] = ["model", "pretrained", "freeze", "precision", "convolution"];
+const FEATURE_SETTINGS: [&str; 5] = [
+    key::MODEL,
+    key::PRETRAINED,
+    key::FREEZE,
+    key::PRECISION,
+    key::CONVOLUTION,
+];
 
 pub(crate) struct Plan {
     pub(crate) job: Arc<Job>,

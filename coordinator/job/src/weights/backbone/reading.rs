@@ -1,6 +1,6 @@
 //! Completes `--bands` and `--intensity-range` of a pretrained model from a sample of the images, as a new run does.
 
-use coordinator_config::Given;
+use coordinator_config::{Given, key};
 use dataset::image_file::ImageFile;
 use input::text::printable;
 use raster::survey::{self, Request, Summary};
@@ -43,8 +43,8 @@ pub(super) fn complete(
         eprintln!("{}", printable(&note.replace("training images", "images")));
     }
     print_warnings(&choice.warnings);
-    given.set("bands", &choice.bands.to_string());
-    given.set("intensity-range", &choice.intensity_range.to_string());
-    given.set("declarations", &choice.declarations.to_string());
+    given.set(key::BANDS, &choice.bands.to_string());
+    given.set(key::INTENSITY_RANGE, &choice.intensity_range.to_string());
+    given.set(key::DECLARATIONS, &choice.declarations.to_string());
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coordinator_config::{Precision, RunConfig};
+use coordinator_config::{Precision, RunConfig, key};
 use coordinator_core::Command;
 use coordinator_core::event::{ShutdownReason, WorkerId};
 use models::Model;
@@ -117,10 +117,10 @@ impl MessageContext {
     #[must_use]
     pub fn without_model(mut self) -> Self {
         let settings = &mut self.settings;
-        settings.training.retain(|key, _| key == "augment");
+        settings.training.retain(|key, _| key == key::AUGMENT);
         settings
             .training
-            .insert("model".to_owned(), Model::TINY.name().to_owned());
+            .insert(key::MODEL.to_owned(), Model::TINY.name().to_owned());
         (
             settings.selects_model,
             settings.pretrained,
@@ -140,8 +140,8 @@ impl MessageContext {
 fn training(config: &RunConfig) -> Vec<(String, String)> {
     let mut values = config.values::<Training>();
     if config.selection.is_some() {
-        values.retain(|(key, _)| key == "convolution");
-        values.push(("model".to_owned(), Model::TINY.name().to_owned()));
+        values.retain(|(key, _)| key == key::CONVOLUTION);
+        values.push((key::MODEL.to_owned(), Model::TINY.name().to_owned()));
     }
     values
 }

@@ -5,4 +5,5 @@ mod docs;
 mod format_version_1;
 mod quick_start;
 mod released;
+mod setting_names;
 mod warnings;

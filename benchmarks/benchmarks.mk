@@ -82,10 +82,9 @@ model-sweep: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Export and train a model 
 CACHE_BYTECODE = $(CACHING_TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) -c 'import torch.distributed.run, torchvision'
 
 # DATA= LIMIT= SIZE= EPOCHS= GLOBAL_BATCH= WEIGHTS= DEVICE=cuda PRECISION=fp32 WORKERS="1 2" VARIANTS= ROUNDS= DRY=1
-# RECORD=1 replaces the committed results and the chart; otherwise they go below target/.
+# RECORD=1 replaces the committed results; otherwise they go below target/.
 BENCH_ARGS = --programs $(TARGET)/release \
     --results $(if $(RECORD),benchmarks/speed/results,$(TARGET)/bench/results) \
-    --chart $(if $(RECORD),docs/images/bench.png,$(TARGET)/bench/bench.png) \
     $(if $(DATA),--data "$(DATA)") $(if $(LIMIT),--limit $(LIMIT)) $(if $(SIZE),--size $(SIZE)) \
     $(if $(EPOCHS),--epochs $(EPOCHS)) $(if $(GLOBAL_BATCH),--global-batch $(GLOBAL_BATCH)) \
     $(if $(WEIGHTS),--weights "$(WEIGHTS)") $(if $(DEVICE),--device $(DEVICE)) \

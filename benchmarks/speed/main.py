@@ -1,6 +1,6 @@
 """`make bench`: this project and PyTorch on the same images, samples and steps.
 
-Reads the settings, runs all programs in turn, and prints the results; with --results and --chart it
+Reads the settings, runs all programs in turn, and prints the results; with --results it
 writes them. commands.py has the command lines, measure.py the measurement, table.py the summary.
 """
 
@@ -13,7 +13,6 @@ import subprocess
 import sys
 import tempfile
 
-import chart
 import commands
 import inference
 import machine
@@ -34,7 +33,6 @@ def settings():
     parser = arguments(__doc__)
     parser.add_argument("--python", default=sys.executable, help="the Python that has torch and torchvision")
     parser.add_argument("--results", type=pathlib.Path, help="folder for the results")
-    parser.add_argument("--chart", type=pathlib.Path, help="file for the chart")
     parser.add_argument("--data", type=pathlib.Path)
     parser.add_argument("--weights", type=pathlib.Path)
     parser.add_argument("--limit", type=int, help="images of each class")
@@ -120,9 +118,6 @@ def main():
         name.with_suffix(".json").write_text("{\n" + ",\n".join(fields) + "\n}\n")
         name.with_suffix(".md").write_text(text)
         print(f"written: {name}.md, .json")
-    if given.chart and not slower:
-        chart.draw(result, given.chart)
-        print(f"written: {given.chart}")
     for name in regression.ratios(result).keys() - {name for each in recorded for name in regression.ratios(each)}:
         print(f"not compared, as no ratio is recorded: {name}")
     for line in slower:

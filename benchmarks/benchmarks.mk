@@ -2,6 +2,10 @@
 
 ##@ Benchmarks of accuracy
 
+.PHONY: bench-tables
+bench-tables: ## Write the tables of docs/reference/benchmarks.md from the stored results (needs Python 3.11)
+	$(TOOLS) python3 benchmarks/page.py
+
 # SOURCES=DIR has the repositories that benchmarks/accuracy/sets.py names, and WEIGHTS=DIR the files NAME.safetensors.
 # SETS= has names of sets, `development` (the default), `held-out` or `tasks`. RUNS="--recipe auto; --model auto" are flags of
 # the coordinator. PYTHON= has timm and scikit-learn. `ARGS=--help` lists the other options.

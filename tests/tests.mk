@@ -39,7 +39,8 @@ cargo-deny: ## Install cargo-deny below target/, unless it is installed already
 	    micromamba create --yes --quiet --prefix $(TARGET)/tools --channel conda-forge cargo-deny=$(CARGO_DENY); \
 	else cargo install --debug --locked --root $(TARGET)/tools cargo-deny@$(CARGO_DENY); fi
 
-PYTHON_TYPED := python/finetune_rs python/tools benchmarks/own-models benchmarks/speed/predict.py benchmarks/input_checks.py
+PYTHON_TYPED := python/finetune_rs python/tools benchmarks/own-models benchmarks/speed/predict.py benchmarks/input_checks.py \
+    benchmarks/page.py
 
 .PHONY: python-lint
 python-lint: $(if $(PYTHON),,$(PYTHON_STAMP)) ## Lint and type-check the Python package (PYTHON=)

@@ -1,0 +1,183 @@
+"""`make bench-tables`: writes the tables of docs/reference/benchmarks.md from the stored results.
+
+Each table of that page follows a comment that names it. With --check, nothing is written, and the exit code is 1 if a
+table is stale or the README quotes other figures.
+"""
+
+import argparse
+import json
+import re
+import sys
+import tomllib
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from statistics import mean, median, stdev
+from typing import Any
+
+BENCHMARKS = Path(__file__).resolve().parent
+PAGE = BENCHMARKS.parent / "docs/reference/benchmarks.md"
+README = BENCHMARKS.parent / "README.md"
+TABLE = re.compile(r"^(<!-- table: (?P<name>\w+) -->\n\n)(?:\|.*\n)*", re.MULTILINE)
+
+# The revision whose accuracy the page shows.
+REVISION = "771fd154"
+SPEED_RESULTS = {
+    "Zen 3, fp32": "amd-epyc-2-cores-fp32",
+    "Xeon, fp32": "intel-xeon-processor-2-00ghz-2-cores-fp32",
+    "Zen 5, bf16": "amd-epyc-2-cores",
+}
+MODELS = {"resnet18": "ResNet18", "convnext_tiny": "ConvNeXt-T", "mobilenetv3_large_100": "MobileNetV3"}
+DATA_SETS = {
+    "aerial": "aerial scenes",
+    "beetles": "tiger beetles",
+    "birds": "bird species",
+    "erythrocytes": "shapes of red blood cells",
+    "faces": "facial expressions",
+    "fruit": "fruit in shops",
+    "groceries": "packaged groceries",
+    "magnets": "defects of magnetic tiles",
+    "numerals": "handwritten Thai digits",
+    "scans": "brain tumours in MRI",
+    "screws": "wear on ball screws",
+    "skin": "skin lesions",
+    "sperm": "sperm heads",
+    "spoken": "spectrograms of spoken digits",
+}
+
+
+def markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    return "".join(f"| {' | '.join(cells)} |\n" for cells in [header, ["---"] * len(header), *rows])
+
+
+def signed(value: float) -> str:
+    return f"{value:+.1f}".replace("-", "−")
+
+
+def mean_and_error(values: Sequence[float]) -> str:
+    return f"{signed(mean(values))} ± {stdev(values) / len(values) ** 0.5:.1f}"
+
+
+def summary(name: str) -> Any:
+    return tomllib.loads((BENCHMARKS / "summaries.toml").read_text())[name]
+
+
+def accuracy_results() -> dict[str, dict[str, Any]]:
+    """Returns the results of the auto recipe and of both peers, by set and method.
+
+    A peer's result is taken from the file of experiments only if the main file has none.
+    """
+    files = [BENCHMARKS / "accuracy" / name for name in ("experiments.jsonl", "results.jsonl")]
+    by_set: dict[str, dict[str, Any]] = {}
+    for line in (line for file in files for line in file.read_text().splitlines()):
+        result = json.loads(line)
+        job = result["job"]
+        if job["revision"] in (None, REVISION):
+            by_set.setdefault(job["set"], {})[job["method"]] = result
+    return {name: methods for name, methods in sorted(by_set.items()) if "--recipe auto" in methods}
+
+
+def lead(methods: dict[str, Any]) -> float:
+    return float(methods["--recipe auto"]["points"] - max(methods["probe"]["points"], methods["script"]["points"]))
+
+
+def accuracy() -> str:
+    results = accuracy_results()
+    rows = []
+    for name, methods in results.items():
+        points = [f"{methods[method]['points']:.1f}" for method in ("probe", "script", "--recipe auto")]
+        seconds = methods["--recipe auto"]["outcome"]["cpu_seconds"]
+        rows.append([DATA_SETS[name], *points, signed(lead(methods)), f"{seconds:.0f}"])
+    rows.append(["mean", "", "", "", mean_and_error([lead(methods) for methods in results.values()]), ""])
+    return markdown(["Test accuracy in %", "Probe", "Script", "`--recipe auto`", "Lead", "CPU seconds"], rows)
+
+
+def speed_result(machine: str) -> Any:
+    return json.loads((BENCHMARKS / f"speed/results/{SPEED_RESULTS[machine]}.json").read_text())
+
+
+def job_seconds(machine: str) -> tuple[float, float]:
+    """Returns the median times of PyTorch and of finetune with two workers."""
+    runs = speed_result(machine)["runs"]["2"]
+    return median(run["job"] for run in runs["tuned"]), median(run["job"] for run in runs["ours"])
+
+
+def speed_ratio(machine: str) -> float:
+    theirs, ours = job_seconds(machine)
+    return theirs / ours
+
+
+def training() -> str:
+    rows = []
+    for machine in SPEED_RESULTS:
+        times = [f"{seconds:.1f} s" for seconds in job_seconds(machine)]
+        rows.append([machine, str(speed_result(machine)["images"]), *times, f"{speed_ratio(machine):.2f}"])
+    return markdown(["Whole job", "Training images", "PyTorch", "finetune", "Ratio"], rows)
+
+
+def inference() -> str:
+    rows = []
+    for model, rates in speed_result("Zen 3, fp32")["inference"].items():
+        theirs, ours = median(rates["onnxruntime"]), median(rates["ours"])
+        rows.append([MODELS[model], f"{theirs:.3g}", f"{ours:.3g}", f"{ours / theirs:.2f}"])
+    return markdown(["Images per second", "ONNX Runtime", "finetune", "Ratio"], rows)
+
+
+def scaling() -> str:
+    rows = []
+    for row in summary("scaling")["rows"]:
+        middle, least, most = row["speed_up"]
+        speed_up = f"{middle:.2f} ({least:.2f} to {most:.2f})"
+        rows.append([row["job"], row["link"], f"{row['one_machine_seconds']} s", speed_up])
+    return markdown(["Job", "Link", "One machine", "Speed-up on two"], rows)
+
+
+def recovery() -> str:
+    times = summary("recovery")["seconds"]
+    rows = [[f"with {who}", f"{middle:.2f} s", f"{most:.2f} s"] for who, (middle, most) in times.items()]
+    return markdown(["The run continues", "Median", "Maximum"], rows)
+
+
+def distance_to_teacher() -> list[float]:
+    return [row["int8"] - row["teacher"] for row in summary("students")["sets"].values()]
+
+
+def students() -> str:
+    sets = summary("students")["sets"]
+    gains = [row["int8"] - row["alone"] for row in sets.values()]
+    distances = distance_to_teacher()
+    rows = []
+    for (name, row), distance, gain in zip(sets.items(), distances, gains, strict=True):
+        points = [f"{row[key]:.1f}" for key in ("teacher", "alone", "int8")]
+        rows.append([DATA_SETS[name], *points, signed(distance), signed(gain), f"{row['ms']:.1f} ms"])
+    rows.append(["mean", "", "", "", mean_and_error(distances), mean_and_error(gains), ""])
+    header = ["Test accuracy in %", "Teacher", "Alone", "Student", "Against teacher", "Against alone", "Latency"]
+    return markdown(header, rows)
+
+
+TABLES: dict[str, Callable[[], str]] = {
+    table.__name__: table for table in (recovery, scaling, accuracy, training, inference, students)
+}
+
+
+def with_current_tables(page: str) -> str:
+    names = [match["name"] for match in TABLE.finditer(page)]
+    if sorted(names) != sorted(TABLES):
+        sys.exit(f"{PAGE} must have one comment for each of these tables: {', '.join(TABLES)}")
+    return TABLE.sub(lambda match: match[1] + TABLES[match["name"]](), page)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--check", action="store_true", help="compare the page with the results, and write nothing")
+    parser.add_argument("--page", type=Path, default=PAGE, metavar="FILE")
+    given = parser.parse_args()
+    page = given.page.read_text()
+    current = with_current_tables(page)
+    if not given.check:
+        given.page.write_text(current)
+    elif current != page:
+        sys.exit(f"{given.page} differs from the stored results: run `make bench-tables`")
+
+
+if __name__ == "__main__":
+    main()

@@ -148,10 +148,11 @@ def students() -> str:
     rows = []
     for (name, row), distance, gain in zip(sets.items(), distances, gains, strict=True):
         points = [f"{row[key]:.1f}" for key in ("teacher", "alone", "int8")]
-        rows.append([DATA_SETS[name], *points, signed(distance), signed(gain), f"{row['ms']:.1f} ms"])
-    rows.append(["mean", "", "", "", mean_and_error(distances), mean_and_error(gains), ""])
-    header = ["Test accuracy in %", "Teacher", "Alone", "Student", "Against teacher", "Against alone", "Latency"]
-    return markdown(header, rows)
+        times = [f"{row['ms']:.1f} ms", f"{row['cost']:.1f}"]
+        rows.append([DATA_SETS[name], *points, signed(distance), signed(gain), *times])
+    rows.append(["mean", "", "", "", mean_and_error(distances), mean_and_error(gains), "", ""])
+    header = ["Test accuracy in %", "Teacher", "Alone", "Student", "Against teacher", "Against alone"]
+    return markdown([*header, "Latency", "Cost"], rows)
 
 
 TABLES: dict[str, Callable[[], str]] = {

@@ -69,10 +69,10 @@ fn write_line(line: &impl Serialize) -> io::Result<()> {
 
 pub fn rows_of(matrix: &Tensor, rows: &[usize]) -> Tensor {
     let rows: Vec<i64> = rows.iter().map(|row| *row as i64).collect();
-    matrix.index_select(0, &Tensor::from_slice(&rows))
+    matrix.index_select(0, &Tensor::from_slice(&rows).to_device(matrix.device()))
 }
 
-/// Returns the elements of a tensor on the CPU, in row-major order.
+/// Returns the elements of a tensor in row-major order.
 pub fn values(tensor: &Tensor) -> Vec<f32> {
     Vec::try_from(tensor.to_kind(Kind::Float).flatten(0, -1)).unwrap_or_default()
 }

@@ -83,11 +83,8 @@ pub fn run(arguments: &PredictArgs) -> Result<()> {
         }
         let others = other_outputs(&trained, &batches[1..])?;
         let combined = |own: &Tensor| {
-            others
-                .iter()
-                .fold(own.to_device(Device::Cpu) * trained.weight, |sum, other| {
-                    sum + other
-                })
+            let own = own.to_device(Device::Cpu) * trained.weight;
+            others.iter().fold(own, |sum, other| sum + other)
         };
         if arguments.raw {
             let model = &trained.model;
@@ -218,17 +215,13 @@ fn answer_one(
     let outcome = match request {
         _ if !trained.outputs.is_empty() => {
             let row = Vec::<f64>::try_from(logits)?;
-            let (names, stats) = (&trained.classes, &trained.outputs);
-            match row.iter().all(|output| output.is_finite()) {
-                true => Outcome::Done(json!(outputs::prediction(
-                    trained.objective,
-                    names,
-                    stats,
-                    &row
-                ))),
-                false => Outcome::Failed {
-                    error: "the model's output is not finite".to_owned(),
-                },
+            if row.iter().all(|output| output.is_finite()) {
+                let names = &trained.classes;
+                let found = outputs::prediction(trained.objective, names, &trained.outputs, &row);
+                Outcome::Done(json!(found))
+            } else {
+                let error = "the model's output is not finite".to_owned();
+                Outcome::Failed { error }
             }
         }
         FileRequest::WithTarget(_, truth) => {
@@ -267,16 +260,9 @@ fn answer_one(
             }))
         }
     };
-    let thumbnail = match arguments.thumbnails {
-        Some(size) => thumbnails(
-            request.image(),
-            trained.transform,
-            size,
-            &explained.cam.f_get(at)?,
-        ),
-        None => None,
-    };
-    Ok((outcome, thumbnail))
+    let cam = explained.cam.f_get(at)?;
+    let draw = |size| thumbnails(request.image(), trained.transform, size, &cam);
+    Ok((outcome, arguments.thumbnails.and_then(draw)))
 }
 
 /// Returns thumbnails of `size` pixels with and without the class activation map, resized as in

@@ -1,10 +1,11 @@
 //! Cross-validates a linear probe for multi-label classification or regression.
 
 use scoring::{Objective, OutputStats, Targets, moments, positive_weights};
-use tch::{Device, Kind, Tensor};
+use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
 use super::probe::{Settings, assign_folds};
+use crate::inference::{rows_of, values};
 use crate::probe::folds::stratified_folds;
 use crate::probe::logistic::{ALONE, LinearProbe, Samples};
 
@@ -26,10 +27,7 @@ impl Problem<'_> {
     ) -> Result<(Vec<usize>, Vec<f32>), TrainError> {
         let folds = assign_folds(&self.strata, &self.groups, settings);
         let mut outputs = vec![0.0; folds.len() * self.outputs];
-        let select = |rows: &[usize]| {
-            let rows = Tensor::from_slice(&Vec::from_iter(rows.iter().map(|row| *row as i64)));
-            features.index_select(0, &rows.to_device(features.device()))
-        };
+        let select = |rows: &[usize]| rows_of(features, rows);
         let mut priors = Vec::new();
         for fold in (0..settings.folds).filter(|fold| folds.contains(fold)) {
             let (own, others): (Vec<usize>, Vec<usize>) =
@@ -58,20 +56,17 @@ impl Problem<'_> {
                 bias -= &prior;
                 priors.push(prior);
             }
-            let predicted = (select(&own).matmul(&weight.tr()) + bias).to_device(Device::Cpu);
-            let predicted = Vec::<f64>::try_from(predicted.to_kind(Kind::Double).view([-1]))
-                .unwrap_or_default();
-            for (row, values) in own.iter().zip(predicted.chunks(self.outputs)) {
+            let predicted = values(&(select(&own).matmul(&weight.tr()) + bias));
+            for (row, predicted) in own.iter().zip(predicted.chunks(self.outputs)) {
                 let row = &mut outputs[row * self.outputs..];
-                for ((output, value), scale) in row.iter_mut().zip(values).zip(&scales) {
-                    *output = (value * scale.std + scale.mean) as f32;
+                for ((output, value), scale) in row.iter_mut().zip(predicted).zip(&scales) {
+                    *output = (f64::from(*value) * scale.std + scale.mean) as f32;
                 }
             }
         }
         if !priors.is_empty() {
             let prior = Tensor::stack(&priors, 0).mean_dim([0].as_slice(), false, Kind::Float);
-            let prior = Vec::<f32>::try_from(prior.to_device(Device::Cpu)).unwrap_or_default();
-            for (output, prior) in outputs.iter_mut().zip(prior.iter().cycle()) {
+            for (output, prior) in outputs.iter_mut().zip(values(&prior).iter().cycle()) {
                 *output += prior;
             }
         }
@@ -123,7 +118,7 @@ mod tests {
             strata: vec![0; 60],
             groups: (0..60).map(|at| at % 20).collect(),
         };
-        let features = Tensor::arange(60, (Kind::Float, Device::Cpu))
+        let features = Tensor::arange(60, tch::kind::FLOAT_CPU)
             .unsqueeze(1)
             .repeat([1, 16]);
         let (folds, outputs) = problem.cross_validate(&features, settings(3, 1)).unwrap();

@@ -11,8 +11,7 @@ use protocol::Activity;
 use tch::Tensor;
 use worker_control::TrainError;
 
-use super::HeadFit;
-use super::out_of_fold;
+use super::{HeadFit, out_of_fold};
 use crate::probe::logistic::LinearProbe;
 use crate::trainer::data::frozen;
 use crate::trainer::failure::loading;

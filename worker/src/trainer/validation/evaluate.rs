@@ -8,15 +8,13 @@ use tch::{Device, Kind, Reduction, TchError, Tensor};
 use worker_control::TrainError;
 use worker_data::{Batches, IGNORE_INDEX, Labels};
 
-use super::calibration;
-use super::calibration::OutputLayout;
+use super::calibration::{self, OutputLayout};
 use crate::features::StoredFeatures;
 use crate::model::no_grad;
 use crate::objective::Supervision;
 use crate::trainer::context::Context;
 use crate::trainer::data::feature_cache::FeatureCache;
-use crate::trainer::data::frozen;
-use crate::trainer::data::{Data, next_batch};
+use crate::trainer::data::{Data, frozen, next_batch};
 use crate::trainer::failure::{device, internal};
 use crate::trainer::replica::Replica;
 

@@ -10,8 +10,7 @@ use worker_data::Batches;
 
 use crate::trainer::context::Context;
 use crate::trainer::data::feature_cache::FeatureCache;
-use crate::trainer::data::frozen;
-use crate::trainer::data::next_batch;
+use crate::trainer::data::{frozen, next_batch};
 use crate::trainer::replica::Replica;
 
 /// The pass of one epoch over the images of precise BN. They are not augmented, like those that the model will predict.

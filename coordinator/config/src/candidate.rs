@@ -44,7 +44,7 @@ impl RunConfig {
         }
         let loaded = Self::load(&Sources {
             flags,
-            corrections: self.resolved_corrections.clone(),
+            annotations: self.annotations.clone(),
             ..Sources::default()
         })?;
         Ok(Self {

@@ -289,7 +289,7 @@ impl RunConfig {
             DataSource::Directory(data) => Some(Source {
                 validation: self.validation.clone(),
                 limit_per_class: self.limit_per_class,
-                corrections: self.resolved_corrections.clone(),
+                annotations: self.annotations.clone(),
                 unlabelled: self.unlabelled.clone(),
                 ..Self::source_at(data, self.layout.clone())
             }),

@@ -117,15 +117,15 @@ fn reader(
     given: &Given,
     sources: &Sources,
 ) -> Result<impl Fn(&Given) -> Result<RunConfig, ConfigError> + use<>, ConfigError> {
-    let corrections = match &sources.corrections {
+    let annotations = match &sources.annotations {
         None if given.has(key::CORRECTIONS) || given.has(key::TEACHER) => {
-            sources.stored_corrections()?
+            sources.stored_annotations()?
         }
         resolved => resolved.clone(),
     };
     Ok(move |given: &Given| {
         Ok(RunConfig {
-            resolved_corrections: corrections.clone(),
+            annotations: annotations.clone(),
             ..given.read()?
         })
     })
@@ -137,9 +137,9 @@ fn mark_asked(config: &mut RunConfig, asked: &Given) {
     config.metrics_listen_asked = asked.has(key::METRICS_LISTEN);
     // Corrections keep the reviewed run's split whatever these settings say, and a note tells the user so.
     let is_fixed = config
-        .resolved_corrections
+        .annotations
         .as_ref()
-        .is_some_and(|corrections| corrections.fixes_split());
+        .is_some_and(|annotations| annotations.fixes_split());
     let division = DivisionSetting::ALL
         .into_iter()
         .filter(|_| !is_fixed && config.teacher.is_none());

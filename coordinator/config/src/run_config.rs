@@ -20,7 +20,7 @@ use coordinator_core::run::{Cadence, Quarantine};
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::search::MAX_CANDIDATES;
 use coordinator_core::split::DivisionSetting;
-use dataset::manifest::corrections::Corrections;
+use dataset::manifest::annotations::Annotations;
 use settings::layout::Layout;
 use settings::preprocessing::Preprocessing;
 use settings::training::Training;
@@ -456,7 +456,7 @@ pub struct RunConfig {
 
     /// What the decisions of `--corrections`, and a teacher, change in the data.
     #[arg(skip)]
-    pub resolved_corrections: Option<Arc<Corrections>>,
+    pub annotations: Option<Arc<Annotations>>,
 
     /// The candidates of `--model auto` or `--recipe auto`, until one is chosen. Until then, the other fields
     /// hold the settings of the first candidate.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use config::{Config, Environment, File, FileFormat, Source};
 use coordinator_core::search::Choice;
-use dataset::manifest::corrections::{self, Corrections};
+use dataset::manifest::annotations::{self, Annotations};
 use settings::word;
 
 use super::given::FLAGS;
@@ -100,7 +100,7 @@ pub struct Sources {
     /// What `--recipe auto` has just chosen. It supplies the settings that no other source sets.
     pub choice: Option<Choice>,
     /// What `--corrections` changes in the data of a new run. A stored run has its own beside its `file`.
-    pub corrections: Option<Arc<Corrections>>,
+    pub annotations: Option<Arc<Annotations>>,
 }
 
 impl Sources {
@@ -112,20 +112,20 @@ impl Sources {
             root: PathBuf::new(),
             shared_weights: auto_weights::shared_folder(),
             choice: None,
-            corrections: None,
+            annotations: None,
         }
     }
 
     /// Returns the corrections of the run whose settings are in `file`, if it has any.
-    pub fn stored_corrections(&self) -> Result<Option<Arc<Corrections>>, ConfigError> {
+    pub fn stored_annotations(&self) -> Result<Option<Arc<Annotations>>, ConfigError> {
         let path = self
             .file
             .as_ref()
-            .map(|file| file.with_file_name(corrections::FILE_NAME));
+            .map(|file| file.with_file_name(annotations::FILE_NAME));
         let Some(path) = path.filter(|path| path.exists()) else {
             return Ok(None);
         };
-        let read = std::fs::read(&path).and_then(|json| Ok(Corrections::from_json(&json)?));
+        let read = std::fs::read(&path).and_then(|json| Ok(Annotations::from_json(&json)?));
         let stored = read.map_err(|error| {
             ConfigError::Source(format!("cannot read {}: {error}", path.display()))
         })?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
 use coordinator_core::warning::Warning;
-use dataset::manifest::corrections::Corrections;
+use dataset::manifest::annotations::Annotations;
 use settings::whole;
 
 use super::given::Given;
@@ -66,7 +66,7 @@ pub struct TrainArgs {
     pub sweep: Option<Sweep>,
     /// What the teacher of a new student has made of its data.
     #[arg(skip)]
-    pub taught: Option<Arc<Corrections>>,
+    pub taught: Option<Arc<Annotations>>,
     /// The warnings that have arisen before the job.
     #[arg(skip)]
     pub warnings: Vec<Warning>,

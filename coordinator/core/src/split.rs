@@ -9,7 +9,7 @@ pub use duplicates::MAX_SEARCHED;
 use protocol::SplitMix64;
 pub use protocol::groups::Duplicates;
 pub use protocol::groups::{Groups, Pair};
-pub use protocol::signature::{Flip, MirroredClasses, Signature};
+pub use protocol::signature::{Flip, FlippedClasses, Signature};
 pub use used::{ListedFile, Set, Usage, UsedImages};
 
 const SPLIT_STREAM: u64 = 0x0073_706c_6974;

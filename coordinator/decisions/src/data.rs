@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use coordinator_core::event::ListedFile;
 use dataset::content_id::ContentId;
-use dataset::manifest::corrections::{Corrections, Origin, locate};
+use dataset::manifest::annotations::{Annotations, Origin, locate};
 use dataset::manifest::{DataFile, Manifest, Source};
 use dataset::storage::read_each;
 use protocol::warning::{Warning, WarningKind};
@@ -79,7 +79,7 @@ impl Data {
         &self,
         source: &Source,
         rows: &[&Row],
-        inherited: &Corrections,
+        inherited: &Annotations,
     ) -> Option<Warning> {
         let origins = rows
             .iter()

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use csv::{ReaderBuilder, StringRecord};
 use dataset::content_id::ContentId;
 use dataset::manifest::Decimal;
-use dataset::manifest::corrections::{Origin, ReviewedRun};
+use dataset::manifest::annotations::{Origin, ReviewedRun};
 use input::class_name;
 use input::text::{excerpt, utf8};
 use protocol::Objective;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use coordinator_core::words::few;
+use dataset::manifest::annotations::{Decision, Label};
 use dataset::manifest::composed;
-use dataset::manifest::corrections::{Decision, Label};
 use input::class_name;
 use input::text::excerpt;
 use protocol::Objective;

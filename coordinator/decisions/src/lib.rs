@@ -1,7 +1,7 @@
-//! Turns the decisions that a person has saved from the page of `coordinator review` into [`Corrections`].
+//! Turns the decisions that a person has saved from the page of `coordinator review` into [`Annotations`].
 //!
 //! ```text
-//! CSV files ─▶ file ─▶ labels ─▶ merge ─▶ sides ─▶ Corrections
+//! CSV files ─▶ file ─▶ labels ─▶ merge ─▶ sides ─▶ Annotations
 //!              rows    checked   one decision     the split of the
 //!                      names     for each image   reviewed run
 //! ```
@@ -32,7 +32,7 @@ use coordinator_core::split::Set;
 use coordinator_core::words::count;
 use data::Data;
 use dataset::manifest::Source;
-use dataset::manifest::corrections::{Corrections, ReviewedRun};
+use dataset::manifest::annotations::{Annotations, ReviewedRun};
 pub use file::{DecisionFile, Row};
 use merge::Merge;
 use protocol::warning::Warning;
@@ -47,12 +47,12 @@ pub struct EarlierRound {
     /// The class and the targets with which each path has trained. Runs of older versions have not stored them.
     pub labels: HashMap<String, (u32, Targets)>,
     /// The corrections with which it trained. They are empty in the first round.
-    pub corrections: Corrections,
+    pub corrections: Annotations,
 }
 
 #[derive(Debug)]
 pub struct Resolved {
-    pub corrections: Corrections,
+    pub corrections: Annotations,
     pub notes: Vec<String>,
     pub warnings: Vec<Warning>,
 }
@@ -72,7 +72,7 @@ pub fn resolve(
     }
     let rows = Vec::from_iter(files.iter().flat_map(|file| &file.rows));
     let data = Data::read(source, &rows, earlier)?;
-    let none = Corrections::default();
+    let none = Annotations::default();
     let inherited = earlier.map_or(&none, |earlier| &earlier.corrections);
     let renames = earlier
         .map(|earlier| renames::find(earlier, &rows, &data, objective))
@@ -97,13 +97,13 @@ pub fn resolve(
     let labels = decisions
         .values()
         .filter_map(|decision| decision.label.as_ref());
-    let mut corrections = Corrections {
+    let mut corrections = Annotations {
         reviewed: earlier.map(|earlier| earlier.run.clone()),
         files: files.iter().map(|file| file.id).collect(),
         is_data_unlabelled: data.is_unlabelled,
         new_outputs: names.new_among(&HashSet::from_iter(labels.flat_map(|label| label.names()))),
         decisions,
-        ..Corrections::default()
+        ..Annotations::default()
     };
     let mut notes = vec![summary(&corrections, objective)];
     if !inherited.decisions.is_empty() {
@@ -124,7 +124,7 @@ pub fn resolve(
 }
 
 /// Counts the decisions of all rounds by their effect.
-pub fn summary(corrections: &Corrections, objective: Objective) -> String {
+pub fn summary(corrections: &Annotations, objective: Objective) -> String {
     let [mut corrected, mut confirmed, mut added, mut unusable] = [0; 4];
     for decision in corrections.decisions.values() {
         match &decision.label {

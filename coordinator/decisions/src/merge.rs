@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use coordinator_core::words::count;
 use dataset::content_id::ContentId;
-use dataset::manifest::corrections::{Corrections, Decision, Label, ReviewedRun, locate};
+use dataset::manifest::annotations::{Annotations, Decision, Label, ReviewedRun, locate};
 use dataset::manifest::{DataFile, Source};
 use input::text::excerpt;
 use protocol::Objective;
@@ -89,7 +89,7 @@ impl<'a> Merge<'a> {
     }
 
     /// Takes over the decisions of earlier rounds, except where the user has since changed the label in the data.
-    pub(crate) fn inherit(&mut self, corrections: &Corrections, names: &Names) {
+    pub(crate) fn inherit(&mut self, corrections: &Annotations, names: &Names) {
         for (path, decision) in &corrections.decisions {
             self.names.insert(decision.id, excerpt(path));
             let decision = names.follow(decision, self.objective);

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use coordinator_core::split::Set;
 use coordinator_core::words::{count, few};
-use dataset::manifest::corrections::Corrections;
+use dataset::manifest::annotations::Annotations;
 use dataset::manifest::{DataFile, Part, Source};
 
 use crate::EarlierRound;
@@ -17,7 +17,7 @@ const IMAGES_PER_VALIDATION_IMAGE: usize = 10;
 
 /// Fills in the held-out images of `corrections`, and returns a note about the split.
 pub(crate) fn keep(
-    corrections: &mut Corrections,
+    corrections: &mut Annotations,
     earlier: &EarlierRound,
     data: &Data,
     source: &Source,
@@ -84,7 +84,7 @@ pub(crate) fn keep(
 /// Returns the set of each file that is not new. The data's own split takes precedence, and then the content.
 fn earlier_sets(
     files: &[DataFile],
-    corrections: &Corrections,
+    corrections: &Annotations,
     earlier: &EarlierRound,
     data: &Data,
 ) -> Vec<Option<Set>> {
@@ -147,7 +147,7 @@ fn join_groups(files: &[DataFile], sets: &mut [Option<Set>]) {
 fn fill_validation(
     files: &[DataFile],
     sets: &mut [Option<Set>],
-    corrections: &Corrections,
+    corrections: &Annotations,
 ) -> usize {
     if files.iter().any(|file| file.group.is_some()) {
         return 0;

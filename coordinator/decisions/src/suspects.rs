@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coordinator_core::words::count;
 use dataset::manifest::Manifest;
-use dataset::manifest::corrections::{Decision, Label};
+use dataset::manifest::annotations::{Decision, Label};
 use input::text::excerpt;
 use protocol::warning::{Warning, WarningKind};
 

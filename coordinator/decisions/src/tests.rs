@@ -7,7 +7,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use dataset::content_id::ContentId;
-use dataset::manifest::corrections::Label;
+use dataset::manifest::annotations::Label;
 use dataset::manifest::{Manifest, Part};
 use tempfile::TempDir;
 
@@ -50,7 +50,7 @@ impl Project {
         for (at, file) in manifest.files.iter_mut().enumerate() {
             file.part = [Part::Validation, Part::Test, Part::Train, Part::Train][at % 4];
         }
-        self.finish_run("first", &manifest, Corrections::default());
+        self.finish_run("first", &manifest, Annotations::default());
     }
 
     /// Makes the data a list of the eight images, with these `columns`, and the `cells` of each image.
@@ -90,7 +90,7 @@ impl Project {
         self.finish_run("second", &manifest, resolved.corrections);
     }
 
-    fn finish_run(&mut self, id: &str, manifest: &Manifest, corrections: Corrections) {
+    fn finish_run(&mut self, id: &str, manifest: &Manifest, corrections: Annotations) {
         let images = manifest.files.iter().zip(0..).map(|(file, at)| {
             let checksum = ContentId::of(&manifest.read(at).unwrap())
                 .checksum
@@ -170,9 +170,9 @@ impl Project {
             .map(parse)
             .collect::<Result<Vec<_>, _>>()?;
         let resolved = resolve(&files, self.earlier.as_ref(), &self.source)?;
-        let stored = Corrections::from_json(resolved.corrections.to_json().as_bytes()).unwrap();
+        let stored = Annotations::from_json(resolved.corrections.to_json().as_bytes()).unwrap();
         let source = Source {
-            corrections: Some(stored.into()),
+            annotations: Some(stored.into()),
             ..self.source.clone()
         };
         Ok((resolved, source.read().map_err(|error| error.to_string())?))

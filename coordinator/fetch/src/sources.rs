@@ -363,8 +363,8 @@ mod tests {
             assert!(wrong.contains(words), "{wrong}");
         }
         assert!(resolve(None, "694F673D").is_ok());
-        let mirror = resolve(Some("http://mirror/w.pth"), "f37072fd").unwrap();
-        assert_eq!(mirror.other, None);
+        let other_host = resolve(Some("http://mirror/w.pth"), "f37072fd").unwrap();
+        assert_eq!(other_host.other, None);
     }
 
     #[test]

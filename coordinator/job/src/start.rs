@@ -49,9 +49,9 @@ impl FollowUp {
     fn of(request: &JobRequest) -> Self {
         let config = &request.config;
         let follows_review = config
-            .resolved_corrections
+            .annotations
             .as_ref()
-            .is_some_and(|corrections| corrections.reviewed.is_some());
+            .is_some_and(|annotations| annotations.reviewed.is_some());
         let is_small = config.teacher.is_some() || config.has_limits();
         Self {
             small_model: (is_small && !config.lr_finder).then(|| config.clone()),
@@ -212,8 +212,8 @@ fn resolve_candidates(
         }
         _ => head = weights::prepare(request, arguments.clone(), console)?,
     }
-    if let (Some(corrections), None) = (&arguments.taught, &request.resume) {
-        request.config.resolved_corrections = Some(Arc::clone(corrections));
+    if let (Some(annotations), None) = (&arguments.taught, &request.resume) {
+        request.config.annotations = Some(Arc::clone(annotations));
     }
     request.warnings.extend_from_slice(&arguments.warnings);
     for note in &request.notes {

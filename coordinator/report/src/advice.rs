@@ -42,7 +42,7 @@ impl Training {
             "train on your own images with --data"
         } else if results.worse_than_earlier_model().is_some() {
             "keep the earlier model, or train on its images together with the new ones"
-        } else if let Some(advice) = self.mirror_advice(results) {
+        } else if let Some(advice) = self.flip_advice(results) {
             return advice;
         } else if let Some(advice) = self.batch_norm_advice(results).filter(|_| !is_perfect) {
             return format!(

@@ -7,7 +7,7 @@ use std::iter::zip;
 use coordinator_config::key;
 use coordinator_core::calibration::Calibration;
 use coordinator_core::event::{FinishedEpoch, ListedFile, StopReason, TestFigures};
-use coordinator_core::split::MirroredClasses;
+use coordinator_core::split::FlippedClasses;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
 use rundir::{Comparison, EarlierModel, MistakeImage, RunState, Split, StoreError, StoredRun};
@@ -133,7 +133,7 @@ pub struct Training {
     /// The typical width and height of the images before resizing.
     pub(crate) original_size: Option<[u32; 2]>,
     /// The classes whose images look like each other's mirror images.
-    pub(crate) mirrored: Vec<MirroredClasses>,
+    pub(crate) flipped: Vec<FlippedClasses>,
     /// The number of training images of each class. It is empty for other tasks, and in runs of older versions.
     pub(crate) class_sizes: Vec<u64>,
     pub(crate) progress: Progress,
@@ -145,7 +145,7 @@ impl Training {
     fn read(run: &StoredRun, split: &Split, files: &[ListedFile]) -> Self {
         Self {
             class_sizes: class_sizes(split, files),
-            mirrored: split.mirrored_classes.clone(),
+            flipped: split.flipped_classes.clone(),
             settings: toml::from_str(&run.settings).unwrap_or_default(),
             original_size: run.original_size().unwrap_or_default(),
             progress: Progress::read(run, split).unwrap_or_default(),

@@ -53,7 +53,7 @@ impl RunHistory {
                 validation: split.validation,
                 test: split.test,
                 duplicates: split.duplicates,
-                mirrored_classes: split.mirrored_classes,
+                flipped_classes: split.flipped_classes,
             },
             files,
             epochs: record.epochs.iter().map(Into::into).collect(),

@@ -48,7 +48,7 @@ pub use checksums::{
     CHECKSUMS, Checksum, Checksums, adopt, has_edited_settings, is_edited, verify, verify_weights,
 };
 use coordinator_core::event::{BadFile, FinishedEpoch, ListedFile, Position};
-use coordinator_core::split::MirroredClasses;
+use coordinator_core::split::FlippedClasses;
 use coordinator_core::split::{Groups, Set};
 use dataset::manifest::{DataFile, Part};
 pub use error::StoreError;
@@ -77,7 +77,7 @@ pub const SPLIT: &str = "split.json";
 pub const LABELS: &str = "labels.txt";
 pub const FILES: &str = "files.jsonl";
 pub const INHERITED: &str = "inherited.json";
-pub const CORRECTIONS: &str = dataset::manifest::corrections::FILE_NAME;
+pub const ANNOTATIONS: &str = dataset::manifest::annotations::FILE_NAME;
 pub const COMPARISON: &str = "comparison.json";
 /// The settings of the student that follows this run.
 pub const STUDENT: &str = "student.json";
@@ -107,7 +107,7 @@ pub const FALLBACK: &str = "fallback.toml";
 /// The files that a run may write before training starts, in addition to [`LOGS`].
 const LEFTOVERS: [&str; 12] = [
     STUDENT,
-    CORRECTIONS,
+    ANNOTATIONS,
     STUDY,
     ORIGINAL_SIZE,
     ARCHITECTURE,
@@ -139,7 +139,8 @@ pub struct Split {
     pub duplicates: Vec<[String; 2]>,
     /// The classes whose images look like each other's mirror images.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub mirrored_classes: Vec<MirroredClasses>,
+    #[serde(rename = "mirrored_classes")]
+    pub flipped_classes: Vec<FlippedClasses>,
     /// The class of each line of [`FILES`], by which a later comparison follows renamed or merged classes. It is empty
     /// for the other tasks, and in runs of older versions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -102,7 +102,7 @@ impl Job {
                 targets,
                 split,
                 duplicates,
-                mirrored_classes,
+                flipped_classes,
             } => {
                 let path = |sample: &u32| files.get(*sample as usize).cloned();
                 let paths = |samples: &[u32]| samples.iter().filter_map(path).collect();
@@ -114,7 +114,7 @@ impl Job {
                     validation: paths(&split.validation),
                     test: paths(&split.test),
                     duplicates: duplicates.iter().filter_map(pair).collect(),
-                    mirrored_classes: mirrored_classes.clone(),
+                    flipped_classes: flipped_classes.clone(),
                     // Beside targets, a label is only a stratum.
                     labels: if targets.is_empty() {
                         labels.clone()

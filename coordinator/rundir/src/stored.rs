@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use coordinator_core::event::{ListedFile, StopReason, TestFigures};
 use coordinator_core::warning::{Warning, WarningKind};
 use data_encoding::BASE64;
-use dataset::manifest::corrections::{Corrections, Distillation};
+use dataset::manifest::annotations::{Annotations, Distillation};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use scoring::Breakdown;
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::journal::{EVENTS, lines_of};
 use super::{
-    BEST_WEIGHTS, COMPARISON, CONFIG, CORRECTIONS, EARLIER_MODEL, INHERITED, LOCK, Lineage,
+    ANNOTATIONS, BEST_WEIGHTS, COMPARISON, CONFIG, EARLIER_MODEL, INHERITED, LOCK, Lineage,
     MISTAKES, MistakeImage, ORIGINAL_SIZE, SPLIT, Split, StoreError, TEST, WARNINGS, breakdowns,
     epochs, files, header, if_there, parse_if_there, read_if_there,
 };
@@ -153,8 +153,8 @@ impl StoredRun {
     /// Returns what the run's teacher has handed to it, if the run is a student.
     pub fn distillation(&self) -> Result<Option<Distillation>, StoreError> {
         Ok(self
-            .corrections()?
-            .and_then(|corrections| corrections.distillation))
+            .annotations()?
+            .and_then(|annotations| annotations.distillation))
     }
 
     /// Returns the study that has chosen this run's model or is still doing so, if there is one.
@@ -182,8 +182,8 @@ impl StoredRun {
     }
 
     /// Returns what `--corrections` has changed in the run's data.
-    pub fn corrections(&self) -> Result<Option<Corrections>, StoreError> {
-        self.parsed(CORRECTIONS)
+    pub fn annotations(&self) -> Result<Option<Annotations>, StoreError> {
+        self.parsed(ANNOTATIONS)
     }
 
     /// Returns the comparison with the reviewed run, unless this one has had other best weights since.

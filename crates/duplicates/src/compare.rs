@@ -30,10 +30,10 @@ type Window = [std::ops::Range<usize>; 2];
 
 impl Plane {
     pub(crate) fn new(image: &Signature, Orientation(bits): Orientation) -> Self {
-        let mirror = |at: usize, bit: u8| if bits & bit == 0 { at } else { SIDE - 1 - at };
+        let flip = |at: usize, bit: u8| if bits & bit == 0 { at } else { SIDE - 1 - at };
         let thumbnail = image.thumbnail();
         let plane: [f32; PIXELS] = from_fn(|at| {
-            let (x, y) = (mirror(at % SIDE, 1), mirror(at / SIDE, 2));
+            let (x, y) = (flip(at % SIDE, 1), flip(at / SIDE, 2));
             let (x, y) = if bits & 4 == 0 { (x, y) } else { (y, x) };
             thumbnail[y * SIDE + x].into()
         });

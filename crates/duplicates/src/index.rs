@@ -125,10 +125,10 @@ fn closest(one: &Spectrum, other: &[Spectrum; 2]) -> (f32, Orientation) {
         let by_parity =
             |row: [f32; FREQUENCIES]| (row[0] + row[2] + row[4], row[1] + row[3] + row[5]);
         let [(even, x), (y, xy)] = sums.map(by_parity);
-        let mirrored = [x + y + xy, y - x - xy, x - y - xy, xy - x - y];
-        for (mirrors, sum) in (0..).zip(mirrored) {
+        let flipped = [x + y + xy, y - x - xy, x - y - xy, xy - x - y];
+        for (flips, sum) in (0..).zip(flipped) {
             if even + sum > best.0 {
-                best = (even + sum, 4 * transposed + mirrors);
+                best = (even + sum, 4 * transposed + flips);
             }
         }
     }

@@ -2,15 +2,15 @@
 //! recognises copies that were re-encoded, resized, brightened, slightly cropped, mirrored, or rotated by a
 //! multiple of 90 degrees. The result depends only on the signatures, their labels and their order.
 //!
-//! It also finds classes that are each other's mirror images: `mirrors` from the signatures, and `contrast` from the
+//! It also finds classes that are each other's mirror images: `flips` from the signatures, and `contrast` from the
 //! outputs of any model.
 //!
 //! docs/reference/benchmarks.md shows what the thresholds find.
 
 mod compare;
 mod contrast;
+mod flips;
 mod index;
-mod mirrors;
 #[cfg(test)]
 mod tests;
 
@@ -19,8 +19,8 @@ use std::collections::HashMap;
 
 use compare::{Orientation, Plane};
 pub use contrast::Outputs;
+pub use flips::flipped_classes;
 use index::Neighbour;
-pub use mirrors::mirrored_classes;
 use protocol::signature::Signature;
 
 use protocol::groups::{Duplicates, Groups, Pair};

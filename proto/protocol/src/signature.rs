@@ -27,7 +27,7 @@ pub enum Flip {
 
 /// Two classes whose signatures a flip turns into each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct MirroredClasses {
+pub struct FlippedClasses {
     pub flip: Flip,
     pub classes: [u32; 2],
 }

@@ -62,9 +62,9 @@ def debian(engine: Engine, images: dict[str, str], state: Path) -> None:
         # Without a trace of one that was interrupted.
         new = state / "debian-new"
         shutil.rmtree(new, ignore_errors=True)
-        mirror = machine.mirror(suite)
+        url = machine.debian_url(suite)
         run(
-            "debootstrap", "--variant=minbase", suite, new, *([mirror] if mirror else []),
+            "debootstrap", "--variant=minbase", suite, new, *([url] if url else []),
             log=engine.logs / "debootstrap.log",
         )
         shutil.rmtree(folder, ignore_errors=True)

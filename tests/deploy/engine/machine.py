@@ -66,7 +66,7 @@ def settings_of_apt() -> str:
     return "".join(f"{line}\n" for line in done.stdout.splitlines() if wanted.match(line))
 
 
-def mirror(suite: str) -> str | None:
+def debian_url(suite: str) -> str | None:
     """Where this machine gets that release of Debian from, if it uses the same."""
     sources = [Path("/etc/apt/sources.list"), *Path("/etc/apt/sources.list.d").glob("*")]
     sources = [source for source in sources if source.suffix in (".list", ".sources") and source.is_file()]

@@ -3,8 +3,8 @@
 mod auto_recipe;
 pub(crate) mod backbones;
 mod determinism;
+mod flips;
 mod frozen;
-mod mirrors;
 pub(crate) mod own_models;
 mod phases;
 mod precise_batch_norm;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dataset::machine_cache::{self, MachineCache};
-use dataset::manifest::corrections::Corrections;
+use dataset::manifest::annotations::Annotations;
 use dataset::manifest::{Companions, Manifest, Source};
 use proto::v1;
 
@@ -71,7 +71,7 @@ pub(super) async fn prepare(
     let data = cli.data.as_deref().unwrap_or(&sent.data);
     let limit = sent.limit_per_class;
     let limit_per_class = (limit > 0).then_some(limit as usize);
-    let corrections = corrections(&sent)?;
+    let annotations = annotations(&sent)?;
     let images = match (data, sent.data.as_str()) {
         ("demo", _) | (FROM_COORDINATOR, "demo") => Images::Demo {
             folder: cli.cache_dir.join("demo"),
@@ -89,7 +89,7 @@ pub(super) async fn prepare(
                     .map_err(|refused| AgentError::Refused(refused.to_string()))?,
                 cache_dir: cli.cache_dir.clone(),
                 companions: Companions::Detected,
-                corrections: corrections.clone(),
+                annotations: annotations.clone(),
                 unlabelled: sent.unlabelled.clone().map(Into::into),
             },
         },
@@ -103,7 +103,7 @@ pub(super) async fn prepare(
         hold_timeout: Duration::from_secs(sent.hold_timeout_seconds.into()),
         otlp_endpoint: sent.otlp_endpoint.clone(),
         setup: Setup {
-            distillation: corrections.and_then(|corrections| corrections.distillation.clone()),
+            distillation: annotations.and_then(|annotations| annotations.distillation.clone()),
             review_cache: sent.corrections.is_some().then(|| cli.cache_dir.clone()),
             settings: convert::settings(sent).map_err(AgentError::Refused)?,
             images,
@@ -115,11 +115,11 @@ pub(super) async fn prepare(
     })
 }
 
-fn corrections(sent: &v1::Settings) -> Result<Option<Arc<Corrections>>, AgentError> {
+fn annotations(sent: &v1::Settings) -> Result<Option<Arc<Annotations>>, AgentError> {
     let parsed = sent
         .corrections
         .as_ref()
-        .map(|json| Corrections::from_json(json.as_bytes()).map(Arc::new));
+        .map(|json| Annotations::from_json(json.as_bytes()).map(Arc::new));
     parsed
         .transpose()
         .map_err(|error| AgentError::Refused(format!("the corrections cannot be read: {error}")))

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use dataset::manifest::corrections::Distillation;
+use dataset::manifest::annotations::Distillation;
 use protocol::{Part, Targets};
 use scoring::{Metric, Objective, OutputStats, Predictions};
 use settings::training::{ClassWeights, Training};

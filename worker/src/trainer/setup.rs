@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dataset::machine_cache::MachineCache;
-use dataset::manifest::corrections::Distillation;
+use dataset::manifest::annotations::Distillation;
 use dataset::manifest::{Manifest, Source};
 use protocol::{Objective, Precision};
 pub use settings::training::{BatchNorm, Training};

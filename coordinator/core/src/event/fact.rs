@@ -15,7 +15,7 @@ use crate::early_stopping::EarlyStoppingState;
 use crate::scaling::NetworkChoice;
 use crate::schedule::GroupLrs;
 use crate::search::{Decision, Overview, Trial, TrialResult};
-use crate::split::{ListedFile, MirroredClasses, Pair, Split};
+use crate::split::{FlippedClasses, ListedFile, Pair, Split};
 
 /// An image file that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -304,7 +304,7 @@ pub enum Fact {
         /// The pairs of duplicates that the run treats as groups.
         duplicates: Vec<Pair>,
         /// The classes whose images look like each other's mirror images.
-        mirrored_classes: Vec<MirroredClasses>,
+        flipped_classes: Vec<FlippedClasses>,
     },
     /// All ranks of a generation have joined its process group.
     GroupFormed {

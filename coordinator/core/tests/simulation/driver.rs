@@ -235,7 +235,7 @@ impl Cluster {
                     validation: paths(&split.validation),
                     test: paths(&split.test),
                     duplicates: Vec::new(),
-                    mirrored_classes: Vec::new(),
+                    flipped_classes: Vec::new(),
                 }));
             }
             Fact::EpochEnded {

@@ -4,7 +4,7 @@
 //! wheel is downloaded, verified, unpacked and deleted in turn, so an interrupted download repeats no finished one.
 
 mod index;
-mod mirror;
+mod index_url;
 mod pins;
 mod unpack;
 
@@ -60,7 +60,7 @@ pub fn download(
     let cache = Cache::of_user(architecture, &pins)?;
     let (url, origin) = match url {
         Some(url) => (url.to_owned(), "--url".to_owned()),
-        None => mirror::configured(variable, |path| fs::read_to_string(path).ok()),
+        None => index_url::configured(variable, |path| fs::read_to_string(path).ok()),
     };
     let index = Index::new(&url, origin, Client::new(3, Duration::from_secs(10), true))?;
     cache.fill(&index, &Client::new(6, Duration::from_secs(20), quiet), say)

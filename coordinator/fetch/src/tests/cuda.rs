@@ -55,13 +55,13 @@ fn pins() -> Pins {
 }
 
 /// An index, and one server for each wheel.
-struct Mirror {
+struct Repository {
     index: Server,
     files: [Server; 2],
     cache: tempfile::TempDir,
 }
 
-impl Mirror {
+impl Repository {
     /// `script(reply, n)` may change the reply to the request number `n` for the second wheel.
     fn start(script: impl Fn(Reply, usize) -> Reply + Send + 'static) -> Self {
         let files = [
@@ -129,91 +129,101 @@ fn assert_refused(result: Result<PathBuf, Error>, words: &[&str]) {
 
 #[test]
 fn the_libraries_are_announced_and_downloaded_once() {
-    let mirror = Mirror::start(|reply, _| reply);
+    let repository = Repository::start(|reply, _| reply);
     let mut said = Vec::new();
     for _ in 0..2 {
-        let mut say = |line: &str| said.push((line.to_owned(), mirror.downloads()));
-        let torch = fill(&mirror.folder(), &pins(), &mirror.index.url, &mut say);
-        assert_eq!(torch.unwrap(), mirror.folder().join("torch"));
+        let mut say = |line: &str| said.push((line.to_owned(), repository.downloads()));
+        let torch = fill(
+            &repository.folder(),
+            &pins(),
+            &repository.index.url,
+            &mut say,
+        );
+        assert_eq!(torch.unwrap(), repository.folder().join("torch"));
     }
     let [(line, [0, 0])] = &said[..] else {
         panic!("{said:?}");
     };
     assert!(line.contains("0.1 GB from http://127.0.0.1"), "{line}");
-    assert_eq!(mirror.downloads(), [1, 1]);
-    assert!(heads(&mirror.index)[1].starts_with("get /file/nvidia-cu-blas/ "));
-    mirror.assert_complete();
-    assert_eq!(names(mirror.cache.path()), ["cuda"]);
+    assert_eq!(repository.downloads(), [1, 1]);
+    assert!(heads(&repository.index)[1].starts_with("get /file/nvidia-cu-blas/ "));
+    repository.assert_complete();
+    assert_eq!(names(repository.cache.path()), ["cuda"]);
     let records =
         ["nvidia_cu_blas-1.0", "torch-9.0"].map(|name| format!("{name}-py3-none-any.record"));
     let expected = ["lock", "nvidia", &records[0], "torch", &records[1]];
-    assert_eq!(names(&mirror.folder()), expected);
+    assert_eq!(names(&repository.folder()), expected);
 }
 
 #[test]
 fn an_interrupted_download_continues_within_its_wheel() {
-    let mirror = Mirror::start(|reply, request| match request {
+    let repository = Repository::start(|reply, request| match request {
         0 => reply.cut_after(100),
         1 | 2 => reply.cut_after(0),
         _ => reply,
     });
-    assert_refused(mirror.fill(), &["gave up", "after the 100 bytes"]);
-    mirror.fill().unwrap();
-    assert_eq!(mirror.downloads(), [1, 4]);
-    assert!(heads(&mirror.files[1])[3].contains("range: bytes=100-"));
-    mirror.assert_complete();
+    assert_refused(repository.fill(), &["gave up", "after the 100 bytes"]);
+    repository.fill().unwrap();
+    assert_eq!(repository.downloads(), [1, 4]);
+    assert!(heads(&repository.files[1])[3].contains("range: bytes=100-"));
+    repository.assert_complete();
 }
 
 #[test]
 fn a_corrupt_wheel_is_not_unpacked() {
-    let mirror = Mirror::start(|reply, request| match request {
+    let repository = Repository::start(|reply, request| match request {
         0 => Reply::file(None, &wheel(0)),
         _ => reply,
     });
-    assert_refused(mirror.fill(), &["wrong checksum", "PIP_INDEX_URL"]);
-    assert!(!mirror.folder().join("nvidia").exists());
-    mirror.fill().unwrap();
-    mirror.assert_complete();
+    assert_refused(repository.fill(), &["wrong checksum", "PIP_INDEX_URL"]);
+    assert!(!repository.folder().join("nvidia").exists());
+    repository.fill().unwrap();
+    repository.assert_complete();
 }
 
 #[test]
 fn a_damaged_cache_gets_only_the_affected_wheel_again() {
-    let mirror = Mirror::start(|reply, _| reply);
-    mirror.fill().unwrap();
-    std::fs::write(mirror.folder().join(CUBLAS), "cut").unwrap();
-    mirror.fill().unwrap();
-    std::fs::remove_dir_all(mirror.folder().join("nvidia")).unwrap();
-    mirror.fill().unwrap();
-    assert_eq!(mirror.downloads(), [1, 3]);
-    mirror.assert_complete();
+    let repository = Repository::start(|reply, _| reply);
+    repository.fill().unwrap();
+    std::fs::write(repository.folder().join(CUBLAS), "cut").unwrap();
+    repository.fill().unwrap();
+    std::fs::remove_dir_all(repository.folder().join("nvidia")).unwrap();
+    repository.fill().unwrap();
+    assert_eq!(repository.downloads(), [1, 3]);
+    repository.assert_complete();
 }
 
 #[test]
 fn a_full_disk_is_named_before_the_download_or_when_it_fills() {
-    let mirror = Mirror::start(|reply, _| reply);
+    let repository = Repository::start(|reply, _| reply);
     let huge = Pins {
         unpacked: 1 << 60,
         ..pins()
     };
-    let refused = fill(&mirror.folder(), &huge, &mirror.index.url, &mut |_| {});
+    let refused = fill(
+        &repository.folder(),
+        &huge,
+        &repository.index.url,
+        &mut |_| {},
+    );
     assert_refused(refused, &["GB are free", "XDG_CACHE_HOME"]);
-    assert!(heads(&mirror.index).is_empty());
+    assert!(heads(&repository.index).is_empty());
 
-    let part = mirror.folder().join(format!("{CUBLAS}.part"));
+    let part = repository.folder().join(format!("{CUBLAS}.part"));
     std::fs::create_dir_all(part.parent().unwrap()).unwrap();
     std::os::unix::fs::symlink("/dev/full", &part).unwrap();
-    assert_refused(mirror.fill(), &["No space left", "XDG_CACHE_HOME"]);
+    assert_refused(repository.fill(), &["No space left", "XDG_CACHE_HOME"]);
     std::fs::remove_file(part).unwrap();
-    mirror.fill().unwrap();
-    assert_eq!(mirror.downloads(), [1, 1]);
-    mirror.assert_complete();
+    repository.fill().unwrap();
+    assert_eq!(repository.downloads(), [1, 1]);
+    repository.assert_complete();
 }
 
 #[test]
 fn two_processes_download_each_wheel_once() {
-    let (mirror, pins) = (Mirror::start(|reply, _| reply), pins());
+    let (repository, pins) = (Repository::start(|reply, _| reply), pins());
     let cache = Cache {
-        folder: mirror.folder(),
+        folder: repository.folder(),
         pins: &pins,
     };
     let held = cache.lock(&mut |_| {}).unwrap();
@@ -222,32 +232,35 @@ fn two_processes_download_each_wheel_once() {
         for _ in 0..2 {
             scope.spawn(|| {
                 let mut say = |line: &str| sender.send(line.to_owned()).unwrap();
-                fill(&mirror.folder(), &pins, &mirror.index.url, &mut say).unwrap();
-                mirror.assert_complete();
+                fill(&repository.folder(), &pins, &repository.index.url, &mut say).unwrap();
+                repository.assert_complete();
             });
             assert!(said.recv().unwrap().starts_with("waiting for another"));
         }
         drop(held);
     });
-    assert_eq!((said.try_iter().count(), mirror.downloads()), (1, [1, 1]));
+    assert_eq!(
+        (said.try_iter().count(), repository.downloads()),
+        (1, [1, 1])
+    );
 }
 
 #[test]
 fn credentials_go_to_the_index_alone_and_into_no_message() {
-    let mirror = Mirror::start(|reply, _| reply);
+    let repository = Repository::start(|reply, _| reply);
     let with_user = |server: &Server| server.url.replace("//", "//me:s3cr%40t@");
     let mut say = |line: &str| assert!(!line.contains("s3cr"), "{line}");
     fill(
-        &mirror.folder(),
+        &repository.folder(),
         &pins(),
-        &with_user(&mirror.index),
+        &with_user(&repository.index),
         &mut say,
     )
     .unwrap();
     // The test server records headers in lower case. This is `me:s3cr@t`.
     let header = "authorization: basic bWU6czNjckB0".to_lowercase();
-    assert!(heads(&mirror.index)[0].contains(&header));
-    assert!(!heads(&mirror.files[0])[0].contains("authorization"));
+    assert!(heads(&repository.index)[0].contains(&header));
+    assert!(!heads(&repository.files[0])[0].contains("authorization"));
 
     for (status, words) in [
         ("401 Unauthorized", "refuses the user and password"),
@@ -255,10 +268,10 @@ fn credentials_go_to_the_index_alone_and_into_no_message() {
         ("200 OK", "does not list torch-9.0-py3-none-any.whl"),
     ] {
         let index = Server::start(move |_, _| Reply::new(status, b""));
-        let folder = mirror.cache.path().join("other");
+        let folder = repository.cache.path().join("other");
         let refused = fill(&folder, &pins(), &with_user(&index), &mut say);
         assert_refused(refused, &[words, "PIP_INDEX_URL"]);
     }
-    let local = fill(&mirror.folder(), &pins(), "file:///wheels", &mut say);
+    let local = fill(&repository.folder(), &pins(), "file:///wheels", &mut say);
     assert_refused(local, &["PIP_INDEX_URL is not an http"]);
 }

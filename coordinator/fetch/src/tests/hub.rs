@@ -47,10 +47,10 @@ fn the_token_follows_redirects_only_within_the_endpoint() {
 
 #[test]
 fn no_other_source_gets_the_token() {
-    let mirror = serving();
-    let set = [TOKEN, ("FINETUNE_FETCH_WEIGHTS_URL", &mirror.url)];
+    let other_host = serving();
+    let set = [TOKEN, ("FINETUNE_FETCH_WEIGHTS_URL", &other_host.url)];
     fetch(&expecting_file(resolve(&set)), &client()).unwrap();
-    assert!(!mirror.head(0).contains("authorization"));
+    assert!(!other_host.head(0).contains("authorization"));
 
     let default = resolve(&[TOKEN]);
     assert!(default.token.is_some() && !format!("{default:?}").contains("secret"));
@@ -221,8 +221,8 @@ fn nothing_is_downloaded_that_a_run_would_find() {
         std::fs::create_dir_all(&folder).unwrap();
         std::fs::write(folder.join(name), FILE).unwrap();
         let named = ("XDG_CACHE_HOME", cache.path().to_str().unwrap());
-        let fetched = |mirror| {
-            let mut source = expecting_file(resolve(&[named, (mirror, &hub.url)]));
+        let fetched = |other_host| {
+            let mut source = expecting_file(resolve(&[named, (other_host, &hub.url)]));
             source.equivalent.as_mut().unwrap().checksum = source.checksum.clone();
             fetch(&source, &client()).unwrap()
         };

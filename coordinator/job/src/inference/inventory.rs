@@ -51,9 +51,9 @@ impl Inventory {
             ..
         } = data;
         let decisions = source
-            .corrections
+            .annotations
             .iter()
-            .flat_map(|corrections| corrections.decisions.values());
+            .flat_map(|annotations| annotations.decisions.values());
         let known = decisions.clone().map(|decision| decision.id).collect();
         let confirmed: HashSet<ContentId> = decisions
             .filter(|decision| decision.is_confirmed)

@@ -8,11 +8,11 @@ use coordinator_config::{DEFAULT_RUNS, Given, RunConfig, Sources};
 use coordinator_core::event::ListedFile;
 use coordinator_core::warning::{Warning, WarningKind, one_per_kind};
 use coordinator_core::words::count;
-use dataset::manifest::corrections::{Corrections, ReviewedRun};
+use dataset::manifest::annotations::{Annotations, ReviewedRun};
 use dataset::manifest::{Layout, Source, exists};
 use decisions::{DecisionFile, EarlierRound, Resolved};
 use input::text::{printable, quoted};
-use rundir::{CONFIG, CORRECTIONS, StoredRun, run_directories};
+use rundir::{ANNOTATIONS, CONFIG, StoredRun, run_directories};
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
@@ -35,7 +35,7 @@ pub(crate) fn of_new_run(sources: &Sources) -> Result<Option<Resolved>, Failure>
         return mount(
             &asked,
             sources
-                .stored_corrections()?
+                .stored_annotations()?
                 .unwrap_or_default()
                 .collections(),
         )
@@ -71,19 +71,19 @@ pub(crate) fn of_new_run(sources: &Sources) -> Result<Option<Resolved>, Failure>
 }
 
 /// Returns the corrections of a run if `names` is its `corrections.json`, or comes from its `config.toml`.
-fn repeated(sources: &Sources, names: &str) -> Result<Option<Arc<Corrections>>, Failure> {
+fn repeated(sources: &Sources, names: &str) -> Result<Option<Arc<Annotations>>, Failure> {
     let file = match named_files(sources)? {
         None => sources.file.clone(),
-        Some(_) => Some(PathBuf::from(names)).filter(|path| path.ends_with(CORRECTIONS)),
+        Some(_) => Some(PathBuf::from(names)).filter(|path| path.ends_with(ANNOTATIONS)),
     };
     Ok(Sources {
         file,
         ..Sources::default()
     }
-    .stored_corrections()?)
+    .stored_annotations()?)
 }
 
-fn repeat(stored: &Corrections, names: &str, source: &Source) -> Resolved {
+fn repeat(stored: &Annotations, names: &str, source: &Source) -> Resolved {
     let has_changed = read(names).is_ok_and(|files| !are_those_of(&files, stored));
     let cause = format!(
         "{names} has changed since the run that this one repeats, whose decisions are used"
@@ -100,7 +100,7 @@ fn repeat(stored: &Corrections, names: &str, source: &Source) -> Resolved {
     }
 }
 
-fn are_those_of(files: &[DecisionFile], stored: &Corrections) -> bool {
+fn are_those_of(files: &[DecisionFile], stored: &Annotations) -> bool {
     BTreeSet::from_iter(files.iter().map(|file| file.id)) == stored.files
 }
 
@@ -139,13 +139,13 @@ fn resolve(
     let mut resolved = decisions::resolve(files, earlier.as_ref(), source).map_err(refused)?;
 
     // Only the newest reviewed run hands on its decisions, although the command may name others that have some.
-    let mut others = Vec::from_iter(sources.stored_corrections()?);
+    let mut others = Vec::from_iter(sources.stored_annotations()?);
     for run in &runs {
-        others.extend(run.corrections()?.map(Arc::new));
+        others.extend(run.annotations()?.map(Arc::new));
     }
     let decisions = others
         .iter()
-        .flat_map(|corrections| corrections.decisions.values());
+        .flat_map(|annotations| annotations.decisions.values());
     let mut dropped = BTreeSet::from_iter(decisions.map(|decision| decision.id));
     let inherited = earlier
         .iter()
@@ -169,7 +169,7 @@ fn resolve(
 
 /// Refuses to resume a run with other decisions than its own, and mounts the images that those add.
 pub(crate) fn check_resume(sources: &Sources) -> Result<(), Failure> {
-    let stored = sources.stored_corrections()?.unwrap_or_default();
+    let stored = sources.stored_annotations()?.unwrap_or_default();
     if let Some(names) = named_files(sources)?
         && !are_those_of(&read(&names)?, &stored)
     {
@@ -319,7 +319,7 @@ fn earlier_round(run: &StoredRun) -> Result<EarlierRound, Failure> {
             .listed(&files)
             .map(|(file, set)| (file.clone(), set))
             .collect(),
-        corrections: run.corrections()?.unwrap_or_default(),
+        corrections: run.annotations()?.unwrap_or_default(),
     })
 }
 

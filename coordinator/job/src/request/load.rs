@@ -15,7 +15,7 @@ pub(crate) fn new(mut sources: Sources) -> Result<Loaded, Failure> {
     let Some(resolved) = corrections::of_new_run(&sources)? else {
         return with_bands(sources);
     };
-    sources.corrections = Some(resolved.corrections.into());
+    sources.annotations = Some(resolved.corrections.into());
     let mut loaded = with_bands(sources)?;
     loaded.notes.splice(0..0, resolved.notes);
     loaded.warnings.extend(resolved.warnings);

@@ -34,7 +34,7 @@ pub(crate) fn add_candidates(
             &request
                 .config
                 .run_dir
-                .join(rundir::CORRECTIONS)
+                .join(rundir::ANNOTATIONS)
                 .to_string_lossy(),
         );
     }

@@ -121,8 +121,8 @@ pub(crate) fn begin(
     if let Some(graph) = config.training.model.graph() {
         store.write(rundir::ARCHITECTURE, graph.json.as_bytes())?;
     }
-    if let Some(corrections) = &config.resolved_corrections {
-        store.write(rundir::CORRECTIONS, corrections.to_json().as_bytes())?;
+    if let Some(annotations) = &config.annotations {
+        store.write(rundir::ANNOTATIONS, annotations.to_json().as_bytes())?;
     }
     Ok(journal)
 }

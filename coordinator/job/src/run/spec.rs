@@ -135,8 +135,8 @@ fn precise_batch_norm(training: &Training) -> Option<PreciseBatchNorm> {
 }
 
 pub fn run_spec(config: &RunConfig) -> RunSpec {
-    let corrections = config.resolved_corrections.as_ref();
-    let distillation = corrections.and_then(|corrections| corrections.distillation.as_ref());
+    let annotations = config.annotations.as_ref();
+    let distillation = annotations.and_then(|annotations| annotations.distillation.as_ref());
     RunSpec {
         scope: Scope::Whole,
         workers: config.workers,
@@ -173,8 +173,8 @@ pub fn run_spec(config: &RunConfig) -> RunSpec {
             test: config.test_fraction,
         },
         division_asked: config.division_asked.clone(),
-        fixed_split: corrections
-            .filter(|corrections| corrections.fixes_split())
+        fixed_split: annotations
+            .filter(|annotations| annotations.fixes_split())
             .map(|_| distillation.map_or(SplitOrigin::Reviewed, |_| SplitOrigin::Teacher)),
         inherited: UsedImages::default(),
         has_earlier_model: !config.lr_finder

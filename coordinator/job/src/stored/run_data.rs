@@ -7,7 +7,7 @@ use coordinator_config::{RunConfig, key, resolve_path};
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
 use dataset::content_id::ContentId;
-use dataset::manifest::corrections::Label;
+use dataset::manifest::annotations::Label;
 use dataset::manifest::{DataFile, Layout, Manifest, Part, Source};
 use input::text::quoted;
 use rundir::{Split, StoredRun};
@@ -64,7 +64,7 @@ impl RunData {
 /// Warns if `manifest`, which is not the run's `own` data, has images with labels that the run's decisions have replaced.
 pub fn uncorrected_labels(own: &Source, manifest: &Manifest) -> Option<Warning> {
     let objective = own.layout.objective();
-    let decisions = own.corrections.as_ref()?.decisions.values();
+    let decisions = own.annotations.as_ref()?.decisions.values();
     let labels: HashMap<_, _> = decisions
         .map(|decision| (decision.id, decision.label.as_ref()))
         .collect();
@@ -116,22 +116,22 @@ pub fn source(
     source.unlabelled = unlabelled
         .map(Path::to_owned)
         .or_else(|| setting(key::UNLABELLED));
-    let mut corrections = run.corrections()?;
+    let mut annotations = run.annotations()?;
     // Only the training of a student needs its unlabelled images.
-    if let Some(distillation) = corrections
+    if let Some(distillation) = annotations
         .as_mut()
-        .and_then(|corrections| corrections.distillation.as_mut())
+        .and_then(|annotations| annotations.distillation.as_mut())
     {
         distillation.collection = None;
     }
-    source.corrections = corrections.map(Into::into);
+    source.annotations = annotations.map(Into::into);
     mount_data(source.paths().filter(|_| is_needed))?;
-    if let Some(corrections) = source
-        .corrections
+    if let Some(annotations) = source
+        .annotations
         .as_ref()
-        .filter(|corrections| is_needed && !corrections.collections().is_empty())
+        .filter(|annotations| is_needed && !annotations.collections().is_empty())
     {
-        mount_collections(source.unlabelled.as_deref(), corrections.collections())?;
+        mount_collections(source.unlabelled.as_deref(), annotations.collections())?;
     }
     Ok(source)
 }

@@ -405,7 +405,7 @@ mod tests {
         vec![
             Fact::SplitReady {
                 duplicates: Vec::new(),
-                mirrored_classes: Vec::new(),
+                flipped_classes: Vec::new(),
                 fingerprint: String::new(),
                 classes: vec!["*<b>|\n".to_owned(), "ä_b".to_owned()],
                 files: Vec::new(),

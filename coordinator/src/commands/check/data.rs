@@ -102,9 +102,9 @@ pub(super) fn look(
             }
             let mut found = divide(manifest, spec, split).map_err(error::data)?;
             if source
-                .corrections
+                .annotations
                 .as_ref()
-                .is_some_and(|corrections| corrections.fixes_split())
+                .is_some_and(|annotations| annotations.fixes_split())
             {
                 let origin = if config.teacher.is_some() {
                     "teacher"

@@ -19,9 +19,9 @@ pub(super) fn check_reviewable(data: &RunData) -> Result<(), Failure> {
         ..
     } = data;
     if let Some(distillation) = source
-        .corrections
+        .annotations
         .as_ref()
-        .and_then(|corrections| corrections.distillation.as_ref())
+        .and_then(|annotations| annotations.distillation.as_ref())
     {
         return Err(Failure::usage(format!(
             "a student has its teacher's labels: review {}, and distil the corrected run",

@@ -7,7 +7,7 @@ use common::review::{Entry, Queues, Role};
 use coordinator_core::words::count;
 use coordinator_job::inference::inventory::Inventory;
 use coordinator_job::output::{line, printable_path};
-use dataset::manifest::corrections::Label;
+use dataset::manifest::annotations::Label;
 use input::text::printable;
 use report::review::{Item, Page};
 use report::rounds::describe_curve;

@@ -9,9 +9,9 @@
 //! and `validation`, wherever they are. A zip or tar file of class folders gives the same manifest as the
 //! directory that unpacking it would create.
 
+pub mod annotations;
 mod arrays;
 mod channels;
-pub mod corrections;
 mod detection;
 mod dicom;
 mod error;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use input::{class_name, file_name};
 
-use super::corrections::Corrections;
+use super::annotations::Annotations;
 use super::error::Result;
 use super::{
     Companions, Layout, ListingRequest, Manifest, Purpose, Rules, Task, check, is_list, list, open,
@@ -30,7 +30,7 @@ pub struct Source {
     pub cache_dir: PathBuf,
     pub companions: Companions,
     /// The changes that a review has made to the labels and the images of `data`.
-    pub corrections: Option<Arc<Corrections>>,
+    pub annotations: Option<Arc<Annotations>>,
     /// The first place in which to look for the images that the corrections add.
     pub unlabelled: Option<PathBuf>,
 }
@@ -114,8 +114,8 @@ impl Source {
             known,
             is_checked,
         };
-        let manifest = self.checked(match &self.corrections {
-            Some(corrections) => corrections.read(&request),
+        let manifest = self.checked(match &self.annotations {
+            Some(annotations) => annotations.read(&request),
             None => open::read(&request),
         })?;
         manifest.check()?;
@@ -132,9 +132,9 @@ impl Source {
     /// Returns the folders, archives and lists that hold the images which the corrections add.
     pub fn collections(&self) -> impl Iterator<Item = &Path> {
         let recorded = self
-            .corrections
+            .annotations
             .iter()
-            .flat_map(|corrections| corrections.collections());
+            .flat_map(|annotations| annotations.collections());
         self.unlabelled.as_deref().into_iter().chain(recorded)
     }
 
@@ -180,7 +180,7 @@ impl Source {
     /// Like [`has`](Self::has), but counts the images that a setting leaves out too. It builds the manifest only if
     /// there are corrections.
     pub fn may_have(&self, images: usize) -> bool {
-        if self.corrections.is_some() {
+        if self.annotations.is_some() {
             return self
                 .read()
                 .is_ok_and(|manifest| manifest.files.len() >= images);

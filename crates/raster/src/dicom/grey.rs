@@ -58,7 +58,7 @@ pub(super) fn read(attributes: &Attributes, frame: &Frame, words: &[u32], masks:
         .find(|units| UNITS.contains(&units.as_str()))
         .or_else(|| (modality == "CT").then(|| "HU".to_owned()));
     // Inversion mirrors the values, and so the window, around the middle of their range.
-    let mirror = is_inverted.then(|| f64::from(value(0)) + f64::from(value(u32::MAX)));
+    let range_sum = is_inverted.then(|| f64::from(value(0)) + f64::from(value(u32::MAX)));
     let [padding, limit] = [PIXEL_PADDING_VALUE, PIXEL_PADDING_RANGE_LIMIT]
         .map(|tag| attributes.short(tag).map(|word| value(word.into())));
     let mut raster = Raster {
@@ -67,7 +67,7 @@ pub(super) fn read(attributes: &Attributes, frame: &Frame, words: &[u32], masks:
             is_relative: is_plain && units.is_none() && !UNBOUNDED.contains(&modality.as_str()),
             units,
             scalings: Vec::from_iter((!is_plain).then_some(scaling)),
-            window: window(attributes, mirror),
+            window: window(attributes, range_sum),
             presentation: Presentation {
                 // With MONOCHROME1, it only repeats the inversion that is applied.
                 is_inverted: !is_inverted
@@ -86,10 +86,10 @@ pub(super) fn read(attributes: &Attributes, frame: &Frame, words: &[u32], masks:
     raster
 }
 
-/// Returns the scaling that maps the first window to the range 0 to 1. A value has become `mirror` minus itself.
-fn window(attributes: &Attributes, mirror: Option<f64>) -> Option<Scaling> {
+/// Returns the scaling that maps the first window to the range 0 to 1. A value has become `range_sum` minus itself.
+fn window(attributes: &Attributes, range_sum: Option<f64>) -> Option<Scaling> {
     let centre = attributes.decimal(WINDOW_CENTER)?;
-    let centre = mirror.map_or(centre, |sum| sum - centre);
+    let centre = range_sum.map_or(centre, |sum| sum - centre);
     let width = attributes.decimal(WINDOW_WIDTH)?;
     (width > 0.0 && width.is_finite() && centre.is_finite()).then(|| Scaling {
         scale: 1.0 / width,

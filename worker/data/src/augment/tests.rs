@@ -152,8 +152,8 @@ fn flipped(axis: i64, [hflip, vflip]: [f64; 2], epoch: u32) -> Vec<i64> {
     };
     let cache = noise(400);
     let plain = cache.batch(&Vec::from_iter(0..400)).unwrap();
-    let (batch, mirrored) = (augmented(&cache, augmentation), plain.flip([axis]));
-    let flipped = Vec::from_iter((0..400).filter(|at| batch.get(*at) == mirrored.get(*at)));
+    let (batch, all_flipped) = (augmented(&cache, augmentation), plain.flip([axis]));
+    let flipped = Vec::from_iter((0..400).filter(|at| batch.get(*at) == all_flipped.get(*at)));
     let changed = Vec::from_iter((0..400).filter(|at| batch.get(*at) != plain.get(*at)));
     assert_eq!(flipped, changed);
     flipped
@@ -193,7 +193,7 @@ fn affine_transforms_apply_from_the_standard_level_on() {
 }
 
 #[test]
-fn half_of_the_images_are_mirrored_and_others_in_each_epoch() {
+fn half_of_the_images_are_flipped_and_others_in_each_epoch() {
     let [first, second] = [1, 2].map(|epoch| flipped(2, [0.5, 0.0], epoch));
     for count in [first.len(), second.len()] {
         assert!((150..250).contains(&count), "{count}");

@@ -215,13 +215,13 @@ mod tests {
     fn duplicates_share_a_fold_and_a_class_of_one_image_is_not_judged() {
         let (features, mut labels) = features();
         labels[39] = 2;
-        let mirrored = Duplicates {
+        let flipped = Duplicates {
             copies: vec![(101, 121)],
             ..Duplicates::default()
         };
         // Equal features do not make two images duplicates.
         features.get(10).copy_(&features.get(2));
-        let found = find(&features, &labels, &mirrored);
+        let found = find(&features, &labels, &flipped);
         assert!(matches!(found.copies[..], [(101, 121, _)]), "{found:?}");
         let fold = |row: usize| found.recognized[row].unwrap().0;
         assert_eq!(fold(1), fold(21));

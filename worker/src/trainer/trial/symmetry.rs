@@ -250,10 +250,10 @@ mod tests {
     }
 
     /// Returns the two parts of the features of classes that all face one way. The first two may mirror each other.
-    fn oriented(has_mirrors: bool) -> [Tensor; 2] {
+    fn oriented(has_flipped_pair: bool) -> [Tensor; 2] {
         [(5, 1.0), (6, -1.0)].map(|(key, sign)| {
             let centres = noise(key, [CLASSES, 100]);
-            if has_mirrors {
+            if has_flipped_pair {
                 centres.get(1).copy_(&(centres.get(0) * sign));
             }
             classes().matmul(&centres) * if sign > 0.0 { 1.0 } else { 0.6 }
@@ -261,9 +261,9 @@ mod tests {
     }
 
     #[test]
-    fn one_mirrored_pair_of_classes_shows_in_nearly_invariant_features() {
-        let [without, with] = [false, true].map(|has_mirrors| {
-            let [kept, negated] = oriented(has_mirrors);
+    fn one_flipped_pair_of_classes_shows_in_nearly_invariant_features() {
+        let [without, with] = [false, true].map(|has_flipped_pair| {
+            let [kept, negated] = oriented(has_flipped_pair);
             reversal(&kept, &negated, classes(), true)
         });
         assert!(without < 0.5 && with > 0.9, "{without} {with}");
@@ -276,9 +276,9 @@ mod tests {
     }
 
     #[test]
-    fn a_label_is_reversed_although_its_mirror_image_is_no_label() {
-        let [without, with] = [false, true].map(|has_mirrors| {
-            let [kept, negated] = oriented(has_mirrors);
+    fn a_label_is_reversed_although_its_flipped_image_is_no_label() {
+        let [without, with] = [false, true].map(|has_flipped_pair| {
+            let [kept, negated] = oriented(has_flipped_pair);
             reversal(&kept, &negated, classes().narrow(1, 1, CLASSES - 1), false)
         });
         assert!(without < 0.5 && with > 0.7, "{without} {with}");

@@ -19,7 +19,7 @@ use crate::event::{
 use crate::known::ClassCentroids;
 use crate::search::{Strategy, sample};
 use crate::shard::epoch_order;
-use crate::split::{Duplicates, Groups, Method, MirroredClasses, Pair, Signature, Split};
+use crate::split::{Duplicates, FlippedClasses, Groups, Method, Pair, Signature, Split};
 
 #[derive(Debug, Default)]
 pub(crate) struct Dataset {
@@ -44,7 +44,7 @@ pub(crate) struct Dataset {
     split: Option<Split>,
     /// The duplicates that the search before the split has found.
     pub(crate) duplicate_pairs: Vec<Pair>,
-    mirrored_classes: Vec<MirroredClasses>,
+    flipped_classes: Vec<FlippedClasses>,
     /// The samples on which an earlier run fine-tuned the initial backbone, with their groups, in ascending order.
     pub(crate) fine_tuned: Vec<u32>,
     /// The split that a resumed run stored in its run directory.
@@ -62,7 +62,7 @@ pub struct SplitPaths {
     pub test: Vec<String>,
     /// The pairs of duplicates, which a resumed run does not search for again.
     pub duplicates: Vec<[String; 2]>,
-    pub mirrored_classes: Vec<MirroredClasses>,
+    pub flipped_classes: Vec<FlippedClasses>,
 }
 
 fn sizes(files: &[DataFile]) -> Vec<(String, u64)> {
@@ -186,7 +186,7 @@ impl Dataset {
             .chunks_exact(2)
             .map(|pair| (pair[0], pair[1]))
             .collect();
-        self.mirrored_classes.clone_from(&split.mirrored_classes);
+        self.flipped_classes.clone_from(&split.flipped_classes);
         self.split = Some(Split {
             train: find(&split.train)?,
             validation: find(&split.validation)?,
@@ -232,7 +232,7 @@ impl Dataset {
         }
         let labels = Vec::from_iter(self.files.iter().map(|file| file.label));
         if self.objective.has_classes() {
-            self.mirrored_classes = duplicates::mirrored_classes(&signatures, &labels);
+            self.flipped_classes = duplicates::flipped_classes(&signatures, &labels);
         }
         (!signatures.is_empty()).then(|| duplicates::find(&signatures, &labels))
     }
@@ -506,7 +506,7 @@ impl Dataset {
             labels: self.files.iter().map(|file| file.label).collect(),
             split: self.split.clone()?,
             duplicates: self.duplicate_pairs.clone(),
-            mirrored_classes: self.mirrored_classes.clone(),
+            flipped_classes: self.flipped_classes.clone(),
         })
     }
 

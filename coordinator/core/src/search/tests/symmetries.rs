@@ -35,7 +35,7 @@ fn each_transform_that_reverses_two_classes_is_ruled_out() {
 }
 
 #[test]
-fn no_candidate_flips_mirrored_classes() {
+fn no_candidate_flips_one_class_into_another() {
     let constraints = Constraints {
         tunes_model: false,
         ..OPEN

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use coordinator_core::event::{Checksum, ListedFile};
 use dataset::manifest::Manifest;
-use dataset::manifest::corrections::Label;
+use dataset::manifest::annotations::Label;
 use report::assessment::objective;
 use rundir::{StoreError, StoredRun};
 use scoring::{Objective, Targets};
@@ -45,7 +45,7 @@ impl RunLabels {
         let labels = split.labels.iter().map(|class| one_hot(*class as usize));
         let mut targets: Vec<Option<Targets>> = labels.chain(split.targets).map(Some).collect();
         if targets.is_empty() && objective(run).has_classes() {
-            let decisions = run.corrections()?.unwrap_or_default().decisions;
+            let decisions = run.annotations()?.unwrap_or_default().decisions;
             let classes: HashMap<&str, usize> =
                 split.classes.iter().map(String::as_str).zip(0..).collect();
             let class_of = |file: &ListedFile| {

@@ -71,9 +71,9 @@ pub fn after_training(location: &Path, config: &RunConfig, output: &Output) -> S
         worker_binary: config.worker_binary.clone(),
     };
     let Some(earlier) = config
-        .resolved_corrections
+        .annotations
         .as_ref()
-        .and_then(|corrections| corrections.reviewed.as_ref())
+        .and_then(|annotations| annotations.reviewed.as_ref())
     else {
         return "no run was reviewed".to_owned();
     };
@@ -122,7 +122,7 @@ fn compare_and_store(
 ) -> Result<Comparison, Failure> {
     let mut comparison = compare(before, after, workers)?;
     let [earlier, later] =
-        [before.corrections()?, after.corrections()?].map(Option::unwrap_or_default);
+        [before.annotations()?, after.annotations()?].map(Option::unwrap_or_default);
     let is_next_round = later
         .reviewed
         .is_some_and(|run| run.id == reviewed(before).id);

@@ -10,7 +10,7 @@ use common::review::{Role, TeacherLine};
 use coordinator_config::RunConfig;
 use coordinator_core::warning::{Warning, one_per_kind};
 use coordinator_core::words::count;
-use dataset::manifest::corrections::{Corrections, Distillation, SoftTargets, UnlabelledImage};
+use dataset::manifest::annotations::{Annotations, Distillation, SoftTargets, UnlabelledImage};
 use input::text::printable;
 use scoring::{Objective, Targets};
 
@@ -91,7 +91,7 @@ pub(super) fn label(
     mut inventory: Inventory,
     workers: &WorkerArgs,
     output: &Output,
-) -> Result<(Corrections, Vec<Warning>), Failure> {
+) -> Result<(Annotations, Vec<Warning>), Failure> {
     let strangers = screen(
         &inventory,
         &teacher.weights.arguments(&["--top=1"]),
@@ -127,14 +127,14 @@ pub(super) fn label(
     };
     output.note(&summary(&distillation, &inventory)?);
     let split = &teacher.data.split;
-    let corrections = Corrections {
+    let annotations = Annotations {
         reviewed: None,
         validation: split.validation.iter().cloned().collect(),
         test: split.test.iter().cloned().collect(),
         distillation: Some(distillation),
-        ..teacher.run.corrections()?.unwrap_or_default()
+        ..teacher.run.annotations()?.unwrap_or_default()
     };
-    if corrections.to_json().len() > MAX_BYTES {
+    if annotations.to_json().len() > MAX_BYTES {
         return Err(error::data(format!(
             "the paths and the soft targets of these images exceed {} MiB: use fewer images",
             MAX_BYTES >> 20
@@ -154,7 +154,7 @@ pub(super) fn label(
         .chain(teacher.new_images()?)
         .chain(teacher.weakness()?);
     Ok((
-        corrections,
+        annotations,
         one_per_kind(warnings.map(|warning| warning.map_text(printable))),
     ))
 }

@@ -127,7 +127,7 @@ fn is_repeated(sources: &Sources) -> Result<bool, Failure> {
     let asked = sources.merged()?;
     let is_stored = match asked.has("teacher") {
         true => sources
-            .stored_corrections()?
+            .stored_annotations()?
             .is_some_and(|stored| stored.distillation.is_some()),
         false => sources
             .file
@@ -218,13 +218,13 @@ fn prepare_student(
     let config = load(arguments, &settings)?;
     crate::weights::backbone::weights(&config, output)?;
     announce(&config, &teacher, output);
-    let (corrections, warnings) =
+    let (annotations, warnings) =
         labelling::label(&teacher, inventory, &one_worker(&config), output)?;
     arguments.settings = settings
         .texts()
         .filter(|(key, _)| !is_varied(key))
         .collect();
-    arguments.taught = Some(corrections.into());
+    arguments.taught = Some(annotations.into());
     arguments.warnings = warnings;
     Ok(())
 }

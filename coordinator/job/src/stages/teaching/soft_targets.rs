@@ -1,6 +1,6 @@
 //! Turns a teacher's outputs for an image, and the image's label if it has one, into the student's targets.
 
-use dataset::manifest::corrections::{Distillation, SoftTargets};
+use dataset::manifest::annotations::{Distillation, SoftTargets};
 use scoring::{Objective, Targets, sigmoid};
 
 /// `label` has the image's class as a 1, or its labels or numbers. The result has at `most` so many probabilities.

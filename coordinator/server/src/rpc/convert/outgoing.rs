@@ -53,9 +53,9 @@ impl MessageContext {
             data: config.data.describe(),
             validation: config.validation.as_ref().map(text),
             corrections: config
-                .resolved_corrections
+                .annotations
                 .as_ref()
-                .map(|corrections| corrections.to_json()),
+                .map(|annotations| annotations.to_json()),
             unlabelled: config.unlabelled.as_ref().map(text),
             limit_per_class: config.limit_per_class.unwrap_or(0) as u32,
 

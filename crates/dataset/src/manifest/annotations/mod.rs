@@ -22,7 +22,7 @@ use crate::content_id::ContentId;
 pub const FILE_NAME: &str = "corrections.json";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Corrections {
+pub struct Annotations {
     /// The run whose review led to the decisions, and whose split they keep.
     pub reviewed: Option<ReviewedRun>,
     /// The CSV files with the decisions of the last round.
@@ -121,7 +121,7 @@ impl Decision {
     }
 }
 
-impl Corrections {
+impl Annotations {
     pub fn from_json(json: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(json)
     }

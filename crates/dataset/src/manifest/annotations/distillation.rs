@@ -10,7 +10,7 @@ use input::text::excerpt;
 use protocol::{DataFile, Objective, Part, Targets};
 use serde::{Deserialize, Serialize};
 
-use super::{Corrections, Origin, ReviewedRun, locate};
+use super::{Annotations, Origin, ReviewedRun, locate};
 use crate::content_id::ContentId;
 use crate::manifest::error::{ManifestError, Result};
 use crate::manifest::{ListingRequest, Manifest, Purpose, Source};
@@ -188,24 +188,24 @@ impl Distillation {
     /// Reduces `manifest` to the teacher's images, in the sets that `corrections` name, and appends the unlabelled ones.
     pub(super) fn apply(
         &self,
-        corrections: &Corrections,
+        annotations: &Annotations,
         manifest: &mut Manifest,
         request: &ListingRequest,
     ) -> Result<()> {
         for file in &mut manifest.files {
-            file.part = corrections.part_of(&file.path);
+            file.part = annotations.part_of(&file.path);
         }
         // An image that the teacher has not known could be a copy of a held-out one.
         manifest.retain(|file| file.part != Part::Train || self.labelled.contains_key(&file.path));
         if request.purpose == Purpose::Training {
-            self.check(corrections, manifest, request.objective())?;
+            self.check(annotations, manifest, request.objective())?;
         }
         self.add_unlabelled(manifest, request.source)
     }
 
     fn check(
         &self,
-        corrections: &Corrections,
+        annotations: &Annotations,
         manifest: &Manifest,
         objective: Objective,
     ) -> Result<()> {
@@ -213,8 +213,8 @@ impl Distillation {
         let mut needed = self
             .labelled
             .keys()
-            .chain(&corrections.validation)
-            .chain(&corrections.test);
+            .chain(&annotations.validation)
+            .chain(&annotations.test);
         let cause = match needed.find(|path| !listed.contains(path)) {
             Some(path) => format!("lacks the teacher's image {}", excerpt(path)),
             None if manifest.classes != self.outputs => {

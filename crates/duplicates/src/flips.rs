@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::f32::consts::TAU;
 use std::iter::zip;
 
-use protocol::signature::{Flip, MirroredClasses, Signature};
+use protocol::signature::{Flip, FlippedClasses, Signature};
 
 use crate::compare::{Orientation, Plane};
 use crate::contrast::{MIN_IMAGES, Side, reversal};
@@ -25,7 +25,7 @@ type Descriptor = (fn(&Plane) -> Vec<f32>, f64);
 const DESCRIPTORS: [Descriptor; 2] = [(gradients, 0.6), (histogram, 0.75)];
 
 /// Returns the mirrored classes among the images that have a signature. `labels` has the class of each image.
-pub fn mirrored_classes(signatures: &[Option<Signature>], labels: &[u32]) -> Vec<MirroredClasses> {
+pub fn flipped_classes(signatures: &[Option<Signature>], labels: &[u32]) -> Vec<FlippedClasses> {
     let classes = by_class(signatures, labels);
     let mut found = Vec::new();
     for (describe, threshold) in DESCRIPTORS {
@@ -40,7 +40,7 @@ pub fn mirrored_classes(signatures: &[Option<Signature>], labels: &[u32]) -> Vec
         for (flip, bit) in [(Flip::Horizontal, 1), (Flip::Vertical, 2)] {
             for pair in pairs(&plain, &described(Orientation(bit)), threshold) {
                 let classes = pair.map(|class| classes[class].0);
-                found.push(MirroredClasses { flip, classes });
+                found.push(FlippedClasses { flip, classes });
             }
         }
     }
@@ -181,12 +181,12 @@ mod tests {
             Some(Signature::of(&pixels, ImageSize::square(48)))
         };
         let signatures = Vec::from_iter(labels.iter().map(image));
-        let pairs = mirrored_classes(&signatures, &labels).into_iter();
+        let pairs = flipped_classes(&signatures, &labels).into_iter();
         pairs.map(|pair| (pair.flip, pair.classes)).collect()
     }
 
     #[test]
-    fn mirrored_classes_are_found_with_their_flip_wherever_the_objects_lie() {
+    fn flipped_classes_are_found_with_their_flip_wherever_the_objects_lie() {
         for jitter in [2, 24] {
             assert_eq!(
                 found(&[DISC, RIGHT, UP, CORNER, LEFT, DOWN], jitter),
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_asymmetric_nor_equal_classes_mirror_each_other() {
+    fn neither_asymmetric_nor_equal_classes_are_flips_of_each_other() {
         for jitter in [2, 24] {
             let shapes = [DISC, DISC, RIGHT, RIGHT, UP, CORNER];
             assert_eq!(found(&shapes, jitter), [], "{jitter}");

@@ -1,7 +1,7 @@
 //! Notices that a model confuses classes which are each other's mirror images, and says what to do about it.
 
 use coordinator_config::key;
-use coordinator_core::split::{Flip, MirroredClasses};
+use coordinator_core::split::{Flip, FlippedClasses};
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
 
@@ -33,7 +33,7 @@ impl Training {
     }
 
     /// Returns the next step if the model confuses mirrored classes, and the run has not yet tried everything.
-    pub(crate) fn mirror_advice(&self, results: &Assessment) -> Option<String> {
+    pub(crate) fn flip_advice(&self, results: &Assessment) -> Option<String> {
         if let Some(confused) = self.confused(results, |flip| self.flips(flip)) {
             let flags = confused.flags;
             return Some(format!(
@@ -70,7 +70,7 @@ impl Training {
     fn confused(&self, results: &Assessment, counts: impl Fn(Flip) -> bool) -> Option<Confused> {
         let mut pairs = Vec::new();
         let mut flags = Vec::new();
-        for MirroredClasses { flip, classes } in self.mirrored.iter().copied() {
+        for FlippedClasses { flip, classes } in self.flipped.iter().copied() {
             let [mistakes, images] = mistakes(results, classes);
             let is_confused =
                 mistakes >= MIN_MISTAKES && mistakes as f64 >= MIN_SHARE * images as f64;
@@ -132,13 +132,13 @@ mod tests {
 
     /// Returns the warning and the advice for two classes of 20 images, of which `correct` each are recognised.
     fn remarks(settings: &str, flips: &[Flip], correct: u64) -> (Option<String>, String) {
-        let mirrored = |flip: &Flip| MirroredClasses {
+        let flipped = |flip: &Flip| FlippedClasses {
             flip: *flip,
             classes: [0, 1],
         };
         let training = Training {
             settings: toml::from_str(&format!("data = 'photos'\n{settings}")).unwrap(),
-            mirrored: flips.iter().map(mirrored).collect(),
+            flipped: flips.iter().map(flipped).collect(),
             ..Training::default()
         };
         let results = assessed(&[(SetKind::Validation, [(correct, 20); 2])]);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_said_unless_mirrored_classes_are_confused() {
+    fn nothing_is_said_unless_flipped_classes_are_confused() {
         for (flips, correct) in [(&BOTH[..], 19), (&[], 12)] {
             let (warning, advice) = remarks(FLIPS, flips, correct);
             assert!(warning.is_none() && !advice.contains("flip"), "{advice}");

@@ -6,12 +6,12 @@ use input::text::excerpt;
 use protocol::warning::{Warning, WarningKind};
 use protocol::{DataFile, Objective, Part, Targets};
 
-use super::{Corrections, Decision, Label, locate};
+use super::{Annotations, Decision, Label, locate};
 use crate::manifest::error::{ManifestError, Result, counted, few};
 use crate::manifest::targets::{self, strata};
 use crate::manifest::{ListingRequest, Manifest, Purpose, Source, groups, open, selection, trains};
 
-impl Corrections {
+impl Annotations {
     /// Lists the data with these corrections. Only training needs every image that they name.
     pub(in crate::manifest) fn read(&self, request: &ListingRequest) -> Result<Manifest> {
         let mut known = request.known.to_vec();

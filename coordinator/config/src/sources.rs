@@ -116,7 +116,7 @@ impl Sources {
         }
     }
 
-    /// Returns the corrections of the run whose settings are in `file`, if it has any.
+    /// Returns the annotations of the run whose settings are in `file`, if it has any.
     pub fn stored_annotations(&self) -> Result<Option<Arc<Annotations>>, ConfigError> {
         let path = self
             .file

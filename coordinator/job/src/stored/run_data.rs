@@ -1,4 +1,4 @@
-//! Finds the data of a stored run, with its corrections and its split.
+//! Finds the data of a stored run, with its annotations and its split.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ pub struct RunData {
 }
 
 impl RunData {
-    /// `unlabelled` is a further place in which to look for the images that the run's corrections add.
+    /// `unlabelled` is a further place in which to look for the images that the run's annotations add.
     pub fn of(run: &StoredRun, unlabelled: Option<&Path>) -> Result<Self, Failure> {
         Self::at(run, source(run, unlabelled, true)?)
     }

@@ -125,7 +125,7 @@ pub struct Manifest {
     /// The directory for each path prefix. The first matching prefix applies.
     places: Vec<(String, PathBuf)>,
     archived: Archived,
-    /// The images that corrections have added from elsewhere, by their paths in the manifest.
+    /// The images that annotations have added from elsewhere, by their paths in the manifest.
     added: HashMap<String, ImageFile>,
     /// Class names in bytewise order, or in the order of their numbers if shards number them. A label is a
     /// position in this list. For an objective without classes, these are the names of the labels or targets.
@@ -189,7 +189,7 @@ impl Manifest {
         manifest
     }
 
-    /// Returns the manifest of data without labels, to which only corrections add images.
+    /// Returns the manifest of data without labels, to which only annotations add images.
     pub fn empty() -> Self {
         Self::new(
             "unlabelled images",

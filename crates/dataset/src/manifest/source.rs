@@ -31,7 +31,7 @@ pub struct Source {
     pub companions: Companions,
     /// The changes that a review has made to the labels and the images of `data`.
     pub annotations: Option<Arc<Annotations>>,
-    /// The first place in which to look for the images that the corrections add.
+    /// The first place in which to look for the images that the annotations add.
     pub unlabelled: Option<PathBuf>,
 }
 
@@ -129,7 +129,7 @@ impl Source {
             .map(PathBuf::as_path)
     }
 
-    /// Returns the folders, archives and lists that hold the images which the corrections add.
+    /// Returns the folders, archives and lists that hold the images which the annotations add.
     pub fn collections(&self) -> impl Iterator<Item = &Path> {
         let recorded = self
             .annotations
@@ -178,7 +178,7 @@ impl Source {
     }
 
     /// Like [`has`](Self::has), but counts the images that a setting leaves out too. It builds the manifest only if
-    /// there are corrections.
+    /// there are annotations.
     pub fn may_have(&self, images: usize) -> bool {
         if self.annotations.is_some() {
             return self

@@ -1,4 +1,4 @@
-//! Applies corrections to the manifest of the user's data.
+//! Applies annotations to the manifest of the user's data.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,7 +12,7 @@ use crate::manifest::targets::{self, strata};
 use crate::manifest::{ListingRequest, Manifest, Purpose, Source, groups, open, selection, trains};
 
 impl Annotations {
-    /// Lists the data with these corrections. Only training needs every image that they name.
+    /// Lists the data with these annotations. Only training needs every image that they name.
     pub(in crate::manifest) fn read(&self, request: &ListingRequest) -> Result<Manifest> {
         let mut known = request.known.to_vec();
         known.retain(|name| !self.new_outputs.contains(name));
@@ -48,7 +48,7 @@ impl Annotations {
         Ok(manifest)
     }
 
-    /// Changes the images, the labels and the sets of `manifest`, which lists `source` without corrections.
+    /// Changes the images, the labels and the sets of `manifest`, which lists `source` without annotations.
     pub fn apply(&self, manifest: &mut Manifest, source: &Source) -> Result<()> {
         let objective = source.layout.objective();
         manifest.retain(|file| {

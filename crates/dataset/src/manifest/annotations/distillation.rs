@@ -185,7 +185,7 @@ impl Distillation {
             .collect()
     }
 
-    /// Reduces `manifest` to the teacher's images, in the sets that `corrections` name, and appends the unlabelled ones.
+    /// Reduces `manifest` to the teacher's images, in the sets that `annotations` name, and appends the unlabelled ones.
     pub(super) fn apply(
         &self,
         annotations: &Annotations,

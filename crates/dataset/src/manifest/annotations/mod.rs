@@ -130,7 +130,7 @@ impl Annotations {
         serde_json::json!(self).to_string()
     }
 
-    /// Returns whether the corrections decide which images are held out.
+    /// Returns whether the annotations decide which images are held out.
     pub fn fixes_split(&self) -> bool {
         !self.validation.is_empty()
     }

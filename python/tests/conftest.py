@@ -12,6 +12,8 @@ import finetune_rs as ft
 for name in [name for name in os.environ if name.startswith("FINETUNE_")]:
     del os.environ[name]
 os.environ.update(HF_HUB_OFFLINE="1", ORT_DISABLE_TELEMETRY="1", FINETUNE_METRICS_LISTEN="127.0.0.1:0")
+# Tests look for details, and for sentences that the default console would wrap.
+os.environ["FINETUNE_VERBOSE"] = "true"
 
 
 @pytest.fixture(autouse=True)

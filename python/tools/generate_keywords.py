@@ -104,6 +104,8 @@ def typed_dict(name: str, base: str, docstring: str, members: list[Keyword]) -> 
 
 def generate() -> str:
     settings = keywords((REFERENCE / "settings.md").read_text(encoding="utf-8"))
+    # In Python, `verbose` says whether to print at all.
+    settings = [keyword for keyword in settings if keyword.name != "verbose"]
     sections = re.split(r"^## ", (REFERENCE / "commands.md").read_text(encoding="utf-8"), flags=re.MULTILINE)
     commands = {section.partition("\n")[0]: keywords(section) + shared(section, sections[-1]) for section in sections}
 

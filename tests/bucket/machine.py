@@ -28,6 +28,7 @@ class Machine:
             "PATH": f"{programs}:{os.environ['PATH']}",
             "HOME": str(disk),
             "OMP_NUM_THREADS": "1",
+            "FINETUNE_VERBOSE": "true",
             "AWS_ENDPOINT_URL": proxy.url,
             "AWS_ENDPOINT_URL_STS": f"{proxy.url}/sts",
             "AWS_EC2_METADATA_SERVICE_ENDPOINT": proxy.url,

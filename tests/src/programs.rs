@@ -94,6 +94,8 @@ pub(crate) fn clean(mut command: Command) -> Command {
     for (variable, _) in std::env::vars().filter(|(name, _)| is_users_setting(name)) {
         command.env_remove(variable);
     }
+    // Tests look for details, and for sentences that the default console would wrap.
+    command.env("FINETUNE_VERBOSE", "true");
     // Tests stay offline, and do not see weights that the user has downloaded.
     command.env("FINETUNE_FETCH_WEIGHTS_URL", "offline");
     command.env("XDG_CACHE_HOME", scratch().join("cache"));

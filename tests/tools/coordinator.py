@@ -20,6 +20,8 @@ from tools import ROOT, Failed, get, until
 # A run takes its settings from the tool alone.
 for variable in [name for name in os.environ if name.startswith("FINETUNE_")]:
     del os.environ[variable]
+# Tools look for details, and for sentences that the default console would wrap.
+os.environ["FINETUNE_VERBOSE"] = "true"
 
 
 def arguments(description: str | None) -> argparse.ArgumentParser:

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use common::{cache_dirs, weight_caches};
 use models::{Model, Pretrained};
 
+use super::notes::FOUND;
 use super::{DEFAULT_WEIGHTS, Sources};
 
 /// What remains to be done for `--pretrained auto` once the settings are resolved.
@@ -39,7 +40,7 @@ pub(super) fn choose(
     let text = |path: PathBuf| path.into_os_string().into_string().ok();
     let mut all = ours.chain(theirs.unwrap_or_default()).filter_map(text);
     if let Some(file) = all.find(|file| sources.root.join(file).exists()) {
-        notes.push(format!("weights: {file} (found)"));
+        notes.push(format!("weights: {file}{FOUND}"));
         return (file, AutoWeights::Settled);
     }
     if let Some(file) = shared.and_then(|folder| text(folder.join(&name))) {

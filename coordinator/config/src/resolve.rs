@@ -10,6 +10,7 @@ use coordinator_core::split::DivisionSetting;
 use models::Model;
 use settings::training::{Head, Optimizer, Training};
 
+use super::notes::{FEATURE_CACHE, LEARNING_RATES};
 use super::{
     AutoWeights, Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Origins,
     Preset, RunConfig, Sources, auto_recipe, auto_weights, batch, key, layer_lr, model_file,
@@ -235,7 +236,7 @@ fn feature_cache(training: &Training) -> Option<String> {
         [first, .., last] => format!("{first} to {last}"),
     };
     Some(format!(
-        "feature cache: the outputs of {groups} are computed once, except for augmented images or on several GPUs"
+        "{FEATURE_CACHE}the outputs of {groups} are computed once, except for augmented images or on several GPUs"
     ))
 }
 
@@ -286,7 +287,7 @@ fn learning_rates(
     if is_pretrained && text == "auto" && !only_probes {
         let scaled = (factor > 1.0).then(|| format!("; times {factor} for the larger batch"));
         let scaled = scaled.unwrap_or_default();
-        notes.push(format!("learning rates: {said}{scaled}"));
+        notes.push(format!("{LEARNING_RATES}{said}{scaled}"));
     }
     if draft.training.optimizer == Optimizer::Sgd && text == "auto" {
         notes.push(String::from(
@@ -318,6 +319,10 @@ fn saved(given: Given, asked: &Given, config: &RunConfig) -> Given {
         if !asked.has(key) {
             saved.remove(key);
         }
+    }
+    // Older versions reject this key, so only a run that uses it stores it.
+    if !config.verbose {
+        saved.remove(key::VERBOSE);
     }
     // Leave the default unsaved, so that it follows --workers when a resume adds workers.
     if config.max_workers == config.workers {

@@ -450,6 +450,12 @@ pub struct RunConfig {
     #[arg(long, value_name = "FORMAT", default_value = "text", help_heading = NETWORK)]
     pub log_format: LogFormat,
 
+    /// Also print the details of a run, such as its caches, the results of each class and its files, and wrap no lines
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+        action = ArgAction::Set, default_missing_value = "true", default_value = "false",
+        help_heading = NETWORK)]
+    pub verbose: bool,
+
     /// Whether the weights of `--pretrained auto` still have to be downloaded, or are unavailable.
     #[arg(skip = AutoWeights::Settled)]
     pub auto_weights: AutoWeights,

@@ -207,6 +207,17 @@ fn a_saved_configuration_repeats_itself() {
 }
 
 #[test]
+fn only_a_verbose_run_stores_that_key_and_a_resume_may_change_it() {
+    let plain = Case::with(&[]).load(None, "").unwrap().config;
+    assert!(!plain.verbose && !plain.to_toml().contains("verbose"));
+    let case = Case::with(&[("FINETUNE_VERBOSE", "1")]);
+    let verbose = case.load(Some(&plain.to_toml()), "").unwrap().config;
+    assert!(verbose.verbose && verbose.to_toml().contains("verbose = true"));
+    verbose.check_continues(&plain).unwrap();
+    assert_eq!(verbose.changed(&plain), [""; 0]);
+}
+
+#[test]
 fn slices_are_balanced_only_where_results_do_not_depend_on_them() {
     let case = Case::with(&[]);
     for (flags, balances, noted) in [

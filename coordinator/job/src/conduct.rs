@@ -156,7 +156,7 @@ impl Study<'_> {
             }
         }
         for note in &self.request.notes {
-            console.say_once(note.clone());
+            console.setting_note(note);
         }
         // A single candidate may use another image size than the trials, so the image cache is emptied. The feature cache
         // stays, because a linear probe can reuse the backbone's outputs from its trial.

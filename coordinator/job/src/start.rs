@@ -108,6 +108,7 @@ async fn run_locally(
     };
     let json = request.config.log_format == LogFormat::Json;
     let progress = Progress::new(json).map_err(Failure::internal)?;
+    let progress = progress.verbose(request.config.verbose);
     let level = if json { "info" } else { "warn" };
     let logs = logging::init(json, level, progress.log_writer()).map_err(Failure::internal)?;
     let performed = perform(&mut request, arguments, progress, &logs, mirror).await;
@@ -217,7 +218,7 @@ fn resolve_candidates(
     }
     request.warnings.extend_from_slice(&arguments.warnings);
     for note in &request.notes {
-        console.say_once(note.clone());
+        console.setting_note(note);
     }
     for warning in &request.warnings {
         console.warn(warning);

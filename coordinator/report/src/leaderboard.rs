@@ -75,7 +75,7 @@ impl Leaderboard {
             columns: columns.map(str::to_owned).into(),
             rows: ranked.chain(others).collect(),
             notes: notes(study, objective, standings.len()),
-            warnings: warnings(study, &standings),
+            warnings: warnings(study, &standings, &[]),
         }
     }
 
@@ -195,8 +195,15 @@ fn state(study: &StudyRecord, first: usize, activity: impl Fn(usize) -> Option<S
     }
 }
 
+/// Returns the warnings of the leaderboard without the kinds that the winner has, which the summary of its run shows.
+pub fn warnings_of_others(study: &StudyRecord) -> Vec<String> {
+    let known = study.winner_figures().map(|winner| &winner.warnings[..]);
+    warnings(study, &study.standings(), known.unwrap_or_default())
+}
+
 /// Words each kind of warning as the best candidate with that kind has it, and names the candidates that share the kind.
-fn warnings(study: &StudyRecord, standings: &[Standing]) -> Vec<String> {
+/// The kinds of the `known` warnings are left out.
+fn warnings(study: &StudyRecord, standings: &[Standing], known: &[Warning]) -> Vec<String> {
     let indices = standings
         .iter()
         .flat_map(|standing| standing.candidate..standing.candidate + study.folds);
@@ -205,7 +212,7 @@ fn warnings(study: &StudyRecord, standings: &[Standing]) -> Vec<String> {
     let finished = Vec::from_iter(finished);
     let mut firsts: Vec<Warning> = Vec::new();
     for warning in finished.iter().flat_map(|(_, figures)| &figures.warnings) {
-        if firsts.iter().all(|first| first.kind != warning.kind) {
+        if (firsts.iter().chain(known)).all(|seen| seen.kind != warning.kind) {
             firsts.push(warning.clone());
         }
     }
@@ -317,10 +324,16 @@ mod tests {
             (0.1, vec![leak.clone()]),
             (0.5, vec![leak, weak("bad")]),
         ];
-        let study = StudyRecord::new(candidates.map(finished).into(), 1);
+        let mut study = StudyRecord::new(candidates.map(finished).into(), 1);
         let text = Leaderboard::new(&study, Objective::default(), |_| None).text();
         let expected = "\nWarning for all candidates: a leak; group them.\n\
             Warning for candidate 3, and likewise 1: bad; check.";
         assert!(text.ends_with(expected), "{text}");
+        assert_eq!(warnings_of_others(&study).len(), 2);
+        study.winner = Some(2);
+        assert_eq!(
+            warnings_of_others(&study),
+            ["Warning for candidate 3, and likewise 1: bad; check."]
+        );
     }
 }

@@ -13,6 +13,7 @@ use crate::wording::Wording;
 pub type Remark = (&'static str, String);
 
 pub const WARNING: &str = "Warning";
+pub const REFIT: &str = "Refit";
 pub const NEXT_STEP: &str = "Next step";
 
 pub const REFITTED: &str = "the validation figures are those of the probe on the training images alone; the saved \
@@ -37,7 +38,7 @@ impl Assessment {
                 .map(|comparison| (COMPARISON_TITLE, describe_comparison(comparison))),
             self.ensemble_size.map(|size| ("Ensemble", ensemble(size))),
             self.earlier_model().map(|text| ("Earlier model", text)),
-            self.is_refitted.then(|| ("Refit", REFITTED.to_owned())),
+            self.is_refitted.then(|| (REFIT, REFITTED.to_owned())),
             self.unknown_images().map(|text| ("Unknown images", text)),
             (self.training.as_ref()).map(|training| (NEXT_STEP, training.next_step(self))),
         ];

@@ -165,18 +165,16 @@ impl fmt::Display for SpeedUp {
     }
 }
 
-/// Formats the times as one line. Those of a single worker have no all-reduce and no scaling efficiency.
+/// Formats the times as one line. Those of a single worker have no all-reduce.
 impl fmt::Display for StepTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [compute, all_reduce, data_wait] =
             [self.compute, self.all_reduce, self.data_wait].map(duration);
         match self.scaling_efficiency {
             None => write!(f, "compute {compute}, data wait {data_wait}"),
-            Some(efficiency) => write!(
+            Some(_) => write!(
                 f,
-                "compute {compute}, all-reduce {all_reduce}, data wait {data_wait}: estimated scaling \
-                 efficiency {:.0}%",
-                100.0 * efficiency
+                "compute {compute}, all-reduce {all_reduce}, data wait {data_wait}"
             ),
         }
     }
@@ -212,8 +210,10 @@ pub(crate) mod tests {
         let epochs = [epoch(8, [4.0, 5.0, 1.0]), epoch(7, [26.0, 3.0, 1.0]), alone];
         assert_eq!(
             line(&epochs).unwrap(),
-            "compute 50 s, all-reduce 8.0 s, data wait 3.0 s: estimated scaling efficiency 75%"
+            "compute 50 s, all-reduce 8.0 s, data wait 3.0 s"
         );
+        let time = StepTime::of(&epochs).unwrap();
+        assert_eq!(time.scaling_efficiency, Some(0.75));
         assert_eq!(line(&epochs[2..]).unwrap(), "compute 20 s, data wait 1.0 s");
     }
 

@@ -21,7 +21,7 @@ pub fn columns(metric: Metric) -> Row {
 }
 
 /// What the figures in the table of trials describe.
-pub const NOTE: &str = "One number of images means cross-validation, and two are the training and validation images. \
+pub const NOTE: &str = "A trial is scored by cross-validation, unless its row names validation images. \
     No trial saw a test image.";
 
 /// Describes a trial that is running.
@@ -116,6 +116,17 @@ pub fn candidate(choice: &Choice) -> String {
     parts.join(", ")
 }
 
+/// Describes the model of a trial that has a score to compare, such as `resnet18, 64 px, all stages`.
+pub fn scored_model(trial: &Trial) -> Option<String> {
+    let stages = match trial.kind {
+        TrialKind::Pilot | TrialKind::Symmetries => return None,
+        TrialKind::AllStages => ", all stages",
+        _ => "",
+    };
+    let choice = &trial.choice;
+    Some(format!("{}, {}{stages}", name(choice), input(choice)))
+}
+
 /// Says why the search chose a linear probe or fine-tuning, as a sentence.
 pub fn reason(decision: &Decision) -> String {
     let (chosen, other) = match decision.choice.fine_tuning {
@@ -126,7 +137,7 @@ pub fn reason(decision: &Decision) -> String {
         Reason::Settings => format!("Your settings rule out {other}."),
         Reason::Time => "--max-time is too short for fine-tuning.".to_owned(),
         Reason::Trials => {
-            format!("The trials favour {chosen}, so {other} was not trained to the end.")
+            format!("The trials favour {chosen}, so {other} is not among the candidates.")
         }
         Reason::Provisional => format!(
             "It competes with {} on the validation set.",
@@ -156,7 +167,7 @@ pub fn rows(decision: &Decision, metric: Metric) -> Vec<Row> {
     for (index, TrialResult { trial, score }) in results.into_iter().enumerate() {
         let images = match (trial.kind, trial.images) {
             (TrialKind::Short | TrialKind::Finished, [train, validation]) => {
-                format!("{train} + {validation}")
+                format!("{train} training + {validation} validation")
             }
             (_, [train, validation]) => (train + validation).to_string(),
         };

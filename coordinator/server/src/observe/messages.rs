@@ -1,7 +1,9 @@
 //! Messages for the user about the facts of a run, such as warnings and the size of the data set.
 
 use coordinator_core::Fact;
-use coordinator_core::event::{AllLimits, Backend, Obstacle, Precision, TestFigures, WaitReason};
+use coordinator_core::event::{
+    AllLimits, Backend, Obstacle, Precision, SplitNote, TestFigures, WaitReason,
+};
 use coordinator_core::scaling::BATCH_PER_GPU;
 use coordinator_core::split::Split;
 use coordinator_core::words::{count, few};
@@ -46,7 +48,7 @@ pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
             "streaming {}: each is decoded when a batch needs it",
             count(*images, "image")
         )),
-        Fact::Tested(figures) => console.say(&tested(view.objective, figures)),
+        Fact::Tested(figures) => console.detail(&tested(view.objective, figures)),
         Fact::SplitReady { classes, split, .. } => {
             console.say_once(data(view.objective, classes.len(), split))
         }
@@ -77,6 +79,9 @@ pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
             processors,
         } => console.say_once(too_many_threads(host, *workers, *threads, *processors)),
         Fact::SlowTransport { hosts, obstacle } => console.say_once(slow_transport(hosts, *obstacle)),
+        Fact::SplitNote(note @ SplitNote::Together { groups: 0, duplicates: 0, .. }) => {
+            console.detail_once(note.to_string())
+        }
         Fact::SplitNote(note) => console.say_once(printable(&note.to_string())),
         _ => {}
     }

@@ -1,9 +1,11 @@
 //! The results of a run: the plots, which are prepared here and rendered by the recorder, and the final
 //! summary on the console.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
+use coordinator_config::key;
 use coordinator_core::budget::ValidatedEpoch;
 use coordinator_core::event::{FinishedEpoch, Outcome, Precision, StopReason};
 use report::assessment::Assessment;
@@ -21,11 +23,11 @@ use rundir::{
     PREDICTIONS, Render, StoredRun, WARNINGS, Warnings,
 };
 
-use super::model_card::Course;
+use super::model_card::{About, Course};
 use super::{LrFinder, Observers, mistakes};
 use crate::observe::console::Summary;
 use crate::observe::metrics::{self, RunState};
-use crate::observe::view::Test;
+use crate::observe::view::{Test, WorkerView};
 
 #[derive(Clone, PartialEq, Default)]
 pub struct Predictions {
@@ -175,6 +177,7 @@ impl Observers {
         let objective = self.view.objective;
         self.progress.summary(&Summary {
             objective,
+            model: describe_model(&self.setup.card, record.best_epoch()),
             reason,
             epochs: record.epochs.len() as u32,
             patience: self.setup.about.patience,
@@ -188,6 +191,7 @@ impl Observers {
             seconds: (self.before + self.began.elapsed()).as_secs_f64(),
             steps: StepTime::of(&record.epochs),
             speed_up: SpeedUp::of(&record.epochs),
+            shares_cores: share_cores(&self.view.workers),
             program: program(),
             demo: self.setup.card.is_demo,
             unused_gpus: self.setup.unused_gpus.clone(),
@@ -267,6 +271,29 @@ fn stored_results(run_dir: &Path) -> Option<Assessment> {
     Assessment::read(&StoredRun::read(run_dir).ok()?).ok()?
 }
 
+/// Names the model and says how its weights of `best_epoch` were trained, such as `resnet18 at 224 px, linear probe`.
+fn describe_model(about: &About, best_epoch: Option<u32>) -> String {
+    let is_probe = |(name, value): &(String, String)| name == key::HEAD && value == "probe";
+    // Later epochs fine-tune the model of a probe.
+    let method = if about.settings.iter().any(is_probe) && best_epoch == Some(1) {
+        "linear probe"
+    } else if about.pretrained.is_some() {
+        "fine-tuned"
+    } else {
+        "trained from scratch"
+    };
+    // The name of an exported model ends with a hash.
+    let name = about.model.name().split('@').next().unwrap_or_default();
+    format!("{name} at {} px, {method}", about.preprocessing.image_size)
+}
+
+/// Whether several of the ranks compute on the CPU of the same machine.
+fn share_cores(workers: &[WorkerView]) -> bool {
+    let mut hosts = BTreeSet::new();
+    let is_on_cpu = |worker: &&WorkerView| worker.rank.is_some() && worker.device == "cpu";
+    (workers.iter().filter(is_on_cpu)).any(|worker| !hosts.insert(&worker.host))
+}
+
 /// Whether the last epoch's validation loss is at least 5 % below that of every earlier epoch.
 fn improves(epochs: &[FinishedEpoch]) -> bool {
     let [before @ .., last] = epochs else {
@@ -285,7 +312,34 @@ fn program() -> String {
 
 #[cfg(test)]
 mod tests {
+    use coordinator_core::WorkerId;
+
     use super::*;
+    use crate::observe::metrics::WorkerState;
+
+    #[test]
+    fn only_ranks_on_the_cpu_of_one_machine_share_cores() {
+        let worker = |rank, host, device: &str| WorkerView {
+            rank,
+            device: device.to_owned(),
+            ..WorkerView::new(WorkerId(0), host, WorkerState::Healthy)
+        };
+        let beside_first = |other| share_cores(&[worker(Some(0), "a", "cpu"), other]);
+        assert!(beside_first(worker(Some(1), "a", "cpu")));
+        assert!(!beside_first(worker(Some(1), "b", "cpu")));
+        assert!(!beside_first(worker(Some(1), "a", "cuda:0")));
+        assert!(!beside_first(worker(None, "a", "cpu")));
+    }
+
+    #[test]
+    fn a_model_is_a_probe_only_with_the_weights_of_its_first_epoch() {
+        let mut about = About::default();
+        assert!(describe_model(&about, Some(1)).ends_with(" px, trained from scratch"));
+        about.pretrained = Some("weights.safetensors".to_owned());
+        about.settings = vec![("head".to_owned(), "probe".to_owned())];
+        assert!(describe_model(&about, Some(1)).ends_with(" px, linear probe"));
+        assert!(describe_model(&about, Some(2)).ends_with(" px, fine-tuned"));
+    }
 
     #[test]
     fn a_run_improves_as_long_as_its_last_epoch_is_clearly_the_best() {

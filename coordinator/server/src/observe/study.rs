@@ -95,10 +95,10 @@ impl StudyObservers {
         Ok(Dashboard { status, registry })
     }
 
-    /// Prints an entry of the study's own journal.
+    /// Prints an entry of the study's own journal. The default console has a row for each candidate instead.
     pub fn happened(&mut self, entry: &JournalEntry) {
         let event = words::event(entry, self.objective);
-        self.progress.say(&printable(&format!(
+        self.progress.detail(&printable(&format!(
             "{} {}",
             event.title.to_lowercase(),
             event.text
@@ -175,6 +175,7 @@ impl StudyObservers {
         if workers == 0 {
             parts.push("waiting for workers".to_owned());
         }
+        self.progress.list_candidates(self.objective, study);
         self.progress.count_workers((workers == 0).then_some(0));
         self.progress.describe("candidates", parts.join(", "));
     }
@@ -182,7 +183,8 @@ impl StudyObservers {
     pub fn print_leaderboard(&mut self, study: &StudyRecord) {
         self.progress.clear();
         let board = Leaderboard::new(study, self.objective, |_| None).with_latencies(study);
-        self.progress.say(&format!("\n{}\n", board.text()));
+        self.progress.detail(&format!("\n{}\n", board.text()));
+        self.progress.conclude_study(self.objective, study);
     }
 
     /// Shows that the study has ended without a winner. `reason` is its label among the stop reasons, if it has one.

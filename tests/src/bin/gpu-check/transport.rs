@@ -15,7 +15,7 @@ pub(crate) fn check(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let gpu = setting.two_gpus()?;
     let (slow, transports) = train(setting, &gpu, "1", "none");
     assert_eq!(slow.output.matches(WARNING).count(), 1, "{}", slow.output);
-    slow.assert_said(0, &["NCCL_SHM_DISABLE", "estimated scaling efficiency"]);
+    slow.assert_said(0, &["NCCL_SHM_DISABLE", ", all-reduce "]);
     if setting.dry {
         return Ok(());
     }

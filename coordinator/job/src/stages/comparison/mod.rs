@@ -182,7 +182,7 @@ impl Comparison {
             let choice = report::trials::choice(&decision.choice);
             observers
                 .progress
-                .say(&format!("recipe auto chose {choice}\n"));
+                .detail(&format!("recipe auto chose {choice}\n"));
         }
         Ok(candidate.region.clone())
     }

@@ -1,13 +1,17 @@
-//! Prints the journal and the current state of a run.
+//! Prints the journal and the current state of a run or a study.
 
 use coordinator_core::Fact;
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::event::{StopReason, WaitReason};
+use coordinator_core::search::{Decision, TrialResult};
 use coordinator_core::words::count;
+use report::leaderboard::warnings_of_others;
 use report::{trials, words};
-use rundir::record::JournalEntry;
+use rundir::record::{JournalEntry, RunRecord};
+use rundir::study::StudyRecord;
+use scoring::Objective;
 
-use super::{Progress, format};
+use super::{Progress, format, search};
 use crate::observe::view::RunView;
 
 impl Progress {
@@ -17,10 +21,16 @@ impl Progress {
             JournalEntry::ModelSelected {
                 model, candidates, ..
             } if !self.sentences => {
-                self.say(&format::candidates(self.objective, model, candidates));
+                self.detail(&search::models(self.objective, model, candidates));
+                self.brief(&format!("model auto chose {model}"));
             }
             JournalEntry::RecipeChosen(decision) if !self.sentences => {
-                self.say(&format::decision(self.objective, &decision.into()));
+                let decision = Decision::from(decision);
+                self.detail(&search::decision(self.objective, &decision));
+                if decision.rivals.is_empty() {
+                    let choice = trials::choice(&decision.choice);
+                    self.brief(&format!("recipe auto chose {choice}"));
+                }
             }
             JournalEntry::Trial(_) if !self.sentences => {}
             JournalEntry::Timed { network, .. } if network.is_empty() => {}
@@ -43,10 +53,53 @@ impl Progress {
         }
     }
 
-    /// Prints that a task has started, and shows it in the progress line.
+    /// Prints as a detail that a task has started, and shows it in the progress line.
     fn announce(&mut self, task: String) {
-        self.say(&task);
+        self.detail(&task);
         self.begin(task);
+    }
+
+    /// Prints the row of the newest trial in `record`. The first row is preceded by the heading.
+    fn trial_ended(&mut self, record: &RunRecord) {
+        let ended = record.events.iter().filter_map(|line| match &line.entry {
+            JournalEntry::Trial(result) => Some(result.into()),
+            _ => None,
+        });
+        let ended: Vec<TrialResult> = ended.collect();
+        if let Some(row) = search::last_trial(self.objective, &ended).filter(|_| !self.verbose) {
+            self.say_once(search::trials_heading(self.objective));
+            self.say(&row);
+        }
+    }
+
+    /// Prints a row for each candidate that has ended and has none yet. The first row is preceded by the heading.
+    pub(in crate::observe) fn list_candidates(
+        &mut self,
+        objective: Objective,
+        study: &StudyRecord,
+    ) {
+        for index in 0..study.candidates.len() {
+            if !self.listed_candidates.contains(&index)
+                && let Some(row) = search::candidate(objective, study, index)
+            {
+                if self.listed_candidates.is_empty() {
+                    self.brief(&search::candidates_heading(objective, study));
+                }
+                self.listed_candidates.insert(index);
+                self.brief(&row);
+            }
+        }
+    }
+
+    /// Prints what the rows of the candidates lack of the leaderboard: the means of folds, the warnings and the winner.
+    pub(in crate::observe) fn conclude_study(&mut self, objective: Objective, study: &StudyRecord) {
+        self.list_candidates(objective, study);
+        let mut lines = search::means(objective, study);
+        lines.extend(warnings_of_others(study));
+        lines.extend(search::winner(study));
+        for line in lines {
+            self.brief(&line);
+        }
     }
 
     /// Shows the part of `view` that `fact` has changed, in the progress line or as a row of the epoch table.
@@ -59,7 +112,14 @@ impl Progress {
             Fact::Preparing { done, total } => self.counted("decoding images", *done, *total),
             Fact::Fitting { done, total } => self.counted("fitting the head, batch", *done, *total),
             Fact::TrialStarted(trial) => self.announce(trials::trial(trial)),
-            Fact::SearchPlanned(overview) => self.say(&trials::overview(overview)),
+            Fact::TrialEnded(_) => self.trial_ended(&view.record),
+            Fact::SearchPlanned(overview) => {
+                self.detail(&trials::overview(overview));
+                let time = words::duration(overview.seconds.round());
+                self.brief(&format!(
+                    "plan: run trials, then train the best models; about {time}"
+                ));
+            }
             Fact::Testing { samples } => {
                 let images = count(*samples as usize, "test image");
                 self.announce(format!("evaluating the best weights on {images}"));

@@ -3,11 +3,16 @@
 //! The progress line is drawn on stderr, and permanent lines go to stdout. Without a terminal, progress is
 //! printed periodically as plain lines. With JSON logging, all lines go to the log. The only value that this
 //! module computes is the remaining time.
+//!
+//! The default console leaves out details and wraps long lines. `--verbose`, the log and a candidate's file do neither.
 
 mod apply;
 mod format;
 mod screen;
+mod search;
 mod shortage;
+mod summary;
+mod wrap;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -20,12 +25,14 @@ use coordinator_core::event::FinishedEpoch;
 use coordinator_core::warning::Warning;
 use coordinator_core::words::count;
 use format::Activity;
-pub use format::{Summary, headline, seconds_left};
+pub use format::{headline, seconds_left};
 use indicatif::{MultiProgress, ProgressDrawTarget};
 use input::text::printable;
 use scoring::Objective;
 use screen::{Line, Lines, Out, Screen};
 use shortage::Shortage;
+use summary::Style;
+pub use summary::Summary;
 use tracing_subscriber::fmt::MakeWriter;
 
 use super::epoch_progress::CompletedStep;
@@ -45,6 +52,8 @@ pub struct Progress {
     sentences: bool,
     /// Whether the run was interrupted, in which case the remaining time is no longer shown.
     stopping: bool,
+    /// Whether details are printed and no line is wrapped.
+    verbose: bool,
     heading_shown: bool,
     activity: Option<Activity>,
     /// When progress was last printed as a line. Initially, this is the start of the run.
@@ -53,6 +62,8 @@ pub struct Progress {
     /// The wall time of the last epoch, including validation. After a regrouping, only the last generation
     /// counts.
     epoch_seconds: Option<f64>,
+    /// The indices of the candidates whose rows have been printed.
+    listed_candidates: BTreeSet<usize>,
     /// The lines that are not to be repeated.
     said_once: BTreeSet<String>,
     /// The workers that the job lacks, if the user has to start them.
@@ -71,10 +82,18 @@ impl Progress {
         Self::with(Out::new(json), MultiProgress::with_draw_target(target))
     }
 
+    /// Applies `--verbose`. The log has the details in any case.
+    #[must_use]
+    pub fn verbose(mut self, verbose: bool) -> Self {
+        self.verbose = verbose || self.sentences;
+        self
+    }
+
     /// Creates a console with the same destination, for the next phase of a job.
     /// It does not repeat the lines that are printed only once, except in the log, which programs read.
     pub fn successor(&self) -> io::Result<Self> {
         let mut successor = Self::with(Out::new(self.sentences), self.bars.clone())?;
+        successor.verbose = self.verbose;
         if !self.sentences {
             successor.said_once.clone_from(&self.said_once);
             successor.interval = self.interval;
@@ -107,11 +126,13 @@ impl Progress {
             live,
             sentences,
             stopping: false,
+            verbose: true,
             heading_shown: false,
             activity: None,
             last_line: Instant::now(),
             interval: PROGRESS_INTERVAL,
             epoch_seconds: None,
+            listed_candidates: BTreeSet::new(),
             said_once: BTreeSet::new(),
             shortage: None,
         })
@@ -126,7 +147,40 @@ impl Progress {
 
     /// Prints a permanent line.
     pub fn say(&mut self, line: &str) {
-        self.lines.send(Line::Text(line.to_owned()));
+        let text = if self.verbose {
+            line.to_owned()
+        } else {
+            wrap::wrapped(line)
+        };
+        self.lines.send(Line::Text(text));
+    }
+
+    /// Prints a permanent line that the default console leaves out.
+    pub fn detail(&mut self, line: &str) {
+        if self.verbose {
+            self.say(line);
+        }
+    }
+
+    /// Prints the short form of some details, which only the default console needs.
+    fn brief(&mut self, line: &str) {
+        if !self.verbose {
+            self.say(line);
+        }
+    }
+
+    /// Prints a note about the settings once. The default console leaves out the routine ones.
+    pub fn setting_note(&mut self, note: &str) {
+        if self.verbose || !coordinator_config::is_detail(note) {
+            self.say_once(note.to_owned());
+        }
+    }
+
+    /// Prints a detail, unless it was printed before.
+    pub(super) fn detail_once(&mut self, line: String) {
+        if self.verbose {
+            self.say_once(line);
+        }
     }
 
     /// Writes a line to the log at level `info`.
@@ -226,10 +280,16 @@ impl Progress {
 
     pub fn summary(&mut self, summary: &Summary) {
         self.clear();
-        let text = format::summary(summary);
+        if self.sentences {
+            return self.say(&summary::text(summary, Style::Log));
+        }
+        let style = if self.verbose {
+            Style::Verbose
+        } else {
+            Style::Brief
+        };
         // A blank line separates the summary from the table.
-        let apart = !self.sentences;
-        self.say(if apart { &text } else { text.trim_start() });
+        self.say(&format!("\n{}", summary::text(summary, style)));
     }
 
     /// Removes the progress line, for example before an error is printed.

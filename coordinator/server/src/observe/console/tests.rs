@@ -1,13 +1,18 @@
 //! Tests of the console's messages, and of its output to a pipe.
 
+use coordinator_core::Fact;
 use coordinator_core::event::{StopReason, TestFigures};
+use coordinator_core::search::{Choice, Trial, TrialKind, TrialResult, TrialScore};
 use report::assessment::Assessment;
-use report::timing::StepTime;
+use report::timing::{SpeedUp, StepTime};
+use rundir::record::{JournalEntry, JournalLine};
+use rundir::study::{CandidateRecord, CandidateResult, Figures, StudyRecord};
 use scoring::{Breakdown, Confusion, Evaluation, Metric};
 
 use super::*;
 use crate::assert_contains;
 use crate::observe::fixture::run_without_classes;
+use crate::observe::view::RunView;
 
 fn display(out: impl Write + Send + 'static) -> Progress {
     let screen = MultiProgress::with_draw_target(ProgressDrawTarget::hidden());
@@ -154,6 +159,7 @@ fn assessed(breakdown: Option<Breakdown>, test: Option<TestFigures>) -> Assessme
 fn ended() -> Summary {
     Summary {
         objective: Objective::SingleLabel,
+        model: "resnet18 at 224 px, fine-tuned".to_owned(),
         reason: StopReason::Patience,
         epochs: 8,
         patience: 3,
@@ -167,6 +173,7 @@ fn ended() -> Summary {
         seconds: 211.0,
         steps: None,
         speed_up: None,
+        shares_cores: false,
         program: "target/release/coordinator".to_owned(),
         demo: true,
         unused_gpus: None,
@@ -180,12 +187,174 @@ fn ended() -> Summary {
     }
 }
 
+fn verbose(summary: &Summary) -> String {
+    summary::text(summary, Style::Verbose)
+}
+
+/// Returns what the default console prints for `work`.
+fn by_default(work: impl FnOnce(&mut Progress)) -> String {
+    let (pipe, writer) = io::pipe().unwrap();
+    let mut progress = display(writer).verbose(false);
+    work(&mut progress);
+    drop(progress);
+    io::read_to_string(pipe).unwrap()
+}
+
+#[test]
+fn the_default_summary_has_every_warning_and_ends_with_one_figure_and_one_command() {
+    let confusion = Confusion::recorded(2, [(0, 0, 80), (1, 0, 4)], Vec::new()).unwrap();
+    let breakdown = Breakdown::from(Evaluation::from(confusion));
+    let mut end = Summary {
+        results: Some(assessed(Some(breakdown.clone()), None)),
+        files: vec!["report.html".to_owned()],
+        demo: false,
+        ..ended()
+    };
+    let text = by_default(|progress| progress.summary(&end));
+    let last = "
+  time             3 min 31 s
+  model            resnet18 at 224 px, fine-tuned, weights of epoch 5
+  accuracy         95.24 % of 84 validation images (95 % CI 88.4 to 98.1 %; baseline 95.24 %)
+  report           runs/one/report.html
+  next             target/release/coordinator review runs/one
+";
+    assert!(text.ends_with(last), "{text}");
+    assert_eq!(text.matches("\n  warning  ").count(), 3, "{text}");
+    assert!(text.lines().all(|line| line.len() <= 100), "{text}");
+
+    let test = TestFigures {
+        epoch: 5,
+        loss: 0.25,
+        scores: [(Metric::Accuracy, 0.9375)].into(),
+        evaluation: None,
+        samples: 16,
+    };
+    end.results = Some(assessed(Some(breakdown), Some(test)));
+    end.reason = StopReason::Interrupted;
+    end.run_dir = "a long name ".repeat(9).into();
+    let text = summary::text(&end, Style::Brief);
+    assert_eq!(text.matches("95 % CI").count(), 1, "{text}");
+    let report = format!(" {}\n", end.run_dir.join("report.html").display());
+    let resume = format!("coordinator --resume '{}'", end.run_dir.display());
+    assert_contains(&text, &["93.75 % of 16 test images", &report, &resume]);
+}
+
+#[test]
+fn a_measured_speed_up_is_the_only_figure_of_scaling_except_in_the_log() {
+    let mut end = Summary {
+        steps: Some(StepTime {
+            compute: 87.0,
+            all_reduce: 13.0,
+            data_wait: 0.0,
+            scaling_efficiency: Some(0.87),
+        }),
+        shares_cores: true,
+        ..ended()
+    };
+    let estimate = "data wait 0.0 s: estimated scaling efficiency 87%\n";
+    assert_contains(&verbose(&end), &[estimate]);
+    end.speed_up = Some(SpeedUp {
+        ranks: 2,
+        factor: 0.71,
+        is_upper_bound: false,
+        range: None,
+        faster_ranks: None,
+    });
+    for style in [Style::Brief, Style::Verbose] {
+        let text = summary::text(&end, style);
+        let line = "0.71 times as fast as one; they share the cores of a machine\n";
+        assert!(text.contains(line) && !text.contains("87%"), "{text}");
+    }
+    let logged = summary::text(&end, Style::Log);
+    assert_contains(&logged, &[estimate, "0.71 times as fast as one\n"]);
+}
+
+#[test]
+fn each_trial_with_a_score_gets_its_numbered_row_as_it_ends() {
+    let mut view = RunView::new(1, 1, Default::default());
+    let text = by_default(|progress| {
+        for kind in [
+            TrialKind::Pilot,
+            TrialKind::CrossValidated,
+            TrialKind::AllStages,
+        ] {
+            let choice = Choice {
+                model: "net".to_owned(),
+                image_size: 64.into(),
+                is_letterboxed: false,
+                fine_tuning: None,
+            };
+            let fact = Fact::TrialEnded(TrialResult {
+                trial: Trial {
+                    choice,
+                    kind,
+                    images: [80, 20],
+                },
+                score: TrialScore {
+                    loss: 0.5,
+                    metric: 0.75,
+                    ..TrialScore::default()
+                },
+            });
+            let entry = JournalEntry::of(&fact).unwrap();
+            view.record.events.push(JournalLine::now(entry));
+            progress.update(&fact, &view);
+            progress.say("ended");
+        }
+    });
+    assert_eq!(
+        text,
+        "ended
+      trial  accuracy     loss       images  cross-validated linear probe
+          1   75.00 %   0.5000          100  net, 64 px
+ended
+          2   75.00 %   0.5000          100  net, 64 px, all stages
+ended
+"
+    );
+}
+
+#[test]
+fn each_candidate_gets_one_row_as_it_ends_and_folds_get_their_means() {
+    let names = ["lr=1e-3", "lr=1e-3", "lr=1", "lr=1"];
+    let candidates = names.map(|name| CandidateRecord::new(name.to_owned(), [].into()));
+    let mut study = StudyRecord::new(candidates.into(), 1);
+    study.folds = 2;
+    let text = by_default(|progress| {
+        for (index, loss, metric) in [(1, 0.5, 0.75), (2, 2e6, 0.25), (0, 0.25, 1.0)] {
+            study.candidates[index].result = Some(CandidateResult::Finished(Figures {
+                loss,
+                metric,
+                seconds: 65.0,
+                ..Figures::default()
+            }));
+            progress.list_candidates(Objective::SingleLabel, &study);
+            progress.say("tick");
+        }
+        study.winner = Some(1);
+        progress.conclude_study(Objective::SingleLabel, &study);
+    });
+    assert_eq!(
+        text,
+        "  candidate  accuracy     loss         time  configuration, scored on the held-out fold
+        2/4   75.00 %   0.5000   1 min 05 s  lr=1e-3, fold 2 of 2
+tick
+        3/4   25.00 %    2.0e6   1 min 05 s  lr=1, fold 1 of 2
+tick
+        1/4  100.00 %   0.2500   1 min 05 s  lr=1e-3, fold 1 of 2
+tick
+     1 to 2   87.50 %   0.3750               lr=1e-3, mean of the folds
+winner by loss: candidate 1 (lr=1e-3)
+"
+    );
+}
+
 #[test]
 fn the_summary_says_why_how_good_and_where() {
     let mut end = ended();
     assert_eq!(
-        format::summary(&end),
-        "\nstopped after 8 epochs: the validation loss did not improve for 3 epochs\n  \
+        summary::text(&end, Style::Log),
+        "stopped after 8 epochs: the validation loss did not improve for 3 epochs\n  \
          accuracy         95.10 % of the validation images, after epoch 5\n  \
          validation loss  0.2080\n  time             3 min 31 s\n  results          runs/one\n    \
          best.safetensors the trained weights\n\
@@ -193,7 +362,7 @@ fn the_summary_says_why_how_good_and_where() {
          to train on your own images, with a folder in DIR for each class:\n  \
          target/release/coordinator --workers auto --data DIR --recipe auto"
     );
-    let says = |end: &Summary, expected| assert_contains(&format::summary(end), &[expected]);
+    let says = |end: &Summary, expected| assert_contains(&verbose(end), &[expected]);
     let test = TestFigures {
         epoch: 5,
         loss: 0.25,
@@ -245,12 +414,12 @@ fn a_model_that_always_predicts_the_largest_class_is_shown_as_such() {
         names: vec!["sound".to_owned(), "faulty\n".to_owned()],
         ..assessed(Some(Evaluation::from(confusion).into()), None)
     };
-    let text = format::summary(&Summary {
+    let text = verbose(&Summary {
         results: Some(results),
         ..ended()
     });
     assert_eq!(
-        text.lines().skip(2).take(7).collect::<Vec<_>>(),
+        text.lines().skip(1).take(7).collect::<Vec<_>>(),
         [
             "  accuracy         95.24 % of 84 validation images (95 % CI 88.4 to 98.1 %; baseline 95.24 %), after epoch 5",
             "                   balanced accuracy 50.00 % (baseline 50.00 %)",
@@ -334,7 +503,7 @@ fn a_multi_label_summary_has_a_row_for_each_label() {
     let files = ["report.html", "predictions.png", "metrics.jsonl"]
         .map(str::to_owned)
         .into();
-    let text = format::summary(&Summary {
+    let text = verbose(&Summary {
         objective,
         results: Some(results),
         files,

@@ -20,6 +20,7 @@ pub mod memory;
 pub mod metrics;
 pub mod network;
 pub mod random_jobs;
+pub mod snapshot;
 pub mod table;
 pub mod tasks;
 

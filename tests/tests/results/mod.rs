@@ -2,6 +2,7 @@
 
 mod cache;
 mod comparison;
+mod console;
 mod finished_size;
 mod input_profile;
 mod predict;

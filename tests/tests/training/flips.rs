@@ -71,6 +71,8 @@ fn a_run_that_flips_and_so_confuses_classes_names_the_flag_also_after_a_resume()
     let ended = start(&folder, flags).finish();
     let expected = ["falling and rising", "mirror images", "--hflip 0"];
     ended.assert_said(0, &expected);
+    let split = read(ended.path().join("split.json"));
+    assert_contains(&split, &["\"mirrored_classes\""]);
     let resumed = ended.resume_in(&folder, &["--epochs=16"]).finish();
     resumed.assert_said(0, &expected);
     assert_contains(&read(resumed.path().join("report.html")), &expected);

@@ -113,7 +113,7 @@ pub(super) fn resolve(
     Ok((config, notes))
 }
 
-/// Returns a function that parses settings and attaches the corrections, on which the number of images depends.
+/// Returns a function that parses settings and attaches the annotations, on which the number of images depends.
 fn reader(
     given: &Given,
     sources: &Sources,
@@ -136,7 +136,7 @@ fn reader(
 fn mark_asked(config: &mut RunConfig, asked: &Given) {
     config.run_dir_asked = asked.has(key::RUN_DIR);
     config.metrics_listen_asked = asked.has(key::METRICS_LISTEN);
-    // Corrections keep the reviewed run's split whatever these settings say, and a note tells the user so.
+    // Annotations keep the reviewed run's split whatever these settings say, and a note tells the user so.
     let is_fixed = config
         .annotations
         .as_ref()

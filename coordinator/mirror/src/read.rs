@@ -42,11 +42,13 @@ impl Part {
         let is_state = name.starts_with(CHECKPOINTS) || Role::of(name) == Role::Log;
         let is_export = name.starts_with("model.") || name.starts_with(rundir::exports::PREVIOUS);
         let is_needed = match self {
-            Self::Records => !is_state && !is_export && ![REPORT, rundir::ENSEMBLE].contains(&name),
+            Self::Records => !is_state && !is_export && name != REPORT,
             Self::Weights => !is_state && !is_export,
             Self::All => true,
         };
-        file.header_only = self == Self::Records && name == BEST_WEIGHTS;
+        file.header_only = self == Self::Records
+            && name.ends_with(".safetensors")
+            && Role::of(name) != Role::Foreign;
         is_needed.then_some(file)
     }
 

@@ -6,12 +6,13 @@ use std::path::Path;
 use coordinator_core::event::{Position, StopReason};
 
 use crate::checksums::declare;
+use crate::journal::EVENTS;
 use crate::tensorboard::TENSORBOARD;
 use crate::{
-    ARCHITECTURE, BAD_FILES, BEST_WEIGHTS, Blob, CURVES, Checkpoints, Checksum, Checksums, EPOCHS,
-    FILES, HUB_CONFIG, INHERITED, INPUTS, LABELS, METRICS, MISTAKES, MODEL_CARD, ORIGINAL_SIZE,
-    PREDICTIONS, RunStore, SPLIT, StoreError, StoredRun, WARNINGS, epochs, exports, file_names,
-    read_if_there,
+    ANNOTATIONS, ARCHITECTURE, BAD_FILES, BEST_WEIGHTS, Blob, CONFIG, CURVES, Checkpoints,
+    Checksum, Checksums, DELIVERED, EPOCHS, FILES, HUB_CONFIG, INHERITED, INPUTS, LABELS, METRICS,
+    MISTAKES, MODEL_CARD, ORIGINAL_SIZE, PREDICTIONS, RunStore, SPLIT, StoreError, StoredRun,
+    VALIDATED_HEADS, WARNINGS, epochs, exports, file_names, read_if_there,
 };
 
 /// The files that describe the data set. The split is last, because it marks the others as written.
@@ -58,6 +59,32 @@ impl RunStore {
         self.epochs = epochs::read(&self.root)?;
         self.replace(BEST_WEIGHTS, weights.as_deref())?;
         self.link_event_files(source)
+    }
+
+    /// Makes this run deliver the model of the finished run in `source`, whose results it copies into [`DELIVERED`].
+    pub fn deliver_candidate(
+        &self,
+        source: &Path,
+        validated_head: Option<&[u8]>,
+    ) -> Result<(), StoreError> {
+        exports::set_aside(&self.root)?;
+        // timm would read it with an exported `model.safetensors`, which has another architecture from now on.
+        if self.root.join(HUB_CONFIG).exists() {
+            exports::set_one_aside(&self.root, HUB_CONFIG)?;
+        }
+        self.replace(VALIDATED_HEADS, validated_head)?;
+        let epochs = file_names(source, EPOCHS);
+        let names = epochs
+            .iter()
+            .map(String::as_str)
+            .chain(DATA)
+            .chain(DESCRIPTIONS);
+        // The settings are last, because they mark the copy as complete.
+        for name in names.chain([ANNOTATIONS, EVENTS, METRICS, BEST_WEIGHTS, CONFIG]) {
+            let contents = read_if_there(&source.join(name))?;
+            self.replace(&format!("{DELIVERED}/{name}"), contents.as_deref())?;
+        }
+        Ok(())
     }
 
     /// Copies the newest checkpoint of the run in `source`, whose results this run has and which is not training.

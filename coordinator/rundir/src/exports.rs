@@ -3,8 +3,12 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{BEST_WEIGHTS, ENSEMBLE, StoreError, header, read_if_there};
+use super::{
+    BEST_WEIGHTS, DELIVERED, Delivered, ENSEMBLE, StoreError, VALIDATED_HEADS, file_names, header,
+    if_there, read_if_there,
+};
 use crate::checksums::declare;
+use crate::delivered::restore_test;
 
 /// The folder of the exports of weights that are no longer the best.
 pub const PREVIOUS: &str = "previous-exports";
@@ -31,11 +35,20 @@ pub fn list(root: &Path) -> Vec<&'static str> {
     NAMES.into_iter().filter(is_file).collect()
 }
 
-/// Moves all exports to [`PREVIOUS`]. Call this before replacing the best weights.
+/// Moves all exports to [`PREVIOUS`], and any model that the run delivers in place of its best weights. Call this
+/// before replacing those.
 pub(super) fn set_aside(root: &Path) -> Result<(), StoreError> {
-    list(root)
-        .into_iter()
-        .try_for_each(|name| set_one_aside(root, name))
+    restore_test(root)?;
+    for name in list(root) {
+        set_one_aside(root, name)?;
+    }
+    if Delivered::of(root) == Delivered::Candidate {
+        let earlier = root.join(PREVIOUS).join(DELIVERED);
+        if_there(std::fs::remove_dir_all(&earlier)).map_err(StoreError::write(&earlier))?;
+        let names = file_names(root, DELIVERED);
+        declare::removing(root, names, || set_one_aside(root, DELIVERED))?;
+    }
+    declare::remove_files(root, &[VALIDATED_HEADS])
 }
 
 /// Moves the exports that hold a run's ensemble, if it has one, to [`PREVIOUS`]. Returns whether there were any.
@@ -76,7 +89,7 @@ pub fn set_aside_if_stale(root: &Path) -> Result<(), StoreError> {
     }
 }
 
-fn set_one_aside(root: &Path, name: &str) -> Result<(), StoreError> {
+pub(super) fn set_one_aside(root: &Path, name: &str) -> Result<(), StoreError> {
     let folder = root.join(PREVIOUS);
     let rename = || {
         std::fs::create_dir_all(&folder)?;

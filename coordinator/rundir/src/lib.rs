@@ -10,6 +10,7 @@ mod breakdowns;
 pub mod checkpoints;
 mod checksums;
 mod copy;
+mod delivered;
 mod epochs;
 mod error;
 pub mod exports;
@@ -51,6 +52,7 @@ use coordinator_core::event::{BadFile, FinishedEpoch, ListedFile, Position};
 use coordinator_core::split::FlippedClasses;
 use coordinator_core::split::{Groups, Set};
 use dataset::manifest::{DataFile, Part};
+pub use delivered::Delivered;
 pub use error::StoreError;
 pub use history::RunHistory;
 pub use images::Render;
@@ -90,6 +92,12 @@ pub const ORIGINAL_SIZE: &str = "original-size.json";
 pub const WARNINGS: &str = "warnings.json";
 pub const BEST_WEIGHTS: &str = "best.safetensors";
 pub const ENSEMBLE: &str = "ensemble.safetensors";
+/// The folder with the copy of a [`Delivered::Candidate`].
+pub const DELIVERED: &str = "delivered";
+/// The heads from before the refit, of the ensemble or the candidate that a run delivers.
+pub const VALIDATED_HEADS: &str = "validated-heads.safetensors";
+/// The test figures of the best weights, while [`TEST`] has those of another model.
+pub const BEST_TEST: &str = "test-best.json";
 pub const PREDICTIONS: &str = "predictions.png";
 pub const CURVES: &str = "curves.png";
 pub const INPUTS: &str = "inputs.jpg";

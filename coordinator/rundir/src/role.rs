@@ -4,10 +4,10 @@ use crate::checkpoints::CHECKPOINTS;
 use crate::journal::EVENTS;
 use crate::tensorboard::TENSORBOARD;
 use crate::{
-    ADDRESS, ANNOTATIONS, ARCHITECTURE, BAD_FILES, BEST_WEIGHTS, CHECKSUMS, COMPARISON, CONFIG,
-    CURVES, EARLIER_MODEL, ENSEMBLE, EPOCHS, FALLBACK, FILES, HUB_CONFIG, INHERITED, INPUTS,
-    LABELS, LOGS, LR_FINDER, METRICS, MISTAKES, MODEL_CARD, ORIGINAL_SIZE, PREDICTIONS, REPORT,
-    SPLIT, STUDENT, STUDY, TEST, TRADE_OFF, WARNINGS,
+    ADDRESS, ANNOTATIONS, ARCHITECTURE, BAD_FILES, BEST_TEST, BEST_WEIGHTS, CHECKSUMS, COMPARISON,
+    CONFIG, CURVES, DELIVERED, EARLIER_MODEL, ENSEMBLE, EPOCHS, FALLBACK, FILES, HUB_CONFIG,
+    INHERITED, INPUTS, LABELS, LOGS, LR_FINDER, METRICS, MISTAKES, MODEL_CARD, ORIGINAL_SIZE,
+    PREDICTIONS, REPORT, SPLIT, STUDENT, STUDY, TEST, TRADE_OFF, VALIDATED_HEADS, WARNINGS,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Role {
     pub fn of(name: &str) -> Self {
         match name.split_once('/') {
             Some((CHECKPOINTS, _)) => Self::Checkpoint,
-            Some((EPOCHS, _)) => Self::Optional,
+            Some((EPOCHS | DELIVERED, _)) => Self::Optional,
             Some((LOGS | TENSORBOARD, _)) => Self::Log,
             Some(_) => Self::Foreign,
             None => match name {
@@ -42,6 +42,7 @@ impl Role {
                 CHECKSUMS | ADDRESS | FILES | BAD_FILES | ORIGINAL_SIZE => Self::Optional,
                 TEST | WARNINGS | MISTAKES | CURVES | PREDICTIONS | LR_FINDER => Self::Optional,
                 COMPARISON | EARLIER_MODEL | ENSEMBLE | INPUTS | TRADE_OFF => Self::Optional,
+                BEST_TEST | VALIDATED_HEADS => Self::Optional,
                 MODEL_CARD | HUB_CONFIG | LABELS | REPORT => Self::Document,
                 _ => Self::Foreign,
             },

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use coordinator_core::event::{ListedFile, StopReason, TestFigures};
+use coordinator_core::event::{ListedFile, StopReason};
 use coordinator_core::warning::{Warning, WarningKind};
 use data_encoding::BASE64;
 use dataset::manifest::annotations::{Annotations, Distillation};
@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 use super::journal::{EVENTS, lines_of};
 use super::{
     ANNOTATIONS, BEST_WEIGHTS, COMPARISON, CONFIG, EARLIER_MODEL, INHERITED, LOCK, Lineage,
-    MISTAKES, MistakeImage, ORIGINAL_SIZE, SPLIT, Split, StoreError, TEST, WARNINGS, breakdowns,
-    epochs, files, header, if_there, parse_if_there, read_if_there,
+    MISTAKES, MistakeImage, ORIGINAL_SIZE, SPLIT, Split, StoreError, WARNINGS, breakdowns, epochs,
+    files, header, if_there, parse_if_there, read_if_there,
 };
-use crate::record::{RunRecord, TestRecord};
+use crate::record::RunRecord;
 use crate::study::StudyRecord;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -197,15 +197,6 @@ impl StoredRun {
         weight_files::metadata(&self.path.join(BEST_WEIGHTS), "validation_loss").unwrap_or_default()
     }
 
-    /// Returns the test metrics of the best weights. Those of earlier best weights, which a resumed run has
-    /// replaced, do not count.
-    pub fn test(&self) -> Result<Option<TestFigures>, StoreError> {
-        let test: Option<TestRecord> = self.parsed(TEST)?;
-        let best = self.record.best_epoch();
-        let is_current = |test: &TestFigures| best.is_none_or(|best| best == test.epoch);
-        Ok(test.map(|test| test.0).filter(is_current))
-    }
-
     /// Returns the score of the initial weights, if an earlier run trained them and this one has scored them.
     pub fn earlier_model(&self) -> Result<Option<EarlierModel>, StoreError> {
         self.parsed(EARLIER_MODEL)
@@ -218,9 +209,9 @@ impl StoredRun {
         Ok(current.map(Warnings::into_records))
     }
 
-    /// Returns the number of models in the ensemble with which the run predicts, if it has one.
-    pub fn ensemble_size(&self) -> Option<usize> {
-        weight_files::ensemble::size(&self.path.join(crate::ENSEMBLE))
+    /// Returns the file of the model with which the run predicts, or of the first member of its ensemble.
+    pub fn single_model(&self) -> PathBuf {
+        self.path.join(self.delivered().single().file())
     }
 
     /// Returns the typical width and height of the images before resizing, if the run has measured them.
@@ -234,9 +225,9 @@ impl StoredRun {
         BASE64.decode(text.as_bytes()).ok()
     }
 
-    /// Returns whether the best weights were fitted to the validation images too, by `--refit`.
+    /// Returns whether the [single model](Self::single_model) was fitted to the validation images too, by `--refit`.
     pub fn is_refitted(&self) -> bool {
-        weight_files::metadata(&self.path.join(BEST_WEIGHTS), "refit").is_some()
+        weight_files::metadata(&self.single_model(), "refit").is_some()
     }
 
     pub(crate) fn parsed<T: DeserializeOwned>(

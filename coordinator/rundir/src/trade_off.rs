@@ -1,5 +1,6 @@
 //! `trade-off.json`: the validation result, the size and the latency of a run's model, its teacher and its int8 files.
 
+use coordinator_core::warning::Warning;
 use serde::{Deserialize, Serialize};
 
 use crate::{RunStore, StoreError, StoredRun, TRADE_OFF};
@@ -9,6 +10,30 @@ pub struct TradeOff {
     /// The [id](StoredRun::weights_id) of the weights that were measured.
     weights: String,
     pub models: Vec<MeasuredModel>,
+    /// The warning about a student that is far behind its teacher.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<Warning>,
+}
+
+impl TradeOff {
+    /// Adds `models`, each in the place of an earlier one with its name. A file belongs to the last model that names it.
+    pub fn add(&mut self, models: impl IntoIterator<Item = MeasuredModel>) {
+        for model in models.into_iter().filter(|model| model.metric.is_finite()) {
+            for earlier in &mut self.models {
+                earlier
+                    .file
+                    .take_if(|file| Some(&*file) == model.file.as_ref());
+            }
+            match self
+                .models
+                .iter_mut()
+                .find(|earlier| earlier.name == model.name)
+            {
+                Some(earlier) => *earlier = model,
+                None => self.models.push(model),
+            }
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -21,6 +46,9 @@ pub struct MeasuredModel {
     pub test: Option<f64>,
     pub bytes: u64,
     pub latency: Latency,
+    /// The name of the ONNX file to which this model was written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
 }
 
 /// The time of a forward pass on one preprocessed image and one CPU thread.
@@ -41,7 +69,7 @@ impl StoredRun {
             .filter(|stored| stored.weights == weights)
             .unwrap_or(TradeOff {
                 weights,
-                models: Vec::new(),
+                ..TradeOff::default()
             })
     }
 }
@@ -50,14 +78,11 @@ impl RunStore {
     /// Stores measurements of the best weights, in place of earlier ones with the same names.
     pub fn add_measurements(&self, models: &[MeasuredModel]) -> Result<(), StoreError> {
         let mut all = StoredRun::read(self.root())?.trade_off();
-        all.models
-            .retain(|earlier| models.iter().all(|model| model.name != earlier.name));
-        all.models.extend(
-            models
-                .iter()
-                .filter(|model| model.metric.is_finite())
-                .cloned(),
-        );
+        all.add(models.iter().cloned());
+        self.write_trade_off(&all)
+    }
+
+    pub fn write_trade_off(&self, all: &TradeOff) -> Result<(), StoreError> {
         self.write(TRADE_OFF, serde_json::json!(all).to_string().as_bytes())
     }
 }

@@ -47,6 +47,9 @@ pub struct TestRecord(pub TestFigures);
 
 #[derive(Serialize, Deserialize)]
 struct Fields {
+    /// The file of the tested model, unless that is the best weights.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    model: Option<String>,
     epoch: u32,
     #[serde(deserialize_with = "number_or_null")]
     test_loss: f64,
@@ -67,6 +70,7 @@ impl From<TestRecord> for Fields {
             outputs => (outputs, None),
         };
         Self {
+            model: None,
             epoch: test.epoch,
             test_loss: test.loss,
             scores: prefixed(TEST, &test.scores),

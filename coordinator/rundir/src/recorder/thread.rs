@@ -4,14 +4,13 @@ use std::sync::mpsc::Receiver;
 
 use coordinator_core::event::Position;
 use scoring::Evaluation;
-use serde_json::json;
 
 use super::large_files::{Gone, LargeFiles};
 use super::{Answers, Job, Recorded};
 use crate::files::Line;
-use crate::record::{JournalEntry, JournalLine, TestRecord};
+use crate::record::{JournalEntry, JournalLine};
 use crate::space::Footprint;
-use crate::{EARLIER_MODEL, FILES, Journal, ORIGINAL_SIZE, RunStore, StoreError, TEST};
+use crate::{EARLIER_MODEL, FILES, Journal, ORIGINAL_SIZE, RunStore, StoreError};
 
 /// The maximum number of journal lines per sync.
 pub(super) const LINES: usize = 1_024;
@@ -116,8 +115,7 @@ impl Thread {
                     .as_ref()
                     .is_some_and(|evaluation| evaluation.pending.is_some());
                 figures.evaluation = figures.evaluation.map(Evaluation::bootstrap);
-                self.store
-                    .write_json(TEST, [json!(TestRecord(figures.clone()))])?;
+                self.store.write_test_of_best_weights(figures.clone())?;
                 return Ok(is_pending.then(|| Recorded::Tested(Box::new(figures))));
             }
             Job::Epoch(epoch, breakdown) => {

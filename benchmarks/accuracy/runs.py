@@ -59,7 +59,9 @@ class Runner:
             seconds = stopwatch.read()
             if not (directory / "test.json").exists():
                 raise Failed(f"the run did not evaluate its test set; see {log}")
-            report = json.loads((directory / "test.json").read_text())
+            # With an ensemble, the winner's figures have a file of their own.
+            own = directory / "test-best.json"
+            report = json.loads((own if own.exists() else directory / "test.json").read_text())
             test = with_prefix("test_", report)
             # test.json lacks the balanced accuracy, and `evaluate` prefers the ensemble.
             ensemble = self.evaluate(directory) if "--ensemble" in flags else {}

@@ -4,7 +4,7 @@ use coordinator_core::warning::{Warning, sort_by_effect};
 use input::text::printable;
 use report::assessment::{Assessment, SetKind};
 use report::scores::{epoch_metrics, format_interval, format_value};
-use rundir::{RunState, StoredRun};
+use rundir::{Delivered, RunState, StoredRun};
 use scoring::{Estimate, Metric, Objective};
 
 /// A figure of several runs: its titles in the tables of `runs` and of `compare`, and its text for each run.
@@ -22,7 +22,10 @@ pub(crate) fn figures<'a>(
 ) -> Vec<Figure> {
     let runs = Vec::from_iter(runs);
     let counts = Vec::from_iter(runs.iter().map(|run| warnings(run).len()));
-    let ensembles = Vec::from_iter(runs.iter().map(|run| run.ensemble_size()));
+    let has_other_model = runs
+        .iter()
+        .any(|run| run.delivered() != Delivered::BestWeights);
+    let models: Vec<String> = runs.iter().map(|run| predicts_with(run)).collect();
     let runs = Vec::from_iter(runs.into_iter().map(Assessment::read_figures));
     let objectives = Objective::ALL
         .into_iter()
@@ -65,19 +68,30 @@ pub(crate) fn figures<'a>(
             });
         }
     }
-    if ensembles.iter().any(Option::is_some) {
-        let cell = |size: Option<usize>| match size {
-            Some(size) => format!("ensemble of {size}; figures are its winner's"),
-            None => "best weights".to_owned(),
-        };
-        let titles = ["PREDICTS WITH", "predicts with"].map(str::to_owned);
-        figures.push((titles, ensembles.into_iter().map(cell).collect()));
+    if has_other_model {
+        figures.push((
+            ["PREDICTS WITH", "predicts with"].map(str::to_owned),
+            models,
+        ));
     }
     if counts.iter().any(|count| *count > 0) {
         let titles = ["WARNINGS", "warnings"].map(str::to_owned);
         figures.push((titles, counts.iter().map(usize::to_string).collect()));
     }
     figures
+}
+
+fn predicts_with(run: &StoredRun) -> String {
+    match (run.delivered(), run.tested()) {
+        (Delivered::BestWeights, _) => "best weights".to_owned(),
+        (Delivered::Candidate, _) => {
+            "teacher's candidate; epochs and loss are the student's".to_owned()
+        }
+        (_, Delivered::Ensemble(size)) => {
+            format!("ensemble of {size}; validation figures are its winner's")
+        }
+        (Delivered::Ensemble(size), _) => format!("ensemble of {size}; figures are its winner's"),
+    }
 }
 
 pub(crate) fn estimate(run: &Assessment, set: SetKind, metric: Metric) -> Option<Estimate> {

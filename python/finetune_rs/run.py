@@ -96,6 +96,17 @@ class Run:
         return stored if stored.pop("weights") == models.metadata(self._weights()).get("validation_loss") else None
 
     @property
+    def test(self) -> dict[str, Any] | None:
+        """The figures in `test.json`, such as `test_accuracy`. `model` is the file of the model that they describe."""
+        for file in (self.path / "test.json", self.path / "test-best.json"):
+            if file.is_file():
+                figures = {"model": "best.safetensors", **json.loads(file.read_text(encoding="utf-8"))}
+                model = self.path / figures["model"]
+                if model.is_file() and models.metadata(model).get("epoch") == str(figures["epoch"]):
+                    return figures
+        return None
+
+    @property
     def classes(self) -> list[str]:
         """The names of the classes, labels or targets, in the order of the model's outputs."""
         return list(json.loads(models.metadata(self._weights())["classes"]))
@@ -197,7 +208,9 @@ class Run:
         return buckets.download(self.url, "records") if self.url else self.path
 
     def _weights(self) -> Path:
-        weights = self.path / "best.safetensors"
+        # Under a limit, a candidate of the teacher's job may have beaten the student.
+        candidate = self.path / "delivered"
+        weights = (candidate if (candidate / "config.toml").is_file() else self.path) / "best.safetensors"
         if not weights.is_file():
             raise FinetuneError(f"the run in {self.url or self.path} has no weights yet; resume it to finish an epoch")
         return weights

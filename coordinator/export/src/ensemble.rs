@@ -1,10 +1,15 @@
 //! Combines the best weights of several runs into an ensemble, and reads one.
 
+use std::collections::BTreeMap;
+
 use protocol::{Objective, OutputStats};
 use weight_files::ensemble::{self, Member};
 
 use crate::weights::{Weights, f32_bytes};
 use crate::{ExportError, Trained};
+
+/// The key in the metadata of a file that holds a head which has been fitted to the validation images too.
+const REFIT: &str = "refit";
 
 /// Models with the same outputs, each with its factor in their sum. There is at least one.
 #[derive(Debug)]
@@ -62,14 +67,66 @@ impl Ensemble {
                 weight: *weight,
                 file,
             });
-        ensemble::pack(
-            &Vec::from_iter(members),
-            self.first().weights.metadata.clone(),
-        )
+        let mut metadata = self.first().weights.metadata.clone();
+        if self.members().any(Trained::is_refitted) {
+            metadata.insert(REFIT.to_owned(), true.to_string());
+        }
+        ensemble::pack(&members.collect::<Vec<_>>(), metadata)
+    }
+
+    pub fn into_first(mut self) -> Trained {
+        self.members.swap_remove(0).1
+    }
+
+    /// Returns a safetensors file with the head of each member, under names such as `0.fc.weight`.
+    pub fn heads(&self) -> Vec<u8> {
+        let tensors = self.members().enumerate().flat_map(|(index, member)| {
+            let names = member.architecture.classifier_names();
+            names.map(|name| {
+                (
+                    format!("{index}.{name}"),
+                    member.weights.tensors[&name].clone(),
+                )
+            })
+        });
+        let heads = Weights {
+            tensors: tensors.collect(),
+            metadata: BTreeMap::new(),
+        };
+        heads.to_bytes()
+    }
+
+    /// Undoes `--refit`, given the [`heads`](Self::heads) of the members as they were validated.
+    pub fn restore_validated_heads(&mut self, heads: &[u8]) -> Result<(), ExportError> {
+        let mut heads = Weights::parse(heads)?.tensors;
+        for (index, (_, member)) in self.members.iter_mut().enumerate() {
+            for name in member.architecture.classifier_names() {
+                let key = format!("{index}.{name}");
+                let missing = || ExportError::Damaged(format!("it has no {key}"));
+                member
+                    .weights
+                    .tensors
+                    .insert(name, heads.remove(&key).ok_or_else(missing)?);
+            }
+            member.weights.metadata.remove(REFIT);
+        }
+        Ok(())
+    }
+}
+
+impl From<Trained> for Ensemble {
+    fn from(model: Trained) -> Self {
+        Self {
+            members: vec![(1.0, model)],
+        }
     }
 }
 
 impl Trained {
+    pub fn is_refitted(&self) -> bool {
+        self.weights.metadata.contains_key(REFIT)
+    }
+
     /// Returns the file from which these weights were read, with any changes.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.weights.to_bytes()
@@ -96,7 +153,38 @@ impl Trained {
             }
             own.bytes = f32_bytes(&values);
         }
-        self.weights.metadata.remove("refit");
+        self.weights.metadata.remove(REFIT);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture;
+
+    #[test]
+    fn a_refitted_member_marks_the_file_and_the_stored_heads_undo_its_refit() {
+        let member = |bias: f32, is_refitted: bool| {
+            let file =
+                fixture::weights(2, |tensors| tensors.get_mut("fc.bias").unwrap().1[0] = bias);
+            let mut model = Trained::read(&file).unwrap();
+            if is_refitted {
+                model
+                    .weights
+                    .metadata
+                    .insert(REFIT.to_owned(), true.to_string());
+            }
+            model
+        };
+        let [validated, refitted] = [member(2.0, false), member(3.0, true)]
+            .map(|second| Ensemble::average(member(1.0, false), vec![second], 1.5, &[]).unwrap());
+        let file = refitted.to_bytes();
+        assert!(weight_files::metadata_in(file.as_slice(), REFIT).is_some());
+        let mut restored = Ensemble::read(&file).unwrap();
+        restored
+            .restore_validated_heads(&validated.heads())
+            .unwrap();
+        assert!(restored.to_bytes() == validated.to_bytes());
     }
 }

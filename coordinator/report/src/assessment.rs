@@ -10,7 +10,9 @@ use coordinator_core::event::{FinishedEpoch, ListedFile, StopReason, TestFigures
 use coordinator_core::split::FlippedClasses;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
-use rundir::{Comparison, EarlierModel, MistakeImage, RunState, Split, StoreError, StoredRun};
+use rundir::{
+    Comparison, Delivered, EarlierModel, MistakeImage, RunState, Split, StoreError, StoredRun,
+};
 use scoring::{Breakdown, Evaluation, Metric, Objective};
 
 use crate::duplicates::{Leaks, RunFiles};
@@ -110,8 +112,10 @@ pub struct Assessment {
     pub calibration: Option<Calibration>,
     /// The warnings that do not follow from the figures, such as those of the run's journal.
     pub data_warnings: Vec<Warning>,
-    /// The size of the ensemble with which the run predicts, if the figures are only those of its first member.
-    pub ensemble_size: Option<usize>,
+    /// The model with which the run predicts. Of an ensemble, only the test set may have figures.
+    pub delivered: Delivered,
+    /// The model that the figures of the test set describe.
+    pub tested: Delivered,
     pub leaks: Leaks,
     /// The score of the initial weights, if an earlier run trained them.
     pub earlier: Option<(SetKind, EarlierModel)>,
@@ -253,6 +257,9 @@ impl Assessment {
     /// There are no sets if the run has no best weights.
     pub fn read_figures(run: &StoredRun) -> Self {
         let objective = objective(run);
+        let test = run.test().unwrap_or_default();
+        let candidate = run.delivered_candidate().unwrap_or_default();
+        let run = candidate.as_ref().unwrap_or(run);
         let Some(best) = run.record.best() else {
             return Self {
                 objective,
@@ -260,23 +267,42 @@ impl Assessment {
             };
         };
         let breakdown = run.breakdown(best.epoch).unwrap_or_default();
-        Self::new(objective, best, breakdown, run.test().unwrap_or_default())
+        Self::new(objective, best, breakdown, test)
     }
 
-    /// Assesses the best weights of a run. Returns `None` if it has none.
+    /// Assesses the model of a run. Returns `None` if it has none.
     pub fn read(run: &StoredRun) -> Result<Option<Self>, StoreError> {
+        let candidate = run.delivered_candidate()?;
+        let Some(mut assessment) =
+            Self::of_weights(candidate.as_ref().unwrap_or(run), run.test()?)?
+        else {
+            return Ok(None);
+        };
+        assessment.delivered = run.delivered();
+        assessment.tested = run.tested();
+        assessment.data_warnings.extend(run.trade_off().warning);
+        if candidate.is_some() {
+            // A candidate's journal lacks what its job has found in the data.
+            for warning in run.record.warnings().into_values() {
+                let is_known = assessment
+                    .data_warnings
+                    .iter()
+                    .any(|own| own.kind == warning.kind);
+                if warning.kind.is_about_data() && !is_known && !assessment.supersedes(&warning) {
+                    assessment.data_warnings.push(warning);
+                }
+            }
+        }
+        Ok(Some(assessment))
+    }
+
+    fn of_weights(run: &StoredRun, test: Option<TestFigures>) -> Result<Option<Self>, StoreError> {
         let Some(best) = run.record.best() else {
             return Ok(None);
         };
         let mut assessment = Self {
-            ensemble_size: run.ensemble_size(),
             is_refitted: run.is_refitted(),
-            ..Self::new(
-                objective(run),
-                best,
-                run.breakdown(best.epoch)?,
-                run.test()?,
-            )
+            ..Self::new(objective(run), best, run.breakdown(best.epoch)?, test)
         };
         let (split, files, thumbnails) = (
             run.split()?.unwrap_or_default(),

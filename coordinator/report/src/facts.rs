@@ -48,21 +48,33 @@ impl Report {
     }
 
     pub fn of(run: StoredRun) -> Result<Self, StoreError> {
+        let name = name(&run.path);
+        let assessment = Assessment::read(&run)?;
+        let trade_off = run.trade_off().models;
+        let path = run.path.clone();
+        // The report describes the model with which the run predicts.
+        let run = run.delivered_candidate()?.unwrap_or(run);
         let skipped = run.file(BAD_FILES)?.unwrap_or_default();
         Ok(Self {
-            name: name(&run.path),
+            name,
             settings: settings(&run)?,
             skipped: skipped.iter().filter(|byte| **byte == b'\n').count(),
             objective: objective(&run),
-            assessment: Assessment::read(&run)?,
+            assessment,
             curves: run.file(CURVES)?,
             predictions: run.file(PREDICTIONS)?,
             inputs: run.file(INPUTS)?,
             split: run.split()?,
-            trade_off: run.trade_off().models,
+            trade_off,
             study: run.study()?,
-            run,
+            run: StoredRun { path, ..run },
         })
+    }
+
+    /// Returns the path below the run directory of the weights that the report describes.
+    pub(super) fn weights(&self) -> &'static str {
+        let delivered = self.assessment.as_ref().map(|results| results.delivered);
+        delivered.unwrap_or_default().single().file()
     }
 
     pub(super) fn setting(&self, key: &str) -> Option<&str> {

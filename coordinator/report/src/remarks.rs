@@ -2,6 +2,7 @@
 
 use coordinator_core::warning::{Warning, WarningKind, sort_by_effect};
 use coordinator_core::words::{count, few};
+use rundir::Delivered;
 use scoring::{Doubt, FEW_PER_LABEL, Metric};
 
 use crate::assessment::{Assessment, Detection, EvaluatedSet, SetKind};
@@ -22,13 +23,6 @@ pub const REFITTED: &str = "the validation figures are those of the probe on the
 const RESEMBLANCE: &str =
     "so its images probably resemble the training images more than new ones do";
 
-fn ensemble(size: usize) -> String {
-    format!(
-        "these figures are those of the winner alone, in best.safetensors; predict, evaluate and the ONNX export use \
-         an ensemble of {size} models, which `coordinator evaluate RUN` measures"
-    )
-}
-
 impl Assessment {
     /// Returns the warnings, what else limits the model or its figures, and the next step.
     pub fn remarks(&self) -> Vec<Remark> {
@@ -36,7 +30,7 @@ impl Assessment {
             self.since_review
                 .as_ref()
                 .map(|comparison| (COMPARISON_TITLE, describe_comparison(comparison))),
-            self.ensemble_size.map(|size| ("Ensemble", ensemble(size))),
+            self.other_model(),
             self.earlier_model().map(|text| ("Earlier model", text)),
             self.is_refitted.then(|| (REFIT, REFITTED.to_owned())),
             self.unknown_images().map(|text| ("Unknown images", text)),
@@ -45,6 +39,33 @@ impl Assessment {
         let warnings = self.warnings().into_iter();
         let warnings = warnings.map(|warning| (WARNING, warning.to_string()));
         warnings.chain(others.into_iter().flatten()).collect()
+    }
+
+    /// Says which model the figures describe, if the run does not predict with its best weights.
+    fn other_model(&self) -> Option<Remark> {
+        let (title, text) = match (self.delivered, self.tested) {
+            (Delivered::BestWeights, _) => return None,
+            (Delivered::Candidate, _) => (
+                "Delivered model",
+                "a candidate of the teacher's job fits the limits and beats the student, so the run predicts with \
+                 delivered/best.safetensors, which these figures describe; best.safetensors is the student".to_owned(),
+            ),
+            (_, Delivered::Ensemble(size)) => (
+                "Ensemble",
+                format!(
+                    "the test figures are those of the ensemble of {size} models with which the run predicts; all \
+                     others are those of the winner alone, in best.safetensors"
+                ),
+            ),
+            (Delivered::Ensemble(size), _) => (
+                "Ensemble",
+                format!(
+                    "these figures are those of the winner alone, in best.safetensors; predict, evaluate and the ONNX \
+                     export use an ensemble of {size} models, which `coordinator evaluate RUN` measures"
+                ),
+            ),
+        };
+        Some((title, text))
     }
 
     /// Returns the remarks for a document that is published. They have no next step, and name few files.

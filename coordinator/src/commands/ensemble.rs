@@ -6,7 +6,7 @@ use coordinator_config::{LogFormat, MAX_ENSEMBLE};
 use coordinator_job::exit::Failure;
 use coordinator_job::inference::workers::WorkerArgs;
 use coordinator_job::output::{Output, print};
-use coordinator_job::stages::ensemble;
+use coordinator_job::stages::{ensemble, test};
 use scoring::ensemble::DEFAULT_SIZE;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -24,16 +24,19 @@ pub struct EnsembleArgs {
 
 const AFTER_HELP: &str = "\
 The ensemble starts with the winner, and takes further candidates for as long as they lower the validation loss. \
-predict, evaluate and the ONNX export then use it. best.safetensors stays the winner alone.
+predict, evaluate and the ONNX export then use it, and the run's test figures are those of the ensemble. \
+best.safetensors stays the winner alone.
 
 Examples:
   coordinator ensemble latest --size 4
-  coordinator evaluate latest --part test";
+  coordinator ensemble latest --size 1";
 
 impl EnsembleArgs {
     pub fn run(self) -> Result<(), Failure> {
         let output = Output::new(LogFormat::Text);
         let result = ensemble::run(&self.run, self.size, &self.workers, &output)?;
-        print(&format!("{result}\n"))
+        print(&format!("{result}\n"))?;
+        let tested = test::run(&self.run, &self.workers, &output)?;
+        tested.map_or(Ok(()), |result| print(&format!("{result}\n")))
     }
 }

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use mirror::read::{self, Listed};
 use report::assessment::{Assessment, SetKind};
 use report::scores::epoch_metrics;
-use rundir::{RunState, StoredRun, run_directories};
+use rundir::{Delivered, RunState, StoredRun, run_directories};
 use scoring::Metric;
 use serde_json::{Value, json};
 
@@ -148,7 +148,12 @@ fn object((path, run): &Found) -> Value {
         "began": run.record.began(),
         "warnings": Vec::from_iter(warnings.iter().map(Warning::to_string)),
         "warning_records": warnings,
-        "ensemble_size": run.ensemble_size(),
+        "ensemble_size": match run.delivered() {
+            Delivered::Ensemble(size) => Some(size),
+            _ => None,
+        },
+        "model_file": best.map(|_| run.delivered().file()),
+        "tested_file": best.map(|_| run.tested().file()),
     });
     let results = Assessment::read_figures(run);
     object["task"] = json!(results.objective.name());

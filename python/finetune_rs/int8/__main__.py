@@ -3,6 +3,7 @@
     FOLDER check           fails if a package is missing or too old
     FOLDER measure MODE    writes MODE.onnx, its outputs as MODE.f32, and its seconds per image as MODE.txt
     FOLDER insert MODE     replaces the backbone of export.onnx by that of MODE.onnx
+    FOLDER test            writes the outputs of export.onnx for the inputs test.f32 as export.f32
 
 FOLDER has the model without preprocessing as float.onnx, and its inputs as validation.f32, calibration.f32 and
 perhaps further.f32. The outputs are in that order.
@@ -85,6 +86,14 @@ def insert(folder: Path, mode: str) -> None:
         sys.exit("the complete file differs from the measured model; try another --int8-mode")
 
 
+def test(folder: Path) -> None:
+    file = folder / "export.onnx"
+    session = load(file)
+    images = read_images(folder / "test.f32", onnx.load(file))
+    outputs = [session.run(None, {INPUT: np.array(image)})[0] for image in images]
+    np.array(outputs, "<f4").tofile(file.with_suffix(".f32"))
+
+
 def exit_without(folder: str) -> None:
     """The folder disappears when the coordinator is killed."""
     while os.path.exists(folder):
@@ -103,6 +112,8 @@ def main() -> None:
             measure(Path(folder), mode)
         case [folder, "insert", mode]:
             insert(Path(folder), mode)
+        case [folder, "test"]:
+            test(Path(folder))
         case _:
             sys.exit("the package and the coordinator are of different versions")
 

@@ -425,7 +425,7 @@ fn a_limit_trains_a_teacher_and_its_student_and_resumes_in_either() {
     });
     run.until("an epoch of the student", |run| run.epochs() > 0);
     let student = run.kill_all().resume_in(&project.0, &flags).finish();
-    student.assert_said(0, &["teacher: efficientnet_b0", "model.onnx: 2.8 MB"]);
+    student.assert_said(0, &["teacher: efficientnet_b0", "model.onnx, 2.8 MB"]);
     assert_lacks(
         &read(format!("{teacher}/config.toml")),
         &["max-model-size", "tiny"],

@@ -1,19 +1,19 @@
-//! The outputs of a study's candidates on the validation set.
+//! Models as they were validated, before any refit, and the outputs of a study's candidates on the validation set.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Instant;
 
 use common::inference::{Outcome, Response};
 use coordinator_config::RunConfig;
 use coordinator_core::event::Position;
-use export::Trained;
+use export::{Ensemble, Trained};
 use mirror::read::{self, Part};
-use rundir::{Checkpoints, StoreError};
+use rundir::{Checkpoints, Delivered, ENSEMBLE, VALIDATED_HEADS};
 use tempfile::NamedTempFile;
 
 use crate::error;
 use crate::exit::Failure;
-use crate::export::unusable;
+use crate::export::{best_model, read as read_file, unusable};
 use crate::inference::samples::Samples;
 use crate::inference::weights::Weights;
 use crate::inference::workers::{BATCH_SIZE, WorkerArgs, ask_rows};
@@ -83,39 +83,78 @@ impl Scored {
         })
     }
 
+    /// Returns the model that was validated.
     pub fn model(&self) -> Result<Trained, Failure> {
         Trained::read(&read_file(self.file.path().to_owned())?).map_err(unusable(self.file.path()))
     }
 }
 
-/// Reads a candidate's best weights. A probe gets back the head that has not been fitted to the validation images.
-/// Returns `None` if that head is gone.
-pub fn validated_model(candidate: &Path) -> Result<Option<Trained>, Failure> {
-    let weights = find::best_weights(&find::existing(candidate, Needs::Weights)?)?;
-    let mut model = Trained::read(&read_file(weights.clone())?).map_err(unusable(&weights))?;
-    if weight_files::metadata(&weights, "refit").is_some() {
-        let directory = match remote::url(candidate)? {
-            Some(url) => read::run(&url, &RunConfig::cache_dir(), Part::All)?.directory,
-            None => candidate.to_owned(),
-        };
-        let checkpoint = Checkpoints::open(&directory).state_path(Position::start_of(2));
-        if !checkpoint.exists() {
-            return Ok(None);
-        }
-        model
-            .restore_validated_head(&read_file(checkpoint)?)
-            .map_err(unusable(&weights))?;
+/// Reads the [one model](find::best_weights) of the run at `location`. A probe gets back the head that has not been
+/// fitted to the validation images. Returns `None` if that head is gone.
+pub fn validated_model(location: &Path) -> Result<Option<Trained>, Failure> {
+    let run = find::existing(location, Needs::Weights)?;
+    let (weights, mut model) = best_model(&run)?;
+    if !model.is_refitted() {
+        return Ok(Some(model));
     }
+    if Delivered::of(&run) == Delivered::Candidate {
+        return Ok(with_stored_heads(&run, model.into())?.map(Ensemble::into_first));
+    }
+    let directory = match remote::url(location)? {
+        Some(url) => read::run(&url, &RunConfig::cache_dir(), Part::All)?.directory,
+        None => run,
+    };
+    let checkpoint = Checkpoints::open(&directory).state_path(Position::start_of(2));
+    if !checkpoint.exists() {
+        return Ok(None);
+    }
+    model
+        .restore_validated_head(&read_file(checkpoint)?)
+        .map_err(unusable(&weights))?;
     Ok(Some(model))
 }
 
-pub fn temporary_file(model: &Trained) -> Result<NamedTempFile, Failure> {
-    let failed = |error| error::worker(format!("cannot use a temporary file: {error}"));
-    let file = NamedTempFile::with_suffix(".safetensors").map_err(failed)?;
-    std::fs::write(&file, model.to_bytes()).map_err(failed)?;
-    Ok(file)
+/// Returns a file of the model with which the run in the directory `run` predicts, but with the heads that have not seen
+/// the validation images. Returns `None` if the model has those heads anyway.
+pub fn before_refit(run: &Path) -> Result<Option<NamedTempFile>, Failure> {
+    let model = find::model(run)?;
+    if weight_files::metadata(&model, "refit").is_none() {
+        return Ok(None);
+    }
+    let validated = if model.ends_with(ENSEMBLE) {
+        let ensemble = Ensemble::read(&read_file(model.clone())?).map_err(unusable(&model))?;
+        with_stored_heads(run, ensemble)?.map(|ensemble| ensemble.to_bytes())
+    } else {
+        validated_model(&bucket::cache::origin(run))?.map(|model| model.to_bytes())
+    };
+    let bytes = validated.ok_or_else(|| {
+        error::data(
+            "the model's head has seen the validation images, and the checkpoint from before is gone: train it \
+             again with --config RUN/config.toml",
+        )
+    })?;
+    write_temporary(&bytes).map(Some)
 }
 
-fn read_file(path: PathBuf) -> Result<Vec<u8>, StoreError> {
-    std::fs::read(&path).map_err(|source| StoreError::Read { path, source })
+/// Gives the `ensemble` the heads that the `run` has stored for it. Returns `None` if they are gone.
+fn with_stored_heads(run: &Path, mut ensemble: Ensemble) -> Result<Option<Ensemble>, Failure> {
+    let path = run.join(VALIDATED_HEADS);
+    if !path.exists() {
+        return Ok(None);
+    }
+    ensemble
+        .restore_validated_heads(&read_file(path.clone())?)
+        .map_err(unusable(&path))?;
+    Ok(Some(ensemble))
+}
+
+pub fn temporary_file(model: &Trained) -> Result<NamedTempFile, Failure> {
+    write_temporary(&model.to_bytes())
+}
+
+fn write_temporary(bytes: &[u8]) -> Result<NamedTempFile, Failure> {
+    let failed = |error| error::worker(format!("cannot use a temporary file: {error}"));
+    let file = NamedTempFile::with_suffix(".safetensors").map_err(failed)?;
+    std::fs::write(&file, bytes).map_err(failed)?;
+    Ok(file)
 }

@@ -93,6 +93,32 @@ pub struct Samples {
     pub is_validation_set: bool,
 }
 
+/// Why images cannot be selected.
+#[derive(Debug, thiserror::Error)]
+pub enum SamplesError {
+    #[error(transparent)]
+    Unlisted(#[from] ManifestError),
+    #[error("{} of the run cannot be found in {folder}; name the data with --data", count(*.images, "image"))]
+    Gone { images: usize, folder: String },
+    #[error("{}", .0.message)]
+    Other(Failure),
+}
+
+impl From<Failure> for SamplesError {
+    fn from(failure: Failure) -> Self {
+        Self::Other(failure)
+    }
+}
+
+impl From<SamplesError> for Failure {
+    fn from(error: SamplesError) -> Self {
+        match error {
+            SamplesError::Other(failure) => failure,
+            error => error::data(error),
+        }
+    }
+}
+
 /// Returns the sets of the run's images. For named data, the training set has all that the weights have seen.
 fn split_of(run: &StoredRun, is_data_named: bool) -> Result<rundir::Split, Failure> {
     let split = if is_data_named {
@@ -103,7 +129,8 @@ fn split_of(run: &StoredRun, is_data_named: bool) -> Result<rundir::Split, Failu
     let mut split = split.ok_or_else(|| FindError::NoWeights {
         run: run.path.clone(),
     })?;
-    if is_data_named && run.is_refitted() {
+    let model = run.path.join(run.delivered().file());
+    if is_data_named && weight_files::metadata(&model, "refit").is_some() {
         split.train.append(&mut split.validation);
     }
     Ok(split)
@@ -117,8 +144,8 @@ impl Samples {
         data: Option<&Path>,
         chosen: Option<SplitChoice>,
         cells: &CellArgs,
-    ) -> Result<Self, Failure> {
-        let stored = StoredRun::read(run)?;
+    ) -> Result<Self, SamplesError> {
+        let stored = StoredRun::read(run).map_err(Failure::from)?;
         let split = split_of(&stored, data.is_some())?;
         mount_data(data)?;
         let mut own = source(&stored, None, data.is_none())?;
@@ -132,29 +159,32 @@ impl Samples {
                 own.read_with_paths(&split.classes, &paths)
             }
         };
-        let mut manifest = manifest.map_err(error::data)?;
+        let mut manifest = manifest?;
         let folder = quoted(&other.unwrap_or(&own.data).to_string_lossy());
         let gone = match other {
             None => split.assign(&mut manifest.files),
             Some(_) => Vec::new(),
         };
-        let known = data.map(|_| RunFiles::read(&stored, &split)).transpose()?;
+        let known = data
+            .map(|_| RunFiles::read(&stored, &split))
+            .transpose()
+            .map_err(Failure::from)?;
         let copies = known.map_or(0, |known| recognize(&mut manifest, &known, chosen));
         manifest.check().map_err(error::data)?;
         let chosen = chosen.or(data.is_none().then_some(SplitChoice::Validation));
         let is_meant = |part| chosen.map_or(part != Part::Train, |chosen| chosen.has(part));
         let gone = gone.into_iter().filter(|part| is_meant(*part)).count();
         if data.is_none() && gone > 0 {
-            return Err(error::data(format!(
-                "{} of the run cannot be found in {folder}; name the data with --data",
-                count(gone, "image")
-            )));
+            return Err(SamplesError::Gone {
+                images: gone,
+                folder,
+            });
         }
         let (all, there) = (manifest.files.len(), kinds(&manifest));
         manifest.retain(|file| is_meant(file.part));
         if manifest.files.is_empty() {
             let advice = advice(data.is_some(), chosen, copies);
-            return Err(error::data(format!("{folder} has {there} only: {advice}")));
+            return Err(error::data(format!("{folder} has {there} only: {advice}")).into());
         }
         let title = printable(&format!("{} of {folder}", kinds(&manifest)));
         // The run has already printed the notes about its own data.
@@ -427,9 +457,9 @@ mod tests {
         }
         let none = images(Some("divided"), Some(SplitChoice::Validation)).unwrap_err();
         let said = "has 6 training images and 6 test images only: --part chooses";
-        assert!(none.message.contains(said), "{none:?}");
+        assert!(none.to_string().contains(said), "{none:?}");
         fs::remove_file(own.join("a/2.jpg")).unwrap();
-        let gone = images(None, None).unwrap_err().message;
+        let gone = images(None, None).unwrap_err().to_string();
         let said = "1 image of the run cannot be found in";
         assert!(gone.starts_with(said), "{gone}");
     }
@@ -457,7 +487,7 @@ mod tests {
             };
             Samples::of(&run, Some(&list), None, &cells).map(|samples| samples.targets[0].get(1))
         };
-        assert!(read(None).unwrap_err().message.contains("--minus-one"));
+        assert!(read(None).unwrap_err().to_string().contains("--minus-one"));
         assert_eq!(read(Some(MinusOne::Positive)).unwrap(), 1.0);
         assert_eq!(read(Some(MinusOne::Negative)).unwrap(), 0.0);
     }

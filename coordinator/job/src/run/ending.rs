@@ -15,7 +15,7 @@ use mirror::{Ending, MirrorError, Session};
 use report::assessment::Assessment;
 use report::facts::Report;
 use rundir::surplus::remove_superseded;
-use rundir::{CONFIG, MODEL_CARD, REPORT, RunStore, Savepoint, StoredRun};
+use rundir::{CONFIG, MODEL_CARD, REPORT, RunStore, Savepoint, StoredRun, WARNINGS, Warnings};
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 
@@ -177,16 +177,21 @@ pub(crate) fn write_report(run_dir: &Path) -> anyhow::Result<()> {
     Ok(rundir::write_file(run_dir, REPORT, text.as_bytes())?)
 }
 
-/// Writes the model card and the report of a run that has ended again, because its ensemble or its comparison has
-/// changed. A card that the user has edited stays.
+/// Writes the warnings, the model card and the report of a run that has ended again, because its model or its figures
+/// have changed. A card that the user has edited stays.
 pub fn update_documents(store: &RunStore) -> anyhow::Result<()> {
     let run = StoredRun::read(store.root())?;
-    let config = RunConfig::of_file(store.root().join(CONFIG))?.config;
-    if let (Some(results), Some(split), Some(best_epoch)) = (
-        Assessment::read(&run)?,
-        run.split()?,
-        run.record.best_epoch(),
-    ) && !rundir::is_edited(store.root(), MODEL_CARD)
+    let results = Assessment::read(&run)?;
+    if let Some((results, epoch)) = results.as_ref().zip(run.record.best_epoch()) {
+        let warnings = serde_json::json!(Warnings::new(epoch, results.warnings()));
+        store.write(WARNINGS, format!("{warnings}\n").as_bytes())?;
+    }
+    let run = run.delivered_candidate()?.unwrap_or(run);
+    let mut config = RunConfig::of_file(run.path.join(CONFIG))?.config;
+    config.run_dir = bucket::cache::origin(store.root());
+    if let (Some(results), Some(split), Some(best_epoch)) =
+        (results, run.split()?, run.record.best_epoch())
+        && !rundir::is_edited(store.root(), MODEL_CARD)
     {
         let course = Course {
             images: split.train.len(),

@@ -5,21 +5,22 @@ use std::path::Path;
 use std::process::Command;
 
 use coordinator_config::{Given, key};
-use export::Ensemble;
+use export::{Ensemble, Trained};
 use input::text::printable;
 use report::scores::{format_value, loss};
 use rundir::study::StudyRecord;
-use rundir::{CANDIDATES, ENSEMBLE, exports};
+use rundir::{CANDIDATES, Delivered, ENSEMBLE, VALIDATED_HEADS, exports};
 use scoring::ensemble::{CONTENDERS_PER_MEMBER, select};
 use scoring::{Metric, Truth};
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
+use crate::export::best_model;
 use crate::inference::candidate::{Scored, validated_model};
 use crate::inference::samples::{CellArgs, Samples};
 use crate::inference::weights::Weights;
 use crate::inference::workers::WorkerArgs;
-use crate::output::{Output, print, printable_path};
+use crate::output::{Output, print};
 use crate::stored::find::{self, Needs};
 use crate::stored::run_change::{change_run, update_documents};
 
@@ -50,22 +51,29 @@ pub fn run(
 ) -> Result<String, Failure> {
     let run = find::existing(name, Needs::Weights)?;
     let location = bucket::cache::origin(&run);
-    let (study, order) = contenders(&run, size)?;
+    let (study, order) = contenders(&run, size, output)?;
+    if Delivered::of(&run) == Delivered::Candidate {
+        return Ok(
+            "no ensemble: the run predicts with a candidate of its teacher's job".to_owned(),
+        );
+    }
     if order.len() < 2 {
-        store(&location, None)?;
+        store(&location, None, None, output)?;
         return Ok("no ensemble: the run predicts with its best weights alone".to_owned());
     }
     let samples = Samples::of(&run, None, None, &CellArgs::default())?;
-    let mut scored = Vec::new();
-    for number in order.iter().map(|index| index + 1) {
-        // The winner may have trained on since the study.
-        let is_winner = study.winner == Some(number);
-        let own = if is_winner {
+    // The winner may have trained on since the study.
+    let location_of = |number: usize| {
+        if study.winner == Some(number) {
             location.clone()
         } else {
             location.join(CANDIDATES).join(number.to_string())
-        };
-        match validated_model(&own) {
+        }
+    };
+    let mut scored = Vec::new();
+    for number in order.iter().map(|index| index + 1) {
+        let is_winner = study.winner == Some(number);
+        match validated_model(&location_of(number)) {
             Ok(Some(model)) => scored.push(Scored::new(number, &model, &samples, workers)?),
             Ok(None) if is_winner => {
                 return Ok(format!("no new ensemble: the winner's {REFITTED}"));
@@ -92,31 +100,30 @@ pub fn run(
     let outputs = Vec::from_iter(scored.iter().map(|candidate| candidate.outputs.clone()));
     let (members, mean) = select(&outputs, size as usize, |outputs| truth.loss(outputs));
     if members.len() == 1 {
-        store(&location, None)?;
+        store(&location, None, None, output)?;
         return Ok(
             "no ensemble: no other candidate lowers the winner's validation loss".to_owned(),
         );
     }
 
     let members = Vec::from_iter(members.iter().map(|index| &scored[*index]));
-    let mut models = members
-        .iter()
-        .map(|member| member.model())
-        .collect::<Result<Vec<_>, _>>()?;
     let (temperature, stats) = truth.calibrate(&mean);
-    let ensemble = Ensemble::average(models.remove(0), models, temperature, &stats);
-    store(
-        &location,
-        Some(ensemble.map_err(Failure::internal)?.to_bytes()),
-    )?;
-    print(&summary(
-        &study,
-        &members,
-        &mean,
-        temperature,
-        &truth,
-        &location,
-    ))?;
+    let average = |read: &dyn Fn(&Scored) -> Result<Trained, Failure>| {
+        let mut models = members
+            .iter()
+            .map(|member| read(member))
+            .collect::<Result<Vec<_>, _>>()?;
+        Ensemble::average(models.remove(0), models, temperature, &stats).map_err(Failure::internal)
+    };
+    let ensemble =
+        average(&|member| Ok(best_model(&find::trained(&location_of(member.number))?.path)?.1))?;
+    let is_refitted = ensemble.members().any(Trained::is_refitted);
+    let validated = is_refitted.then(|| average(&Scored::model)).transpose()?;
+    store(&location, Some(&ensemble), validated.as_ref(), output)?;
+    print(&summary(&study, &members, &mean, temperature, &truth))?;
+    if is_refitted {
+        print("They are of the heads before the refit. The ensemble has the refitted heads.\n")?;
+    }
     let metric = Metric::headline(truth.objective);
     let value = format_value(metric, truth.headline(&mean));
     Ok(format!(
@@ -127,7 +134,11 @@ pub fn run(
 }
 
 /// Returns the run's study, and the indices of the candidates that an ensemble of `size` chooses from, the winner first.
-fn contenders(run: &Path, size: u32) -> Result<(StudyRecord, Vec<usize>), Failure> {
+fn contenders(
+    run: &Path,
+    size: u32,
+    output: &Output,
+) -> Result<(StudyRecord, Vec<usize>), Failure> {
     let study = StudyRecord::read(run)?.unwrap_or(StudyRecord::new(Vec::new(), 1));
     if study.winner.is_none() && !study.candidates.is_empty() {
         return Err(Failure::usage(
@@ -141,7 +152,7 @@ fn contenders(run: &Path, size: u32) -> Result<(StudyRecord, Vec<usize>), Failur
         ));
     }
     if study.candidates.is_empty() {
-        eprintln!(
+        output.note(
             "the run has trained only one model; --candidates of --recipe auto, or a sweep, trains several"
         );
     }
@@ -159,23 +170,30 @@ fn contenders(run: &Path, size: u32) -> Result<(StudyRecord, Vec<usize>), Failur
     Ok((study, order))
 }
 
-/// Writes or removes the ensemble of the run at `location`, which may be in a bucket.
-fn store(location: &Path, file: Option<Vec<u8>>) -> Result<(), Failure> {
+/// Replaces or removes the `ensemble` of the run at `location`, which may be in a bucket. `validated` is the same one
+/// from before any refit.
+fn store(
+    location: &Path,
+    ensemble: Option<&Ensemble>,
+    validated: Option<&Ensemble>,
+    output: &Output,
+) -> Result<(), Failure> {
     change_run(location, |store| {
-        let directory = store.root();
-        if file.is_none() && !directory.join(ENSEMBLE).exists() {
-            return Ok(store.remove(ENSEMBLE)?);
+        let changes = ensemble.is_some() || store.root().join(ENSEMBLE).exists();
+        if changes && exports::set_aside_onnx(store.root())? {
+            let folder = exports::PREVIOUS;
+            output.note(&format!(
+                "the ONNX export is outdated, and has moved to {folder}/; export again"
+            ));
         }
-        if exports::set_aside_onnx(directory)? {
-            eprintln!(
-                "the ONNX export is outdated, and has moved to {}/; export again",
-                exports::PREVIOUS
-            );
+        // The ensemble goes first and comes last, so that a crash never leaves it with the files of another.
+        store.remove_ensemble()?;
+        if let Some(validated) = validated {
+            store.write(VALIDATED_HEADS, &validated.heads())?;
         }
-        file.as_ref().map_or_else(
-            || store.remove(ENSEMBLE),
-            |file| store.write(ENSEMBLE, file),
-        )?;
+        if let Some(ensemble) = ensemble {
+            store.write(ENSEMBLE, &ensemble.to_bytes())?;
+        }
         update_documents(store);
         Ok(())
     })
@@ -187,7 +205,6 @@ fn summary(
     mean: &[f32],
     temperature: f64,
     truth: &Truth<'_>,
-    location: &Path,
 ) -> String {
     let metric = Metric::headline(truth.objective);
     let figures = |outputs: &[f32], temperature: f64, seconds: f64| {
@@ -199,9 +216,8 @@ fn summary(
         )
     };
     let mut lines = vec![format!(
-        "ensemble of {} candidates, in {}:",
-        members.len(),
-        printable_path(location.join(ENSEMBLE))
+        "ensemble of {} candidates, in {ENSEMBLE}:",
+        members.len()
     )];
     for member in members {
         lines.push(format!(
@@ -220,13 +236,12 @@ fn summary(
         figures(&winner.outputs, 1.0, winner.seconds)
     ));
     lines.push(format!(
-        "ensemble  {}, which is {:.1} times the winner's",
+        "ensemble  {}, {:.1} times the winner's",
         figures(mean, temperature, seconds),
         seconds / winner.seconds
     ));
     lines.push(
-        "The members were chosen on the validation set, so its figures flatter the ensemble. `coordinator evaluate \
-         --part test` measures it on a test set.\n"
+        "The members were chosen on the validation set, so its figures flatter the ensemble.\n"
             .to_owned(),
     );
     lines.join("\n")

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use coordinator_config::{DEFAULT_RUNS, RunConfig};
 use mirror::MirrorError;
 use mirror::read::{self, LocalRun, Part};
-use rundir::{BEST_WEIGHTS, CONFIG, Checksums, ENSEMBLE, StoreError, StoredRun, run_directories};
-use weight_files::metadata;
+use rundir::{
+    BEST_WEIGHTS, CONFIG, Checksums, Delivered, ENSEMBLE, StoreError, StoredRun, run_directories,
+};
 
 use crate::exit_code::ExitCode;
 
@@ -36,6 +37,10 @@ pub enum FindError {
     DamagedWeights(StoreError),
     #[error("{path} is damaged; `coordinator ensemble` writes it again")]
     DamagedEnsemble { path: PathBuf },
+    #[error(
+        "{path} is missing or damaged; restore it, or delete its folder to predict with the student"
+    )]
+    DamagedCandidate { path: PathBuf },
     #[error("there is no run in {folder}; name the directory of a run")]
     NoRuns { folder: PathBuf },
     #[error("the run in {run} has no weights yet: it writes {BEST_WEIGHTS} after its first epoch")]
@@ -47,9 +52,10 @@ pub enum FindError {
 impl FindError {
     pub fn code(&self) -> ExitCode {
         match self {
-            Self::NoWeights { .. } | Self::DamagedWeights(_) | Self::DamagedEnsemble { .. } => {
-                ExitCode::Weights
-            }
+            Self::NoWeights { .. }
+            | Self::DamagedWeights(_)
+            | Self::DamagedEnsemble { .. }
+            | Self::DamagedCandidate { .. } => ExitCode::Weights,
             Self::Bucket(error) => ExitCode::of_bucket(error, ExitCode::RunDirectory),
             _ => ExitCode::RunDirectory,
         }
@@ -113,9 +119,20 @@ pub fn existing(name: &Path, needs: Needs) -> Result<PathBuf, FindError> {
     }
 }
 
+/// Opens the run that is called `name`, with its weights.
+pub fn trained(name: &Path) -> Result<StoredRun, FindError> {
+    Ok(StoredRun::read(&existing(name, Needs::Weights)?)?)
+}
+
+/// Returns the file of the one model that stands for a run: the candidate that it delivers, or else its best weights.
 pub fn best_weights(run: &Path) -> Result<PathBuf, FindError> {
+    let model = Delivered::of(run).single();
+    let weights = run.join(model.file());
+    if model == Delivered::Candidate && !(weights.is_file() && is_sound(run, model.file())) {
+        return Err(FindError::DamagedCandidate { path: weights });
+    }
     rundir::verify_weights(run).map_err(FindError::DamagedWeights)?;
-    let (weights, path) = (run.join(BEST_WEIGHTS), bucket::cache::origin(run));
+    let path = bucket::cache::origin(run);
     match (run.join(CONFIG).is_file(), weights.is_file()) {
         (_, true) => Ok(weights),
         (true, false) => Err(FindError::NoWeights { run: path }),
@@ -123,21 +140,18 @@ pub fn best_weights(run: &Path) -> Result<PathBuf, FindError> {
     }
 }
 
-/// Returns the file with which a run predicts: its ensemble if that contains its best weights, and otherwise those.
+/// Returns the file with which a run predicts.
 pub fn model(run: &Path) -> Result<PathBuf, FindError> {
-    let (best, ensemble) = (best_weights(run)?, run.join(ENSEMBLE));
-    match (ensemble.is_file(), Checksums::read(run)) {
-        (false, _) => Ok(best),
-        (true, Some(checksums)) if !checksums.is_sound(run, ENSEMBLE) => {
-            Err(FindError::DamagedEnsemble { path: ensemble })
-        }
-        (true, _)
-            if metadata(&ensemble, "validation_loss") == metadata(&best, "validation_loss") =>
-        {
-            Ok(ensemble)
-        }
-        (true, _) => Ok(best),
+    best_weights(run)?;
+    let ensemble = run.join(ENSEMBLE);
+    if ensemble.is_file() && !is_sound(run, ENSEMBLE) {
+        return Err(FindError::DamagedEnsemble { path: ensemble });
     }
+    Ok(run.join(Delivered::of(run).file()))
+}
+
+fn is_sound(run: &Path, name: &str) -> bool {
+    Checksums::read(run).is_none_or(|checksums| checksums.is_sound(run, name))
 }
 
 /// Resolves a `--pretrained` value to a weights file. The name of a run resolves to that run's best weights.

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use rundir::record::JournalEntry;
-use rundir::{BEST_WEIGHTS, CONFIG, RunState};
+use rundir::{CONFIG, RunState};
 
 use super::markup::{Cell, Html};
 use super::{Section, home};
@@ -25,7 +25,10 @@ pub(super) fn section(report: &Report) -> Section {
     let path = &report.run.path;
     let mut body = Html::default();
     body.raw("<p>Repeat the run in a new run directory:</p>\n");
-    body.push(command("--config", &path.join(CONFIG)));
+    body.push(command(
+        "--config",
+        &path.join(report.weights()).with_file_name(CONFIG),
+    ));
     if !matches!(report.run.state, RunState::Ended(_)) {
         body.raw("<p>Resume this run from its last checkpoint:</p>\n");
         body.push(command("--resume", path));
@@ -59,7 +62,7 @@ fn versions(report: &Report) -> Vec<(&'static str, String)> {
         facts.push(("Fingerprint of the data", split.fingerprint.clone()));
     }
     if let Some(epoch) = report.run.record.best_epoch() {
-        facts.push(("Weights", format!("{BEST_WEIGHTS}, of epoch {epoch}")));
+        facts.push(("Weights", format!("{}, of epoch {epoch}", report.weights())));
     }
     facts
 }

@@ -17,15 +17,15 @@ use crate::trade_off::{latency_note, table};
 /// The size of the area inside the axes.
 const WIDTH: f64 = 560.0;
 const HEIGHT: f64 = 260.0;
-/// The room that the number of a point takes.
-const LABEL: f64 = 14.0;
+/// The width and the height of the room that the number of a point takes.
+const LABEL: [f64; 2] = [26.0, 17.0];
 
 pub(super) fn section(report: &Report) -> Option<Section> {
     let models = report.trade_off.as_slice();
     models.first()?;
     let metric = Metric::headline(report.objective);
     let mut body = Html::with_note(format!(
-        "Each point is a model of the table, and its bar is the 95 % confidence interval. {} Your device and its runtime will differ.",
+        "Each point is a model of the table, and its bar is the 95 % confidence interval. An arrow in the table and a large point mark a model that was written to a file. {} Your device and its runtime will differ.",
         latency_note(models.iter().map(|model| &model.latency))
     ));
     body.push(plot(models, metric));
@@ -84,26 +84,50 @@ fn plot(models: &[MeasuredModel], metric: Metric) -> Html {
             &[&y(tick), &WIDTH, &y(tick), &label],
         );
     }
-    let mut labels: Vec<[f64; 2]> = Vec::new();
-    for (model, number) in models.iter().zip(1..) {
-        let left = x(milliseconds(model));
+    let point = |model| [x(milliseconds(model)), y(model.metric)];
+    let points: Vec<[f64; 2]> = models.iter().map(point).collect();
+    for (model, [left, middle]) in models.iter().zip(&points) {
         let [bottom, top] = bounds(model).map(y);
-        // A float model and its int8 files often coincide.
-        let mut label = y(model.metric);
-        while labels
-            .iter()
-            .any(|[x, y]| (x - left).abs() < LABEL && (y - label).abs() < LABEL)
-        {
-            label += LABEL;
-        }
-        labels.push([left, label]);
+        let radius = if model.file.is_some() { 7.0 } else { 4.5 };
         html.add(
-            r#"<g class="model"><title>{}</title><path d="M{} {}V{}"/><circle cx="{}" cy="{}" r="4.5"/><text x="{}" y="{}" dx="8" dy="4">{}</text></g>"#,
-            &[&model.name, &left, &bottom, &top, &left, &y(model.metric), &left, &label, &number],
+            r#"<g class="model"><title>{}</title><path d="M{} {}V{}"/><circle cx="{}" cy="{}" r="{}"/></g>"#,
+            &[&model.name, left, &bottom, &top, left, middle, &radius],
+        );
+    }
+    // The numbers come last, so that no point or bar covers them.
+    for (index, [left, height]) in place_labels(&points).iter().enumerate() {
+        let [x, y] = points[index];
+        html.add(
+            r#"<g class="model"><path d="M{} {}L{} {}"/><text x="{}" y="{}" dy="4" text-anchor="middle">{}</text></g>"#,
+            &[&x, &y, left, height, left, height, &(index + 1)],
         );
     }
     html.raw("</svg>\n");
     html
+}
+
+/// Returns the middle of each point's label, at the nearest height at which it covers no point and no other label. A
+/// float model and its int8 files often coincide.
+fn place_labels(points: &[[f64; 2]]) -> Vec<[f64; 2]> {
+    let [width, height] = LABEL;
+    let mut labels: Vec<[f64; 2]> = Vec::new();
+    for [x, y] in points {
+        let x = x + width / 1.5;
+        let is_clear_of = |y: f64, others: &[[f64; 2]], width: f64| {
+            others
+                .iter()
+                .all(|other| (other[0] - x).abs() >= width || (other[1] - y).abs() >= height)
+        };
+        let mut heights =
+            (0..20).flat_map(|step| [1.0, -1.0].map(|sign| y + sign * height * f64::from(step)));
+        let free = heights.find(|y| {
+            (0.0..=HEIGHT).contains(y)
+                && is_clear_of(*y, &labels, width)
+                && is_clear_of(*y, points, width / 2.0)
+        });
+        labels.push([x.round(), free.unwrap_or(*y)]);
+    }
+    labels
 }
 
 /// Returns the numbers of the series 1, 2, 5, 10 that enclose the positive `values`.
@@ -148,6 +172,7 @@ mod tests {
                 processor: String::new(),
                 runtime: String::new(),
             },
+            file: None,
         };
         let svg = plot(&[model.clone(), model], Metric::Accuracy).into_string();
         assert_eq!(
@@ -155,7 +180,25 @@ mod tests {
             2,
             "{svg}"
         );
-        assert!(svg.contains(r#"y="144" dx="8" dy="4">2<"#), "{svg}");
+        assert!(
+            svg.contains(r#"y="147" dy="4" text-anchor="middle">2<"#),
+            "{svg}"
+        );
         assert!(svg.contains("&lt;student&gt;"));
+    }
+
+    #[test]
+    fn a_label_covers_no_other_point_and_stays_inside_the_axes() {
+        let points = [[100.0, HEIGHT], [115.0, HEIGHT], [116.0, HEIGHT - 2.0]];
+        let labels = place_labels(&points);
+        for (index, [x, y]) in labels.iter().enumerate() {
+            let is_clear =
+                |other: &[f64; 2]| (other[0] - x).abs() >= 12.0 || (other[1] - y).abs() >= 12.0;
+            assert!(
+                points.iter().chain(&labels[..index]).all(is_clear),
+                "{labels:?}"
+            );
+            assert!(*y <= HEIGHT);
+        }
     }
 }

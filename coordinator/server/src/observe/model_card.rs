@@ -7,6 +7,7 @@ use models::preprocessing::{Preprocessing, Resize};
 use report::assessment::{Assessment, EvaluatedSet};
 use report::scores::{DASH, capitalized, format_value, heading, output_rows};
 use report::wording::Wording;
+use rundir::{DELIVERED, Delivered};
 use scoring::{Evaluation, Metric, Objective};
 use serde_json::json;
 
@@ -64,7 +65,7 @@ impl About {
         let text = [
             self.front_matter(results),
             self.summary(results, course),
-            self.usage(),
+            self.usage(results.delivered),
             self.training(course.epochs),
         ];
         text.concat()
@@ -163,7 +164,7 @@ impl About {
         )
     }
 
-    fn usage(&self) -> String {
+    fn usage(&self, delivered: Delivered) -> String {
         let preprocessing = &self.preprocessing;
         let [height, width] = preprocessing.image_size.sides();
         let resized = match preprocessing.resize {
@@ -212,6 +213,15 @@ impl About {
             .replace("{js_outputs}", outputs)
             .replace("{rust_output}", rust)
             .replace("{library}", library)
+            .replace("{weights}", delivered.single().file())
+            .replace(
+                "{folder}",
+                if delivered == Delivered::Candidate {
+                    DELIVERED
+                } else {
+                    "."
+                },
+            )
             .replace("{resized}", &resized)
             .replace("{mean}", &format!("{mean:?}"))
             .replace("{std}", &format!("{std:?}"))

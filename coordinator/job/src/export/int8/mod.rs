@@ -13,7 +13,9 @@ use std::path::Path;
 
 use clap::ValueEnum;
 use dataset::content_id::ContentId;
+use dataset::manifest::ManifestError;
 use export::{Dtype, Interface, Trained};
+use input::text::quoted;
 use quantizer::Quantizer;
 use scoring::Truth;
 
@@ -25,7 +27,7 @@ pub use verdict::Verdict;
 use super::to_onnx;
 use crate::error;
 use crate::inference::candidate::validated_model;
-use crate::inference::samples::{CellArgs, Samples, SplitChoice};
+use crate::inference::samples::{CellArgs, Samples, SamplesError, SplitChoice};
 use crate::inference::weights::Weights;
 use crate::output::print;
 
@@ -101,7 +103,7 @@ pub fn quantize(
     }
     if weight_files::metadata(&weights.path, "refit").is_some() {
         print(
-            "These figures are of the probe before its refit. The file has the refitted head.\n",
+            "The validation figures are of the probe before its refit. The file has the refitted head.\n",
         )?;
     }
     let temperature = trained
@@ -109,7 +111,8 @@ pub fn quantize(
         .map_err(super::unusable(&weights.path))?;
     // Only the complete file shows whether a mode that has left little room is small enough after all.
     let mut file = Vec::new();
-    for mode in verdict.ranking() {
+    for ranked in verdict.ranking() {
+        mode = ranked;
         verdict.choose(mode);
         let drift = verdict.drift();
         trained.set_calibration(
@@ -122,7 +125,64 @@ pub fn quantize(
             break;
         }
     }
+    let split = find::trained(run)?.split()?.unwrap_or_default();
+    if !split.test.is_empty() {
+        // The test set decides nothing, so the file is complete without its figure.
+        match test(run, &quantizer, &trained, &weights, mode) {
+            Ok(value) => verdict.set_test(value),
+            Err(failure) => print(&format!("no test figure: {}\n", failure.message))?,
+        }
+    }
     Ok((file, verdict))
+}
+
+/// Returns the images of a set. An export has no `--data`, so missing images get another remedy.
+fn images(run: &Path, set: SplitChoice) -> Result<Samples, Failure> {
+    Samples::of(run, None, Some(set), &CellArgs::default()).map_err(|error| {
+        let place = match error {
+            SamplesError::Gone { folder, .. } => folder,
+            SamplesError::Unlisted(ManifestError::NotFound { path, .. }) => quoted(&path.to_string_lossy()),
+            other => return other.into(),
+        };
+        error::data(format!(
+            "--int8 reads the run's images, but misses some in {place}; restore them, or link to their new place"
+        ))
+    })
+}
+
+/// Returns the headline metric on the test set of the model that is written: `trained`, with the backbone of this `mode`.
+fn test(
+    run: &Path,
+    quantizer: &Quantizer,
+    trained: &Trained,
+    weights: &Weights,
+    mode: Int8Mode,
+) -> Result<f64, Failure> {
+    let samples = images(run, SplitChoice::Test)?;
+    quantizer.insert(
+        mode,
+        &to_onnx(trained, &weights.path, Interface::Tensors, Dtype::F32)?,
+    )?;
+    let mut outputs = Vec::new();
+    for files in samples.files.chunks(VALIDATION_IMAGES) {
+        outputs.extend(quantizer.apply_inserted(weights, files)?);
+    }
+    let truth = Truth {
+        objective: weights.objective,
+        labels: &samples
+            .files
+            .iter()
+            .map(|(_, label)| *label)
+            .collect::<Vec<_>>(),
+        targets: &samples.targets,
+        stats: &weights.outputs,
+    };
+    let is_finite = outputs.iter().all(|output| output.is_finite());
+    Ok(if is_finite {
+        truth.headline(&outputs)
+    } else {
+        f64::NAN
+    })
 }
 
 /// Returns a reproducible random sample of at `most` so many images of a set.
@@ -132,18 +192,7 @@ fn sample(run: &Path, set: SplitChoice, most: usize) -> Result<Samples, Failure>
         order.sort_by_cached_key(|at| ContentId::of(&at.to_le_bytes()));
         order.iter().take(most).map(|at| all[*at].clone()).collect()
     }
-    let samples = Samples::of(run, None, Some(set), &CellArgs::default()).map_err(|failure| {
-        // This command has no --data, so a remedy with that flag is replaced.
-        let advised = failure.message.split_once("--data");
-        let cause = match advised.and_then(|(start, _)| start.rsplit_once([':', ';'])) {
-            Some((cause, _)) => format!("{cause}; restore them, or link to their new place"),
-            None => failure.message,
-        };
-        Failure::new(
-            failure.code,
-            format!("--int8 reads the run's images: {cause}"),
-        )
-    })?;
+    let samples = images(run, set)?;
     Ok(Samples {
         files: drawn(&samples.files, most),
         targets: drawn(&samples.targets, most),

@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 
 use common::inference::{Bytes, Outcome, Row};
 use coordinator_config::Device;
+use dataset::image_file::ImageFile;
 use tempfile::TempDir;
 
 use super::verdict::Measured;
@@ -71,43 +72,56 @@ impl Quantizer {
         training: &Samples,
         validation: &Samples,
     ) -> Result<(), Failure> {
+        let (calibration, further) = training
+            .files
+            .split_at(CALIBRATION_IMAGES.min(training.files.len()));
+        self.store("calibration", weights, calibration, true)?;
+        self.store("validation", weights, &validation.files, true)?;
+        // The further images only add to the agreement, so an unreadable one is left out.
+        self.store("further", weights, further, false)
+    }
+
+    fn store(
+        &self,
+        name: &str,
+        weights: &Weights,
+        files: &[(ImageFile, u32)],
+        is_needed: bool,
+    ) -> Result<(), Failure> {
+        if files.is_empty() {
+            return Ok(());
+        }
         let workers = WorkerArgs {
             workers: NonZeroUsize::MIN,
             device: Device::Cpu,
             worker_binary: None,
         };
-        let (calibration, further) = training
-            .files
-            .split_at(CALIBRATION_IMAGES.min(training.files.len()));
-        // The further images only add to the agreement, so an unreadable one is left out.
-        for (name, files, is_needed) in [
-            ("calibration", calibration, true),
-            ("validation", &validation.files, true),
-            ("further", further, false),
-        ] {
-            if files.is_empty() {
-                continue;
-            }
-            let mut file = File::create(self.path(name, "f32")).map_err(failed)?;
-            let images = Vec::from_iter(files.iter().map(|(image, _)| image));
-            let mut failure = None;
-            ask_rows(
-                &workers,
-                &weights.arguments(&["--inputs"]),
-                &images,
-                |response| {
-                    failure = failure.take().or_else(|| match response.outcome {
-                        Outcome::Done(row) => file.write_all(&row.bytes.0).map_err(failed).err(),
-                        Outcome::Failed { error } => {
-                            is_needed.then(|| error::data(format!("{}: {error}", response.path)))
-                        }
-                    });
-                    Ok(())
-                },
-            )?;
-            failure.map_or(Ok(()), Err)?;
-        }
-        Ok(())
+        let mut file = File::create(self.path(name, "f32")).map_err(failed)?;
+        let images: Vec<_> = files.iter().map(|(image, _)| image).collect();
+        let mut failure = None;
+        let arguments = weights.arguments(&["--inputs"]);
+        ask_rows(&workers, &arguments, &images, |response| {
+            failure = failure.take().or_else(|| match response.outcome {
+                Outcome::Done(row) => file.write_all(&row.bytes.0).map_err(failed).err(),
+                Outcome::Failed { error } => {
+                    is_needed.then(|| error::data(format!("{}: {error}", response.path)))
+                }
+            });
+            Ok(())
+        })?;
+        failure.map_or(Ok(()), Err)
+    }
+
+    /// Returns the outputs for `files` of the last [inserted](Self::insert) model, which has no preprocessing.
+    pub(super) fn apply_inserted(
+        &self,
+        weights: &Weights,
+        files: &[(ImageFile, u32)],
+    ) -> Result<Vec<f32>, Failure> {
+        self.store("test", weights, files, true)?;
+        self.call(&["test"])?;
+        let bytes = Bytes(fs::read(self.path("export", "f32")).map_err(failed)?);
+        Ok(Row { bytes }.values().collect())
     }
 
     /// Measures the `model` without preprocessing, from which the modes then start. It has `width` outputs.

@@ -70,6 +70,8 @@ pub struct Verdict {
     float: Row,
     tried: Vec<Row>,
     chosen: Option<Int8Mode>,
+    /// The headline metric of the chosen model on the test set.
+    test: Option<f64>,
 }
 
 impl Excess {
@@ -203,6 +205,7 @@ impl Verdict {
             float,
             tried: Vec::new(),
             chosen: None,
+            test: None,
         })
     }
 
@@ -220,6 +223,10 @@ impl Verdict {
 
     pub(super) fn choose(&mut self, mode: Int8Mode) {
         self.chosen = Some(mode);
+    }
+
+    pub(super) fn set_test(&mut self, value: f64) {
+        self.test = Some(value).filter(|value| value.is_finite());
     }
 
     /// Returns the accepted modes, the best first. If there is none, it returns the one that deviates least.
@@ -300,7 +307,8 @@ impl Verdict {
             ),
             metric: row.value,
             interval: row.interval,
-            test: None,
+            test: self.test.filter(|_| row.mode == self.chosen),
+            file: None,
             bytes: row.bytes,
             latency: Latency {
                 seconds: row.seconds,
@@ -336,15 +344,27 @@ impl Verdict {
             1,
         );
         text += &format!(
-            "Measured on {} in ONNX Runtime. The time is that of one preprocessed image on one thread of {}.\n\
-             The deviation is the error of the outputs, relative to their spread; above {} %, a safer mode is preferred.\n\
-             The agreement is the share of predictions that stay the same, on {} of the validation and training sets; below {} %, on these or on the validation images alone, a safer mode is preferred too.\n",
+            "Measured on {} in ONNX Runtime, on one thread of {}.\n\
+             The deviation is the error of the outputs, relative to their spread.\n\
+             The agreement is the share of predictions that stay the same, on {}.\n",
             count(self.images, "validation image"),
             self.processor,
-            100.0 * MAX_DEVIATION,
             count(self.all_images, "image"),
-            100.0 * MIN_AGREEMENT
         );
+        if let Some(test) = self.test {
+            let value = format_value(self.metric, test);
+            text += &format!(
+                "The test {} of `{}` is {value}.\n",
+                self.metric.title(),
+                self.name()
+            );
+        }
+        text + &self.remarks()
+    }
+
+    /// Returns the lines that qualify the chosen model.
+    pub fn remarks(&self) -> String {
+        let mut text = String::new();
         if self.drift().deviation() > MAX_DEVIATION {
             text += "The deviation is large, so the model may lose more on other images.\n";
         }
@@ -356,7 +376,7 @@ impl Verdict {
         }
         if self.chosen().excess == Excess::WithinNoise && self.chosen().is_accepted() {
             text += &format!(
-                "{}. That is within the noise of so few images, and the predictions agree, so the model is accepted.\n",
+                "{}.\nThat is within the noise of so few images, and the predictions agree, so the model is accepted.\n",
                 self.describe_excess()
             );
         }

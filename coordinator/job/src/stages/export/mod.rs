@@ -1,31 +1,48 @@
 //! What follows the training of a small model: it is measured beside its teacher, and exported within its limits.
 
+mod rival;
+
+use std::num::NonZeroUsize;
 use std::path::Path;
 
 use common::inference::LatencyRequest;
-use coordinator_config::RunConfig;
+use coordinator_config::{Device, RunConfig};
+use coordinator_core::words::count;
 use export::{Dtype, Interface};
 use models::Model;
 use report::assessment::{Assessment, SetKind};
 use report::trade_off::{self, latency_note, milliseconds};
-use rundir::trade_off::{Latency, MeasuredModel};
-use rundir::{BEST_WEIGHTS, StoredRun, write_output};
+use rival::Rival;
+use rundir::trade_off::{Latency, MeasuredModel, TradeOff};
+use rundir::{Delivered, StoredRun, exports, write_output};
 use scoring::Metric;
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
 use crate::export::{best_model, int8, to_onnx};
+use crate::inference::workers::WorkerArgs;
 use crate::limits;
 use crate::output::{Output, print, printable_path, table};
 use crate::request::corrections::{find_reviewed, reviewed};
-use crate::stored::find::{self, Needs};
-use crate::stored::run_change::{change_run, record_measurements};
+use crate::stages::test;
+use crate::stored::find;
+use crate::stored::run_change::{change_run, update_documents};
 
 /// A smaller excess over `--max-latency` may be noise.
 const TOO_SLOW: f64 = 1.1;
+/// What the table calls the candidate that a run delivers in place of its student.
+const CANDIDATE: &str = "delivered";
 
 pub(crate) fn run(location: &Path, config: &RunConfig) -> Result<(), Failure> {
-    let result = deliver(location, config, false, &Output::new(config.log_format))?;
+    let teacher = find::trained(location)?.distillation()?;
+    let teacher = teacher.and_then(|distillation| find_reviewed(&distillation.teacher, None));
+    let is_own = teacher.is_some_and(|teacher| teacher.path.join(rundir::STUDENT).exists());
+    let result = deliver(
+        location,
+        config,
+        is_own && config.has_limits(),
+        &Output::new(config.log_format),
+    )?;
     print(&format!("{result}\n"))
 }
 
@@ -34,108 +51,271 @@ pub(crate) fn run(location: &Path, config: &RunConfig) -> Result<(), Failure> {
 pub(crate) fn deliver(
     location: &Path,
     config: &RunConfig,
-    _has_own_teacher: bool,
+    has_own_teacher: bool,
     output: &Output,
 ) -> Result<String, Failure> {
-    let run = open(location)?;
-    let mut models = run.trade_off().models;
-    if models.is_empty() {
+    let run = find::trained(location)?;
+    let teacher = run.distillation()?.and_then(|distillation| {
+        let teacher = find_reviewed(&distillation.teacher, None)?;
+        find::trained(&reviewed(&teacher).location).ok()
+    });
+    let mut stage = Stage {
+        location,
+        config,
+        output,
+        trade_off: run.trade_off(),
+    };
+    if stage.trade_off.models.is_empty() {
         // The run is complete without these figures.
-        match measure(&run, config) {
-            Ok(measured) => {
-                record_measurements(location, &measured);
-                models = measured;
-            }
-            Err(failure) => output.note(&format!("warning: {}", failure.message)),
+        if let Err(failure) = stage.measure(&run, teacher.as_ref()) {
+            output.note(&format!("warning: {}", failure.message));
         }
     }
-    if !output.is_json() && !models.is_empty() {
-        let rows = trade_off::table(&models, Metric::headline(config.layout.objective()));
-        print(&format!(
-            "\n{}{}\n",
-            table(&rows, 2),
-            latency_note(models.iter().map(|model| &model.latency))
-        ))?;
+    let is_exported = exports::list(&run.path)
+        .iter()
+        .any(|name| name.ends_with(".onnx"));
+    if has_own_teacher && !is_exported && run.delivered() == Delivered::BestWeights {
+        stage.compete(&run, teacher.as_ref())?;
     }
-    match config.has_limits() {
-        true => export(
-            location,
-            &run,
-            config,
-            models
-                .iter()
-                .find(|model| model.name.starts_with(role(config))),
-        ),
-        false => Ok(format!("{} models measured", models.len())),
+    let result = if config.has_limits() {
+        stage.export()
+    } else {
+        Ok(format!(
+            "{} measured",
+            count(stage.trade_off.models.len(), "model")
+        ))
+    };
+    stage.show()?;
+    result
+}
+
+struct Stage<'a> {
+    location: &'a Path,
+    config: &'a RunConfig,
+    output: &'a Output,
+    trade_off: TradeOff,
+}
+
+impl Stage<'_> {
+    fn metric(&self) -> Metric {
+        Metric::headline(self.config.layout.objective())
     }
-}
 
-fn role(config: &RunConfig) -> &'static str {
-    config.teacher.as_ref().map_or("model", |_| "student")
-}
-
-fn warn_if_slow(model: Option<&MeasuredModel>, config: &RunConfig) {
-    if let Some((MeasuredModel { latency, .. }, limit)) = model.zip(config.max_latency)
-        && 1e3 * latency.seconds > TOO_SLOW * limit
-    {
-        let line = format!(
-            "warning: the model takes {} in {}, beyond --max-latency {limit}; a smaller --image-size is faster",
-            milliseconds(latency),
-            latency.runtime
-        );
-        Output::new(config.log_format).note(&line);
+    fn workers(&self) -> WorkerArgs {
+        let config = self.config;
+        WorkerArgs {
+            workers: NonZeroUsize::MIN,
+            device: if config.no_spawn {
+                Device::Auto
+            } else {
+                config.device
+            },
+            worker_binary: config.worker_binary.clone(),
+        }
     }
-}
 
-fn open(location: &Path) -> Result<StoredRun, Failure> {
-    Ok(StoredRun::read(&find::existing(location, Needs::Weights)?)?)
-}
+    /// Returns what the table calls the model of `run`.
+    fn role(&self, run: &StoredRun) -> &'static str {
+        match (run.delivered(), &self.config.teacher) {
+            (Delivered::Candidate, _) => CANDIDATE,
+            (_, Some(_)) => "student",
+            (_, None) => "model",
+        }
+    }
 
-/// Returns the figures of the teacher if it is still there, of the run's model, and of the candidates that lost to that.
-fn measure(run: &StoredRun, config: &RunConfig) -> Result<Vec<MeasuredModel>, Failure> {
-    let teacher = run
-        .distillation()?
-        .and_then(|distillation| find_reviewed(&distillation.teacher, None));
-    let teacher = teacher.and_then(|teacher| open(&reviewed(&teacher).location).ok());
-
-    let mut runs = Vec::from_iter(teacher.iter().map(|teacher| match teacher.ensemble_size() {
-        Some(_) => ("best of the teacher's ensemble", teacher),
-        None => ("teacher", teacher),
-    }));
-    runs.push((role(config), run));
-    let requests = Vec::from_iter(
-        runs.iter()
-            .map(|(_, run)| LatencyRequest::Trained(run.path.join(BEST_WEIGHTS))),
-    );
-    let timed = runs.into_iter().zip(limits::measure(config, &requests)?);
-    let mut models =
-        Vec::from_iter(timed.filter_map(|((role, run), latency)| figures(role, run, latency)));
-    if let Some(study) = run.study()? {
-        let others = study
-            .candidates
+    /// Stores the figures of the `teacher`, of the run's model, and of the candidates that lost to that.
+    fn measure(&mut self, run: &StoredRun, teacher: Option<&StoredRun>) -> Result<(), Failure> {
+        let of_teacher = teacher.map(|teacher| match teacher.delivered() {
+            Delivered::Ensemble(_) => ("best of the teacher's ensemble", teacher),
+            _ => ("teacher", teacher),
+        });
+        let runs: Vec<_> = of_teacher
+            .into_iter()
+            .chain([(self.role(run), run)])
+            .collect();
+        let requests = runs
             .iter()
-            .zip(1..)
-            .filter(|(_, number)| Some(*number) != study.winner);
-        models.extend(others.filter_map(|(candidate, number)| {
-            let figures = candidate.figures()?;
-            Some(MeasuredModel {
-                name: format!("candidate {number}: {}", candidate.name),
-                metric: figures.metric,
-                interval: figures.interval,
-                test: None,
-                bytes: figures.bytes,
-                latency: figures.latency.clone()?,
-            })
-        }));
+            .map(|(_, run)| LatencyRequest::Trained(run.single_model()));
+        let latencies = limits::measure(self.config, &requests.collect::<Vec<_>>())?;
+        let timed = runs.into_iter().zip(latencies);
+        let models = timed.filter_map(|((role, run), latency)| figures(role, run, latency));
+        self.trade_off.add(models.chain(losers(run)?));
+        self.store(None)
     }
-    Ok(models)
+
+    /// Makes the run deliver the best candidate of the `teacher`'s job that fits, if that beats the `student`.
+    fn compete(&mut self, student: &StoredRun, teacher: Option<&StoredRun>) -> Result<(), Failure> {
+        let Some(teacher) = teacher else {
+            self.output
+                .note("the teacher is gone, so none of its candidates competes with the student");
+            return Ok(());
+        };
+        let own = Assessment::read_figures(student);
+        let own = own
+            .set(SetKind::Validation)
+            .and_then(|set| set.evaluation.headline());
+        let rival = Rival::find(teacher, self.config, self.output)?;
+        let winner = rival
+            .zip(own)
+            .filter(|(rival, (metric, own))| rival.beats(own.value, *metric));
+        let Some((rival, _)) = winner else {
+            return Ok(());
+        };
+        self.trade_off.add([rival.figures]);
+        self.trade_off.warning = None;
+        change_run(self.location, |store| {
+            store.write_trade_off(&self.trade_off)?;
+            Ok(store.deliver_candidate(&rival.run.path, rival.validated_head.as_deref())?)
+        })
+    }
+
+    /// Writes the ONNX file into the run, in float32 if that is small enough, and otherwise in int8.
+    fn export(&mut self) -> Result<String, Failure> {
+        let mut run = find::trained(self.location)?;
+        if run.delivered() == Delivered::Candidate {
+            self.output.note("the run delivers a candidate of the teacher's job, which fits and beats the student");
+            test::run(self.location, &self.workers(), self.output)?;
+            run = find::trained(self.location)?;
+        }
+        let max_bytes = max_bytes(self.config);
+        let (weights, trained) = best_model(&run.path)?;
+        let mut file = to_onnx(&trained, &weights, Interface::Images, Dtype::F32)?;
+        let needs_int8 = file.len() as u64 > max_bytes;
+        let name = if needs_int8 {
+            "model-int8.onnx"
+        } else {
+            "model.onnx"
+        };
+        let result = |bytes: u64| format!("{name}, {:.1} MB", bytes as f64 / 1e6);
+        let existing = run.path.join(name).metadata().map(|file| file.len());
+        if let Some(bytes) = existing.ok().filter(|bytes| *bytes <= max_bytes) {
+            self.store(None)?;
+            return Ok(result(bytes));
+        }
+        let written = if needs_int8 {
+            let verdict;
+            (file, verdict) =
+                int8::quantize(&run.path, trained, Interface::Images, None, max_bytes)?;
+            verdict
+                .remarks()
+                .lines()
+                .for_each(|line| self.output.note(line));
+            self.trade_off.add(verdict.measurements());
+            if let Some(failure) = self.refusal(verdict.loss(), file.len() as u64) {
+                self.store(None)?;
+                return Err(failure);
+            }
+            Some(verdict.measurement())
+        } else {
+            let role = self.role(&run);
+            let own = self
+                .trade_off
+                .models
+                .iter()
+                .find(|model| model.name.starts_with(role));
+            own.and_then(|own| figures(role, &run, own.latency.clone()))
+        };
+        if let Some(mut model) = written {
+            self.warn_if_slow(&model.latency);
+            model.file = Some(name.to_owned());
+            self.trade_off.add([model]);
+        }
+        self.store(Some((name, &file)))?;
+        Ok(result(file.len() as u64))
+    }
+
+    /// Returns the error for an int8 file that has this `loss` of accuracy, or too many `bytes`.
+    fn refusal(&self, loss: Option<String>, bytes: u64) -> Option<Failure> {
+        let limit = self.config.max_model_size?;
+        let megabytes = bytes as f64 / 1e6;
+        let excess =
+            format!("the int8 file has {megabytes:.2} MB, beyond --max-model-size {limit}");
+        let cause = loss.or((bytes > max_bytes(self.config)).then_some(excess))?;
+        let run = printable_path(self.location);
+        let line = format!(
+            "{cause}, so the trained run has no ONNX file: `coordinator export {run} --int8 --int8-mode weights` writes one anyway"
+        );
+        Some(Failure::new(ExitCode::Weights, line))
+    }
+
+    fn warn_if_slow(&self, latency: &Latency) {
+        if let Some(limit) = self.config.max_latency
+            && 1e3 * latency.seconds > TOO_SLOW * limit
+        {
+            self.output.note(&format!(
+                "warning: the model takes {} in {}, beyond --max-latency {limit}; a smaller --image-size is faster",
+                milliseconds(latency),
+                latency.runtime
+            ));
+        }
+    }
+
+    /// Stores the figures, and last the ONNX `file` with its name, because that marks the export as complete.
+    fn store(&self, file: Option<(&str, &[u8])>) -> Result<(), Failure> {
+        change_run(self.location, |store| {
+            store.write_trade_off(&self.trade_off)?;
+            update_documents(store);
+            if let Some((name, bytes)) = file {
+                write_output(&store.root().join(name), bytes, true)?;
+            }
+            Ok(())
+        })
+    }
+
+    fn show(&self) -> Result<(), Failure> {
+        let models = &self.trade_off.models;
+        if !self.output.is_json() && !models.is_empty() {
+            let rows = trade_off::narrow_table(models, self.metric());
+            let note = latency_note(models.iter().map(|model| &model.latency));
+            print(&format!("\n{}{note}\n", table(&rows, 1)))?;
+            if models.iter().any(|model| model.name.starts_with("export")) {
+                print("The exports are timed in ONNX Runtime.\n")?;
+            }
+        }
+        if let Some(warning) = &self.trade_off.warning {
+            self.output.note(&warning.line());
+        }
+        Ok(())
+    }
 }
 
+fn max_bytes(config: &RunConfig) -> u64 {
+    config
+        .max_model_size
+        .map_or(u64::MAX, |limit| (1e6 * limit) as u64)
+}
+
+/// Returns the figures of the candidates that have lost in the study of `run`.
+fn losers(run: &StoredRun) -> Result<Vec<MeasuredModel>, Failure> {
+    let Some(study) = run.study()? else {
+        return Ok(Vec::new());
+    };
+    let numbered = study.candidates.iter().zip(1..);
+    let losers = numbered.filter(|(_, number)| Some(*number) != study.winner);
+    let models = losers.filter_map(|(candidate, number)| {
+        let figures = candidate.figures()?;
+        Some(MeasuredModel {
+            name: format!("candidate {number}: {}", candidate.name),
+            metric: figures.metric,
+            interval: figures.interval,
+            test: None,
+            bytes: figures.bytes,
+            latency: figures.latency.clone()?,
+            file: None,
+        })
+    });
+    Ok(models.collect())
+}
+
+/// Returns the figures of the [single model](StoredRun::single_model) of `run`.
 fn figures(role: &str, run: &StoredRun, latency: Latency) -> Option<MeasuredModel> {
     let assessment = Assessment::read_figures(run);
-    let headline = |kind| Some(assessment.set(kind)?.evaluation.headline()?.1);
-    let validation = headline(SetKind::Validation)?;
-    let weights = run.path.join(BEST_WEIGHTS);
+    let (metric, validation) = assessment.set(SetKind::Validation)?.evaluation.headline()?;
+    let test = match run.tested() {
+        Delivered::Ensemble(_) => run.test_of_best_weights(),
+        _ => run.test(),
+    };
+    let weights = run.single_model();
     // The oldest runs name no model.
     let model =
         weight_files::metadata(&weights, "model").unwrap_or(Model::default().name().to_owned());
@@ -144,64 +324,11 @@ fn figures(role: &str, run: &StoredRun, latency: Latency) -> Option<MeasuredMode
         name: format!("{role}: {model}, {size} px"),
         metric: validation.value,
         interval: validation.interval,
-        test: headline(SetKind::Test).map(|estimate| estimate.value),
+        test: test
+            .unwrap_or_default()
+            .and_then(|test| test.scores.get(metric)),
         bytes: weights.metadata().ok()?.len(),
         latency,
+        file: None,
     })
-}
-
-/// Writes the ONNX file into the run, in float32 if that is small enough, and otherwise in int8. `own` are the
-/// figures of the run's model.
-fn export(
-    location: &Path,
-    run: &StoredRun,
-    config: &RunConfig,
-    own: Option<&MeasuredModel>,
-) -> Result<String, Failure> {
-    let limit = config.max_model_size.unwrap_or(f64::INFINITY);
-    let max_bytes = (1e6 * limit) as u64;
-    let (weights, trained) = best_model(&run.path)?;
-    let mut file = to_onnx(&trained, &weights, Interface::Images, Dtype::F32)?;
-    let needs_int8 = file.len() as u64 > max_bytes;
-    let name = if needs_int8 {
-        "model-int8.onnx"
-    } else {
-        "model.onnx"
-    };
-    let output = printable_path(location.join(name));
-    if run
-        .path
-        .join(name)
-        .metadata()
-        .is_ok_and(|file| file.len() <= max_bytes)
-    {
-        return Ok(format!("{output} exists already"));
-    }
-    if needs_int8 {
-        let verdict;
-        (file, verdict) = int8::quantize(&run.path, trained, Interface::Images, None, max_bytes)?;
-        print(&verdict.describe())?;
-        record_measurements(location, &verdict.measurements());
-        let excess = format!(
-            "the int8 file has {:.2} MB, beyond --max-model-size {limit}",
-            file.len() as f64 / 1e6
-        );
-        if let Some(cause) = verdict
-            .loss()
-            .or((file.len() as u64 > max_bytes).then_some(excess))
-        {
-            let run = printable_path(location);
-            let line = format!(
-                "{cause}, so the trained run has no ONNX file: `coordinator export {run} --int8 --int8-mode weights` writes one anyway"
-            );
-            return Err(Failure::new(ExitCode::Weights, line));
-        }
-        warn_if_slow(Some(&verdict.measurement()), config);
-    } else {
-        warn_if_slow(own, config);
-    }
-    change_run(location, |store| {
-        Ok(write_output(&store.root().join(name), &file, true)?)
-    })?;
-    Ok(format!("{output}: {:.1} MB", file.len() as f64 / 1e6))
 }

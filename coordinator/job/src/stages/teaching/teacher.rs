@@ -18,7 +18,7 @@ use tempfile::NamedTempFile;
 use crate::error;
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
-use crate::inference::candidate::{temporary_file, validated_model};
+use crate::inference::candidate::before_refit;
 use crate::inference::weights::Weights;
 use crate::output::printable_path;
 use crate::request::corrections::{lasting, reviewed};
@@ -246,15 +246,6 @@ impl Teacher {
     /// Returns a file with the head from before the refit, if there was one. The refitted head would pass on the labels
     /// of the validation images.
     pub(super) fn before_refit(&self) -> Result<Option<NamedTempFile>, Failure> {
-        if self.weights.path.ends_with(ENSEMBLE) || !self.run.is_refitted() {
-            return Ok(None);
-        }
-        let model = validated_model(&bucket::cache::origin(&self.run.path))?.ok_or_else(|| {
-            error::data(
-                "the teacher's head has seen the validation images, and the checkpoint from before is gone: train it \
-                 again with --config RUN/config.toml",
-            )
-        })?;
-        temporary_file(&model).map(Some)
+        before_refit(&self.run.path)
     }
 }

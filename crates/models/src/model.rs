@@ -43,6 +43,8 @@ pub struct Pretrained {
     pub name: &'static str,
     /// The checksum of the file. Without one, the weights are not downloaded automatically.
     pub sha256: Option<&'static str>,
+    /// The size of the file with that checksum, if it is known.
+    pub bytes: Option<u64>,
     /// A commit of the repository that has this file, in case its main branch changes.
     pub commit: Option<&'static str>,
     /// The SPDX identifier of the weights' licence.
@@ -53,10 +55,15 @@ pub struct Pretrained {
 
 impl Pretrained {
     /// Describes weights under the Apache licence, without a pinned commit or a copy in torchvision.
-    pub(crate) const fn apache(name: &'static str, sha256: Option<&'static str>) -> Self {
+    pub(crate) const fn apache(
+        name: &'static str,
+        sha256: Option<&'static str>,
+        bytes: Option<u64>,
+    ) -> Self {
         Self {
             name,
             sha256,
+            bytes,
             commit: None,
             licence: "Apache-2.0",
             torchvision_file: None,

@@ -63,7 +63,7 @@ impl Effort {
 
 impl Backbone {
     /// Returns the work of a forward pass on one image of `size` pixels.
-    pub(super) fn forward(&self, size: u32) -> f64 {
+    pub fn forward(&self, size: u32) -> f64 {
         self.cost * (f64::from(size) / 224.0).powi(2)
     }
 

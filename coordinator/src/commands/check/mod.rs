@@ -3,6 +3,7 @@
 //! would download, and its report.
 
 mod data;
+mod forecast;
 mod room;
 mod text;
 mod time;
@@ -10,6 +11,8 @@ mod time;
 use std::path::{Path, PathBuf};
 
 use coordinator_config::{DEFAULT_RUNS, Given, LogFormat, RunConfig, Setting, Sources};
+use coordinator_core::RunSpec;
+use coordinator_core::search::Strategy;
 use coordinator_core::words::count;
 use coordinator_job::exit::Failure;
 use coordinator_job::exit_code::ExitCode;
@@ -34,9 +37,8 @@ pub struct CheckArgs {
     #[arg(long)]
     pub json: bool,
 
-    /// Also analyse the images with a pretrained model: find label errors, near-duplicates and outliers, and
-    /// estimate the accuracy with a linear probe. If a run's split would divide duplicates, write a list with
-    /// groups to runs/
+    /// Also find label errors, near-duplicates and outliers with a pretrained model, and estimate the accuracy. The
+    /// estimate is that of a linear probe. If a run's split would divide duplicates, write a list with groups to runs/
     #[arg(long)]
     pub images: bool,
 
@@ -66,7 +68,11 @@ struct Report {
     data: data::Data,
     weights: weight_check::Weights,
     room: room::Resources,
+    downloads: Vec<forecast::Download>,
     epoch: time::Epoch,
+    /// The time of a whole new job of `--recipe auto`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    job: Option<forecast::JobTime>,
     timeouts: Vec<time::Timeout>,
     settings: Vec<Setting>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -119,6 +125,8 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     };
     let report = Report {
         notes,
+        downloads: forecast::downloads(config),
+        job: job_time(config, &run_spec, &data).filter(|_| resumed.is_none()),
         epoch: time::of(config, Path::new(DEFAULT_RUNS), data.found.as_ref()),
         timeouts: time::timeouts(config),
         data,
@@ -134,6 +142,22 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     };
     print(&printed)?;
     Ok(ExitCode::Success)
+}
+
+/// Estimates the time of the job, if it is one of `--recipe auto` that has yet to choose.
+fn job_time(config: &RunConfig, spec: &RunSpec, data: &data::Data) -> Option<forecast::JobTime> {
+    let space = spec.search.as_ref();
+    let space = space.filter(|space| matches!(space.strategy, Strategy::Recipe(_)))?;
+    let split = data.found.as_ref().map(|found| &found.split);
+    let images = split.map(|split| [&split.train, &split.validation, &split.test].map(Vec::len));
+    let hardware = forecast::Hardware::of(config);
+    Some(forecast::time(
+        config,
+        space,
+        images,
+        hardware,
+        Path::new(DEFAULT_RUNS),
+    ))
 }
 
 /// Analyses the images with a pretrained model for `--images`, and writes the `--report` file if requested.

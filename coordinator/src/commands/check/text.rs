@@ -15,6 +15,7 @@ use scoring::Objective;
 
 use super::Report;
 use super::data::{Class, Data, Found, Values};
+use super::forecast::{Download, JobTime};
 use super::room::Resources;
 use super::time::Epoch;
 use crate::survey;
@@ -30,7 +31,13 @@ pub(super) fn of(report: &Report, objective: Objective) -> String {
         line(&mut text, "note", note);
     }
     let mut blocks = vec![text, data(&report.data), weights(&report.weights)];
-    blocks.extend([room(&report.room), epoch(&report.epoch)]);
+    blocks.extend([downloads(&report.downloads), room(&report.room)]);
+    blocks.push(
+        report
+            .job
+            .as_ref()
+            .map_or_else(|| epoch(&report.epoch), job),
+    );
     blocks.extend(report.images.as_ref().map(survey::text::of));
     blocks.push(settings(&report.settings));
     blocks.retain(|block| !block.is_empty());
@@ -198,6 +205,25 @@ fn weights(weights: &Weights) -> String {
     text
 }
 
+fn downloads(downloads: &[Download]) -> String {
+    if downloads.is_empty() {
+        return String::new();
+    }
+    let mut text = "downloads, once for all runs\n".to_owned();
+    for download in downloads {
+        line(
+            &mut text,
+            "weights",
+            format!("{}: {}", download.model, or_unknown(download.bytes)),
+        );
+    }
+    if downloads.len() > 1 {
+        let total = downloads.iter().map(|download| download.bytes).sum();
+        line(&mut text, "total", or_unknown(total));
+    }
+    text
+}
+
 fn room(room: &Resources) -> String {
     let mut text = "memory and disk\n".to_owned();
     let sides: Vec<_> = room.images_at.iter().map(ToString::to_string).collect();
@@ -211,6 +237,26 @@ fn room(room: &Resources) -> String {
     line(&mut text, "decoded images", images);
     let disk = format!("{disk} at most in {}, {free} free", room.folder);
     line(&mut text, "disk", disk);
+    text
+}
+
+fn job(job: &JobTime) -> String {
+    let mut text = "time of the job, without downloads\n".to_owned();
+    let Some(seconds) = job.seconds else {
+        line(&mut text, "estimate", "not known");
+        line(&mut text, "because", &job.how);
+        return text;
+    };
+    let minutes = (seconds / 60.0).round().max(1.0);
+    let time = if minutes < 120.0 {
+        format!("{minutes} min")
+    } else {
+        format!("{} h", (minutes / 60.0).round())
+    };
+    let estimate =
+        format!("roughly {time}; the trials decide what trains, which can halve or double it");
+    line(&mut text, "estimate", estimate);
+    line(&mut text, "based on", &job.how);
     text
 }
 
@@ -309,6 +355,28 @@ mod tests {
         assert!(text.contains("unknown in 10 of the 60 cells"), "{text}");
         let label = serde_json::to_value(&found.classes[1]).unwrap();
         assert_eq!([&label["train"], &label["unknown"]], [8, 10]);
+    }
+
+    #[test]
+    fn downloads_are_summed_and_a_time_is_labelled_as_rough() {
+        let of = |model, bytes| Download { model, bytes };
+        let text = downloads(&[of("a", Some(2_000_000)), of("b", Some(500_000))]);
+        assert!(
+            text.ends_with("b: 500 kB\n  total            2.5 MB\n"),
+            "{text}"
+        );
+        let text = downloads(&[of("a", Some(2_000_000)), of("b", None)]);
+        assert!(text.ends_with("total            not known\n"), "{text}");
+        for (seconds, said) in [
+            (Some(20.0), "roughly 1 min;"),
+            (Some(250.0), "roughly 4 min;"),
+            (Some(11_000.0), "roughly 3 h;"),
+            (None, "not known\n  because          why"),
+        ] {
+            let how = "why".to_owned();
+            let text = job(&JobTime { seconds, how });
+            assert!(text.contains(said), "{text}");
+        }
     }
 
     #[test]

@@ -22,6 +22,7 @@ pub(crate) const TINY: Model = Model(&Spec {
     pretrained: Some(Pretrained::apache(
         "convnext_tiny.fb_in22k",
         Some("2b40f8d53b566a8c08c0c75f93ff5ac6fa33bd213afb27ee40766af7ffe5943b"),
+        Some(178_481_432),
     )),
     fine_tuning: FINE_TUNING,
     cost: 7.0,
@@ -32,7 +33,7 @@ pub(crate) const SMALL: Model = Model(&Spec {
     title: "ConvNeXt-S",
     definition: Definition::BuiltIn(|_| convnext([3, 3, 27, 3], 96)),
     patch_size: None,
-    pretrained: Some(Pretrained::apache("convnext_small.fb_in22k", None)),
+    pretrained: Some(Pretrained::apache("convnext_small.fb_in22k", None, None)),
     fine_tuning: FINE_TUNING,
     cost: 13.0,
 });
@@ -45,6 +46,7 @@ pub(crate) const BASE: Model = Model(&Spec {
     pretrained: Some(Pretrained::apache(
         "convnext_base.fb_in22k",
         Some("0f09df05894c7fd1e78569daaae9e839a7b3bc5666587a08ba1d8e8cea63a8a4"),
+        None,
     )),
     fine_tuning: FINE_TUNING,
     cost: 23.0,

@@ -27,6 +27,7 @@ pub(crate) const MOBILENET_V3: Model = Model(&Spec {
     pretrained: Some(Pretrained::apache(
         "mobilenetv3_large_100.ra_in1k",
         Some("f425af34cc1cead2b5d6211f789a1f30b94835dc32f9c0fcc5a916e4fd2dde85"),
+        Some(22_058_321),
     )),
     fine_tuning: FINE_TUNING,
     cost: 1.0,
@@ -40,6 +41,7 @@ pub(crate) const B0: Model = Model(&Spec {
     pretrained: Some(Pretrained::apache(
         "efficientnet_b0.ra_in1k",
         Some("d569899762ea9b1384ee07f4af64805cf8caa1c55f9253ebb1080dc40e87a2cd"),
+        Some(21_355_344),
     )),
     fine_tuning: FINE_TUNING,
     cost: 1.7,

@@ -21,6 +21,7 @@ pub(crate) const RESNET18: Model = Model(&Spec {
     pretrained: Some(Pretrained {
         name: "resnet18.tv_in1k",
         sha256: Some("694f673df6520a3158624e8a89af086f59923ee4cd7436fe5bc3bc71d295ad81"),
+        bytes: Some(46_807_446),
         commit: Some("bbd144b3e5565108aad885f145491d11bc6ce807"),
         licence: "BSD-3-Clause",
         torchvision_file: Some("resnet18-f37072fd.pth"),
@@ -37,6 +38,7 @@ pub(crate) const RESNET34: Model = Model(&Spec {
     pretrained: Some(Pretrained {
         name: "resnet34.tv_in1k",
         sha256: Some("0bb82595a564991a9d424708b33f5d843f5aaed7f6c0886ff10849ff97022235"),
+        bytes: Some(87_278_522),
         commit: Some("1b7b21cca82ff974d341713f777bf740c2db38c4"),
         licence: "BSD-3-Clause",
         torchvision_file: Some("resnet34-b627a593.pth"),
@@ -53,6 +55,7 @@ pub(crate) const RESNET50: Model = Model(&Spec {
     pretrained: Some(Pretrained {
         name: "resnet50.tv_in1k",
         sha256: Some("5d061a3c593d795bfe682d9b152bafbcf550579873492def3515b46db1189888"),
+        bytes: Some(102_469_840),
         commit: Some("78f3ecfdb38e06d9b8397f662e7ab8fee96026fa"),
         licence: "BSD-3-Clause",
         torchvision_file: Some("resnet50-0676ba61.pth"),

@@ -30,6 +30,7 @@ pub(crate) const SMALL: Model = Model(&Spec {
     pretrained: Some(Pretrained::apache(
         "vit_small_patch14_dinov2.lvd142m",
         Some("04d27f3400d059fc0cfd7d17dd1909a75bf3ea8fb3eeb48b97cb99e57ee20081"),
+        Some(88_240_510),
     )),
     fine_tuning: FINE_TUNING,
     cost: 7.0,
@@ -43,6 +44,7 @@ pub(crate) const BASE: Model = Model(&Spec {
     pretrained: Some(Pretrained::apache(
         "vit_base_patch14_dinov2.lvd142m",
         Some("55cbb5d887b336d430e649c277b85a1429e724871f9d02ac16203235886d8c7b"),
+        Some(346_334_872),
     )),
     fine_tuning: FINE_TUNING,
     cost: 26.0,

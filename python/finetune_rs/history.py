@@ -9,8 +9,9 @@ from typing import Any
 
 from . import buckets, warning_records
 from .errors import StopTraining
+from .failures import failure
 from .process import Command
-from .programs import failure, flags
+from .programs import flags
 
 Metrics = dict[str, float]
 Callback = Callable[[Metrics], object]

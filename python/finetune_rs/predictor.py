@@ -17,6 +17,7 @@ from typing import IO, Any
 
 from . import forks, programs
 from .errors import DataError, ResultWarning
+from .failures import failure
 from .images import as_file
 from .warning_records import WarningRecord, parse
 
@@ -177,7 +178,7 @@ class Predictor:
                 if not (chunk := self._answers.read(1 << 16)):
                     exit_code = self._process.wait()
                     self._log.seek(0)
-                    raise programs.failure("worker", exit_code, self._log.read().decode(errors="replace"))
+                    raise failure("worker", exit_code, self._log.read().decode(errors="replace"))
                 chunks.append(chunk)
                 count -= chunk.count(b"\n")
         return b"".join(chunks).splitlines()

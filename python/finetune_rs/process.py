@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from . import forks, programs
 from .console import Console
+from .failures import failure
 
 _POLL_SECONDS = 0.1
 _ESCAPE_SEQUENCE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]?")
@@ -64,7 +65,7 @@ class Command:
         if code := self._process.returncode:
             with contextlib.suppress(Exception):  # The failure of the run takes precedence.
                 poll()
-            raise programs.failure("coordinator", code, "\n".join(self.stderr or self.stdout[-10:]))
+            raise failure("coordinator", code, "\n".join(self.stderr or self.stdout[-10:]))
         poll()
         return self.stdout
 

@@ -1,15 +1,13 @@
-"""Finds the programs, and translates keywords to their flags and their failures to exceptions."""
+"""Finds the programs, and translates keywords to their flags."""
 
-import json
 import os
-import re
 import shutil
 import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from . import paths
-from .errors import CommandError, DataError, FinetuneError, SettingsError
+from .errors import FinetuneError
 
 StrPath = str | os.PathLike[str]
 
@@ -54,20 +52,3 @@ def flag_value(value: object) -> str:
     if isinstance(value, Iterable):
         return ",".join(map(flag_value, value))
     return str(value).lower() if isinstance(value, bool) else str(value)
-
-
-def failure(name: str, exit_code: int, stderr: str) -> CommandError:
-    """Returns the exception for a program that failed, with the cause that it printed."""
-    cause = re.split(r"^error: ", stderr, flags=re.MULTILINE)[-1]
-    cause = re.split(r"\n+(?:Usage:|For more information)", cause)[0].strip()
-    try:
-        record = json.loads(cause.rpartition("\n")[2])
-        cause = record.get("fields", record)["message"]
-    except (ValueError, KeyError, AttributeError):
-        pass  # The log format is not JSON.
-    if exit_code < 0:
-        cause = f"the {name} was killed by signal {-exit_code}\n{cause}".strip()
-    kinds: dict[int, type[CommandError]] = {kind.exit_code: kind for kind in (SettingsError, DataError)}
-    error = kinds.get(exit_code, CommandError)(cause or f"the {name} exited with code {exit_code}")
-    error.exit_code = exit_code
-    return error

@@ -151,7 +151,7 @@ def test_a_model_that_fails_under_autocast_trains_in_fp32_unless_told_otherwise(
     module = zoo.around(lambda x: torch.lerp(x, torch.ones(x.shape, dtype=x.dtype), x.sigmoid()))
     ft.train(photos, **TINY | {"model": module, "precision": None})
     assert "precision: fp32, as the model fails in mixed precision (" in capsys.readouterr().out
-    with pytest.raises(ft.CommandError, match="does not support bf16, pass --precision fp32"):
+    with pytest.raises(ft.CommandError, match='does not support bf16, pass precision="fp32"'):
         ft.train(photos, **TINY | {"model": module, "precision": "bf16"})
 
 

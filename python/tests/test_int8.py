@@ -120,7 +120,7 @@ def test_a_model_that_rounding_ruins_is_not_written(finished_run):
 
 def test_a_missing_package_is_named(run):
     Path("onnxruntime.py").write_text("raise ModuleNotFoundError(\"No module named 'onnxruntime'\")")
-    with pytest.raises(ft.FinetuneError, match="--int8 needs Python .* onnx onnxruntime"):
+    with pytest.raises(ft.FinetuneError, match="int8=True needs Python .* onnx onnxruntime"):
         run.export("int8.onnx", int8=True)
 
 

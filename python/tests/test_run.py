@@ -28,7 +28,7 @@ def test_evaluate_repeats_the_best_epoch(run):
 def test_an_export_predicts_alike_and_is_not_overwritten(run):
     model = onnxruntime.InferenceSession(run.export("model.onnx", raw=True, half=False))
     assert_predicts(run, model.run(None, {"input": NORMALIZED})[0])
-    with pytest.raises(ft.CommandError, match="--force"):
+    with pytest.raises(ft.CommandError, match="force=True"):
         run.export("model.onnx")
     run.export("model.onnx", force=True)
 

@@ -58,7 +58,7 @@ def test_folders_need_only_the_standard_library(photos):
 @pytest.mark.parametrize(
     ("settings", "kind", "exit_code", "cause"),
     [
-        ({"epoch": 3}, ft.SettingsError, 2, "--epochs"),
+        ({"epoch": 3}, ft.SettingsError, 2, "'epochs'"),
         ({"epochs": -1}, ft.SettingsError, 2, "epochs"),
         ({"data": "nowhere"}, ft.DataError, 3, "nowhere"),
         ({"data": "nowhere", "log_format": "json"}, ft.DataError, 3, "^[^{]*nowhere"),

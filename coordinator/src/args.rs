@@ -1,12 +1,10 @@
-//! The command line and its help. This module only parses; `config` supplies the values of missing flags.
+//! The command line. This module only parses: `help` lays out the help, and `config` supplies the values of missing flags.
 
 use std::ffi::OsString;
 
-use clap::builder::PossibleValue;
-use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use common::command_line::{self, Refusal};
-use coordinator_config::{SweepArgs, TrainArgs, key, transfer_default};
-use coordinator_job::exit_code::ExitCode;
+use coordinator_config::{Given, SweepArgs, TrainArgs, key};
 use fetch::FetchArgs;
 
 use crate::commands::cache::CacheArgs;
@@ -28,14 +26,15 @@ use crate::commands::runs::RunsArgs;
 use crate::commands::settings::SettingsArgs;
 use crate::commands::upload::UploadArgs;
 use crate::foreign_flags::with_tips;
+use crate::help::{self, Detail};
 
 /// Fine-tunes an image classifier with data-parallel worker processes under one coordinator.
-///
-/// Without a command, `coordinator` trains; `coordinator train --help` lists the settings.
 #[derive(Debug, Parser)]
-#[command(name = "coordinator", version, after_help = after_help(), args_override_self = true)]
+#[command(name = "coordinator", version, args_override_self = true)]
 #[command(args_conflicts_with_subcommands = true)]
-#[command(override_usage = "coordinator [SETTINGS]\n       coordinator <COMMAND>")]
+#[command(
+    override_usage = "coordinator <COMMAND>\n       coordinator [SETTINGS]   (the same as coordinator train [SETTINGS])"
+)]
 pub struct Cli {
     #[command(flatten)]
     pub train: TrainArgs,
@@ -45,17 +44,14 @@ pub struct Cli {
 }
 
 impl Cli {
-    /// Returns the command as the help shows it: the settings are listed only under the commands that take them.
+    /// Returns the command with the whole text of its help, for the man pages.
     pub fn shown() -> clap::Command {
-        let command = Self::command().mut_args(|argument| argument.hide(true));
-        let command = command.mut_subcommand("train", with_first);
-        let command = command.mut_subcommand("sweep", with_first);
-        let command = command.mut_subcommand("settings", with_first);
-        command.mut_subcommand("check", with_first)
+        help::laid_out(Self::command(), Detail::Full)
     }
 
     pub fn of(arguments: &[OsString]) -> Result<Self, Refusal> {
-        let command = with_tips(Self::shown()).mut_subcommand("train", with_tips);
+        let command = help::laid_out(Self::command(), Detail::asked_by(arguments));
+        let command = with_tips(command).mut_subcommand("train", with_tips);
         let command = command.mut_subcommand("sweep", with_tips);
         let command = command.mut_subcommand("settings", with_tips);
         command_line::parse_as(command, arguments).map(|Checked(cli)| cli)
@@ -68,7 +64,14 @@ struct Checked(Cli);
 impl FromArgMatches for Checked {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         crate::paths::check(&Cli::command(), matches)?;
-        Cli::from_arg_matches(matches).map(Self)
+        let mut cli = Cli::from_arg_matches(matches)?;
+        if let Some(settings) = cli.command.as_mut().and_then(Command::settings_with_data)
+            && let Some((_, matches)) = matches.subcommand()
+            && let Some(data) = matches.get_one::<String>(POSITIONAL_DATA)
+        {
+            settings.set(key::DATA, data);
+        }
+        Ok(Self(cli))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -76,66 +79,38 @@ impl FromArgMatches for Checked {
     }
 }
 
-/// The flags that most runs need. `-h` shows only these, and `--help` shows them first.
-const FIRST: [&str; 11] = [
-    key::DATA,
-    key::TASK,
-    key::WORKERS,
-    key::EPOCHS,
-    key::GLOBAL_BATCH,
-    key::LAYER_LR,
-    key::MODEL,
-    key::PRETRAINED,
-    key::IMAGE_SIZE,
-    key::RECIPE,
-    "resume",
-];
+const POSITIONAL_DATA: &str = "positional_data";
 
-fn with_first(command: clap::Command) -> clap::Command {
-    command.mut_args(|argument| {
-        let argument = with_default(argument);
-        let long = argument.get_long();
-        let mut first = ["vary"].iter().chain(&FIRST);
-        match first.position(|first| long == Some(first)) {
-            // clap lists the arguments without a heading first.
-            Some(place) => argument.help_heading(None).display_order(place),
-            None => argument.hide_short_help(true),
-        }
-    })
-}
-
-/// Appends the default value to an argument's help text, where clap would give it a line of its own.
-fn with_default(argument: clap::Arg) -> clap::Arg {
-    let default = argument.get_default_values().first();
-    let is_plain = argument.get_long_help().is_none() && !argument.is_hide_default_value_set();
-    let (Some(default), Some(help), true) = (default, argument.get_help(), is_plain) else {
-        return argument;
-    };
-    // Displaying the help itself would search it for styles to strip, at every start.
-    let (default, help) = (default.display(), help.ansi().to_string());
-    let help = match argument.get_long().and_then(transfer_default) {
-        Some(value) => format!("{help} [default: {default}; recipe transfer: {value}]"),
-        None => format!("{help} [default: {default}]"),
-    };
-    argument.help(help).hide_default_value(true)
+/// Returns the argument with which a command takes its data set without `--data`, as in `coordinator train photos`.
+fn positional_data() -> Arg {
+    Arg::new(POSITIONAL_DATA)
+        .value_name("DATA")
+        .help("The data set; the same as --data DATA")
+        .help_heading(None)
+        .conflicts_with(key::DATA)
+        .value_parser(|text: &str| match text {
+            "true" | "false" => Err("a switch takes its value after `=`, as in --refit=false"),
+            _ => Ok(text.to_owned()),
+        })
 }
 
 /// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Train a model on one or more workers and save the results in a run directory
-    #[command(after_long_help = SOURCES)]
+    #[command(arg = positional_data())]
     Train(Box<TrainArgs>),
-    /// Train every combination of some settings side by side, rank them, and keep the best as the run's model
-    #[command(after_long_help = SOURCES)]
+    /// Train every combination of some settings side by side, and keep the best model
+    #[command(arg = positional_data())]
     Sweep(Box<SweepArgs>),
-    /// Do a dry run: show the data, split, weights, memory, disk space and epoch time for these settings. A
-    /// problem gives the same exit code as in training
-    #[command(after_long_help = SOURCES)]
+    /// Do a dry run: show the data, split, downloads, memory, disk space and time
+    ///
+    /// A problem gives the same exit code as in training
+    #[command(arg = positional_data())]
     Check(Box<CheckArgs>),
     /// Print the settings that flags, variables and --config give, as JSON without defaults
     // It is meant for programs, so only the reference lists it.
-    #[command(after_long_help = SOURCES, hide = true)]
+    #[command(hide = true)]
     Settings(Box<SettingsArgs>),
     /// Test this machine by training a few steps on the CPU and on each GPU
     Doctor(DoctorArgs),
@@ -143,11 +118,11 @@ pub enum Command {
     Fetch(FetchArgs),
     /// List the downloads and other files that are cached on disk, or remove them
     Cache(CacheArgs),
-    /// Combine the best candidates of a sweep or of --recipe auto into the model with which the run predicts
+    /// Combine the best candidates of a sweep or of --recipe auto into the run's model
     Ensemble(EnsembleArgs),
     /// Evaluate a run's best weights on its validation set or on other labelled images
     Evaluate(EvaluateArgs),
-    /// Write a page for correcting doubtful labels and labelling the most useful new images
+    /// Write a page for fixing label errors and labelling the most useful new images
     Review(ReviewArgs),
     /// Predict the classes, labels or numbers of images with a run's best weights
     Predict(PredictArgs),
@@ -157,7 +132,7 @@ pub enum Command {
     Export(ExportArgs),
     /// Write a run's HTML report: curves, per-class metrics, worst mistakes and events
     Report(ReportArgs),
-    /// List the runs in runs/ with their state, best validation loss and accuracy
+    /// List the runs in runs/ with their state, model, data and result
     Runs(RunsArgs),
     /// Compare the settings and results of several runs, and plot their curves
     Compare(CompareArgs),
@@ -174,6 +149,16 @@ pub enum Command {
 }
 
 impl Command {
+    /// Returns the settings of a command that has [`positional_data`].
+    fn settings_with_data(&mut self) -> Option<&mut Given> {
+        match self {
+            Self::Train(train) => Some(&mut train.settings),
+            Self::Sweep(sweep) => Some(&mut sweep.train.settings),
+            Self::Check(check) => Some(&mut check.settings),
+            _ => None,
+        }
+    }
+
     /// Returns whether the command may read or write cached files, which must then stay until it ends.
     pub fn uses_cache(&self) -> bool {
         !matches!(
@@ -187,84 +172,46 @@ impl Command {
     }
 }
 
-const SOURCES: &str = "\
-Each setting can also be given in a TOML file (--config, with keys named like the flags) or in the
-environment (FINETUNE_GLOBAL_BATCH for --global-batch). A flag overrides the environment, the
-environment overrides the file, and the file overrides the default.
-`coordinator --help` has examples and the exit codes.";
-
-fn after_help() -> String {
-    let mut text = String::from(
-        "Examples:
-  coordinator --workers 2 --data demo                     train on the built-in demo set
-  coordinator --workers auto --data photos --recipe auto  train on photos/CLASS/* (recommended)
-  coordinator --data ages.csv --task regression --recipe auto
-                                                          predict numbers instead of classes
-  coordinator sweep --workers auto --data photos --vary lr=1e-4,1e-3
-                                                          compare settings side by side
-  coordinator --resume latest                             resume the newest run
-  coordinator predict latest photo.jpg                    classify an image
-
-Exit codes (* = retryable: the same command or --resume may succeed without any other change):
-",
-    );
-    for code in ExitCode::value_variants() {
-        let value = code.to_possible_value();
-        let meaning = value.as_ref().and_then(PossibleValue::get_help);
-        let retry = if code.is_retryable() { '*' } else { ' ' };
-        let (code, meaning) = (code.code(), meaning.unwrap_or_default());
-        text += &format!("  {code:>3}{retry} {meaning}\n");
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
-    use coordinator_config::Given;
+    use coordinator_job::exit_code::ExitCode;
 
     use super::*;
 
+    fn parse(line: &str) -> Result<Cli, Refusal> {
+        Cli::of(&line.split(' ').map(OsString::from).collect::<Vec<_>>())
+    }
+
     #[test]
-    fn the_help_shows_commands_and_that_of_train_the_settings() {
+    fn the_data_set_may_be_named_without_its_flag() {
         Cli::command().debug_assert();
-        let mut shown = Cli::shown();
-        let help = shown.render_help().to_string();
-        let train = shown.find_subcommand_mut("train").unwrap();
-        let (short, settings) = (train.render_help().to_string(), train.render_long_help());
-        let settings = settings.to_string();
-        let flags = |help: &str| {
-            let flags = help
-                .lines()
-                .filter_map(|line| line.strip_prefix("      --"));
-            let flags = flags.filter_map(|flag| flag.split([' ', '[', '=']).next());
-            flags.map(str::to_owned).collect::<Vec<_>>()
+        let settings = |line: String| match parse(&line).unwrap().command {
+            Some(Command::Train(train)) => train.settings,
+            Some(Command::Sweep(sweep)) => sweep.train.settings,
+            Some(Command::Check(check)) => check.settings,
+            other => panic!("{other:?}"),
         };
-        assert_eq!(flags(&short), FIRST);
-        assert_eq!(flags(&settings)[..FIRST.len()], FIRST);
-        let all = train.get_arguments().filter_map(clap::Arg::get_long);
-        // Only the program itself passes --student-plan.
-        for flag in all.filter(|flag| !["help", "student-plan"].contains(flag)) {
-            assert!(flags(&settings).iter().any(|shown| shown == flag), "{flag}");
+        for name in ["train", "sweep", "check"] {
+            let flagged = settings(format!("coordinator {name} --data photos --refit"));
+            assert!(flagged.is(key::DATA, "photos"));
+            assert_eq!(
+                settings(format!("coordinator {name} photos --refit")),
+                flagged
+            );
+            assert_eq!(
+                settings(format!("coordinator {name} --refit photos")),
+                flagged
+            );
         }
-        assert!(short.lines().count() <= 27, "{short}");
-        let words = settings.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(words.contains("[default: random; recipe transfer: soft]"));
-        let run = [
-            "--layer-lr",
-            "Data:",
-            "Fault tolerance:",
-            "FINETUNE_GLOBAL_BATCH",
-        ];
-        for part in run {
-            assert!(settings.contains(part) && !help.contains(part), "{part}");
+        for (line, cause) in [
+            ("train photos --data other", "ArgumentConflict"),
+            ("train photos other", "UnknownArgument"),
+            ("train --refit false", "--refit=false"),
+            ("photos", "InvalidSubcommand"),
+        ] {
+            let refusal = format!("{:?}", parse(&format!("coordinator {line}")).unwrap_err());
+            assert!(refusal.contains(cause), "{line}: {refusal}");
         }
-        for part in ["Commands:", "  fetch ", "Examples:", "130"] {
-            assert!(help.contains(part) && !settings.contains(part), "{part}");
-        }
-        assert!(help.contains("  train ") && help.contains("130* interrupted"));
-        assert!(help.find("Commands:") < help.find("Options:"), "{help}");
-        assert!(help.lines().count() < 60, "{help}");
-        assert_eq!(help.matches("\n  coordinator ").count(), 6, "{help}");
     }
 
     #[test]
@@ -285,7 +232,6 @@ mod tests {
 
     #[test]
     fn flags_of_torchrun_and_timm_are_refused_with_their_counterpart() {
-        let parse = |line: &str| Cli::of(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
         assert!(parse("coordinator --workers 2").is_ok());
         for (line, tip) in [
             ("coordinator --amp", "use --precision bf16"),

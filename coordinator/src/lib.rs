@@ -3,6 +3,7 @@
 pub mod args;
 pub mod commands;
 mod foreign_flags;
+mod help;
 pub mod log_format;
 mod paths;
 mod rows;

@@ -59,6 +59,7 @@ mod tests {
         let take_urls = [
             "--run-dir {}",
             "train --data {}",
+            "train {}",
             "train --validation {}",
             "train --pretrained {}",
             "train --resume {}",

@@ -8,12 +8,13 @@ use clap::Arg;
 use crate::key;
 
 /// The ids of the arguments, of any command, that take the URL of a bucket.
-const TAKE_URLS: [&str; 13] = [
+const TAKE_URLS: [&str; 14] = [
     "config",
     key::CORRECTIONS,
     key::DATA,
     "folder",
     "paths",
+    "positional_data",
     key::PRETRAINED,
     "resume",
     "run",

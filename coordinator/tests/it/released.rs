@@ -32,7 +32,7 @@ fn metrics_have_their_names_and_labels() {
 
 #[test]
 fn exit_codes_have_their_meanings() {
-    let help = Cli::shown().render_help().to_string();
+    let help = Cli::shown().render_long_help().to_string();
     let (_, codes) = released("exit ").next().unwrap();
     let first_words = help
         .lines()

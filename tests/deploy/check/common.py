@@ -94,4 +94,4 @@ def help_of(program, *command):
 def known_flags(program):
     """The long flags of a program; the coordinator's are those of a run."""
     text = help_of(program, *(["train"] if program == "coordinator" else []))
-    return set(re.findall(r"^ +(?:-\w, )?--([a-z][a-z0-9-]+)", text, re.M))
+    return set(re.findall(r"(?:^ +(?:-\w, )?|\[alias:\s+)--([a-z][a-z0-9-]+)", text, re.M))

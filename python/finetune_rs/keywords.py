@@ -21,15 +21,14 @@ class Settings(TypedDict, total=False):
     """Random seed of the split, the shuffling, the augmentation and the weight initialization. Command-line default:
     `42`."""
     validation: Any | None
-    """Validation set: a folder, archive, shards or list of the same kind and with the same classes as --data.
-    Command-line default: a fraction of --data."""
+    """Validation set with the same classes as --data. Command-line default: a fraction of --data."""
     corrections: StrPath | Sequence[StrPath] | None
-    """CSV files of decisions from the page of `coordinator review`, separated by commas. Command-line default: none."""
+    """Train with corrected and new labels: the CSV files that the page of `coordinator review` saves. Command-line
+    default: none."""
     unlabelled: StrPath | None
     """Folder, archive, shards or list of images without labels. Command-line default: none."""
     task: Literal["single-label", "multi-label", "regression"] | None
-    """What the model predicts for an image: one class, any number of labels, or numbers. Command-line default:
-    single-label."""
+    """What is predicted: one class, several labels, or numbers. Command-line default: single-label."""
     classes_from: Literal["folders", "leaf-folders", "leaf-paths", "list"] | None
     """Where the classes come from. Command-line default: detected."""
     path_column: str | int | None
@@ -40,11 +39,9 @@ class Settings(TypedDict, total=False):
     """Column of the list that says whether the label of its row is present, such as a confidence of 0 or 1.
     Command-line default: detected."""
     empty_cells: Literal["unknown", "negative"] | None
-    """What an empty cell means for --task multi-label. Command-line default: negative beside ticks and in a column of
-    names, otherwise unknown."""
+    """What an empty cell means for --task multi-label. Command-line default: detected."""
     minus_one: Literal["unknown", "negative", "positive"] | None
-    """What a label's -1 means for --task multi-label. Command-line default: negative if all cells are -1 or 1,
-    otherwise it must be given."""
+    """What a label's -1 means for --task multi-label. Command-line default: detected."""
     group_column: str | int | None
     """Column of the list that names each image's group, such as a patient or a video. Command-line default: the column
     `group`, if there is one."""
@@ -55,7 +52,7 @@ class Settings(TypedDict, total=False):
     """Leave out the files, folders and labels that match one of these comma-separated patterns, such as
     '*_mask.png,thumbnails'. Command-line default: none."""
     image_size: int | str | Sequence[int] | None
-    """Input side, or HEIGHTxWIDTH. Command-line default: 224; demo: 64."""
+    """Image size in pixels, or HxW. Command-line default: 224; demo: 64."""
     resize: Literal["squash", "crop", "letterbox"] | None
     """How an image is resized to --image-size. Command-line default: `squash`."""
     exif_orientation: Literal["ignore", "apply"] | None
@@ -71,8 +68,7 @@ class Settings(TypedDict, total=False):
     """Values that become black and white, for all bands or for each, such as -160:240 for a CT window. Command-line
     default: `auto`."""
     declarations: str | float | Literal["auto", "ignore", "masks", "units", "window"] | None
-    """What is applied of that which files of measurements declare, before --intensity-range. Command-line default:
-    `auto`."""
+    """Which metadata of TIFF and DICOM files is applied to the pixel values. Command-line default: `auto`."""
     jpeg_draft: int | None
     """Decode a large JPEG at 1/2, 1/4 or 1/8 of its size, as long as both sides keep this many pixels, like Pillow's
     Image.draft. Command-line default: `0`."""
@@ -109,7 +105,8 @@ class Settings(TypedDict, total=False):
     """Number of models that --recipe auto trains and compares. Command-line default: by the trials and --effort, and
     more for idle workers."""
     teacher: StrPath | None
-    """Finished run whose model or ensemble this run distils into a smaller one. Command-line default: none."""
+    """Knowledge distillation: a finished run whose model or ensemble teaches this smaller one. Command-line default:
+    none."""
     max_model_size: float | None
     """Largest size of the ONNX file that the run then exports, in MB. Command-line default: no limit."""
     max_latency: float | None
@@ -263,8 +260,7 @@ class Settings(TypedDict, total=False):
     stall_timeout: int | None
     """Seconds without progress after which a worker is replaced. Command-line default: `60`."""
     checkpoint_every: int | str | Literal["epoch", "auto"] | None
-    """Extra checkpoints besides the one after each epoch: every N steps (`50`), every N seconds (`30s`), or none
-    (`epoch`). Command-line default: epoch; recipe auto: auto."""
+    """Extra checkpoints every N steps or N seconds. Command-line default: epoch; recipe auto: auto."""
     hold_timeout: int | None
     """Seconds for which workers keep their state and try to reconnect after losing the coordinator. Command-line
     default: `60`."""

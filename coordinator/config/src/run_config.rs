@@ -90,21 +90,23 @@ pub struct RunConfig {
         help_heading = DATA)]
     pub data: DataSource,
 
-    /// Validation set: a folder, archive, shards or list of the same kind and with the same classes as
-    /// --data [default: a fraction of --data]
+    /// Validation set with the same classes as --data [default: a fraction of --data]
+    ///
+    /// It is a folder, archive, shards or list of the same kind as --data
     #[arg(long, value_name = "DIR|FILE", help_heading = DATA)]
     pub validation: Option<PathBuf>,
 
-    /// CSV files of decisions from the page of `coordinator review`, separated by commas [default: none]
+    /// Train with corrected and new labels: the CSV files that the page of `coordinator review` saves [default: none]
     ///
-    /// They correct labels, leave out unusable images and add newly labelled ones, without changing --data. The
-    /// images keep the sets that they had in the reviewed run, with which this one is compared at its end
+    /// Separate several files by commas. They correct labels, leave out unusable images and add newly labelled ones,
+    /// without changing --data. The images keep the sets that they had in the reviewed run, with which this one is compared at its end
     #[arg(long, value_name = "FILES", help_heading = DATA)]
     pub corrections: Option<String>,
 
     /// Folder, archive, shards or list of images without labels [default: none]
     ///
-    /// A student trains on them too; see --teacher. With --corrections, it names the new place of the images that those add
+    /// A student trains on them too; see --teacher. With --corrections, it says where the newly labelled images
+    /// are, if they have moved since the review
     #[arg(long, alias = "unlabeled", value_name = "DIR|FILE", help_heading = DATA)]
     pub unlabelled: Option<PathBuf>,
 
@@ -151,7 +153,7 @@ pub struct RunConfig {
     #[arg(long, value_name = "MIB", default_value = "100", value_parser = mebibytes, help_heading = DATA)]
     pub data_bandwidth: u64,
 
-    /// A preset of hyperparameters [default: transfer for a pretrained ResNet, finetune for other pretrained models]
+    /// How to train; `auto` tries several models and keeps the best [default: transfer for a ResNet, else finetune]
     #[arg(long, value_name = "NAME", long_help = preset::help(), default_value = "notebook",
         hide_default_value = true, help_heading = RECIPE)]
     pub recipe: Preset,
@@ -170,7 +172,7 @@ pub struct RunConfig {
     #[arg(long, value_name = "N", value_parser = whole::<usize>(1..=MAX_CANDIDATES as u64), help_heading = RECIPE)]
     pub candidates: Option<usize>,
 
-    /// Finished run whose model or ensemble this run distils into a smaller one [default: none]
+    /// Knowledge distillation: a finished run whose model or ensemble teaches this smaller one [default: none]
     ///
     /// The student takes the teacher's data and split, and also trains on the images of --unlabelled. By default, it is
     /// MobileNetV3 with --recipe auto, which then runs no trials
@@ -370,10 +372,10 @@ pub struct RunConfig {
         help_heading = FAULTS)]
     pub stall_timeout: Duration,
 
-    /// Extra checkpoints besides the one after each epoch: every N steps (`50`), every N seconds (`30s`), or
-    /// none (`epoch`). `auto` also leaves out every second epoch, and the last but one, if saving takes
-    /// more than 5 % of an epoch
-    /// [default: epoch; recipe auto: auto]
+    /// Extra checkpoints every N steps or N seconds [default: epoch; recipe auto: auto]
+    ///
+    /// They come besides the one after each epoch: every N steps (`50`), every N seconds (`30s`), or none (`epoch`).
+    /// `auto` also leaves out every second epoch, and the last but one, if saving takes more than 5 % of an epoch
     #[arg(long, value_name = "N|Ns|epoch|auto", default_value = "epoch", hide_default_value = true, value_parser = cadence, help_heading = FAULTS)]
     pub checkpoint_every: Cadence,
 

@@ -37,23 +37,22 @@ impl From<&str> for DataSource {
 /// A preset of hyperparameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Preset {
-    /// Choose the backbone, the image size, a linear probe or fine-tuning, and the hyperparameters, by trials and
-    /// by comparing finished models. Whatever you set stays as you set it
+    /// Try several models, and keep the best. It chooses the backbone, the image size, a linear probe or fine-tuning,
+    /// and the hyperparameters, by trials and by comparing finished models. Whatever you set stays as you set it
     Auto,
-    /// Fit a linear probe on the frozen backbone, with a cross-validated L2 penalty
+    /// Train only a linear classifier (fastest). This linear probe of the frozen backbone has a cross-validated L2 penalty
     Probe,
-    /// Fit a linear probe, then fine-tune the last stages; the result replaces the probe only if its
+    /// Fit a linear probe, then train the last stages. The result replaces the probe only if its
     /// validation loss is lower
     Finetune,
-    /// Initialize the head with a linear probe, then fine-tune the last stages for three epochs
+    /// Fine-tune the last stages for three epochs. A linear probe initializes the head
     Transfer,
-    /// Fine-tune all layers with the plain defaults in this help, and a batch size of 128 even for a small
-    /// data set
+    /// Fine-tune all layers with the plain defaults. The batch size is 128 even for a small data set
     Notebook,
-    /// Fine-tune all layers with small batches and a cosine schedule (alias: full)
+    /// Fine-tune all layers with a cosine schedule. It uses small batches (alias: full)
     #[value(alias = "full")]
     Strong,
-    /// Initialize the head with a linear probe, then fine-tune all layers for four epochs
+    /// Fine-tune all layers for four epochs. A linear probe initializes the head
     Quick,
 }
 
@@ -62,7 +61,8 @@ pub enum Preset {
 pub enum Effort {
     /// Fine-tune for fewer epochs, in about 0.7 times the time of normal
     Quick,
-    /// Train a linear probe and two fine-tuned models, unless one kind is clearly ahead, and keep the best
+    /// Compare a linear probe with one fine-tuned model, unless the trials put one clearly ahead. A second model is
+    /// fine-tuned if the pretrained features are of little use, or if --ensemble or --model turns pruning off
     Normal,
     /// Also try more backbones, learning rates, and images of up to 448 px, in about five times the time
     Thorough,

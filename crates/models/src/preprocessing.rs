@@ -27,7 +27,7 @@ pub const FILL: [u8; 3] = [124, 116, 104];
 #[derive(Debug, Clone, Copy, PartialEq, Args)]
 #[command(next_help_heading = "Data")]
 pub struct Preprocessing {
-    /// Input side, or HEIGHTxWIDTH [default: 224; demo: 64]
+    /// Image size in pixels, or HxW [default: 224; demo: 64]
     #[arg(long, value_name = "PIXELS|HxW", default_value = "224", hide_default_value = true, value_parser = image_size)]
     pub image_size: ImageSize,
 
@@ -68,11 +68,11 @@ pub struct Preprocessing {
     )]
     pub intensity_range: IntensityRange,
 
-    /// What is applied of that which files of measurements declare, before --intensity-range
+    /// Which metadata of TIFF and DICOM files is applied to the pixel values
     ///
-    /// `masks` applies masks and the recorded shape, and `units` also the scale and the offset of a TIFF. In addition,
-    /// a depth such as `12-bit` scales radiographs in DICOM files to that depth, and `window` scales each DICOM file from
-    /// its own window to 0:1. `auto` chooses the one under which the intensity range suits the training images
+    /// It is applied before --intensity-range. `masks` applies no-data masks and the recorded shape, and `units` also the
+    /// scale and the offset of a TIFF. In addition, a depth such as `12-bit` scales radiographs in DICOM files to that
+    /// depth, and `window` scales each DICOM file from its own window to 0:1. `auto` chooses by the training images
     #[arg(
         long,
         value_name = "auto|ignore|masks|units|N-bit|window",

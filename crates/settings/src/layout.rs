@@ -8,7 +8,7 @@ pub use protocol::Objective;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Data")]
 pub struct Layout {
-    /// What the model predicts for an image: one class, any number of labels, or numbers [default: single-label]
+    /// What is predicted: one class, several labels, or numbers [default: single-label]
     #[arg(long, value_name = "TASK", value_parser = PossibleValuesParser::new(Objective::ALL.map(Objective::name))
         .map(|name| Objective::named(&name).unwrap_or_default()))]
     pub task: Option<Objective>,
@@ -31,13 +31,15 @@ pub struct Layout {
     #[arg(long, value_name = "NAME")]
     pub presence_column: Option<String>,
 
-    /// What an empty cell means for --task multi-label [default: negative beside ticks and in a column of names,
-    /// otherwise unknown]
+    /// What an empty cell means for --task multi-label [default: detected]
+    ///
+    /// By default, it is negative in a column of tick marks or of label names, and otherwise unknown
     #[arg(long, value_name = "MEANING")]
     pub empty_cells: Option<EmptyCells>,
 
-    /// What a label's -1 means for --task multi-label [default: negative if all cells are -1 or 1, otherwise it must
-    /// be given]
+    /// What a label's -1 means for --task multi-label [default: detected]
+    ///
+    /// By default, it is negative if all cells are -1 or 1. Otherwise, this flag is required
     #[arg(long, value_name = "MEANING")]
     pub minus_one: Option<MinusOne>,
 

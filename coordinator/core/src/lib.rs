@@ -4,6 +4,7 @@
 //! performs no I/O, reads no clock (`now` is an argument), spawns nothing and holds no lock.
 //!
 //! A [`study::Study`] is a second state machine, which places several runs on one pool of workers.
+//! A [`plan::Plan`] decides which stage of a job comes next.
 
 pub mod event;
 pub mod run;
@@ -16,6 +17,7 @@ pub mod class_weights;
 pub mod correspondence;
 pub mod early_stopping;
 pub mod known;
+pub mod plan;
 pub mod scaling;
 pub mod schedule;
 pub mod search;

@@ -29,6 +29,7 @@ mod invariants;
 mod lineage;
 mod network;
 mod outcomes;
+mod plan;
 mod process;
 mod ring;
 mod scenario;

@@ -23,6 +23,7 @@ mod lineage;
 mod lock;
 mod mount;
 mod output;
+pub mod plan;
 pub mod record;
 mod recorder;
 mod role;
@@ -81,6 +82,7 @@ pub const FILES: &str = "files.jsonl";
 pub const INHERITED: &str = "inherited.json";
 pub const ANNOTATIONS: &str = dataset::manifest::annotations::FILE_NAME;
 pub const COMPARISON: &str = "comparison.json";
+pub const PLAN: &str = "plan.json";
 /// The settings of the student that follows this run.
 pub const STUDENT: &str = "student.json";
 pub const TRADE_OFF: &str = "trade-off.json";
@@ -113,7 +115,8 @@ pub const CANDIDATES: &str = "candidates";
 /// The settings of the linear probe that an older version of `--recipe auto` trained if its fine-tuning lost.
 pub const FALLBACK: &str = "fallback.toml";
 /// The files that a run may write before training starts, in addition to [`LOGS`].
-const LEFTOVERS: [&str; 12] = [
+const LEFTOVERS: [&str; 13] = [
+    PLAN,
     STUDENT,
     ANNOTATIONS,
     STUDY,

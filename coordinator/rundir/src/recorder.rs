@@ -41,6 +41,7 @@ use std::time::SystemTime;
 use answers::Answers;
 use coordinator_core::Fact;
 use coordinator_core::event::{BadFile, FinishedEpoch, ListedFile, Position, TestFigures};
+use coordinator_core::plan::Plan;
 use large_files::LargeFiles;
 use scoring::Breakdown;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -62,6 +63,7 @@ pub enum Job {
     Files(Vec<ListedFile>),
     Split(Box<Split>),
     OriginalSize([u32; 2]),
+    Plan(Plan),
     EarlierModel(EarlierModel),
     /// Computes the confidence intervals of the test results, and writes them.
     Test(TestFigures),

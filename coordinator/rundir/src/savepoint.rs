@@ -8,13 +8,13 @@ use crate::checksums::{Checksums, declare};
 use crate::journal::{EVENTS, is_tentative};
 use crate::tensorboard::TENSORBOARD;
 use crate::{
-    ADDRESS, BAD_FILES, CONFIG, CURVES, EARLIER_MODEL, LR_FINDER, METRICS, ORIGINAL_SIZE, STUDY,
-    TEST,
+    ADDRESS, BAD_FILES, CONFIG, CURVES, EARLIER_MODEL, LR_FINDER, METRICS, ORIGINAL_SIZE, PLAN,
+    STUDY, StoreError, TEST, file_names, read_if_there, write_file,
 };
-use crate::{StoreError, file_names, read_if_there, write_file};
 
 /// The files that a coordinator may replace or remove before it trains.
-const SAVED: [&str; 9] = [
+const SAVED: [&str; 10] = [
+    PLAN,
     CONFIG,
     ADDRESS,
     CURVES,

@@ -108,6 +108,7 @@ impl Thread {
                 self.store.write_split(&split)?;
             }
             Job::OriginalSize(size) => self.store.write_json(ORIGINAL_SIZE, [size])?,
+            Job::Plan(plan) => self.store.write_plan(&plan)?,
             Job::EarlierModel(score) => self.store.write_json(EARLIER_MODEL, [score])?,
             Job::Test(mut figures) => {
                 let is_pending = figures

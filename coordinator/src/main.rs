@@ -5,16 +5,12 @@ use std::process::ExitCode as ProcessExit;
 use clap::CommandFactory;
 use coordinator::args::{Cli, Command};
 use coordinator::commands::check::check;
-use coordinator::commands::{cache, fetch};
-use coordinator::survey::folds;
+use coordinator::commands::{cache, fetch, sweep, train};
 use coordinator::{log_format, start_worker};
-use coordinator_config::{LogFormat, TrainArgs};
+use coordinator_config::LogFormat;
 use coordinator_job::exit::Failure;
 use coordinator_job::exit_code::ExitCode;
-use coordinator_job::follow_up;
 use coordinator_job::output::Output;
-use coordinator_job::stages::teaching;
-use coordinator_job::start::{FollowUp, run};
 
 fn main() -> ProcessExit {
     let arguments: Vec<_> = std::env::args_os().collect();
@@ -69,23 +65,10 @@ fn execute(command: Command, output: &Output) -> Result<ProcessExit, Failure> {
         Command::Man(arguments) => arguments.run(Cli::shown()).map(done)?,
         Command::Health(arguments) => return Ok(arguments.run()),
         Command::Check(arguments) => block_on(check(*arguments), output)?,
-        Command::Sweep(arguments) => train((*arguments).into(), output)?,
-        Command::Train(arguments) => train(*arguments, output)?,
+        Command::Sweep(arguments) => sweep::run(*arguments, output)?,
+        Command::Train(arguments) => train::run(*arguments, output)?,
     };
     Ok(code.into())
-}
-
-fn train(mut arguments: TrainArgs, output: &Output) -> Result<ExitCode, Failure> {
-    teaching::prepare(&mut arguments, output)?;
-    if let Some(count) = arguments.folds {
-        return folds::cross_validate(arguments, count, output);
-    }
-    let mut follow_up = FollowUp::default();
-    let code = block_on(run(arguments.clone(), output, &mut follow_up), output)?;
-    match code {
-        ExitCode::Success => follow_up::run(follow_up, &arguments),
-        _ => Ok(code),
-    }
 }
 
 /// Runs an asynchronous command. A failure is reported before the runtime waits for its remaining tasks.

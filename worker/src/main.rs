@@ -67,7 +67,7 @@ fn main() {
             tracing::error!(%error, "cannot restart the worker; start it with NCCL_P2P_DISABLE=1");
             Ending::Crashed
         }
-        Ok(Ended::ByCoordinator) => Ending::RunEnded,
+        Ok(Ended::ByCoordinator | Ended::JobContinues) => Ending::RunEnded,
         Ok(Ended::AskedToEnd) => Ending::Left,
         Err(error) => {
             tracing::error!("{}", input::text::printable(&error.to_string()));

@@ -18,7 +18,11 @@ use super::{BrokenRule, ConfigError, RunConfig, key};
 
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(from = "toml::Table")]
-pub struct Given(toml::Table);
+pub struct Given {
+    values: toml::Table,
+    /// Whether the environment variables are left out when these values are the flags of a run.
+    pub(super) ignores_variables: bool,
+}
 
 /// The clap command that declares all settings of a run, in the order of the help.
 pub(super) static FLAGS: LazyLock<Command> = LazyLock::new(settings::command::<RunConfig>);
@@ -30,11 +34,11 @@ pub(super) fn keys() -> impl Iterator<Item = &'static str> {
 
 impl Given {
     pub fn has(&self, key: &str) -> bool {
-        self.0.contains_key(key)
+        self.values.contains_key(key)
     }
 
     pub fn text(&self, key: &str) -> Option<String> {
-        self.0.get(key).map(value_text)
+        self.values.get(key).map(value_text)
     }
 
     pub fn is(&self, key: &str, text: &str) -> bool {
@@ -42,11 +46,11 @@ impl Given {
     }
 
     pub(super) fn value(&self, key: &str) -> Option<&toml::Value> {
-        self.0.get(key)
+        self.values.get(key)
     }
 
     pub fn texts(&self) -> impl Iterator<Item = (String, String)> {
-        self.0
+        self.values
             .iter()
             .map(|(key, value)| (key.clone(), value_text(value)))
     }
@@ -61,7 +65,7 @@ impl Given {
         let flag = flags.find(|flag| flag.get_long() == Some(key));
         let value = flag.and_then(|flag| typed(flag, text));
         let value = value.unwrap_or_else(|| text.into());
-        self.0.insert(key.to_owned(), value);
+        self.values.insert(key.to_owned(), value);
     }
 
     /// Sets `key` unless it already has a value, and returns whether it was set.
@@ -99,8 +103,22 @@ impl Given {
         self.text(key::PRETRAINED).map(listed).unwrap_or_default()
     }
 
+    /// Makes these the only settings of a run. A job that has divided the user's settings among its runs must not read the
+    /// variables again.
+    #[must_use]
+    pub fn without_variables(self) -> Self {
+        Self {
+            ignores_variables: true,
+            ..self
+        }
+    }
+
+    pub fn max_time(&self) -> Option<Duration> {
+        super::values::time(&self.text(key::MAX_TIME)?).ok()?
+    }
+
     pub fn remove(&mut self, key: &str) {
-        self.0.remove(key);
+        self.values.remove(key);
     }
 
     /// Parses these values into a [`RunConfig`], with defaults for all other settings.
@@ -113,7 +131,7 @@ impl Given {
 
     /// Formats the values as a TOML file for `--config`, without the header comment.
     pub(super) fn to_toml(&self) -> String {
-        let lines = keys().filter_map(|key| Some(format!("{key} = {}\n", self.0.get(key)?)));
+        let lines = keys().filter_map(|key| Some(format!("{key} = {}\n", self.values.get(key)?)));
         lines.collect()
     }
 }
@@ -183,7 +201,10 @@ pub fn value_text(value: &toml::Value) -> String {
 
 impl From<toml::Table> for Given {
     fn from(table: toml::Table) -> Self {
-        Self(table).texts().collect()
+        table
+            .iter()
+            .map(|(key, value)| (key.clone(), value_text(value)))
+            .collect()
     }
 }
 
@@ -245,7 +266,7 @@ impl FromArgMatches for Given {
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        self.0.extend(Self::from_arg_matches(matches)?.0);
+        self.values.extend(Self::from_arg_matches(matches)?.values);
         Ok(())
     }
 }

@@ -107,7 +107,9 @@ impl Sources {
     pub fn of_process(file: Option<PathBuf>, flags: Given) -> Self {
         Self {
             file,
-            environment: std::env::vars_os().collect(),
+            environment: std::env::vars_os()
+                .filter(|_| !flags.ignores_variables)
+                .collect(),
             flags,
             root: PathBuf::new(),
             shared_weights: auto_weights::shared_folder(),

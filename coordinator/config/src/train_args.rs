@@ -1,12 +1,9 @@
 //! The arguments of `coordinator train` and `coordinator sweep`: where the settings come from, and whether a run is resumed.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
-use coordinator_core::warning::Warning;
-use dataset::manifest::annotations::Annotations;
 use settings::whole;
 
 use super::given::Given;
@@ -64,15 +61,6 @@ pub struct TrainArgs {
     /// The grid of `coordinator sweep`.
     #[arg(skip)]
     pub sweep: Option<Sweep>,
-    /// What the teacher of a new student has made of its data.
-    #[arg(skip)]
-    pub taught: Option<Arc<Annotations>>,
-    /// The warnings that have arisen before the job.
-    #[arg(skip)]
-    pub warnings: Vec<Warning>,
-    /// The contents of `student.json`, for a new run that a limit has made a teacher
-    #[arg(long, hide = true, value_name = "JSON")]
-    pub student_plan: Option<String>,
 }
 
 #[derive(Debug, Clone, clap::Args)]

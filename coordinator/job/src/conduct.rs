@@ -1,198 +1,309 @@
-//! Every job is a study: it trains one candidate or several, and leaves the best in the job's directory.
+//! The loop that conducts a job: it runs the first unfinished stage of the plan until none is left.
 //!
 //! ```text
-//! plain run                                                          own run: train, test
-//! --model auto, --recipe auto    own run: trials ─▶ [comparison] ─▶  own run: train or resume, test
-//! --recipe auto without trials   own run: timing ─────────────────▶  own run: train, test
-//! sweep                          own run: split  ─▶  comparison  ─▶  own run: resume the winner, test
+//! plain run        training ─▶ test
+//! --recipe auto    trials ─▶ comparison ─▶ training ─▶ [ensemble] ─▶ test
+//! sweep            comparison ─▶ training ─▶ [ensemble] ─▶ test
+//! --corrections    … ─▶ test ─▶ paired-test
+//! --teacher        teaching ─▶ training ─▶ test ─▶ export
+//! a limit          the stages of --recipe auto in RUN-teacher ─▶ those of --teacher in RUN
 //! ```
 //!
-//! An *own run* has the job's directory and all its workers. A *comparison* trains several candidates, each in a directory
-//! of its own. What comes next follows from the directory alone, so a resume enters the same loop. The servers, the
-//! caches and the lock of the directory last through all phases.
+//! One process runs all stages, so the addresses, the live page and the remote workers last through them.
 
-use std::sync::Arc;
+use std::net::SocketAddr;
+use std::path::PathBuf;
 
-use coordinator_config::Given;
-use coordinator_core::event::StopReason;
-use coordinator_core::run::{NetworkTiming, Scope};
-use coordinator_server::launcher::Placement;
-use coordinator_server::observe::console::Progress;
-use coordinator_server::rpc::convert::WorkerSharing;
-use coordinator_server::rpc::service::Route;
-use dataset::machine_cache::MachineCache;
+use coordinator_config::{RunConfig, TrainArgs};
+use coordinator_core::plan::{Plan, Subject, Task};
+use coordinator_server::observe::stages::Stages;
 use mirror::Session;
-use rundir::{CONFIG, RunStore};
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
-use crate::request::JobRequest;
-use crate::resources::job::Job;
-use crate::resources::servers::{GrpcTask, Servers};
-use crate::run::assemble::{Running, Wiring, assemble};
-use crate::run::ending::undo_if_refused;
-use crate::run::open::{self, OpenedRun};
-use crate::stages::comparison::Comparison;
-use crate::stages::trials;
-use crate::weights;
-use crate::weights::weight_check::FileHead;
+use crate::inference::workers::WorkerArgs;
+use crate::output::{Output, print};
+use crate::plan::{self, Start, teacher_first};
+use crate::request::{JobRequest, RunArguments};
+use crate::resources::Resources;
+use crate::run::active::{ActiveRun, Next};
+use crate::stages::teaching::Student;
+use crate::stages::{ensemble, export, paired, test};
+use crate::stored::remote;
+use crate::stored::run_change::change_run;
 
-pub(super) struct Study<'a> {
-    pub(super) request: &'a mut JobRequest,
-    /// The settings on the command line.
-    pub(super) flags: Given,
-    pub(super) job: Arc<Job>,
-    pub(super) servers: Servers,
-    /// The lease of a job in a bucket. The phase that ends the job finishes it.
-    pub(super) mirror: &'a mut Option<Session>,
-    /// The caches of the local workers, which each opens through this process.
-    pub(super) cache: Option<MachineCache>,
-    /// Where the winner of a comparison has left its images and features in the workers' caches.
-    pub(super) sharing: WorkerSharing,
-    /// The images per second of one worker, if an earlier run of this job has measured them while timing the network.
-    pub(super) one_worker: Option<f64>,
-    /// The classifier layer in the pretrained weights file. A new run without trials prints whether it reuses that layer.
-    pub(super) head: Option<FileHead>,
+/// Starts or resumes the job that `arguments` describe. The job prints its own error, in the log format of its settings.
+pub fn run(arguments: TrainArgs, output: &Output) -> Result<ExitCode, Failure> {
+    let start = plan::start(arguments.clone(), output)?;
+    let mut conductor = Conductor {
+        output: output.clone(),
+        stages: Stages::default(),
+        arguments,
+        resources: None,
+        lease: None,
+        work: Work::Nothing,
+    };
+    let runtime = tokio::runtime::Runtime::new().map_err(Failure::internal)?;
+    Ok(runtime.block_on(async {
+        let ended = conductor.conduct(start).await;
+        conductor.close(ended).await.unwrap_or_else(|failure| {
+            conductor.output.fail(&failure);
+            failure.code
+        })
+    }))
 }
 
-/// How a phase has ended.
-enum Next {
-    /// The job goes on in this directory, with this console.
-    Phase(RunStore, Box<Progress>),
-    Exit(ExitCode),
+struct Conductor {
+    output: Output,
+    stages: Stages,
+    /// The arguments of the current run.
+    arguments: TrainArgs,
+    /// The servers and the console. They start once the job has settings and something to do.
+    resources: Option<Resources>,
+    /// The lease of the current run, if that is in a bucket and has not ended.
+    lease: Option<Session>,
+    work: Work,
 }
 
-impl Study<'_> {
-    pub(super) async fn conduct(
-        mut self,
-        mut opened: OpenedRun,
-        mut console: Progress,
-    ) -> Result<ExitCode, Failure> {
-        loop {
-            let next = match self.request.is_comparison_due(opened.is_split()) {
-                true => self.compare(opened, console).await?,
-                false => self.perform_own_run(opened, console).await?,
+/// What the next stage works on.
+enum Work {
+    Nothing,
+    /// A student that has no soft targets and no directory yet.
+    Student(Box<Student>),
+    /// A run whose directory is open and locked.
+    Active(Box<ActiveRun>),
+    /// A run that has ended, with its settings. Its directory is free.
+    Trained(Box<RunConfig>),
+}
+
+impl Conductor {
+    async fn conduct(&mut self, start: Start) -> Result<ExitCode, Failure> {
+        match start {
+            Start::Run(run) => self.open(*run).await?,
+            Start::Student(student) => {
+                self.stages
+                    .change(|plan| plan::add_student(plan, student.is_sweep()));
+                self.acquire(&student.config, None).await?;
+                self.work = Work::Student(student);
+            }
+        }
+        while let Some(stage) = self.stages.change(Plan::start_next) {
+            self.store_plan().await?;
+            let work = std::mem::replace(&mut self.work, Work::Nothing);
+            let code = match (stage.task, work) {
+                (Task::Teaching, Work::Student(student)) => {
+                    self.teach(|output| student.teach(output)).await?
+                }
+                (Task::Teaching, Work::Trained(teacher)) => {
+                    let arguments = self.arguments.clone();
+                    self.teach(move |output| teacher_first::teach(&teacher, arguments, output))
+                        .await?
+                }
+                (Task::Trials | Task::Comparison | Task::Training, Work::Active(run)) => {
+                    self.train(*run).await?
+                }
+                (task, Work::Trained(config)) => self.apply_model(task, config).await?,
+                _ => {
+                    return Err(Failure::internal(format!(
+                        "the stage {} has no run",
+                        stage.name()
+                    )));
+                }
             };
-            match next {
-                Next::Exit(code) => return Ok(code),
-                Next::Phase(store, next_console) => {
-                    let mut run_spec = self.request.run_spec();
-                    if let one_worker @ Some(_) = self.one_worker {
-                        run_spec.network = NetworkTiming::Done { one_worker };
-                    }
-                    opened = open::start_from_split(store, run_spec)?;
-                    console = *next_console;
-                }
+            if code != ExitCode::Success {
+                return Ok(code);
             }
         }
+        self.store_plan().await?;
+        Ok(ExitCode::Success)
     }
 
-    async fn perform_own_run(
+    /// Creates or resumes a run, and brings the plan up to date with it.
+    async fn open(&mut self, mut run: RunArguments) -> Result<(), Failure> {
+        self.lease = remote::open(&mut run.arguments, &self.output).await?;
+        let (plan, subject) = plan::stored(&mut run, self.stages.plan())?;
+        self.arguments = run.arguments.clone();
+        let mut request = JobRequest::of(run.arguments.clone())?;
+        request.ensemble = request.ensemble.or(plan.ensemble_size);
+        if request.ended.is_some() {
+            return self.open_trained(request, plan, subject).await;
+        }
+        let uploads = self.lease.as_ref().map(Session::watch);
+        let resources = self
+            .acquire(&request.config, request.former_address()?)
+            .await?;
+        let active = ActiveRun::open(request, run, plan, subject, uploads, resources)?;
+        self.work = Work::Active(Box::new(active));
+        Ok(())
+    }
+
+    /// Takes up a run that has ended, of which only the stages after training can be left.
+    async fn open_trained(
         &mut self,
-        mut opened: OpenedRun,
-        console: Progress,
-    ) -> Result<Next, Failure> {
-        let config = &self.request.config;
-        let savepoint = opened.savepoint.take();
-        let wiring = Wiring {
-            study: self.request.study.as_ref(),
-            sharing: self.sharing.clone(),
-            socket_url: self.servers.socket.as_ref().and_then(GrpcTask::socket_url),
-            placement: Placement::choose(config.device, config.local_workers())?.0,
-            interrupts: self.job.interrupts(),
-            console,
-            uploads: self.job.uploads.clone(),
-        };
-        let (mut running, service, dashboard) = assemble(&self.job, config, opened, wiring)
-            .inspect_err(|_| {
-                if let Ok(_locked) = RunStore::open(&config.run_dir) {
-                    undo_if_refused(savepoint.as_ref());
-                }
-            })?;
-        let observers = running.driver.observers();
-        self.servers
-            .switch_to(Route::Run(service), dashboard, config, observers.console());
-        if let Some(head) = self.head.take() {
-            let kind = config.training.head;
-            let [_, noun] = config.layout.objective().output_nouns();
-            observers.say_with_classes(Box::new(move |classes| {
-                weights::head::describe(&head, kind, classes, noun)
-            }));
+        request: JobRequest,
+        mut plan: Plan,
+        subject: Subject,
+    ) -> Result<(), Failure> {
+        plan::complete(&mut plan, subject, &request)?;
+        let is_complete = plan.current().is_none();
+        if is_complete && !self.arguments.resume_if_exists && !request.config.has_limits() {
+            // The user expects more training, and is told which setting would allow it.
+            request.resumed()?;
         }
-        let outcome = running.driver.drive(&mut running.inputs).await;
-        if outcome == Ok(StopReason::ModelSelected) {
-            return self.adopt_choice(running).await;
+        self.stages.change(|current| *current = plan);
+        let former = request.former_address()?;
+        if let Some(lease) = self.lease.take() {
+            let patience = self.arguments.upload_timeout;
+            remote::close(lease, Ok(ExitCode::Success), patience, &self.output).await?;
         }
-        running.release_workers(&outcome).await;
-        self.cache = None;
-        let ended = running
-            .store(&outcome, savepoint, self.mirror, self.job.upload_timeout)
-            .await;
-        let is_complete = ended.is_ok()
-            && self.request.ensemble.is_none()
-            && outcome.is_ok_and(|reason| reason.is_complete());
-        let console = running.driver.observers().console();
-        self.servers
-            .close(config, is_complete, &mut running.inputs.interrupts, console)
-            .await;
-        ended.map(Next::Exit)
+        if is_complete {
+            self.output = Output::new(request.config.log_format);
+            self.output.start_log()?;
+        } else {
+            self.acquire(&request.config, former).await?;
+            self.work = Work::Trained(Box::new(request.config));
+        }
+        // The first line says how to train on, which does not concern a job that has other work left.
+        let lines = request
+            .ended
+            .iter()
+            .flatten()
+            .skip(usize::from(!is_complete));
+        lines.for_each(|line| self.output.note(line));
+        Ok(())
     }
 
-    /// Turns what an own run has found out into the job's candidates.
-    async fn adopt_choice(&mut self, mut running: Running) -> Result<Next, Failure> {
-        self.servers.hold_workers();
-        let console = running.driver.observers().console().successor();
-        let mut console = console.map_err(Failure::internal)?;
-        let (run, store) = running.hand_over().await?;
-        match run.scope() {
-            Scope::Split => trials::divide_sweep(self.request, &store, &run)?,
-            _ if self.request.config.selection.is_some() => {
-                trials::adopt_trials(self.request, &store, &self.flags)?
+    /// Returns the job's resources. The first run's `config` and its `former` address decide what they are.
+    async fn acquire(
+        &mut self,
+        config: &RunConfig,
+        former: Option<SocketAddr>,
+    ) -> Result<&mut Resources, Failure> {
+        let resources = match self.resources.take() {
+            Some(resources) => resources,
+            None => {
+                self.output = Output::new(config.log_format);
+                Resources::start(config, former, self.stages.clone()).await?
             }
-            _ => {
-                self.request.config.set_exchange(run.exchange());
-                store.write(CONFIG, self.request.config.to_toml().as_bytes())?;
-                self.one_worker = run.one_worker();
-            }
-        }
-        for note in &self.request.notes {
-            console.setting_note(note);
-        }
-        // A single candidate may use another image size than the trials, so the image cache is emptied. The feature cache
-        // stays, because a linear probe can reuse the backbone's outputs from its trial.
-        if let (Some(cache), None) = (&self.cache, &self.request.study) {
-            cache.clear_images().map_err(Failure::internal)?;
-        }
-        Ok(Next::Phase(store, Box::new(console)))
+        };
+        Ok(self.resources.insert(resources))
     }
 
-    async fn compare(&mut self, opened: OpenedRun, console: Progress) -> Result<Next, Failure> {
-        let comparison =
-            Comparison::start(self.request, &self.job, &self.servers, opened, console).await?;
-        let mut interrupts = self.job.interrupts();
-        let (mut comparison, found) = comparison.find_winner(&mut interrupts).await;
-        let failure = match found {
-            Ok(Some(winner)) => match comparison.publish(winner, self.request).await {
-                Ok(region) => {
-                    self.sharing.region = region;
-                    let (store, console) = comparison.hand_over(&self.servers).await?;
-                    return Ok(Next::Phase(store, Box::new(console)));
-                }
-                Err(failure) => Some(failure),
-            },
-            ended => ended.err(),
-        };
-        let stored = comparison.suspend(failure.as_ref(), self.mirror).await;
-        self.servers
-            .close(
-                &self.request.config,
-                false,
-                &mut interrupts,
-                comparison.console(),
-            )
-            .await;
-        failure
-            .map_or(stored, Err)
-            .map(|()| Next::Exit(ExitCode::Interrupted))
+    fn resources(&mut self) -> Result<&mut Resources, Failure> {
+        self.resources
+            .as_mut()
+            .ok_or_else(|| Failure::internal("the job has no servers"))
     }
+
+    /// Has the teacher compute the soft targets, and opens the student's run.
+    async fn teach(
+        &mut self,
+        teach: impl FnOnce(&Output) -> Result<(RunArguments, String), Failure> + Send + 'static,
+    ) -> Result<ExitCode, Failure> {
+        let Some((student, result)) = self.in_background(teach).await? else {
+            return Ok(ExitCode::Interrupted);
+        };
+        self.stages.change(|plan| plan.finish(result));
+        self.open(student).await?;
+        Ok(ExitCode::Success)
+    }
+
+    /// Runs the trials, the comparison or the training. These report their results themselves.
+    async fn train(&mut self, run: ActiveRun) -> Result<ExitCode, Failure> {
+        let resources = self.resources.as_mut();
+        let resources = resources.ok_or_else(|| Failure::internal("the job has no servers"))?;
+        match run.advance(resources, &mut self.lease).await? {
+            Next::Active(run) => self.work = Work::Active(run),
+            Next::Trained(config) => self.work = Work::Trained(config),
+            Next::Stopped(code) => return Ok(code),
+        }
+        Ok(ExitCode::Success)
+    }
+
+    /// Runs a stage that applies the model of a trained run.
+    async fn apply_model(
+        &mut self,
+        task: Task,
+        config: Box<RunConfig>,
+    ) -> Result<ExitCode, Failure> {
+        self.work = Work::Trained(config.clone());
+        let plan = self.stages.plan();
+        let work = move |output: &Output| {
+            let run = location(&config);
+            let workers = WorkerArgs::of_job(&config);
+            match (task, plan.ensemble_size) {
+                (Task::Ensemble, Some(size)) => {
+                    ensemble::run(&run, size, &workers, output).map(Some)
+                }
+                (Task::Test, _) => test::run(&run, &workers, output),
+                (Task::PairedTest, _) => Ok(Some(paired::after_training(&run, &config, output))),
+                (Task::Export, _) => {
+                    let result = export::deliver(&run, &config, plan.trains_teacher(), output)?;
+                    print(&format!("{result}\n"))?;
+                    Ok(Some(result))
+                }
+                _ => Ok(None),
+            }
+        };
+        match self.in_background(work).await? {
+            Some(Some(result)) => self.stages.change(|plan| plan.finish(result)),
+            Some(None) => self.stages.change(|plan| plan.skip("nothing to do")),
+            None => return Ok(ExitCode::Interrupted),
+        }
+        Ok(ExitCode::Success)
+    }
+
+    /// Runs blocking `work` on a thread while the servers answer. Returns `None` if the job is interrupted first. The
+    /// thread then ends with the process, which is safe because each stage can be repeated.
+    async fn in_background<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&Output) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<Option<T>, Failure> {
+        let output = self.output.reporting_to(self.stages.clone());
+        let mut interrupts = self.resources()?.begin_without_run()?;
+        let (done, ended) = tokio::sync::oneshot::channel();
+        std::thread::spawn(move || done.send(work(&output)));
+        tokio::select! {
+            result = ended => result.map_err(Failure::internal)?.map(Some),
+            _ = interrupts.recv() => Ok(None),
+        }
+    }
+
+    /// Writes the plan into the directory of the current run, if there is one.
+    async fn store_plan(&self) -> Result<(), Failure> {
+        let plan = self.stages.plan();
+        match &self.work {
+            Work::Active(run) => Ok(run.store().write_plan(&plan)?),
+            // A run in a bucket takes its lease only for a change.
+            Work::Trained(config)
+                if rundir::plan::read(&config.run_dir)?.as_ref() != Some(&plan) =>
+            {
+                let run = location(config);
+                let write = move || change_run(&run, |store| Ok(store.write_plan(&plan)?));
+                tokio::task::spawn_blocking(write)
+                    .await
+                    .map_err(Failure::internal)?
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Releases the lease and stops the servers of a job that has `ended`.
+    async fn close(&mut self, mut ended: Result<ExitCode, Failure>) -> Result<ExitCode, Failure> {
+        self.stages.change(Plan::stop);
+        if let Some(lease) = self.lease.take() {
+            ended = remote::close(lease, ended, self.arguments.upload_timeout, &self.output).await;
+        }
+        if let Some(resources) = self.resources.take() {
+            resources
+                .close(matches!(ended, Ok(ExitCode::Success)))
+                .await;
+        }
+        ended
+    }
+}
+
+/// Returns the directory or the URL of a run.
+fn location(config: &RunConfig) -> PathBuf {
+    bucket::cache::origin(&config.run_dir)
 }

@@ -93,6 +93,12 @@ impl Failure {
         Self::new(ExitCode::Internal, error)
     }
 
+    /// Adds a `remedy` that only the caller knows.
+    pub(crate) fn advising(self, remedy: impl std::fmt::Display) -> Self {
+        let message = format!("{}; {}", self.message, printable(&remedy.to_string()));
+        Self { message, ..self }
+    }
+
     pub fn new(code: ExitCode, message: impl std::fmt::Display) -> Self {
         let message = printable(&message.to_string());
         Self { code, message }

@@ -1,19 +1,24 @@
 //! Conducts a job from its command line to its last stage.
+//!
+//! `plan` resolves the stages, `conduct` is the loop that runs them, and `stages` has their work. `request` loads the
+//! settings of a run, `run` opens and ends it, and `resources` is what lasts through all stages. `inference`, `export`
+//! and `stored` also serve the subcommands.
 
 mod conduct;
 pub mod error;
 pub mod exit;
 pub mod exit_code;
 pub mod export;
-pub mod follow_up;
 pub mod inference;
 mod limits;
+
+pub use conduct::run;
 pub mod output;
+pub mod plan;
 pub mod request;
 pub mod resources;
 pub mod run;
 pub mod stages;
-pub mod start;
 pub mod stored;
 pub mod weights;
 

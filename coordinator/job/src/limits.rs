@@ -1,7 +1,7 @@
 //! Checks models against `--max-model-size` and `--max-latency` before they are trained.
 
 use common::inference::LatencyRequest;
-use coordinator_config::{Given, RunConfig};
+use coordinator_config::{Given, RunConfig, key};
 use coordinator_server::launcher::{Placement, prepare_libtorch, worker_program};
 use models::ImageSize;
 use report::trade_off::milliseconds;
@@ -13,7 +13,7 @@ use crate::inference::latency;
 use crate::output::Output;
 use crate::weights::backbone;
 
-pub(crate) const LIMITS: [&str; 2] = ["max-model-size", "max-latency"];
+pub(crate) const LIMITS: [&str; 2] = [key::MAX_MODEL_SIZE, key::MAX_LATENCY];
 
 /// The bytes of an ONNX file for each parameter of the backbone, with the graph, and with the scales and the float layers
 /// of int8. They were measured with MobileNetV3.

@@ -5,8 +5,10 @@ use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use common::logging::report_fatal;
+use common::logging::{self, Stderr, report_fatal};
 use coordinator_config::LogFormat;
+use coordinator_server::observe::console::Progress;
+use coordinator_server::observe::stages::Stages;
 use input::text::printable;
 
 use crate::error;
@@ -19,17 +21,50 @@ pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone)]
 pub struct Output {
     is_json: bool,
+    /// The job to whose current stage the counters report.
+    stages: Option<Stages>,
 }
 
 impl Output {
     pub fn new(format: LogFormat) -> Self {
         Self {
             is_json: format == LogFormat::Json,
+            stages: None,
         }
     }
 
     pub fn is_json(&self) -> bool {
         self.is_json
+    }
+
+    pub(crate) fn reporting_to(&self, stages: Stages) -> Self {
+        Self {
+            stages: Some(stages),
+            ..self.clone()
+        }
+    }
+
+    /// Starts the JSON log of a command that has no console.
+    pub(crate) fn start_log(&self) -> Result<(), Failure> {
+        if self.is_json {
+            logging::init(true, "info", Stderr).map_err(Failure::internal)?;
+        }
+        Ok(())
+    }
+
+    /// Shows the progress of work that is described as `what`, until the counter is dropped. A terminal gets a bar with
+    /// the time left, and a pipe gets a line now and then.
+    pub fn counter(&self, what: &str, total: usize) -> Result<Counter, Failure> {
+        let mut console = Progress::on_stderr(self.is_json).map_err(Failure::internal)?;
+        console.stages.clone_from(&self.stages);
+        let mut counter = Counter {
+            console,
+            what: what.to_owned(),
+            done: 0,
+            total,
+        };
+        counter.set(0, total);
+        Ok(counter)
     }
 
     /// Prints a line of progress or a remark. In JSON, a line is left out until the log has been started.
@@ -44,6 +79,28 @@ impl Output {
     /// Prints the error that ends the command.
     pub fn fail(&self, failure: &Failure) {
         report_fatal(self.is_json, &failure.message);
+    }
+}
+
+pub struct Counter {
+    console: Progress,
+    what: String,
+    done: usize,
+    total: usize,
+}
+
+impl Counter {
+    pub fn advance(&mut self) {
+        self.set(self.done + 1, self.total);
+    }
+
+    pub fn set(&mut self, done: usize, total: usize) {
+        self.done = done;
+        self.total = total;
+        if let Some(stages) = &self.console.stages {
+            stages.change(|plan| plan.count(done as u64, total as u64));
+        }
+        self.console.counted(&self.what, done, total);
     }
 }
 

@@ -14,17 +14,9 @@ const EXEMPT: &[&str] = &[
     "crates/settings/src/preprocessing.rs",
     "proto/protocol/src/objective.rs",
     // These are being reworked, and are still to be converted. This part of the list is to become empty.
-    "coordinator/job/src/limits.rs",
     "coordinator/job/src/request/corrections.rs",
     "coordinator/job/src/request/load.rs",
-    "coordinator/job/src/request/mod.rs",
     "coordinator/job/src/stages/paired/mod.rs",
-    "coordinator/job/src/stages/teaching/mod.rs",
-    "coordinator/job/src/stages/teaching/recipe.rs",
-    "coordinator/job/src/stages/teaching/stages.rs",
-    "coordinator/job/src/stages/teaching/teacher.rs",
-    "coordinator/job/src/stages/trials.rs",
-    "coordinator/job/src/stored/remote.rs",
 ];
 
 /// The methods that take the name of a setting as their first argument.

@@ -49,6 +49,8 @@ use crate::error::AgentError;
 pub enum Ended {
     /// The run is over, or its coordinator was stopped and may resume the run later.
     ByCoordinator,
+    /// The run is over, and another run of the same job needs the worker.
+    JobContinues,
     /// The worker was asked to leave by a signal or by `--preemption-file`.
     AskedToEnd,
     /// The worker's candidate has failed, and may have left the device in a bad state. The study goes on, so the
@@ -56,6 +58,13 @@ pub enum Ended {
     CandidateFailed,
     /// NCCL must do without peer-to-peer transfers. It reads that setting only once, so the process starts anew.
     WithoutP2p,
+}
+
+impl Ended {
+    /// Whether the job has further work for a remote worker, whose run `was_candidate` of a study or not.
+    fn is_followed_by_a_run(self, was_candidate: bool) -> bool {
+        self == Self::JobContinues || self == Self::ByCoordinator && was_candidate
+    }
 }
 
 /// Joins the run at `cli.coordinator` and trains until it ends, surviving temporary outages of the
@@ -128,9 +137,12 @@ async fn join(
         if let Some(spans) = spans {
             spans.finish().await;
         }
+        if !launched && !returns && outdates_images(&left) {
+            clear(&cache);
+        }
         next = match left {
             Ok(Left::Moved(session)) => session.map(|session| *session),
-            Ok(Left::Ended(Ended::ByCoordinator)) if returns => {
+            Ok(Left::Ended(ended)) if !launched && ended.is_followed_by_a_run(returns) => {
                 health.set(health::State::Connecting);
                 let timeout = hold_timeout.max(patience);
                 tokio::select! {
@@ -138,18 +150,13 @@ async fn join(
                     () = asked_to_end.recv() => return Ok(Ended::AskedToEnd),
                 }
             }
-            Ok(Left::Ended(Ended::ByCoordinator)) => None,
+            Ok(Left::Ended(Ended::ByCoordinator | Ended::JobContinues)) => None,
             Ok(Left::Ended(ended)) => return Ok(ended),
             Err(AgentError::RunLost(cause)) if returns => {
                 tracing::warn!("the candidate has ended early: {}", printable(&cause));
                 return Ok(Ended::CandidateFailed);
             }
-            Err(error) => {
-                if matches!(error, AgentError::RunLost(_)) && !launched {
-                    clear(&cache);
-                }
-                return Err(error);
-            }
+            Err(error) => return Err(error),
         };
     }
     if !launched {
@@ -175,6 +182,14 @@ fn clear(cache: &MachineCache) {
     if let Err(error) = cache.clear() {
         tracing::warn!(%error, "cannot free the image cache");
     }
+}
+
+/// Whether the next run that this process joins may have other images than the one that it has `left`.
+fn outdates_images(left: &Result<Left, AgentError>) -> bool {
+    matches!(
+        left,
+        Ok(Left::Ended(Ended::JobContinues)) | Err(AgentError::RunLost(_))
+    )
 }
 
 /// Converts the error of an attempt to reach a coordinator that has answered before.

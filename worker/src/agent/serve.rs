@@ -13,16 +13,16 @@ use tokio::time::Instant;
 use tonic::Streaming;
 use worker_control::{Effect, Order, Session as Control, TrainError};
 
-use super::Ended;
-use super::convert;
 use super::leaving::LeaveRequests;
 use super::session::{Outbox, Session, next};
 use super::transfer::Transfers;
 use super::waits::{ABORT_GRACE, AbortHandles};
+use super::{Ended, convert};
 use crate::error::AgentError;
+use crate::trainer;
 use crate::trainer::activity::ActivityTracker;
 use crate::trainer::link::{Link, Outgoing, SharedInbox};
-use crate::trainer::{self, setup::Setup};
+use crate::trainer::setup::Setup;
 
 /// How long a worker that was asked to leave waits for the coordinator to release it.
 const DRAIN_GRACE: Duration = Duration::from_secs(20);
@@ -97,6 +97,7 @@ impl Trainer {
             refused: None,
             run_failed: false,
             without_p2p: false,
+            job_continues: false,
         };
         conversation.run(session.inbound, asked_to_end).await
     }
@@ -126,6 +127,8 @@ struct Conversation<'a> {
     run_failed: bool,
     /// Whether the coordinator has asked for a restart without peer-to-peer transfers.
     without_p2p: bool,
+    /// Whether another run of the job follows this one.
+    job_continues: bool,
 }
 
 impl Conversation<'_> {
@@ -200,6 +203,7 @@ impl Conversation<'_> {
         self.refused = shutdown.refused.then(|| reason.clone());
         self.run_failed = shutdown.failed;
         self.without_p2p = shutdown.without_p2p;
+        self.job_continues = shutdown.job_continues;
         Some(reason)
     }
 
@@ -293,6 +297,7 @@ impl Conversation<'_> {
         match self.drained_by {
             Some(_) => Ended::AskedToEnd,
             None if self.without_p2p => Ended::WithoutP2p,
+            None if self.job_continues => Ended::JobContinues,
             None => Ended::ByCoordinator,
         }
     }

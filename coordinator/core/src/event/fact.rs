@@ -256,6 +256,11 @@ pub enum Fact {
     },
     /// The images of the trials have been drawn.
     TrialSample(Split),
+    /// So many trials have ended, of about so many in all. The total changes with their results.
+    TrialsCounted {
+        done: u64,
+        total: u64,
+    },
     TrialStarted(Trial),
     TrialEnded(TrialResult),
     /// `--recipe auto` has measured the workers' speed, and knows what it will compare.

@@ -54,8 +54,23 @@ impl Run {
                 candidates: self.search_state.results.clone(),
             },
         };
+        self.count_trials();
         self.notify(fact);
         self.end_with_choice();
+    }
+
+    fn count_trials(&mut self) {
+        let results = &self.search_state.results;
+        let counted = self
+            .spec
+            .search
+            .as_ref()
+            .zip(self.job())
+            .map(|(space, job)| Fact::TrialsCounted {
+                done: results.len() as u64,
+                total: search::expected_trials(space, &job, results) as u64,
+            });
+        self.notify_all(counted);
     }
 
     pub(super) fn job(&self) -> Option<Job> {
@@ -90,6 +105,7 @@ impl Run {
         *running = Some(trial.clone());
         let plan = space.probe_plan(&trial, sample, &self.balanced_sample, self.generation);
         self.send_ranks(&Command::Probe(plan));
+        self.count_trials();
         self.notify(Fact::TrialStarted(trial));
     }
 

@@ -203,6 +203,25 @@ pub fn next(space: &Space, job: &Job, results: &[TrialResult]) -> Step {
     }
 }
 
+/// Estimates the number of all trials, by assuming that the coming ones score like the last of the `results`.
+pub fn expected_trials(space: &Space, job: &Job, results: &[TrialResult]) -> usize {
+    // Before the first trial, these are the figures of a middling probe on a CPU.
+    let typical = TrialScore {
+        loss: 0.5,
+        metric: 0.8,
+        baseline_loss: 1.0,
+        images_per_second: 100.0,
+        file_side: 224,
+        ..TrialScore::default()
+    };
+    let score = results.last().map_or(typical, |last| last.score);
+    let mut results = results.to_vec();
+    while let Step::Run(trial) = next(space, job, &results) {
+        results.push(TrialResult { trial, score });
+    }
+    results.len()
+}
+
 impl Space {
     /// Returns what the search chooses for the network of `job`, or `None` if it chooses only the model.
     pub(crate) fn network_choice(&self, job: &Job) -> Option<NetworkChoice> {

@@ -173,8 +173,10 @@ impl Data {
     fn search_in(&self, space: Space, job: &Job) -> Decision {
         let mut results = Vec::<TrialResult>::new();
         loop {
+            let expected = expected_trials(&space, job, &results);
             let trial = match next(&space, job, &results) {
                 Step::Choose(decision) => {
+                    assert_eq!(expected, results.len());
                     assert_eq!(decision.trials.len(), results.len(), "every trial counts");
                     return decision;
                 }
@@ -185,6 +187,7 @@ impl Data {
                 results.iter().all(|result| result.trial != trial),
                 "{trial:?} runs twice"
             );
+            assert!(expected > results.len());
             let score = self.score(&space, &trial);
             results.push(TrialResult { trial, score });
         }

@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use common::inference::{Response, Row};
-use coordinator_config::Device;
+use coordinator_config::{Device, RunConfig};
 use coordinator_core::warning::Warning;
 use coordinator_server::launcher::{Placement, prepare_libtorch, worker_program};
 use input::text::printable;
@@ -44,6 +44,22 @@ pub struct WorkerArgs {
     /// Path of the worker program [default: `worker` next to this program]
     #[arg(long, value_name = "FILE")]
     pub worker_binary: Option<PathBuf>,
+}
+
+impl WorkerArgs {
+    /// Returns the worker that applies a model for the job with this `config`. Remote workers may have GPUs that this
+    /// machine lacks.
+    pub(crate) fn of_job(config: &RunConfig) -> Self {
+        Self {
+            workers: NonZeroUsize::MIN,
+            device: if config.no_spawn {
+                Device::Auto
+            } else {
+                config.device
+            },
+            worker_binary: config.worker_binary.clone(),
+        }
+    }
 }
 
 struct Worker<A> {

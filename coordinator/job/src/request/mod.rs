@@ -13,15 +13,18 @@ mod model_source;
 pub(crate) mod sweep;
 pub(crate) mod widen;
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_config::{Given, Preset, RunConfig, Setting, Sources, TrainArgs};
+use coordinator_config::{Given, Preset, RunConfig, Setting, Sources, TrainArgs, key};
 use coordinator_core::RunSpec;
 use coordinator_core::run::{NetworkTiming, Scope};
 use coordinator_core::search::Strategy;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_server::launcher::worker_program;
+use dataset::manifest::annotations::Annotations;
 use dataset::manifest::exists;
 use rundir::study::StudyRecord;
 use rundir::{CONFIG, RunState, RunStore, StoreError, StoredRun, exports};
@@ -33,10 +36,39 @@ use crate::run::spec;
 use crate::stored::find::{self, Needs};
 use crate::stored::remote;
 
-pub(super) enum Startup {
-    Run(Box<JobRequest>),
-    /// There is nothing to train. The lines say why, and what differs from the run that has ended.
-    Nothing(Box<JobRequest>, Vec<String>),
+/// The arguments of one run of a job, and what the job has prepared for it.
+pub(crate) struct RunArguments {
+    pub(crate) arguments: TrainArgs,
+    /// The data of a new student, with its soft targets.
+    pub(crate) taught: Option<Arc<Annotations>>,
+    pub(crate) warnings: Vec<Warning>,
+    /// The contents of `student.json`, if the run is a new teacher.
+    pub(crate) student: Option<String>,
+}
+
+impl From<TrainArgs> for RunArguments {
+    fn from(arguments: TrainArgs) -> Self {
+        Self {
+            arguments,
+            taught: None,
+            warnings: Vec::new(),
+            student: None,
+        }
+    }
+}
+
+/// Returns the directory of the run that `arguments` resume, if they do.
+pub(crate) fn directory_to_resume(arguments: &TrainArgs) -> Result<Option<PathBuf>, Failure> {
+    if let Some(name) = &arguments.resume {
+        return Ok(Some(find::run(name, Needs::Progress)?));
+    }
+    if !arguments.resume_if_exists {
+        return Ok(None);
+    }
+    let asked = Sources::of_process(arguments.config.clone(), arguments.settings.clone());
+    // Without a configured run directory, the run gets a new name, so there is nothing to resume.
+    let run_dir = asked.merged()?.text(key::RUN_DIR).map(PathBuf::from);
+    Ok(run_dir.filter(|run| run.join(CONFIG).is_file()))
 }
 
 #[derive(Debug)]
@@ -55,8 +87,10 @@ pub struct JobRequest {
     /// The job's study, with the changes of this resume. Until it has a winner, `config` has the settings of the job and
     /// of any one candidate.
     pub(super) study: Option<StudyRecord>,
-    /// The value of `--ensemble`, which a study remembers.
+    /// The value of `--ensemble`, which the plan and a study remember.
     pub(super) ensemble: Option<u32>,
+    /// If the run has ended and these settings do not continue it, the lines that say why, and what differs.
+    pub(crate) ended: Option<Vec<String>>,
 }
 
 /// The saved settings of a resumed run, and how the new settings differ from them.
@@ -79,7 +113,7 @@ impl Resume {
         }
     }
 
-    /// Returns the lines of [`Startup::Nothing`] if the run has ended, and cannot continue with `config`.
+    /// Returns the lines of [`JobRequest::ended`] if the run has ended, and cannot continue with `config`.
     fn why_nothing_is_left(&self, config: &RunConfig) -> Result<Option<Vec<String>>, Failure> {
         let store = RunStore::open(&config.run_dir)?;
         let run = StoredRun::read(store.root())?;
@@ -99,19 +133,10 @@ impl Resume {
 }
 
 impl JobRequest {
-    /// Loads the settings from the command line. Returns `Nothing` if `--resume-if-exists` finds a run that
-    /// has ended and cannot continue with these settings.
-    pub(super) fn of(cli: TrainArgs) -> Result<Startup, Failure> {
+    /// Loads the settings from the command line.
+    pub(crate) fn of(cli: TrainArgs) -> Result<Self, Failure> {
+        let resume = directory_to_resume(&cli)?;
         let mut settings = cli.settings;
-        let resume = cli.resume.map(|name| find::run(&name, Needs::Progress));
-        let mut resume = resume.transpose()?;
-        let if_exists = cli.resume_if_exists && resume.is_none();
-        if if_exists {
-            let asked = Sources::of_process(cli.config.clone(), settings.clone());
-            // Without a configured run directory, the run gets a new name, so there is nothing to resume.
-            let run_dir = asked.merged()?.text("run-dir").map(PathBuf::from);
-            resume = run_dir.filter(|run| run.join(CONFIG).is_file());
-        }
         if let Some(directory) = resume.as_ref().filter(|run| run.join(CONFIG).is_file()) {
             rundir::verify(directory)?;
             fallback::migrate(directory)?;
@@ -152,11 +177,11 @@ impl JobRequest {
         if let Some(resume) = &mut request.resume {
             let config = &request.config;
             resume.widens = widens;
-            if if_exists
-                && !widens
-                && let Some(lines) = resume.why_nothing_is_left(config)?
-            {
-                return Ok(Startup::Nothing(Box::new(request), lines));
+            if !widens {
+                request.ended = resume.why_nothing_is_left(config)?;
+            }
+            if request.ended.is_some() {
+                return Ok(request);
             }
             config.check_continues(&resume.saved)?;
             if let Some(study) = &study
@@ -176,7 +201,24 @@ impl JobRequest {
                 request.study = Some(study);
             }
         }
-        Ok(Startup::Run(Box::new(request)))
+        Ok(request)
+    }
+
+    /// Resolves and validates the `settings` of a new run with these `arguments`.
+    pub(crate) fn new_config(
+        arguments: &TrainArgs,
+        settings: &Given,
+    ) -> Result<RunConfig, Failure> {
+        Ok(Self::load(arguments.config.clone(), None, settings.clone())?.config)
+    }
+
+    /// Returns the address at which the workers of a resumed run look for it, unless the user has named another.
+    pub(crate) fn former_address(&self) -> Result<Option<SocketAddr>, Failure> {
+        if self.resume.is_none() {
+            return Ok(None);
+        }
+        let address = RunStore::open(&self.config.run_dir)?.read_address();
+        Ok(address.filter(|_| !self.listen_asked))
     }
 
     /// Like [`Self::load`], but says so if the settings of the run to resume have been edited.
@@ -220,7 +262,7 @@ impl JobRequest {
         ))?;
         let own_file = file.clone().filter(|_| resume.is_none());
         let mut settings = model_source::resolve(Sources::of_process(own_file, settings))?;
-        let listen_asked = settings.has("listen");
+        let listen_asked = settings.has(key::LISTEN);
         let mut changes = Vec::new();
         let (loaded, resume) = match resume {
             None => (load::new(Sources::of_process(file, settings))?, None),
@@ -229,7 +271,7 @@ impl JobRequest {
                     let line = format!("{}: its name is not valid UTF-8", directory.display());
                     return Err(Failure::usage(line));
                 };
-                settings.set("run-dir", name);
+                settings.set(key::RUN_DIR, name);
                 let file = directory.join(CONFIG);
                 if !file.is_file() {
                     let error = StoreError::not_a_run(&directory);
@@ -264,6 +306,7 @@ impl JobRequest {
             changes,
             study: None,
             ensemble: None,
+            ended: None,
         })
     }
 

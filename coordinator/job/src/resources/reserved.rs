@@ -10,7 +10,6 @@ use coordinator_server::launcher::{self, Placement};
 use coordinator_server::net::bind;
 use coordinator_server::rpc::access::Access;
 use coordinator_server::rpc::limits;
-use dataset::machine_cache::MachineCache;
 use tokio::net::TcpListener;
 
 use crate::exit::Failure;
@@ -21,8 +20,6 @@ pub struct Reserved {
     pub(crate) access: Access,
     pub(crate) grpc: TcpListener,
     pub(crate) http: TcpListener,
-    /// The image cache and the feature cache of the local workers, or `None` with `--no-spawn`.
-    pub(crate) cache: Option<MachineCache>,
 }
 
 impl Reserved {
@@ -53,9 +50,7 @@ impl Reserved {
         let (http, note) =
             bind::bind_or_free(config.metrics_listen, "--metrics-listen", is_asked).await?;
         note.iter().for_each(|note| say(note));
-        let cache = (!config.no_spawn).then(|| MachineCache::create(config.cache_size));
         Ok(Self {
-            cache: cache.transpose().map_err(Failure::internal)?,
             worker_program,
             access,
             grpc,

@@ -11,6 +11,7 @@ use coordinator_server::net::url::local_url;
 use coordinator_server::observe::Dashboard;
 use coordinator_server::observe::console::Progress;
 use coordinator_server::observe::metrics::{Metrics, run_name};
+use coordinator_server::observe::stages::Stages;
 use coordinator_server::observe::status::{About, Status};
 use coordinator_server::rpc::access::{Access, Incoming};
 use coordinator_server::rpc::limits;
@@ -19,7 +20,7 @@ use coordinator_server::rpc::service::{Route, TrainerService};
 use coordinator_server::rpc::transport::uds::WorkerSocket;
 use prometheus::Registry;
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -38,6 +39,10 @@ pub(crate) struct Servers {
     admin: AdminServer,
     route: watch::Sender<Option<Route>>,
     dashboard: watch::Sender<Dashboard>,
+    /// The value of `--metrics-linger`.
+    linger: Option<Duration>,
+    /// Whether a stage has begun. Before that, the metrics have nothing worth waiting for.
+    has_begun: bool,
 }
 
 /// What all runs of a job need to know of its gRPC server.
@@ -131,6 +136,7 @@ impl Servers {
         access: Access,
         grpc: TcpListener,
         http: TcpListener,
+        stages: &Stages,
     ) -> Result<Self, Failure> {
         let endpoint = Arc::new(Endpoint {
             address: grpc.local_addr().map_err(Failure::internal)?,
@@ -149,10 +155,13 @@ impl Servers {
         Ok(Self {
             socket: None,
             tcp: endpoint.serve(incoming, route.subscribe()),
-            admin: AdminServer::start(http, dashboard.subscribe()).map_err(Failure::internal)?,
+            admin: AdminServer::start(http, dashboard.subscribe(), stages.subscribe())
+                .map_err(Failure::internal)?,
             endpoint,
             route,
             dashboard,
+            linger: config.metrics_linger,
+            has_begun: false,
         })
     }
 
@@ -170,7 +179,7 @@ impl Servers {
 
     /// Points the servers to a phase of the job, and prints their addresses.
     pub(crate) fn switch_to(
-        &self,
+        &mut self,
         route: Route,
         dashboard: Dashboard,
         config: &RunConfig,
@@ -185,6 +194,12 @@ impl Servers {
             let hint = connection_hint(access.scheme(), *address, access.worker_flags());
             console.ask_for_workers(config.workers, hint);
         }
+        self.announce(console);
+    }
+
+    /// Prints the addresses of the HTTP server, unless an earlier stage has.
+    pub(crate) fn announce(&mut self, console: &mut Progress) {
+        self.has_begun = true;
         let address = self.admin.address();
         // Print the metrics URL first, because scripts take the first address in the output for it.
         console.say_once(format!(
@@ -193,6 +208,13 @@ impl Servers {
         console.say_once(format!(
             "page:    http://{address}/ (this run, live in a browser)"
         ));
+    }
+
+    /// Removes the socket in the directory of a run that has ended. The caller must still hold its lock.
+    pub(crate) async fn remove_socket(&mut self) {
+        if let Some(mut socket) = self.socket.take() {
+            socket.stop().await;
+        }
     }
 
     /// Makes the workers that connect from now on wait for the next phase.
@@ -204,12 +226,15 @@ impl Servers {
     /// the servers.
     pub(crate) async fn close(
         &mut self,
-        config: &RunConfig,
         completed: bool,
-        interrupts: &mut mpsc::UnboundedReceiver<()>,
+        interrupt: impl Future<Output = ()>,
         console: &mut Progress,
     ) {
-        let linger = self.admin.linger(config.metrics_linger, completed);
+        let linger = if self.has_begun {
+            self.admin.linger(self.linger, completed)
+        } else {
+            Duration::ZERO
+        };
         if linger > SILENT_LINGER {
             let address = self.admin.address();
             let seconds = linger.as_secs();
@@ -219,11 +244,10 @@ impl Servers {
         }
         tokio::select! {
             () = tokio::time::sleep(linger) => {}
-            _ = interrupts.recv() => {}
+            () = interrupt => {}
         }
         self.admin.stop().await;
-        let tasks = self.socket.iter_mut().chain([&mut self.tcp]);
-        futures_util::future::join_all(tasks.map(GrpcTask::stop)).await;
+        self.tcp.stop().await;
     }
 }
 

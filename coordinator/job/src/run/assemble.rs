@@ -58,7 +58,7 @@ pub(crate) fn assemble(
     if opened.history.is_some() {
         block_in_place(|| weights::replace_missing(config, &mut wiring.console));
     }
-    let launch = |spec| Launcher::with_children(spec, job.children.clone());
+    let launch = |spec| Launcher::with_children(spec, job.signals.children.clone());
     let (launcher, processes) = launch_spec(job, config, &wiring).map(launch).unzip();
     let wire = MessageContext::new(config, opened.run_id.clone(), opened.known_files());
     let scope = opened.run.scope();

@@ -2,6 +2,7 @@
 
 use coordinator_config::RunConfig;
 use coordinator_core::event::{Position, StopReason};
+use coordinator_core::plan::Plan;
 use coordinator_core::warning::Warning;
 use coordinator_core::{Run, RunSpec};
 use rundir::record::JournalEntry;
@@ -44,14 +45,15 @@ impl OpenedRun {
 }
 
 /// Creates the directory of a new run, or continues in the `store` of a run that was stopped or whose
-/// coordinator died.
+/// coordinator died. A new run stores the job's `plan`, and a new teacher also the settings of its `student`.
 pub(crate) fn open(
     request: &mut JobRequest,
     store: Option<RunStore>,
-    student_plan: Option<&str>,
+    plan: &Plan,
+    student: Option<&str>,
 ) -> Result<OpenedRun, Failure> {
     let (Some(from), Some(store)) = (&request.resume, store) else {
-        return create(request, student_plan);
+        return create(request, plan, student);
     };
     let opened = resume(
         store,
@@ -106,7 +108,7 @@ pub(crate) fn start_from_split(
     })
 }
 
-/// Begins the journal of a new run, and stores its corrections and the architecture of an exported model.
+/// Begins the journal of a new run, and stores its annotations and the architecture of an exported model.
 pub(crate) fn begin(
     store: &RunStore,
     config: &RunConfig,
@@ -127,7 +129,11 @@ pub(crate) fn begin(
     Ok(journal)
 }
 
-fn create(request: &mut JobRequest, student_plan: Option<&str>) -> Result<OpenedRun, Failure> {
+fn create(
+    request: &mut JobRequest,
+    plan: &Plan,
+    student: Option<&str>,
+) -> Result<OpenedRun, Failure> {
     let config = &mut request.config;
     if !config.run_dir_asked {
         config.run_dir = claim(&config.run_dir)?;
@@ -143,9 +149,10 @@ fn create(request: &mut JobRequest, student_plan: Option<&str>) -> Result<Opened
     if let Some(study) = &request.study {
         store.write_study(study)?;
     }
-    if let Some(plan) = student_plan {
-        store.write(rundir::STUDENT, plan.as_bytes())?;
+    if let Some(student) = student {
+        store.write(rundir::STUDENT, student.as_bytes())?;
     }
+    store.write_plan(plan)?;
     // Write `config.toml` last, because its presence marks a complete run directory.
     store.write(CONFIG, config.to_toml().as_bytes())?;
     Ok(OpenedRun {

@@ -1,10 +1,7 @@
 //! Combines the best candidates of a study into the model with which its run predicts.
 
-use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
 
-use coordinator_config::{Given, key};
 use export::{Ensemble, Trained};
 use input::text::printable;
 use report::scores::{format_value, loss};
@@ -14,7 +11,6 @@ use scoring::ensemble::{CONTENDERS_PER_MEMBER, select};
 use scoring::{Metric, Truth};
 
 use crate::exit::Failure;
-use crate::exit_code::ExitCode;
 use crate::export::best_model;
 use crate::inference::candidate::{Scored, validated_model};
 use crate::inference::samples::{CellArgs, Samples};
@@ -26,21 +22,6 @@ use crate::stored::run_change::{change_run, update_documents};
 
 const REFITTED: &str =
     "head has seen the validation images, and the checkpoint from before is gone";
-
-/// Replaces this process, which has trained the `run` with these `flags`, by the command that combines `size` of its
-/// candidates. That also restores the default handling of signals. Returns only if it fails.
-pub fn continue_with(run: &Path, size: u32, flags: &Given) -> Failure {
-    let mut command = Command::new(std::env::current_exe().unwrap_or_default());
-    command.arg("ensemble").arg(format!("--size={size}"));
-    for key in [key::DEVICE, key::WORKER_BINARY] {
-        command.args(flags.text(key).map(|value| format!("--{key}={value}")));
-    }
-    let error = command.arg("--").arg(run).exec();
-    Failure::new(
-        ExitCode::Environment,
-        format!("cannot start `coordinator ensemble`: {error}"),
-    )
-}
 
 /// Combines up to `size` candidates of the run that is called `name`, and returns the result.
 pub fn run(

@@ -4,6 +4,6 @@ pub(crate) mod comparison;
 pub mod ensemble;
 pub(crate) mod export;
 pub mod paired;
-pub mod teaching;
+pub(crate) mod teaching;
 pub mod test;
 pub(crate) mod trials;

@@ -1,9 +1,10 @@
 //! Stores what the first run of a job has found out: the choice of `--model auto` or `--recipe auto`, or the folds of a
 //! sweep.
 
-use coordinator_config::{Given, Loaded, Sources};
+use coordinator_config::{Given, Loaded, Sources, key};
 use coordinator_core::Run;
 use coordinator_core::search::{Choice, Decision};
+use coordinator_core::words::count;
 use rundir::study::{CandidateRecord, RemoteDevices, StudyRecord};
 use rundir::{CONFIG, RunStore, StoredRun};
 
@@ -12,12 +13,12 @@ use crate::exit_code::ExitCode;
 use crate::request::{JobRequest, load};
 
 /// Rewrites `config.toml` with the choice and the settings derived from it. If the choice has rivals, it first writes
-/// their study. `flags` are the settings from the command line.
+/// their study. `flags` are the settings from the command line. Returns the result of the stage.
 pub(crate) fn adopt_trials(
     request: &mut JobRequest,
     store: &RunStore,
     flags: &Given,
-) -> Result<(), Failure> {
+) -> Result<String, Failure> {
     let record = StoredRun::read(store.root())?.record;
     let decision = record.decision();
     let choice = decision.as_ref().map(|decision| &decision.choice);
@@ -32,7 +33,7 @@ pub(crate) fn adopt_trials(
     let mut flags = flags.clone();
     if contested.is_some() {
         // `--workers auto` would keep only those that one candidate needs.
-        flags.set("workers", &request.config.workers.to_string());
+        flags.set(key::WORKERS, &request.config.workers.to_string());
     }
     let mut loaded = load(request, flags.clone(), model, choice)?;
     match contested {
@@ -48,7 +49,10 @@ pub(crate) fn adopt_trials(
     store.write(CONFIG, loaded.config.to_toml().as_bytes())?;
     request.config = loaded.config;
     request.notes = loaded.notes;
-    Ok(())
+    Ok(match &request.study {
+        Some(study) => count(study.candidates.len(), "candidate").to_string(),
+        None => choice.map_or_else(|| model.to_owned(), report::trials::candidate),
+    })
 }
 
 fn study(request: &JobRequest, flags: &Given, decision: &Decision) -> Result<StudyRecord, Failure> {
@@ -119,21 +123,21 @@ fn load(
     choice: Option<&Choice>,
 ) -> Result<Loaded, Failure> {
     let directory = &request.config.run_dir;
-    flags.set("model", model);
+    flags.set(key::MODEL, model);
     // The stored settings name the initial weights by their path, where a flag or variable may say `latest`.
-    flags.remove("pretrained");
+    flags.remove(key::PRETRAINED);
     let config = &request.config;
     let asked = match &config.selection {
         Some(selection) => selection.asked_weights(),
         None => config
             .saved
-            .text("pretrained")
+            .text(key::PRETRAINED)
             .filter(|_| config.model_name() == model),
     };
     if let Some(weights) = asked {
-        flags.set("pretrained", &weights);
+        flags.set(key::PRETRAINED, &weights);
     }
-    flags.set("run-dir", &directory.to_string_lossy());
+    flags.set(key::RUN_DIR, &directory.to_string_lossy());
     let asked = Sources::of_process(None, flags.clone()).merged()?;
     load::keep_reading(&mut flags, &asked, &config.saved);
     load::load(&Sources {

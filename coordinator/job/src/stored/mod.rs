@@ -2,6 +2,7 @@
 
 pub mod find;
 pub mod latest;
+pub(crate) mod location;
 pub mod remote;
 pub mod run_change;
 pub mod run_data;

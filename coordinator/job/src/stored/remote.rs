@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bucket::Url;
-use coordinator_config::{RunConfig, Sources, TrainArgs};
+use coordinator_config::{RunConfig, Sources, TrainArgs, key};
 use mirror::read::{self, Part};
 use mirror::{Ending, Intent, MirrorError, Session, WorkingCopy};
 use rundir::CONFIG;
@@ -60,7 +60,7 @@ pub(crate) async fn open(
             let name = sources
                 .merged()
                 .ok()
-                .and_then(|asked| asked.text("run-dir"));
+                .and_then(|asked| asked.text(key::RUN_DIR));
             let intent = match arguments.resume_if_exists {
                 true => Intent::CreateOrResume,
                 false => Intent::Create,
@@ -76,7 +76,7 @@ pub(crate) async fn open(
     let directory = session.directory();
     match &mut arguments.resume {
         Some(name) => *name = directory,
-        None => (arguments.settings).set("run-dir", &directory.to_string_lossy()),
+        None => (arguments.settings).set(key::RUN_DIR, &directory.to_string_lossy()),
     }
     Ok(Some(session))
 }
@@ -105,7 +105,7 @@ pub(crate) async fn close(
 /// loaded.
 pub(crate) fn mount_data_sets(sources: &Sources) -> Result<(), Failure> {
     let asked = sources.merged().unwrap_or_default();
-    let names = ["data", "validation"].map(|key| asked.text(key));
+    let names = [key::DATA, key::VALIDATION].map(|key| asked.text(key));
     mount_data(names.iter().flatten().map(Path::new))
 }
 

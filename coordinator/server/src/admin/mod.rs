@@ -16,6 +16,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, middleware};
+use coordinator_core::plan::Plan;
 use prometheus::{TEXT_FORMAT, TextEncoder};
 use stream::MAX_STREAMS;
 use tokio::net::TcpListener;
@@ -23,6 +24,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 
 use crate::observe::Dashboard;
+use crate::observe::metrics::stage_families;
 use crate::observe::status::{Snapshot, Status};
 
 /// How long the server stays up after a run if `/metrics` was ever scraped. This is the usual scrape
@@ -45,6 +47,7 @@ pub struct AdminServer {
 #[derive(Debug, Clone)]
 struct Shared {
     dashboard: watch::Receiver<Dashboard>,
+    plan: watch::Receiver<Plan>,
     /// The permits of the status streams.
     places: Arc<Semaphore>,
     closed: watch::Receiver<bool>,
@@ -52,15 +55,17 @@ struct Shared {
 }
 
 impl AdminServer {
-    /// Serves the latest `dashboard` on `listener` until [`AdminServer::stop`] is called. Must be called within a tokio runtime.
+    /// Serves the latest `dashboard` and `plan` on `listener` until [`AdminServer::stop`] is called. Must be called within a tokio runtime.
     pub fn start(
         listener: TcpListener,
         dashboard: watch::Receiver<Dashboard>,
+        plan: watch::Receiver<Plan>,
     ) -> std::io::Result<Self> {
         let address = listener.local_addr()?;
         let (close, mut closed) = watch::channel(false);
         let shared = Shared {
             dashboard,
+            plan,
             places: Semaphore::new(MAX_STREAMS).into(),
             closed: closed.clone(),
             scraped: Arc::default(),
@@ -125,11 +130,13 @@ impl AdminServer {
 async fn metrics(State(shared): State<Shared>) -> Response {
     // With 1,000 workers the text has several MB, and encoding it would block the async runtime.
     let registry = shared.dashboard.borrow().registry.clone();
-    let encoded = tokio::task::spawn_blocking(move || {
-        TextEncoder::new()
-            .encode_to_string(&registry.gather())
-            .map_err(|error| error.to_string())
-    });
+    let plan = shared.plan.borrow().clone();
+    let encode = move || {
+        let mut families = registry.gather();
+        families.extend(stage_families(&plan)?);
+        TextEncoder::new().encode_to_string(&families)
+    };
+    let encoded = tokio::task::spawn_blocking(move || encode().map_err(|error| error.to_string()));
     match encoded.await.unwrap_or_else(|error| Err(error.to_string())) {
         Ok(text) => {
             shared.scraped.store(true, Ordering::Relaxed);
@@ -145,7 +152,7 @@ fn latest(shared: &Shared) -> Arc<Status> {
 }
 
 async fn snapshot(State(shared): State<Shared>) -> Response {
-    Json(Snapshot::of(&latest(&shared))).into_response()
+    Json(Snapshot::of(&latest(&shared), &shared.plan.borrow())).into_response()
 }
 
 async fn readyz(State(shared): State<Shared>) -> Response {

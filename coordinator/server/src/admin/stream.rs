@@ -9,11 +9,10 @@ use axum::extract::State;
 use axum::http::{HeaderName, StatusCode, header};
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
-use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::Shared;
-use crate::observe::Dashboard;
 use crate::observe::status::Snapshot;
 
 /// The minimum interval between two status messages.
@@ -24,11 +23,11 @@ const KEEP_ALIVE: Duration = Duration::from_secs(4);
 pub(super) const MAX_STREAMS: usize = 64;
 
 pub(super) async fn stream(State(shared): State<Shared>) -> Response {
-    let Ok(place) = shared.places.try_acquire_owned() else {
+    let Ok(place) = Arc::clone(&shared.places).try_acquire_owned() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "too many pages are open\n").into_response();
     };
     let (sender, messages) = mpsc::channel(1);
-    tokio::spawn(send(shared.dashboard, shared.closed, sender, place));
+    tokio::spawn(send(shared, sender, place));
     let unbuffered = HeaderName::from_static("x-accel-buffering");
     (
         [(unbuffered, "no"), (header::CACHE_CONTROL, "no-store")],
@@ -38,16 +37,21 @@ pub(super) async fn stream(State(shared): State<Shared>) -> Response {
 }
 
 async fn send(
-    dashboard: watch::Receiver<Dashboard>,
-    mut closed: watch::Receiver<bool>,
+    shared: Shared,
     messages: mpsc::Sender<Result<Event, Infallible>>,
     _place: OwnedSemaphorePermit,
 ) {
+    let Shared {
+        dashboard,
+        mut plan,
+        mut closed,
+        ..
+    } = shared;
     loop {
         let last = *closed.borrow();
         let mut status = dashboard.borrow().status.clone();
         let newest = Arc::clone(&status.borrow_and_update());
-        let text = serde_json::to_string(&Snapshot::of(&newest));
+        let text = serde_json::to_string(&Snapshot::of(&newest, &plan.borrow_and_update()));
         let Ok(text) = text else { return };
         let sent = messages.send(Ok(Event::default().data(text))).await;
         if sent.is_err() || last {
@@ -56,7 +60,11 @@ async fn send(
         let news = async {
             tokio::time::sleep(MIN_INTERVAL).await;
             // The status is sent again after a change, a timeout or the end of a run.
-            let _ = tokio::time::timeout(KEEP_ALIVE, status.changed()).await;
+            tokio::select! {
+                _ = status.changed() => {}
+                _ = plan.changed() => {}
+                () = tokio::time::sleep(KEEP_ALIVE) => {}
+            }
         };
         tokio::select! {
             () = news => {}

@@ -4,6 +4,7 @@
 pub mod console;
 pub mod metrics;
 pub mod mistakes;
+pub mod stages;
 pub mod status;
 pub mod study;
 pub(crate) mod view;
@@ -27,7 +28,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use common::trace::{Spans, TraceId};
-use coordinator_core::event::{Position, TestFigures};
+use coordinator_core::event::{Outcome, Position, StopReason, TestFigures};
+use coordinator_core::plan::Plan;
 use coordinator_core::words::count;
 use coordinator_core::{Fact, WorkerId};
 use input::text::printable;
@@ -43,6 +45,7 @@ use scoring::Breakdown;
 pub use tensorboard::metric_tags;
 use tokio::sync::watch;
 
+use self::stages::Stages;
 use self::tensorboard::TensorBoard;
 use self::traces::Traces;
 use self::view::RunView;
@@ -97,6 +100,8 @@ pub struct Observers {
     pub uploads: Option<Watch>,
     /// Receives the incidents of a candidate, whose own console is a file.
     pub incidents: Option<Box<dyn Fn(JournalEntry) + Send>>,
+    /// The job to whose stages the run reports. A candidate has none, because its comparison reports.
+    pub stages: Option<Stages>,
     /// Whether the bucket has the results.
     is_uploaded: bool,
 }
@@ -132,6 +137,7 @@ impl Observers {
             class_note: None,
             uploads: None,
             incidents: None,
+            stages: None,
             is_uploaded: false,
         };
         (observers, shown)
@@ -198,6 +204,19 @@ impl Observers {
         }
         let board = self.tensorboard.as_mut();
         board.map_or_else(Vec::new, |board| board.apply(fact, &self.view))
+    }
+
+    /// Reports `fact` to the current stage, and returns the plan if that has to be stored.
+    pub fn report(&self, fact: &Fact) -> Option<Plan> {
+        self.stages.as_ref()?.apply(fact, &self.view)
+    }
+
+    /// Reports the `outcome` of the run to the current stage, and returns the plan to store.
+    pub fn report_end(&self, outcome: &Outcome) -> Option<Plan> {
+        // The learning rate finder raises the rates until the loss diverges.
+        let has_found_lr = self.finds_lr() && *outcome == Ok(StopReason::NonFiniteLoss);
+        let is_complete = has_found_lr || outcome.as_ref().is_ok_and(|reason| reason.is_complete());
+        Some(self.stages.as_ref()?.end(outcome, is_complete, &self.view))
     }
 
     /// Returns whether `entry` only repeats a warning of the journal, as each worker and each resume does.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use coordinator_core::event::FinishedEpoch;
+use coordinator_core::plan::Plan;
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::words::count;
 use report::assessment::SetKind;
@@ -12,6 +13,7 @@ use report::leaderboard::Leaderboard;
 use report::scores::{self, LISTED, descriptor, epoch_metrics};
 use report::wording::Wording;
 use report::words::{self, EventDescription};
+use rundir::plan::{StageRecord, stage_records};
 use rundir::record::{JournalLine, RunRecord, TestRecord, prefixed};
 use scoring::{Metric, Objective, Scores};
 use serde::{Serialize, Serializer};
@@ -51,18 +53,22 @@ pub fn leaderboard(board: &Leaderboard, shown: Option<usize>) -> Value {
     })
 }
 
-/// The response of `/status`: the [`Status`] and the server's current time, since a browser's clock may differ.
+/// The response of `/status`: the [`Status`], the job's stages, and the server's current time, since a browser's clock may differ.
 #[derive(Serialize)]
 pub(crate) struct Snapshot<'a> {
     now: f64,
+    stages: Vec<StageRecord>,
     #[serde(flatten)]
     status: &'a Status,
 }
 
 impl<'a> Snapshot<'a> {
-    pub(crate) fn of(status: &'a Status) -> Self {
-        let now = unix_seconds();
-        Self { now, status }
+    pub(crate) fn of(status: &'a Status, plan: &Plan) -> Self {
+        Self {
+            now: unix_seconds(),
+            stages: stage_records(plan),
+            status,
+        }
     }
 }
 
@@ -296,7 +302,7 @@ mod tests {
             &About::default(),
             &run_without_classes(Objective::Regression),
         );
-        let status = json!(Snapshot::of(&status));
+        let status = json!(Snapshot::of(&status, &Plan::default()));
         assert_eq!(status["best"]["validation_mae"], 1.25);
         assert_eq!(status["history"][0]["validation_rmse"], 1.5);
         assert_eq!(

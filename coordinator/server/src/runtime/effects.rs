@@ -86,6 +86,9 @@ impl Effects {
         if !entries.is_empty() {
             self.record(Job::File(LargeFile::Events(entries)));
         }
+        if let Some(plan) = self.observers.report(&fact) {
+            self.record(Job::Plan(plan));
+        }
     }
 
     pub(super) fn record(&mut self, job: Job) {
@@ -190,6 +193,9 @@ impl Effects {
     pub(super) fn end(&mut self, outcome: &Outcome) {
         for job in self.observers.final_files(outcome) {
             self.record(job);
+        }
+        if let Some(plan) = self.observers.report_end(outcome) {
+            self.record(Job::Plan(plan));
         }
         if *outcome != Ok(StopReason::ModelSelected) {
             self.happened(JournalEntry::ended(outcome));

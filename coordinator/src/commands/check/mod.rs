@@ -17,10 +17,10 @@ use coordinator_core::words::count;
 use coordinator_job::exit::Failure;
 use coordinator_job::exit_code::ExitCode;
 use coordinator_job::output::{Output, print, printable_path};
+use coordinator_job::plan;
 use coordinator_job::request::{JobRequest, lineage};
 use coordinator_job::resources::reserved::Reserved;
 use coordinator_job::run::spec;
-use coordinator_job::stages::teaching;
 use coordinator_job::stored::find::{self, Needs};
 use coordinator_job::stored::remote;
 use coordinator_job::weights::{backbone, weight_check};
@@ -85,7 +85,7 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     let config = arguments.config.as_deref().map(remote::config_file);
     let (config, settings) = (config.transpose()?, arguments.settings.clone());
     if resume.is_none() {
-        teaching::refuse_in_check(&Sources::of_process(config.clone(), settings.clone()))?;
+        plan::refuse_in_check(&Sources::of_process(config.clone(), settings.clone()))?;
     }
     let mut request = JobRequest::load(config, resume.transpose()?, settings)?;
     let resumed = request.resumed()?;

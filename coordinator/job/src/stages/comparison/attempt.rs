@@ -207,6 +207,7 @@ impl Attempt {
             sharing: WorkerSharing {
                 region: plan.candidates[self.index].region.clone(),
                 study_id: plan.id.clone(),
+                has_successor: false,
                 local_workers: Some(plan.busy_local_workers() as u32),
             },
             socket_url: socket.as_ref().and_then(GrpcTask::socket_url),

@@ -59,7 +59,7 @@ impl Comparison {
     pub(crate) async fn start(
         request: &JobRequest,
         job: &Arc<Job>,
-        servers: &Servers,
+        servers: &mut Servers,
         opened: OpenedRun,
         console: Progress,
     ) -> Result<Self, Failure> {
@@ -152,6 +152,7 @@ impl Comparison {
         let publisher = &mut self.publisher;
         publisher.publish(winner, record).await?;
         let name = record.candidates[winner].name.clone();
+        let result = format!("candidate {}: {name}", winner + 1);
         publisher.journal.append(event(winner, "won", name))?;
         let decision = StoredRun::read(publisher.store.root())?.record.decision();
         let decision = decision.filter(|decision| decision.reason == Reason::Provisional);
@@ -176,6 +177,7 @@ impl Comparison {
             .store
             .write(CONFIG, request.config.to_toml().as_bytes())?;
 
+        self.plan.job.stages.change(|plan| plan.finish(result));
         let observers = &mut self.driver.observers;
         observers.print_leaderboard(record);
         if let Some(decision) = decision {
@@ -187,17 +189,13 @@ impl Comparison {
         Ok(candidate.region.clone())
     }
 
-    /// Leaves the workers, the directory and the console to the winner's own run.
-    pub(crate) async fn hand_over(
-        mut self,
-        servers: &Servers,
-    ) -> Result<(RunStore, Progress), Failure> {
+    /// Leaves the workers and the directory to the winner's own run.
+    pub(crate) async fn hand_over(mut self, servers: &Servers) -> RunStore {
         if !self.plan.config.no_spawn {
             self.driver.dismiss_workers().await;
         }
         servers.hold_workers();
-        let console = self.console().successor().map_err(Failure::internal)?;
-        Ok((self.publisher.store, console))
+        self.publisher.store
     }
 
     /// Ends a comparison that has no winner, because it was interrupted or has this `failure`. It can be resumed.
@@ -217,6 +215,14 @@ impl Comparison {
             },
         );
         let shown = self.publisher.show_best().await;
+        let stages = &self.plan.job.stages;
+        stages.change(|plan| plan.stop());
+        let shown = shown.and(
+            self.publisher
+                .store
+                .write_plan(&stages.plan())
+                .map_err(Failure::from),
+        );
         let mut stored = shown.and(self.publisher.journal.append(ended).map_err(Failure::from));
         let progress = &mut self.driver.observers.progress;
         if let Err(error) = write_report(&config.run_dir) {

@@ -62,6 +62,7 @@ impl Publisher {
         &mut self,
         mut updates: mpsc::UnboundedReceiver<Update>,
     ) -> Result<(), Failure> {
+        block_in_place(|| self.count_candidates())?;
         loop {
             match tokio::time::timeout(POLL, updates.recv()).await {
                 Ok(None) => return Ok(()),
@@ -84,11 +85,23 @@ impl Publisher {
             Update::Record(study) => {
                 self.store.write_study(&study)?;
                 self.study = study;
+                self.count_candidates()?;
             }
             Update::Event(entry) => self.journal.append(entry)?,
             Update::Opened(index) => drop(self.opened.insert(index)),
         }
         Ok(())
+    }
+
+    /// Reports how many candidates have ended.
+    fn count_candidates(&self) -> Result<(), Failure> {
+        let candidates = &self.study.candidates;
+        let ended = candidates
+            .iter()
+            .filter(|candidate| candidate.result.is_some());
+        let stages = &self.plan.job.stages;
+        stages.change(|plan| plan.count(ended.count() as u64, candidates.len() as u64));
+        Ok(self.store.write_plan(&stages.plan())?)
     }
 
     /// Returns the first candidate that has not failed, if it is training and can replace the leader's weights.

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
-use std::time::Instant;
 
 use common::inference::Unreadable;
 use common::marks::Tally;
@@ -22,7 +21,7 @@ use crate::exit::Failure;
 use crate::inference::inventory::{Image, Inventory};
 use crate::inference::weights::companions_of;
 use crate::inference::workers::{WorkerArgs, run_workers};
-use crate::output::{Output, PROGRESS_INTERVAL, printable_path};
+use crate::output::{Output, printable_path};
 use crate::request::corrections::{lasting, reviewed};
 
 // Workers get the soft targets in one message of at most 64 MiB.
@@ -31,7 +30,7 @@ const MAX_TARGETS: usize = 1_500_000;
 const MAX_BYTES: usize = 56 << 20;
 
 /// Refuses a number of labelled and unlabelled `images` that is too large for a student.
-pub(super) fn check_count(
+pub(crate) fn check_count(
     images: usize,
     objective: Objective,
     outputs: usize,
@@ -209,13 +208,10 @@ fn ask(
     let objective = teacher.weights.objective;
     let mut answers = Answers::default();
     let mut marked = HashMap::new();
-    let mut said = Instant::now();
+    let mut counter = output.counter("images", requests.len())?;
     run_workers(workers, &arguments, &requests, |line| {
         match line {
-            TeacherLine::Progress(done, all) if said.elapsed() >= PROGRESS_INTERVAL => {
-                said = Instant::now();
-                output.note(&format!("the teacher has seen {done} of {all} images"));
-            }
+            TeacherLine::Progress(done, all) => counter.set(done, all),
             TeacherLine::Unreadable(image) => answers.unreadable.push(image),
             TeacherLine::Marked(image, marks) => drop(marked.insert(image, marks)),
             TeacherLine::Outputs(image, row) if !row.values().all(f32::is_finite) => {
@@ -237,7 +233,7 @@ fn ask(
                     ),
                 );
             }
-            TeacherLine::Progress(..) | TeacherLine::Outputs(..) => {}
+            TeacherLine::Outputs(..) => {}
         }
         Ok(())
     })?;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use coordinator_config::{Given, RunConfig};
+use coordinator_config::{Given, RunConfig, key};
 use models::{ImageSize, Model};
 use settings::training::Head;
 
 const MODEL: &str = "mobilenetv3_large_100";
 const FROZEN: &str = "stem,blocks.0,blocks.1,blocks.2";
 /// The image sizes to choose from, as the side of a square of the same area.
-pub(super) const SIDES: [u32; 6] = [224, 192, 160, 128, 96, 64];
+pub(crate) const SIDES: [u32; 6] = [224, 192, 160, 128, 96, 64];
 /// The side up to which a student gets twice the resolution that the files or its teacher have. With a stride of 32, it
 /// learns little from small images.
 const UPSCALED_SIDE: u32 = 128;
@@ -20,12 +20,20 @@ const SIDE_STEP: u32 = 16;
 const STEPS: f64 = 600.0;
 const EPOCHS: [f64; 2] = [4.0, 30.0];
 
-const AUGMENTATION: [&str; 5] = ["augment", "crop-scale", "hflip", "vflip", "affine-degrees"];
+const AUGMENTATION: [&str; 5] = [
+    key::AUGMENT,
+    key::CROP_SCALE,
+    key::HFLIP,
+    key::VFLIP,
+    key::AFFINE_DEGREES,
+];
 
-pub(super) fn choose_model(settings: &mut Given) {
-    settings.or("recipe", "auto");
-    if settings.is("model", Model::AUTO) || !settings.has("model") && !settings.names_weights() {
-        settings.set("model", MODEL);
+pub(crate) fn choose_model(settings: &mut Given) {
+    settings.or(key::RECIPE, "auto");
+    if settings.is(key::MODEL, Model::AUTO)
+        || !settings.has(key::MODEL) && !settings.names_weights()
+    {
+        settings.set(key::MODEL, MODEL);
     }
 }
 
@@ -37,12 +45,12 @@ pub(super) fn add_defaults(
     images: usize,
     are_epochs_varied: bool,
 ) {
-    if !settings.is("recipe", "auto") {
+    if !settings.is(key::RECIPE, "auto") {
         return;
     }
     // The soft targets are smooth already.
-    settings.or("label-smoothing", "0");
-    if !settings.is("augment", "none") {
+    settings.or(key::LABEL_SMOOTHING, "0");
+    if !settings.is(key::AUGMENT, "none") {
         for key in AUGMENTATION {
             // Nothing has shown that the labels survive a flip or a rotation, unless the teacher has used it.
             let unproven = AUGMENTATION[2..].contains(&key).then_some("0");
@@ -55,18 +63,21 @@ pub(super) fn add_defaults(
             }
         }
     }
-    let effort = match settings.text("effort").as_deref() {
+    let effort = match settings.text(key::EFFORT).as_deref() {
         Some("quick") => 0.5,
         Some("thorough") => 5.0,
         _ => 1.0,
     };
     let epochs = effort * (32.0 * STEPS / images as f64).clamp(EPOCHS[0], EPOCHS[1]);
-    settings.or("epochs", &epochs.round().to_string());
+    settings.or(key::EPOCHS, &epochs.round().to_string());
     // As in the auto recipe, the weights settle only in the last fifth of the schedule.
-    if let Some(Ok(epochs)) = settings.text("epochs").map(|text| text.parse::<u32>())
-        && !(are_epochs_varied || settings.has("patience") || settings.has("min-delta"))
+    if let Some(Ok(epochs)) = settings.text(key::EPOCHS).map(|text| text.parse::<u32>())
+        && !(are_epochs_varied || settings.has(key::PATIENCE) || settings.has(key::MIN_DELTA))
     {
-        settings.or("early-stopping-start", &(epochs - epochs / 5).to_string());
+        settings.or(
+            key::EARLY_STOPPING_START,
+            &(epochs - epochs / 5).to_string(),
+        );
     }
 }
 
@@ -75,21 +86,21 @@ pub(super) fn add_defaults(
 pub(super) fn freeze_first_stages(settings: &mut Given, draft: &RunConfig) {
     if draft.training.model.name() != MODEL
         || draft.pretrained.is_none()
-        || !settings.is("recipe", "auto")
+        || !settings.is(key::RECIPE, "auto")
     {
         return;
     }
-    if draft.preprocessing.channels() <= 3 && settings.or("freeze", FROZEN) {
-        settings.or("freeze-batch-norm", "true");
-    } else if !settings.has("freeze-batch-norm") {
+    if draft.preprocessing.channels() <= 3 && settings.or(key::FREEZE, FROZEN) {
+        settings.or(key::FREEZE_BATCH_NORM, "true");
+    } else if !settings.has(key::FREEZE_BATCH_NORM) {
         // On few images, the pretrained statistics usually validate better than those of the batches, even with precise BN.
-        settings.or("batch-norm", "frozen");
+        settings.or(key::BATCH_NORM, "frozen");
     }
 }
 
 /// Returns the image sizes that a student may have, the largest first. There is at least one. They have the proportions
 /// of the `teacher`'s, and at most the area of a square with the side `largest`. `draft` is what `settings` resolve to.
-pub(super) fn image_sizes(
+pub(crate) fn image_sizes(
     settings: &Given,
     draft: &RunConfig,
     teacher: ImageSize,
@@ -97,7 +108,7 @@ pub(super) fn image_sizes(
     largest: u32,
 ) -> Vec<ImageSize> {
     let model = draft.training.model;
-    if settings.has("image-size")
+    if settings.has(key::IMAGE_SIZE)
         || draft.training.image_size_schedule.last.is_some()
         || model.graph().is_some()
     {

@@ -33,7 +33,7 @@ struct Answer {
 }
 
 /// `model` are the arguments of a worker that applies a model.
-pub(super) fn screen(
+pub(crate) fn screen(
     inventory: &Inventory,
     model: &[OsString],
     workers: &WorkerArgs,

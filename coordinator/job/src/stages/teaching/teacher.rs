@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
-use coordinator_config::{Given, RunConfig, decides_split};
+use coordinator_config::{Given, RunConfig, decides_split, key};
 use coordinator_core::class_weights;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::{count, few};
@@ -27,7 +27,7 @@ use crate::stored::remote::mount_data;
 use crate::stored::run_data::{self, RunData};
 
 /// The settings of preprocessing that belong to a model, and not to the files.
-const OF_THE_MODEL: [&str; 4] = ["image-size", "jpeg-draft", "mean", "std"];
+const OF_THE_MODEL: [&str; 4] = [key::IMAGE_SIZE, key::JPEG_DRAFT, key::MEAN, key::STD];
 
 pub(super) struct Teacher {
     pub(super) run: StoredRun,
@@ -39,7 +39,7 @@ pub(super) struct Teacher {
 }
 
 /// Whether the setting `key` decides what the images and their labels are. A student shares those with its teacher.
-pub(super) fn is_inherited(key: &str) -> bool {
+pub(crate) fn is_inherited(key: &str) -> bool {
     let only = |other: &str| (other == key).then(String::new);
     let is_listed = !settings::values::<Layout>(only).is_empty()
         || !settings::values::<Preprocessing>(only).is_empty();
@@ -49,7 +49,7 @@ pub(super) fn is_inherited(key: &str) -> bool {
 impl Teacher {
     /// `asked` are the user's settings for the student.
     pub(super) fn open(asked: &Given) -> Result<Self, Failure> {
-        let name = PathBuf::from(asked.text("teacher").unwrap_or_default());
+        let name = PathBuf::from(asked.text(key::TEACHER).unwrap_or_default());
         Self::read(&name, asked).map_err(|failure| {
             Failure::new(
                 failure.code,
@@ -72,9 +72,9 @@ impl Teacher {
         }
         let weights = Weights::find(&run.path)?;
         let mut config = RunConfig::of_file(run.path.join(CONFIG))?.config;
-        config.saved.or("task", weights.objective.name());
+        config.saved.or(key::TASK, weights.objective.name());
         for (key, value) in asked.texts() {
-            let is_fixed = key == "corrections" || key != "streaming" && decides_split(&key);
+            let is_fixed = key == key::CORRECTIONS || key != key::STREAMING && decides_split(&key);
             if is_fixed && config.saved.text(&key).as_ref() != Some(&value) {
                 return Err(Failure::usage(format!(
                     "a student has its teacher's labels and split: leave out --{key} {value}, or train a teacher with it"
@@ -92,14 +92,14 @@ impl Teacher {
 
     fn data(run: &StoredRun, asked: &Given) -> Result<RunData, Failure> {
         let moved = asked
-            .text("data")
+            .text(key::DATA)
             .filter(|data| data != run_data::DEMO)
             .map(PathBuf::from);
-        let unlabelled = asked.text("unlabelled").map(PathBuf::from);
+        let unlabelled = asked.text(key::UNLABELLED).map(PathBuf::from);
         let mut source = run_data::source(run, unlabelled.as_deref(), moved.is_none())?;
         source.data = moved.unwrap_or(source.data);
         source.validation = asked
-            .text("validation")
+            .text(key::VALIDATION)
             .map(PathBuf::from)
             .or(source.validation);
         mount_data(source.paths())?;
@@ -137,14 +137,17 @@ impl Teacher {
     /// Gives a student's `settings` the teacher's data, and by default its way to read the files.
     pub(super) fn hand_down(&self, settings: &mut Given) {
         let source = &self.data.source;
-        settings.set("teacher", &reviewed(&self.run).location.to_string_lossy());
-        settings.set("data", &source.data.to_string_lossy());
+        settings.set(
+            key::TEACHER,
+            &reviewed(&self.run).location.to_string_lossy(),
+        );
+        settings.set(key::DATA, &source.data.to_string_lossy());
         if let Some(validation) = &source.validation {
-            settings.set("validation", &validation.to_string_lossy());
+            settings.set(key::VALIDATION, &validation.to_string_lossy());
         }
-        if let Some(unlabelled) = settings.text("unlabelled") {
+        if let Some(unlabelled) = settings.text(key::UNLABELLED) {
             settings.set(
-                "unlabelled",
+                key::UNLABELLED,
                 &lasting(unlabelled.as_ref()).to_string_lossy(),
             );
         }
@@ -152,7 +155,7 @@ impl Teacher {
             .config
             .saved
             .texts()
-            .filter(|(key, _)| is_inherited(key) || key == "class-weights")
+            .filter(|(key, _)| is_inherited(key) || key == key::CLASS_WEIGHTS)
         {
             settings.or(&key, &value);
         }
@@ -183,7 +186,11 @@ impl Teacher {
             .flat_map(|study| study.candidates)
             .map(|candidate| candidate.settings);
         let mut all = [self.config.candidate_settings()].into_iter().chain(others);
-        Ok(all.find(|settings| settings.get("augment").is_some_and(|kind| kind != "none")))
+        Ok(all.find(|settings| {
+            settings
+                .get(key::AUGMENT)
+                .is_some_and(|kind| kind != "none")
+        }))
     }
 
     /// Returns a warning if the data has gained images since the teacher was trained.

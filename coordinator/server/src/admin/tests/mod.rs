@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 use super::*;
 use crate::assert_contains;
 use crate::net::bind::{bind, bind_or_free};
+use crate::observe::stages::Stages;
 use crate::observe::status::About;
 use crate::observe::view::RunView;
 
@@ -37,7 +38,7 @@ async fn start_with(
     let (publish, status) = watch::channel(Arc::new(Status::of(&about, &view)));
     let listener = TcpListener::bind(ANY).await.unwrap();
     let (_, dashboard) = watch::channel(Dashboard { status, registry });
-    let server = AdminServer::start(listener, dashboard).unwrap();
+    let server = AdminServer::start(listener, dashboard, Stages::default().subscribe()).unwrap();
     (server, publish, counter)
 }
 

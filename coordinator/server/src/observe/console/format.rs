@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use coordinator_core::event::FinishedEpoch;
+use coordinator_core::plan::{Plan, Report, Task};
 use report::scores::format_score;
 use report::words::{DASH, duration};
 use scoring::{Metric, Objective, Scores};
@@ -39,6 +40,8 @@ pub(super) struct Activity {
     pub(super) began: Instant,
     /// The number of completed units of work, such as steps, and their total.
     parts: Option<(u64, u64)>,
+    /// The units that were complete when the activity began, as after a resume.
+    pub(super) done_at_first: u64,
     figures: String,
     /// The estimated remaining seconds of the run without early stopping, and the time of that estimate.
     left: Option<(f64, Instant)>,
@@ -50,6 +53,7 @@ impl Activity {
             what,
             began: Instant::now(),
             parts: None,
+            done_at_first: 0,
             figures: String::new(),
             left: None,
         }
@@ -57,7 +61,45 @@ impl Activity {
 
     pub(super) fn counted(mut self, done: u64, total: u64) -> Self {
         self.parts = Some((done, total));
+        self.done_at_first = done;
         self
+    }
+
+    /// Names the current stage of a job that has more to do than to train and to test. The trials and the comparison
+    /// also lend their count to an activity without one.
+    pub(super) fn within(self, plan: &Plan) -> Self {
+        let Some(stage) = plan.current().filter(|_| plan.stages.len() > 2) else {
+            return self;
+        };
+        let number = plan.stages.range(..=stage).count();
+        let heading = format!("[{number}/{}] {}", plan.stages.len(), stage.name());
+        let Report { done, total, .. } = plan.stages[&stage];
+        if matches!(stage.task, Task::Trials | Task::Comparison)
+            && self.parts.is_none()
+            && total > 0
+        {
+            let figures = if self.figures.is_empty() {
+                self.what
+            } else {
+                self.figures
+            };
+            return Self::new(heading)
+                .counted(done, total)
+                .with_figures(figures);
+        }
+        Self {
+            what: format!("{heading}: {}", self.what),
+            ..self
+        }
+    }
+
+    /// Estimates the remaining seconds from the pace so far, once that has been observed for a while.
+    fn seconds_left_at_pace(&self) -> Option<f64> {
+        let (done, total) = self
+            .parts
+            .filter(|(done, total)| self.done_at_first < *done && done < total)?;
+        let elapsed = Some(self.began.elapsed().as_secs_f64()).filter(|seconds| *seconds >= 1.0)?;
+        Some(elapsed * (total - done) as f64 / (done - self.done_at_first) as f64)
     }
 
     pub(super) fn with_figures(self, figures: String) -> Self {
@@ -91,7 +133,10 @@ impl Activity {
                 let left = left - known.elapsed().as_secs_f64();
                 format!("up to {} left", clock(left))
             }
-            None => format!("{} so far", clock(self.began.elapsed().as_secs_f64())),
+            None => match self.seconds_left_at_pace() {
+                Some(left) => format!("about {} left", clock(left)),
+                None => format!("{} so far", clock(self.began.elapsed().as_secs_f64())),
+            },
         };
         if !self.figures.is_empty() {
             text += &format!("  {}", self.figures);

@@ -36,6 +36,7 @@ pub use summary::Summary;
 use tracing_subscriber::fmt::MakeWriter;
 
 use super::epoch_progress::CompletedStep;
+use super::stages::Stages;
 
 /// The interval between progress lines when there is no terminal. Except with JSON logging, it doubles with each line
 /// until an epoch ends, so that these lines do not bury the results.
@@ -45,6 +46,8 @@ const MAX_PROGRESS_INTERVAL: Duration = Duration::from_secs(300);
 #[derive(Debug)]
 pub struct Progress {
     pub(super) objective: Objective,
+    /// The job whose current stage the progress line names.
+    pub stages: Option<Stages>,
     bars: MultiProgress,
     lines: Lines,
     live: bool,
@@ -89,11 +92,20 @@ impl Progress {
         self
     }
 
+    /// Creates a console that leaves stdout to the results of a command.
+    pub fn on_stderr(json: bool) -> io::Result<Self> {
+        if json {
+            return Self::new(json);
+        }
+        Self::with(Out::Text(Box::new(io::stderr())), MultiProgress::new())
+    }
+
     /// Creates a console with the same destination, for the next phase of a job.
     /// It does not repeat the lines that are printed only once, except in the log, which programs read.
     pub fn successor(&self) -> io::Result<Self> {
         let mut successor = Self::with(Out::new(self.sentences), self.bars.clone())?;
         successor.verbose = self.verbose;
+        successor.stages.clone_from(&self.stages);
         if !self.sentences {
             successor.said_once.clone_from(&self.said_once);
             successor.interval = self.interval;
@@ -121,6 +133,7 @@ impl Progress {
         };
         Ok(Self {
             objective: Objective::default(),
+            stages: None,
             bars,
             lines: Lines::start(screen)?,
             live,
@@ -302,11 +315,15 @@ impl Progress {
         if self.stopping {
             activity = Activity::new("stopping".to_owned());
         }
+        if let Some(stages) = &self.stages {
+            activity = activity.within(&stages.plan());
+        }
         // Progress within the same activity does not reset its elapsed time.
         if let Some(former) = &self.activity
             && former.what == activity.what
         {
             activity.began = former.began;
+            activity.done_at_first = former.done_at_first;
         }
         self.activity = Some(activity);
         self.tick();

@@ -5,6 +5,7 @@
 mod apply;
 mod labels;
 mod process;
+mod stages;
 mod study;
 mod table;
 
@@ -18,6 +19,7 @@ use labels::code_label;
 pub use labels::{Method, RunState, STOP_LABELS, WORKER_LOST, WorkerState, stop_label};
 pub use process::Process;
 use prometheus::{CounterVec, GaugeVec, HistogramVec, Registry};
+pub(crate) use stages::stage_families;
 pub use study::StudyCollector;
 use table::Series;
 pub use table::{GRPC_PREFIX, Kind, MetricSpec, PREFIX, TABLE};

@@ -196,6 +196,11 @@ table! {
     generation: Gauge []
         "Sequence number of the current process group. It increases whenever the group is formed again, as when \
          workers join or leave.";
+    stage_info: Gauge ["stage", "state"]
+        "Always 1, with one series per stage of the job. The labels hold its name and its state: `pending`, `running`, \
+         `stopped`, `finished` or `skipped`.";
+    stage_work: Gauge ["stage", "state"]
+        "Work of the stage that is `done` or `remaining`, in its own unit, such as trials, candidates, epochs or images.";
     candidates: Gauge ["state"]
         "Number of candidates of a study that are `waiting`, `running`, `finished` or `failed`. Absent without a study.";
     candidate_info: Gauge ["candidate", "configuration"]

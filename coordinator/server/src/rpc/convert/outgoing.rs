@@ -32,6 +32,8 @@ pub struct WorkerSharing {
     pub study_id: String,
     /// The number of workers on this machine, if other runs have some of them.
     pub local_workers: Option<u32>,
+    /// Whether the job needs the workers for another run once this one is complete.
+    pub has_successor: bool,
 }
 
 /// The run's settings and ID, which outgoing messages need in addition to the command.
@@ -40,6 +42,7 @@ pub struct MessageContext {
     settings: v1::Settings,
     run_id: String,
     study_id: String,
+    has_successor: bool,
     pub(in crate::rpc) objective: Objective,
     pub(in crate::rpc) grace: Duration,
 }
@@ -98,6 +101,7 @@ impl MessageContext {
             settings,
             run_id,
             study_id: String::new(),
+            has_successor: false,
             objective: config.layout.objective(),
             grace: config.grace,
         }
@@ -109,6 +113,7 @@ impl MessageContext {
         self.settings.feature_region = sharing.region.features;
         self.settings.neighbours = sharing.local_workers.unwrap_or(self.settings.neighbours);
         self.study_id = sharing.study_id;
+        self.has_successor = sharing.has_successor;
         self
     }
 
@@ -187,6 +192,8 @@ pub fn message(
         Command::Shutdown { reason, abort } => Down::Shutdown(v1::Shutdown {
             reason: reason.to_string(),
             abort,
+            job_continues: wire.has_successor
+                && matches!(reason, ShutdownReason::Ended(reason) if reason.is_complete()),
             without_p2p: matches!(reason, ShutdownReason::WithoutP2p),
             refused: matches!(reason, ShutdownReason::Refused(_)),
             failed: matches!(reason, ShutdownReason::Failed(_))

@@ -1,0 +1,168 @@
+//! Finds where a command begins: with a run, with the teacher that a limit needs, or with the teaching of a student.
+
+use std::path::Path;
+
+use coordinator_config::{Given, Sources, TrainArgs, key};
+use rundir::{CONFIG, StoredRun};
+
+use super::teacher_first;
+use crate::exit::Failure;
+use crate::limits::{LIMITS, has_limits};
+use crate::output::Output;
+use crate::request::RunArguments;
+use crate::request::corrections::reviewed;
+use crate::stages::teaching::Student;
+use crate::stored::find::{self, LATEST, Needs};
+use crate::stored::location::{check_new, named_run, stored_run};
+use crate::stored::remote;
+
+pub(crate) enum Start {
+    Run(Box<RunArguments>),
+    Student(Box<Student>),
+}
+
+/// Checks what can be checked of a teacher and of limits before any training.
+pub(crate) fn start(mut arguments: TrainArgs, output: &Output) -> Result<Start, Failure> {
+    let run = |run: RunArguments| Start::Run(Box::new(run));
+    if let Some(name) = arguments.resume.clone() {
+        return resume(&name, arguments, output).map(run);
+    }
+    arguments.config = arguments
+        .config
+        .as_deref()
+        .map(remote::config_file)
+        .transpose()?;
+    let sources = Sources::of_process(arguments.config.clone(), arguments.settings.clone());
+    // Invalid settings are reported when they are loaded.
+    let asked = sources.merged().unwrap_or_default();
+    refuse_combinations(&arguments, &asked)?;
+    if !asked.has(key::TEACHER) && !has_limits(&asked) {
+        return Ok(run(arguments.into()));
+    }
+    if let Some(directory) = asked.text(key::RUN_DIR) {
+        if !arguments.resume_if_exists {
+            check_new(directory.as_ref())?;
+        } else if let Some(stored) = stored_run(directory.as_ref())? {
+            check_teacher(&stored, &arguments.settings)?;
+            return Ok(run(arguments.into()));
+        }
+    }
+    if is_repeated(&sources)? {
+        Ok(run(arguments.into()))
+    } else if asked.has(key::TEACHER) {
+        let student = Student::prepare(arguments, asked, None, output)?;
+        Ok(Start::Student(Box::new(student)))
+    } else {
+        teacher_first::first_run(arguments, asked, output).map(run)
+    }
+}
+
+/// Returns the run that `--resume` continues. That is the teacher if the run with this `name` is still to come.
+fn resume(name: &Path, arguments: TrainArgs, output: &Output) -> Result<RunArguments, Failure> {
+    match named_run(name) {
+        Ok(Some(run)) => {
+            if arguments.settings.has(key::UNLABELLED) && run.distillation()?.is_some() {
+                output.note("a resume adds no images: --unlabelled only names the place of the student's own");
+            }
+            check_teacher(&run, &arguments.settings)?;
+        }
+        Ok(None) => {
+            let asked = Sources::of_process(None, arguments.settings.clone()).merged()?;
+            let student = find::run(name, Needs::Nothing).unwrap_or(name.to_owned());
+            if let Some(teacher) = teacher_first::resumed_teacher(&student, &asked, &arguments)? {
+                return Ok(teacher);
+            }
+        }
+        // The resume itself reports a run that cannot be read.
+        Err(_) => {}
+    }
+    Ok(arguments.into())
+}
+
+/// Refuses a new student or new limits in a command that trains nothing.
+pub fn refuse_in_check(sources: &Sources) -> Result<(), Failure> {
+    let asked = sources.merged()?;
+    if (asked.has(key::TEACHER) || has_limits(&asked)) && !is_repeated(sources)? {
+        let line = "check cannot plan --teacher, --max-model-size or --max-latency: leave them out; the run itself checks \
+                    them before it trains";
+        return Err(Failure::usage(line.to_owned()));
+    }
+    Ok(())
+}
+
+/// Refuses limits and teachers in the jobs that they do not suit. `asked` are the user's settings.
+pub fn refuse_combinations(arguments: &TrainArgs, asked: &Given) -> Result<(), Failure> {
+    let sweep = arguments.sweep.as_ref();
+    let is_limited =
+        has_limits(asked) || sweep.is_some_and(|sweep| LIMITS.iter().any(|key| sweep.varies(key)));
+    let has_folds = arguments.folds.is_some() || sweep.is_some_and(|sweep| sweep.folds > 1);
+    let has_ensemble = arguments.ensemble.is_some();
+    let has_candidates = arguments.settings.has(key::CANDIDATES);
+    let line = if is_limited
+        && (sweep.is_some() || has_folds || has_ensemble || asked.is(key::LR_FINDER, "true"))
+    {
+        "--max-model-size and --max-latency give one model, so they suit no sweep, --folds, --ensemble or --lr-finder: \
+         leave them out"
+    } else if asked.has(key::TEACHER) && has_folds {
+        "a student cannot be cross-validated, because its teacher has trained on every fold: leave out --folds"
+    } else if asked.has(key::TEACHER) && sweep.is_none() && (has_ensemble || has_candidates) {
+        "--teacher trains one student: in place of --candidates or --ensemble, compare several with `coordinator sweep \
+         --teacher RUN --vary SETTING=VALUES`"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::usage(line.to_owned()))
+}
+
+/// Whether `--config` names a run's settings, and no flag or variable asks for other soft targets or a new measurement.
+fn is_repeated(sources: &Sources) -> Result<bool, Failure> {
+    let Some(Ok(_)) = sources
+        .file
+        .as_deref()
+        .filter(|file| file.ends_with(CONFIG))
+        .and_then(Path::parent)
+        .map(StoredRun::read)
+    else {
+        return Ok(false);
+    };
+    let asked = sources.merged()?;
+    let is_stored = if asked.has(key::TEACHER) {
+        sources
+            .stored_annotations()?
+            .is_some_and(|stored| stored.distillation.is_some())
+    } else {
+        sources
+            .file
+            .as_ref()
+            .is_some_and(|file| file.with_file_name(rundir::SPLIT).exists())
+    };
+    let own = Sources {
+        file: None,
+        ..sources.clone()
+    }
+    .merged()?;
+    let changes = |key: &str| match key {
+        key::TEACHER | key::UNLABELLED | key::CORRECTIONS => true,
+        key::MODEL | key::IMAGE_SIZE | key::BANDS => has_limits(&asked),
+        key::DATA => !asked.has(key::TEACHER),
+        key => LIMITS.contains(&key) || coordinator_config::decides_split(key),
+    };
+    Ok(is_stored && !own.texts().any(|(key, _)| changes(&key)))
+}
+
+/// Refuses to resume `run` with another teacher than its own. `latest` may have come to mean the run itself.
+fn check_teacher(run: &StoredRun, flags: &Given) -> Result<(), Failure> {
+    let Some(name) = flags.text(key::TEACHER) else {
+        return Ok(());
+    };
+    let named = named_run(name.as_ref())
+        .unwrap_or_default()
+        .filter(|_| name != LATEST);
+    match run.distillation()? {
+        Some(own) if named.is_none_or(|named| reviewed(&named).id == own.teacher.id) => Ok(()),
+        _ => Err(Failure::usage(
+            "a resume cannot change the teacher: leave out --teacher, or start a new run"
+                .to_owned(),
+        )),
+    }
+}

@@ -11,6 +11,12 @@ use source::{File, functions, has_word, names, without_tests};
 const LINES_OF_A_FILE: usize = 600;
 const LINES_OF_A_FUNCTION: usize = 80;
 const LINES_OF_MAIN: usize = 100;
+/// The files that start a process and may know the path of their own program. `doctor` tests the machine with separate
+/// jobs, and the exporter looks for Python in the program's environment.
+const KNOW_OWN_PROGRAM: [&str; 2] = [
+    "coordinator/src/commands/doctor/trainer.rs",
+    "coordinator/job/src/export/exporter.rs",
+];
 
 /// Fails if the sources break a rule.
 fn judge(rule: &str, violations: BTreeSet<String>) {
@@ -71,6 +77,51 @@ fn the_image_loader_does_not_depend_on_the_network() {
 #[test]
 fn no_file_imports_one_that_imports_it() {
     judge("a circle of files", map::in_cycles(&map::in_sources().1));
+}
+
+#[test]
+fn no_command_imports_another() {
+    judge("commands", map::between_commands());
+}
+
+/// A job runs all its stages in one process. Only the launcher of a packaged worker replaces its process.
+#[test]
+fn the_coordinator_never_starts_itself() {
+    let starts_itself = |file: &File| {
+        let tokens = without_tests(file.tokens.clone());
+        let replaces_process =
+            has_word(&tokens, "exec") && file.path != "coordinator/src/start_worker.rs";
+        let runs_own_program = has_word(&tokens, "current_exe") && has_word(&tokens, "Command");
+        replaces_process || runs_own_program && !KNOW_OWN_PROGRAM.contains(&file.path.as_str())
+    };
+    let found =
+        files_that(|file| is_in(file, &["coordinator/"]) && !is_test(file) && starts_itself(file));
+    judge("exec", found);
+}
+
+#[test]
+fn a_package_and_its_library_are_named_after_their_folder() {
+    let manifest =
+        std::fs::read_to_string(source::root().join("Cargo.toml")).expect("the manifest");
+    let (_, members) = manifest.split_once("members = [").expect("the members");
+    let (members, _) = members.split_once(']').expect("their end");
+    let is_misnamed = |folder: &&str| {
+        let path = source::root().join(folder).join("Cargo.toml");
+        let manifest = std::fs::read_to_string(path).expect("a manifest");
+        let name_in = |section: &str| {
+            let (_, rest) = manifest.split_once(section)?;
+            let mut lines = rest.lines().take_while(|line| !line.starts_with('['));
+            lines.find_map(|line| line.strip_prefix("name = "))
+        };
+        let last = folder.rsplit('/').next().unwrap_or(folder);
+        let package = name_in("[package]").unwrap_or_default().trim_matches('"');
+        !package.ends_with(last) || name_in("[lib]").is_some()
+    };
+    let folders = members.split('"').skip(1).step_by(2);
+    judge(
+        "names",
+        folders.filter(is_misnamed).map(str::to_owned).collect(),
+    );
 }
 
 #[test]

@@ -67,6 +67,37 @@ pub(crate) fn in_sources() -> (Graph, Graph) {
     (components, files)
 }
 
+/// Returns the imports by which one module in `coordinator/src/commands` reaches into another.
+pub(crate) fn between_commands() -> BTreeSet<String> {
+    let command_of = |path: &[String]| match path {
+        [library, folder, command, ..] if library == "coordinator" && folder == "commands" => {
+            Some(command.clone())
+        }
+        _ => None,
+    };
+    let modules = source::modules();
+    assert!(
+        modules
+            .iter()
+            .any(|module| command_of(&module.name).is_some())
+    );
+    let mut found = BTreeSet::new();
+    for module in &modules {
+        let Some(from) = command_of(&module.name) else {
+            continue;
+        };
+        let imported = source::names(&module.tokens)
+            .into_iter()
+            .filter_map(|name| command_of(&resolve(module, &name)));
+        found.extend(
+            imported
+                .filter(|to| *to != from)
+                .map(|to| format!("{} imports {to}", module.file)),
+        );
+    }
+    found
+}
+
 /// Returns the imports between the top-level modules of `coordinator/core`. A name that the root of the crate re-exports
 /// counts as an import of the module that it comes from.
 pub(crate) fn of_the_core() -> Graph {

@@ -185,9 +185,10 @@ azurite:
 
 # ONLY= has parts of the names of classes or tests.
 .PHONY: bucket-test
-bucket-test: setup $(STORE) ## Lose machines and requests of runs in a real store (STORE=seaweedfs, minio or azurite; ONLY= KILLS=20 OUTAGE=120 SEED=)
+bucket-test: setup $(STORE) $(if $(PYTHON),,$(PYTHON_STAMP)) ## Lose machines and requests of runs in a real store (STORE=seaweedfs, minio or azurite; ONLY= KILLS=20 OUTAGE=120 SEED=)
 	cargo build $(TESTED)
 	STORE=$(STORE) WEED="$(WEED)" MINIO="$(MINIO)" AZURITE="$(AZURITE)" KILLS="$(KILLS)" OUTAGE="$(OUTAGE)" SEED="$(SEED)" \
+	    PACKAGE_PYTHON="$(abspath $(or $(PYTHON),$(PYTHON_TEST)/venv/bin/python))" \
 	    $(TOOLS) python3 tests/bucket/side_by_side.py --programs $(TARGET)/release $(ONLY)
 
 # Without strace and these weights, two scenarios would be skipped.

@@ -9,10 +9,13 @@ import shutil
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 
 import digests
 import in_bucket
+import limited
 import measurements
 import moments
 import rounds
@@ -270,8 +273,9 @@ def main() -> None:
     given = parser.parse_args()
     cases = [case for case in CASES if given.only in case.name]
     bucket_cases = [name for name in in_bucket.NAMES if given.only in name]
-    if not cases and not bucket_cases:
-        names = [*(case.name for case in CASES), *in_bucket.NAMES]
+    limited_cases = [name for name in limited.NAMES if given.only in name]
+    if not cases and not bucket_cases and not limited_cases:
+        names = [*(case.name for case in CASES), *in_bucket.NAMES, *limited.NAMES]
         parser.error(f"no case matches {given.only!r}; the cases are {', '.join(names)}")
     stop_once()
     state = given.state.resolve()
@@ -280,12 +284,16 @@ def main() -> None:
     except (Failed, OSError) as error:
         sys.exit(str(error))
     identical = sum(comparison.check(given.programs, case) for case in cases)
+    others: list[Iterator[tuple[str, list[str]]]] = []
     if bucket_cases:
         auto = comparison.flags(AUTO, comparison.runs)
-        for name, different in in_bucket.differences(comparison.released, given.programs, bucket_cases, auto):
-            say(f"{name:<38} {'DIFFERS: ' + ', '.join(different) if different else 'identical'}")
-            identical += not different
-    total = len(cases) + len(bucket_cases)
+        others.append(in_bucket.differences(comparison.released, given.programs, bucket_cases, auto))
+    if limited_cases:
+        others.append(limited.differences(comparison.released, given.programs, limited_cases))
+    for name, different in chain(*others):
+        say(f"{name:<38} {'DIFFERS: ' + ', '.join(different) if different else 'identical'}")
+        identical += not different
+    total = len(cases) + len(bucket_cases) + len(limited_cases)
     say(f"{identical} of {total} cases are identical to {REVISION}")
     sys.exit(identical != total)
 

@@ -8,6 +8,7 @@ mod frozen;
 pub(crate) mod own_models;
 mod phases;
 mod precise_batch_norm;
+mod stages;
 mod students;
 mod study;
 pub(crate) mod sweep;

@@ -1,0 +1,126 @@
+//! Tests that a job keeps its plan, its address and its remote workers through its stages. `tests/bucket/limits.py`
+//! kills a job in each of them.
+
+use std::fs;
+
+use integration_tests::{
+    Ended, METRICS, PATIENT, Run, assert_contains, assert_succeeded, flag, read, words,
+};
+use serde_json::Value;
+
+use crate::results::review::Project;
+use crate::training::backbones::write_weights;
+
+const AUTO: &str = "--data=classes.csv --test-fraction=0.2 --limit-per-class=12 --model=tiny --image-size=32 \
+    --device=cpu --precision=fp32 --threads-per-worker=1";
+
+/// Returns each stage of a stored or served plan as its name and its state.
+fn states(plan: &Value) -> Vec<String> {
+    let stages = plan["stages"].as_array().unwrap().iter();
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    stages
+        .map(|stage| text(&stage["name"]) + " " + &text(&stage["state"]))
+        .collect()
+}
+
+fn stage(run: &Ended, name: &str) -> Value {
+    let plan = run.json("plan.json");
+    let mut stages = plan["stages"].as_array().unwrap().iter();
+    stages.find(|stage| stage["name"] == name).unwrap().clone()
+}
+
+#[test]
+fn a_resume_during_the_trials_keeps_the_ensemble() {
+    let project = Project::new();
+    let weights = flag("pretrained", write_weights(project.0.path(), "tiny"));
+    let own = words("--recipe=auto --epochs=3 --ensemble=2");
+    let flags = [&words(AUTO), METRICS, &own, &[weights.as_str()]].concat();
+    // Without workers, the job stays in its first stage.
+    let mut run = Run::start_in(&project.0, &[&flags, PATIENT].concat());
+    run.until("the trials", |run| {
+        run.metric(r#"finetune_stage_info{stage="trials",state="running"}"#) == Some(1.0)
+    });
+    let served: Value = serde_json::from_str(&run.get("/status").unwrap()).unwrap();
+    let planned = [
+        "trials running",
+        "comparison pending",
+        "training pending",
+        "ensemble pending",
+        "test pending",
+    ];
+    assert_eq!(states(&served), planned);
+    let killed = run.kill_all();
+    assert_eq!(states(&killed.json("plan.json")), planned);
+
+    let resumed = killed.resume_in(&project.0, &["--no-spawn=false"]).finish();
+    assert_eq!(resumed.json("study.json")["ensemble"], 2);
+    assert_eq!(stage(&resumed, "ensemble")["state"], "finished");
+    let trials = stage(&resumed, "trials");
+    assert_eq!(trials["done"], resumed.events("trial").len());
+    assert_eq!(trials["total"], trials["done"]);
+    assert_eq!(
+        stage(&resumed, "comparison")["done"],
+        resumed.candidates().len()
+    );
+}
+
+#[test]
+fn further_epochs_reopen_the_training_and_the_test() {
+    let project = Project::new();
+    let own = words("--pretrained=none --recipe=notebook --image-size=33 --epochs=2 --patience=9");
+    let first = Run::start_in(&project.0, &[&words(AUTO), METRICS, &own].concat()).finish();
+    assert_eq!(
+        states(&first.json("plan.json")),
+        ["training finished", "test finished"]
+    );
+    assert_eq!(stage(&first, "training")["done"], 2);
+    assert_eq!(stage(&first, "test")["done"], first.images("test").len());
+
+    // A run of an earlier version has no plan.
+    fs::remove_file(first.path().join("plan.json")).unwrap();
+    fs::remove_file(first.path().join("checksums.json")).unwrap();
+    let second = first.resume_in(&project.0, &["--epochs=3"]).finish();
+    assert_eq!(stage(&second, "training")["done"], 3);
+    let result = stage(&second, "test")["result"].to_string();
+    let accuracy = 100.0 * second.json("test.json")["test_accuracy"].as_f64().unwrap();
+    assert_contains(&result, &[&format!("test accuracy {accuracy:.2}")]);
+}
+
+#[test]
+fn a_limit_keeps_its_remote_workers_and_divides_its_time() {
+    let project = Project::new();
+    let weights = flag("pretrained", write_weights(project.0.path(), "tiny"));
+    // The teacher has no other backbone.
+    write_weights(project.0.path(), "efficientnet_b0");
+    let own = words(
+        "--unlabelled=inbox --effort=quick --candidates=1 --epochs=2 --max-model-size=3 --max-time=2h --workers=2",
+    );
+    let flags = [&words(AUTO), METRICS, PATIENT, &own, &[weights.as_str()]].concat();
+    let mut run = Run::start_with(&flags, |command| {
+        command.current_dir(&project.0).env("HF_HUB_OFFLINE", "1");
+    });
+    let workers = [run.join_in(&project.0), run.join_in(&project.0)];
+    let student = run.finish();
+    assert_succeeded(workers);
+    assert!(student.path().join("model.onnx").exists());
+    assert_eq!(student.epochs().len(), 2);
+    let teacher = read(format!("{}-teacher/config.toml", student.path().display()));
+    for settings in [teacher, student.text("config.toml")] {
+        assert_contains(&settings, &[r#"max-time = "3600s""#, "no-spawn = true"]);
+    }
+    let states = states(&student.json("plan.json"));
+    assert_eq!(states[0], "teacher-trials finished");
+    assert_eq!(
+        states[4..],
+        [
+            "teaching finished",
+            "training finished",
+            "test finished",
+            "export finished"
+        ]
+    );
+
+    // The same command must not give the student the time of the whole job.
+    let repeated = student.resume_in(&project.0, &["--max-time=2h"]).finish();
+    assert!(!repeated.said().contains("max-time"), "{}", repeated.said());
+}

@@ -231,19 +231,22 @@ impl Conductor {
         let work = move |output: &Output| {
             let run = location(&config);
             let workers = WorkerArgs::of_job(&config);
-            match (task, plan.ensemble_size) {
-                (Task::Ensemble, Some(size)) => {
-                    ensemble::run(&run, size, &workers, output).map(Some)
-                }
-                (Task::Test, _) => test::run(&run, &workers, output),
-                (Task::PairedTest, _) => Ok(Some(paired::after_training(&run, &config, output))),
+            let result = match (task, plan.ensemble_size) {
+                (Task::Ensemble, Some(size)) => Some(ensemble::run(&run, size, &workers, output)?),
+                (Task::Test, _) => test::run(&run, &workers, output)?,
                 (Task::Export, _) => {
-                    let result = export::deliver(&run, &config, plan.trains_teacher(), output)?;
-                    print(&format!("{result}\n"))?;
-                    Ok(Some(result))
+                    Some(export::run(&run, &config, plan.trains_teacher(), output)?)
                 }
-                _ => Ok(None),
+                // It prints its result at more length.
+                (Task::PairedTest, _) => {
+                    return Ok(Some(paired::after_training(&run, &config, output)));
+                }
+                _ => None,
+            };
+            if let Some(line) = &result {
+                print(&format!("{line}\n"))?;
             }
+            Ok(result)
         };
         match self.in_background(work).await? {
             Some(Some(result)) => self.stages.change(|plan| plan.finish(result)),

@@ -2,11 +2,10 @@
 
 mod rival;
 
-use std::num::NonZeroUsize;
 use std::path::Path;
 
 use common::inference::LatencyRequest;
-use coordinator_config::{Device, RunConfig};
+use coordinator_config::RunConfig;
 use coordinator_core::words::count;
 use export::{Dtype, Interface};
 use models::Model;
@@ -33,22 +32,9 @@ const TOO_SLOW: f64 = 1.1;
 /// What the table calls the candidate that a run delivers in place of its student.
 const CANDIDATE: &str = "delivered";
 
-pub(crate) fn run(location: &Path, config: &RunConfig) -> Result<(), Failure> {
-    let teacher = find::trained(location)?.distillation()?;
-    let teacher = teacher.and_then(|distillation| find_reviewed(&distillation.teacher, None));
-    let is_own = teacher.is_some_and(|teacher| teacher.path.join(rundir::STUDENT).exists());
-    let result = deliver(
-        location,
-        config,
-        is_own && config.has_limits(),
-        &Output::new(config.log_format),
-    )?;
-    print(&format!("{result}\n"))
-}
-
 /// Measures the run's model, writes its ONNX file if the job has limits, and returns the result. `has_own_teacher`
 /// says whether the job has trained the teacher itself, because of a limit.
-pub(crate) fn deliver(
+pub(crate) fn run(
     location: &Path,
     config: &RunConfig,
     has_own_teacher: bool,
@@ -99,19 +85,6 @@ struct Stage<'a> {
 impl Stage<'_> {
     fn metric(&self) -> Metric {
         Metric::headline(self.config.layout.objective())
-    }
-
-    fn workers(&self) -> WorkerArgs {
-        let config = self.config;
-        WorkerArgs {
-            workers: NonZeroUsize::MIN,
-            device: if config.no_spawn {
-                Device::Auto
-            } else {
-                config.device
-            },
-            worker_binary: config.worker_binary.clone(),
-        }
     }
 
     /// Returns what the table calls the model of `run`.
@@ -174,7 +147,7 @@ impl Stage<'_> {
         let mut run = find::trained(self.location)?;
         if run.delivered() == Delivered::Candidate {
             self.output.note("the run delivers a candidate of the teacher's job, which fits and beats the student");
-            test::run(self.location, &self.workers(), self.output)?;
+            test::run(self.location, &WorkerArgs::of_job(self.config), self.output)?;
             run = find::trained(self.location)?;
         }
         let max_bytes = max_bytes(self.config);

@@ -39,14 +39,13 @@ pub(crate) fn figures<'a>(
             }
         };
         let (name, text) = (metric.title(), |value| format_value(metric, value));
-        let between = if metric.is_fraction() { "–" } else { " to " };
         for (short, set) in [("test", SetKind::Test), ("val", SetKind::Validation)] {
             let estimate = |run: &Assessment| estimate(run, set, metric);
             let short = format!("{short} {name}").to_uppercase();
             let long = format!("{} {name}", set.name());
             add([&short, &long], &|run| Some(text(estimate(run)?.value)));
             add(["95 % CI", "  95 % CI"], &|run| {
-                Some(format_interval(metric, estimate(run)?.interval?, between))
+                Some(interval_cell(metric, estimate(run)?.interval?))
             });
             // The baseline of an accuracy is worth a column only if the classes are unbalanced.
             let is_unbalanced = |run: &Assessment| {
@@ -81,7 +80,12 @@ pub(crate) fn figures<'a>(
     figures
 }
 
-fn predicts_with(run: &StoredRun) -> String {
+pub(crate) fn interval_cell(metric: Metric, bounds: [f64; 2]) -> String {
+    let between = if metric.is_fraction() { "–" } else { " to " };
+    format_interval(metric, bounds, between)
+}
+
+pub(crate) fn predicts_with(run: &StoredRun) -> String {
     match (run.delivered(), run.tested()) {
         (Delivered::BestWeights, _) => "best weights".to_owned(),
         (Delivered::Candidate, _) => {
@@ -111,14 +115,15 @@ pub(crate) fn state(state: &RunState) -> String {
         RunState::Running => "running".to_owned(),
         RunState::Ended(reason) => format!("ended ({})", printable(reason)),
         RunState::Interrupted => "interrupted".to_owned(),
-        RunState::Failed(reason) => {
-            const SHOWN: usize = 48;
-            let reason = printable(reason);
-            let mut short: String = reason.chars().take(SHOWN).collect();
-            if short.len() < reason.len() {
-                short.push('…');
-            }
-            format!("failed ({short})")
-        }
+        RunState::Failed(reason) => format!("failed ({})", shortened(reason, 48)),
+    }
+}
+
+/// Returns `text` in printable form, cut off after `length` characters.
+pub(crate) fn shortened(text: &str, length: usize) -> String {
+    let text = printable(text);
+    match text.char_indices().nth(length) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
     }
 }

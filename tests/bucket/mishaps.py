@@ -63,7 +63,7 @@ class Mishaps(Scenario):
         machine = self.machine()
         listing = machine.run("runs", self.url.removesuffix("/broken"))
         self.assertRegex(listing, r"/edited +ended")
-        self.assertRegex(listing, r"/broken +unreadable: .*metrics.jsonl is missing")
+        self.assertRegex(listing, r"/broken +unreadable\s+.*metrics.jsonl is missing")
         copy = machine.run("download", self.url.replace("/broken", "/edited")).strip()
         self.assertEqual((machine.disk / copy / "model-card.md").read_text(), "My notes")
 

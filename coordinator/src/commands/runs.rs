@@ -1,8 +1,9 @@
 //! `coordinator runs`: lists the runs in `runs/` or another directory.
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
-use coordinator_config::{DEFAULT_RUNS, RunConfig};
+use coordinator_config::{DEFAULT_RUNS, Given, RunConfig, key};
 use coordinator_core::warning::Warning;
 use coordinator_job::exit::Failure;
 use coordinator_job::output::{print, printable_path, table};
@@ -11,13 +12,19 @@ use coordinator_job::stored::remote;
 use input::text::printable;
 use jiff::Timestamp;
 use mirror::read::{self, Listed};
-use report::assessment::{Assessment, SetKind};
-use report::scores::epoch_metrics;
+use models::Model;
+use report::assessment::{Assessment, SetKind, objective};
+use report::scores::{epoch_metrics, format_value};
 use rundir::{Delivered, RunState, StoredRun, run_directories};
 use scoring::Metric;
 use serde_json::{Value, json};
 
-use crate::run_table::{estimate, figures, or_dash, state, warnings};
+use crate::run_table::{estimate, interval_cell, or_dash, predicts_with, shortened, warnings};
+
+/// The most characters of the name of a model or a data set.
+const NAME_LENGTH: usize = 18;
+/// The most characters of the cause of a failure.
+const NOTE_LENGTH: usize = 95;
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct RunsArgs {
@@ -33,7 +40,7 @@ pub struct RunsArgs {
 type Found = (PathBuf, Result<StoredRun, FindError>);
 
 impl RunsArgs {
-    /// Prints one line per run, newest first. The line of an unreadable run gives the reason.
+    /// Prints the runs, newest first. An unreadable run is listed with the reason.
     pub fn run(self) -> Result<(), Failure> {
         let url = remote::url(&self.folder)?;
         let mut runs = match &url {
@@ -76,38 +83,122 @@ fn downloaded((url, copy): Listed) -> Found {
     (url.to_string().into(), read())
 }
 
+/// Formats a table with a row for each run. What is rare and long follows its row as a note, to keep the table narrow.
 fn listed(runs: &[Found], now: Timestamp) -> String {
-    let figures = figures(runs.iter().filter_map(|(_, run)| run.as_ref().ok()), 1);
-    let titles = figures.iter().map(|([title, _], _)| title.as_str());
-    let header = ["RUN", "STATE", "EPOCHS", "BEST", "LOSS"].into_iter();
-    let header = header.chain(titles).chain(["AGE"]).map(str::to_owned);
-    let mut rows = vec![Vec::from_iter(header)];
-    let mut columns = Vec::from_iter(figures.into_iter().map(|(_, cells)| cells.into_iter()));
+    let readable = runs.iter().filter_map(|(_, run)| run.as_ref().ok());
+    let metrics: BTreeSet<Metric> = readable
+        .filter_map(|run| epoch_metrics(objective(run)).next())
+        .collect();
+    let shared = metrics.first().filter(|_| metrics.len() == 1);
+    let result = shared.map_or("result", |metric| metric.title());
+    let header = [
+        "run", "state", "model", "data", result, "95 % CI", "warn", "age",
+    ];
+    let mut rows = vec![header.map(str::to_uppercase).to_vec()];
+    let mut notes = vec![Vec::new()];
     for (path, run) in runs {
-        let mut cells = vec![printable_path(path)];
-        match run {
-            Ok(run) => cells.extend(row(run, columns.iter_mut().filter_map(Iterator::next), now)),
-            Err(error) => cells.push(printable(&format!("unreadable: {error}"))),
-        }
-        rows.push(cells);
+        let (cells, note) = match run {
+            Ok(run) => row(run, shared.is_none(), now),
+            Err(error) => (vec!["unreadable".to_owned()], vec![error.to_string()]),
+        };
+        rows.push([vec![printable_path(path)], cells].concat());
+        notes.push(note);
     }
-    table(&rows, 2)
+    let mut text = String::new();
+    for (line, notes) in table(&rows, 4).lines().zip(notes) {
+        text += &format!("{line}\n");
+        text.extend(
+            notes
+                .iter()
+                .map(|note| format!("    {}\n", printable(note))),
+        );
+    }
+    text
 }
 
-fn row(run: &StoredRun, figures: impl Iterator<Item = String>, now: Timestamp) -> Vec<String> {
-    let best = run.record.best();
-    let was_killed = matches!(run.state, RunState::Interrupted) && run.record.outcome().is_none();
-    let cause = if was_killed { " (killed)" } else { "" };
-    let mut row = vec![
-        state(&run.state) + cause,
-        run.record.epochs.len().to_string(),
-        or_dash(run.record.best_epoch().map(|epoch| epoch.to_string())),
-        or_dash(best.map(|best| format!("{:.4}", best.validation_loss))),
+/// Returns the cells of a run after its path, and its notes. The result is that on the test set, if there is one.
+fn row(run: &StoredRun, names_metric: bool, now: Timestamp) -> (Vec<String>, Vec<String>) {
+    let mut notes = Vec::new();
+    let state = match &run.state {
+        RunState::Running => "running",
+        RunState::Ended(_) => "ended",
+        RunState::Interrupted if run.record.outcome().is_none() => "interrupted (killed)",
+        RunState::Interrupted => "interrupted",
+        RunState::Failed(reason) => {
+            notes.push(shortened(reason, NOTE_LENGTH));
+            "failed"
+        }
+    };
+    if run.delivered() != Delivered::BestWeights {
+        notes.push(format!("predicts with: {}", predicts_with(run)));
+    }
+    let results = Assessment::read_figures(run);
+    let (mut result, mut interval) = (None, None);
+    if let Some(metric) = epoch_metrics(results.objective).next()
+        && let Some((set, name, estimate)) = [(SetKind::Test, "test"), (SetKind::Validation, "val")]
+            .into_iter()
+            .find_map(|(set, name)| Some((set, name, estimate(&results, set, metric)?)))
+    {
+        let title = if names_metric { metric.title() } else { "" };
+        let words = format!("{name} {title}");
+        result = Some(format!(
+            "{} {}",
+            words.trim_end(),
+            format_value(metric, estimate.value)
+        ));
+        interval = estimate
+            .interval
+            .map(|bounds| interval_cell(metric, bounds));
+        notes.extend(imbalance(&results, set));
+    }
+    let (model, data) = model_and_data(run);
+    // The title of the demo set's model is a description, and its name is shorter.
+    let model = [Model::title_of(&model), &model]
+        .into_iter()
+        .min_by_key(|name| name.len())
+        .unwrap_or_default();
+    let name = |data: String| {
+        let name = Path::new(&data).file_name().and_then(|name| name.to_str());
+        shortened(name.unwrap_or(&data), NAME_LENGTH)
+    };
+    let cells = vec![
+        state.to_owned(),
+        shortened(model, NAME_LENGTH),
+        or_dash(data.map(name)),
+        or_dash(result),
+        or_dash(interval),
+        warnings(run).len().to_string(),
+        or_dash(run.record.began().and_then(|began| age(began, now))),
     ];
-    row.extend(figures);
-    let began = run.record.began();
-    row.push(or_dash(began.and_then(|began| age(began, now))));
-    row
+    (cells, notes)
+}
+
+/// Returns the figures that an accuracy on unbalanced classes needs beside it.
+fn imbalance(results: &Assessment, set: SetKind) -> Option<String> {
+    let evaluation = &results.set(set)?.evaluation;
+    let balanced = evaluation.value(Metric::BalancedAccuracy);
+    let balanced = balanced.filter(|_| evaluation.is_unbalanced())?;
+    let baseline = estimate(results, set, Metric::Accuracy)?.baseline?;
+    let [balanced, baseline] =
+        [balanced, baseline].map(|value| format_value(Metric::Accuracy, value));
+    Some(format!(
+        "unbalanced classes: balanced accuracy {balanced}, majority baseline {baseline}"
+    ))
+}
+
+/// Returns a run's values of `--model` and `--data`. The model is `auto` until the trials have chosen one.
+fn model_and_data(run: &StoredRun) -> (String, Option<String>) {
+    let settings = toml::from_str::<Given>(&run.settings).unwrap_or_default();
+    let model = settings.text(key::MODEL).unwrap_or_else(|| {
+        let default = Model::default().name();
+        if settings.has_to_choose() {
+            Model::AUTO
+        } else {
+            default
+        }
+        .to_owned()
+    });
+    (model, settings.text(key::DATA))
 }
 
 fn age(began: &str, now: Timestamp) -> Option<String> {
@@ -138,8 +229,11 @@ fn object((path, run): &Found) -> Value {
     };
     let best = run.record.best();
     let warnings = warnings(run);
+    let (model, data) = model_and_data(run);
     let mut object = json!({
         "run": path,
+        "model": model,
+        "data": data,
         "state": state,
         "reason": reason,
         "epochs": run.record.epochs.len(),
@@ -185,7 +279,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let run = |name: &str, losses: &[f64], end| {
             let path = folder.path().join(name);
-            fixture::run(&path, "", losses, end);
+            fixture::run(&path, "data = '/srv/photos'", losses, end);
             path
         };
         let paths = [
@@ -200,16 +294,18 @@ mod tests {
 
         let text = listed(&runs, "2026-01-01T03:00:00Z".parse().unwrap());
         let words = |line: &str| Vec::from_iter(line.split_whitespace().skip(1)).join(" ");
-        let lines: Vec<String> = text.lines().skip(1).map(words).collect();
+        let rows = text.lines().skip(1).filter(|line| !line.starts_with(' '));
         assert_eq!(
-            lines[..4],
+            rows.map(words).collect::<Vec<_>>(),
             [
-                "ended (patience) 3 2 0.2500 75.00 % 3 h",
-                "failed (the disk is full) 0 - - - 3 h",
-                "interrupted 1 1 0.7500 25.00 % 3 h",
-                "interrupted (killed) 1 1 0.7500 25.00 % 3 h"
+                "ended ResNet18 photos val 75.00 % - 0 3 h",
+                "failed ResNet18 photos - - 0 3 h",
+                "interrupted ResNet18 photos val 25.00 % - 0 3 h",
+                "interrupted (killed) ResNet18 photos val 25.00 % - 0 3 h",
+                "unreadable",
             ]
         );
+        assert_eq!(text.lines().nth(3), Some("    the disk is full"));
         assert!(
             text.contains("unreadable") && text.contains("damaged in line 1"),
             "{text}"
@@ -217,6 +313,10 @@ mod tests {
 
         let first = object(&runs[0]);
         assert_eq!(first["state"], "ended");
+        assert_eq!(
+            [&first["model"], &first["data"]],
+            ["resnet18", "/srv/photos"]
+        );
         assert_eq!(first["reason"], "patience");
         assert_eq!(first["best_epoch"], 2);
         assert_eq!(first["validation_loss"], 0.25);
@@ -242,9 +342,9 @@ mod tests {
         let text = listed(&runs, "2026-01-01T03:00:00Z".parse().unwrap());
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         for said in [
-            "LOSS TEST ACCURACY 95 % CI VAL ACCURACY 95 % CI VAL BALANCED BASELINE AGE",
-            "0.0800 73.00 % 63.6–80.7 % 92.00 % 85.0–95.9 % 50.00 % 92.00 % 3 h",
-            "0.0800 - - 92.00 %",
+            "DATA ACCURACY 95 % CI WARN AGE",
+            "test 73.00 % 63.6–80.7 % 0 3 h resumed",
+            "val 92.00 % 85.0–95.9 % 0 3 h unbalanced classes: balanced accuracy 50.00 %, majority baseline 92.00 %",
         ] {
             assert!(text.contains(said), "{said} in {text}");
         }
@@ -254,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn each_task_has_its_own_columns() {
+    fn each_task_has_its_own_metric() {
         let folder = tempfile::tempdir().unwrap();
         let runs = ["regression", "single-label"].map(|task| {
             let path = folder.path().join(task);
@@ -266,15 +366,53 @@ mod tests {
         std::fs::create_dir(runs[0].0.join("epochs")).unwrap();
         std::fs::write(runs[0].0.join("epochs/001.json"), epoch.to_string()).unwrap();
         let text = |runs| Vec::from_iter(listed(runs, Timestamp::MIN).split_whitespace()).join(" ");
-        assert!(text(&runs[..1]).contains("LOSS VAL MAE 95 % CI BASELINE AGE"));
+        assert!(text(&runs[..1]).contains("DATA MAE 95 % CI"));
         for said in [
-            "0.5000 - 2.500 2.000 to 3.000 7.000",
-            "0.5000 50.00 % - - -",
+            "DATA RESULT 95 % CI",
+            "val MAE 2.500 2.000 to 3.000",
+            "val accuracy 50.00 % -",
         ] {
             assert!(text(&runs).contains(said), "{}", text(&runs));
         }
         assert_eq!(object(&runs[0])["validation_mae_baseline"], 7.0);
         assert_eq!(object(&runs[0]).get("validation_accuracy"), None);
+    }
+
+    #[test]
+    fn usual_runs_are_told_apart_within_100_columns() {
+        let folder = tempfile::tempdir().unwrap();
+        let settings = [
+            "model = 'mobilenetv3_large_100'\ndata = 's3://pets/photos/'",
+            "recipe = 'auto'\ndata = 'lists/ages.csv'",
+            "model = 'tiny'\ndata = 'demo'",
+            "model = 'Residual@70246c8a77a6'\ndata = 'demo'",
+        ];
+        let runs: Vec<Found> = (0..)
+            .zip(settings)
+            .map(|(number, settings)| {
+                let name = format!("runs/20270104-05212{number}");
+                let path = folder.path().join(&name);
+                fixture::run(&path, settings, &[0.25], Some(("patience", true)));
+                let test =
+                    json!({"epoch": 1, "test_loss": 1, "test_accuracy": 0.73, "samples": 100});
+                std::fs::write(path.join("test.json"), test.to_string()).unwrap();
+                (name.into(), local(path).1)
+            })
+            .collect();
+        let text = listed(&runs, "2026-01-01T01:30:00Z".parse().unwrap());
+        assert!(
+            text.lines().all(|line| line.chars().count() <= 100),
+            "{text}"
+        );
+        let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        for said in [
+            "ended MobileNetV3-Large photos",
+            "ended auto ages.csv",
+            "ended tiny demo",
+            "ended Residual demo",
+        ] {
+            assert!(words.contains(said), "{text}");
+        }
     }
 
     #[test]

@@ -21,16 +21,24 @@ JOB = (
 )
 
 
+def without_metadata(weights: bytes) -> bytes:
+    """Makes the weights of a run look like downloaded ones, which a job with a teacher accepts."""
+    end = 8 + int.from_bytes(weights[:8], "little")
+    tensors = json.loads(weights[8:end])
+    del tensors["__metadata__"]
+    return weights[:8] + json.dumps(tensors, separators=(",", ":")).encode().ljust(end - 8) + weights[end:]
+
+
 def write_inputs(programs: Path, folder: Path) -> None:
     """Fills the working directory of the job with images of the demo set, and with weights that were trained on it."""
     scratch = folder / "scratch"
     scratch.mkdir(parents=True)
     for model, images, weights in ("tiny", 16, "tiny.safetensors"), ("efficientnet_b0", 2, WEIGHTS):
-        flags = ("--data=demo", "--pretrained=none", "--epochs=1", "--image-size=32", f"--limit-per-class={images}")
+        flags = ("--data=demo", "--pretrained=none", "--epochs=1", "--image-size=40", f"--limit-per-class={images}")
         with Run(programs, scratch / model, *MACHINE, *flags, f"--model={model}") as run:
             run.ends()
         (folder / weights).parent.mkdir(parents=True, exist_ok=True)
-        (scratch / model / "best.safetensors").rename(folder / weights)
+        (folder / weights).write_bytes(without_metadata((scratch / model / "best.safetensors").read_bytes()))
     for name in "circle", "cross":
         for number, image in enumerate(sorted(scratch.glob(f"data/demo/*/{name}/*"))[-16:]):
             target = folder / ("photos" if number < 12 else "inbox") / f"new-{name}"
@@ -48,8 +56,11 @@ class Directories:
 
     @classmethod
     def among(cls, folders: Iterable[Path]) -> "Directories":
-        runs = {(run / "student.json").exists(): run for run in folders if (run / "config.toml").exists()}
-        return cls(runs.get(True), runs.get(False))
+        runs = [run for run in folders if (run / "config.toml").exists()]
+        teacher, student = (
+            next((run for run in runs if (run / name).exists()), None) for name in ("student.json", "corrections.json")
+        )
+        return cls(teacher, student)
 
     def stage(self) -> str | None:
         """Returns the first unfinished stage of the stored plan."""
@@ -71,14 +82,15 @@ def has_finished(run: Path | None) -> bool:
     return run is not None and journals(run, "ended") and lines(run / "events.jsonl")[-1]["event"] == "ended"
 
 
-# In the order in which the job reaches them.
+# In the order in which the job reaches them. Each holds from then on.
 MOMENTS: dict[str, Callable[[Directories], bool]] = {
     "in the trials": lambda runs: journals(runs.teacher, "trial"),
     "after the trials": lambda runs: journals(runs.teacher, "recipe_chosen"),
-    "in the comparison": lambda runs: has(runs.teacher, "candidates/*/epochs/001.json"),
-    "after the comparison": lambda runs: runs.stage() == "teacher-training",
+    # The teacher's directory shows the epochs of its first candidate.
+    "in the comparison": lambda runs: has(runs.teacher, "epochs/001.json"),
+    "after the comparison": lambda runs: runs.stage() not in (None, "teacher-trials", "teacher-comparison"),
     "after the teacher": lambda runs: has_finished(runs.teacher),
-    "in the teaching": lambda runs: runs.stage() == "teaching",
+    "in the teaching": lambda runs: runs.stage() == "teaching" or runs.student is not None,
     "after the teaching": lambda runs: runs.student is not None,
     "in the student's training": lambda runs: has(runs.student, "epochs/001.json"),
     "after the student": lambda runs: has_finished(runs.student),

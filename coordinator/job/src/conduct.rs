@@ -250,7 +250,9 @@ impl Conductor {
         };
         match self.in_background(work).await? {
             Some(Some(result)) => self.stages.change(|plan| plan.finish(result)),
-            Some(None) => self.stages.change(|plan| plan.skip("nothing to do")),
+            Some(None) => self
+                .stages
+                .change(|plan| plan.skip("no ensemble, or no test set")),
             None => return Ok(ExitCode::Interrupted),
         }
         Ok(ExitCode::Success)
@@ -294,6 +296,10 @@ impl Conductor {
     /// Releases the lease and stops the servers of a job that has `ended`.
     async fn close(&mut self, mut ended: Result<ExitCode, Failure>) -> Result<ExitCode, Failure> {
         self.stages.change(Plan::stop);
+        // An interrupted stage may still hold the lease. The error of the job matters more than this one.
+        if ended.is_err() {
+            let _ = self.store_plan().await;
+        }
         if let Some(lease) = self.lease.take() {
             ended = remote::close(lease, ended, self.arguments.upload_timeout, &self.output).await;
         }

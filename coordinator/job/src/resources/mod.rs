@@ -6,7 +6,6 @@ pub(crate) mod servers;
 pub(crate) mod signals;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -29,8 +28,6 @@ pub(crate) struct Resources {
     /// The console between the runs. Each run gets its successor.
     pub(crate) console: Progress,
     pub(crate) logs: LogTrace,
-    /// The path of the worker program, or `None` with `--no-spawn`.
-    pub(crate) worker_program: Option<PathBuf>,
     /// Whether a run has found that peer-to-peer transfers hang on this machine.
     pub(crate) p2p_hangs: Arc<AtomicBool>,
 }
@@ -65,7 +62,6 @@ impl Resources {
             signals: Signals::default(),
             console,
             logs,
-            worker_program: reserved.worker_program,
             p2p_hangs: Arc::default(),
         })
     }

@@ -2,7 +2,6 @@
 //! happens before the run directory is created, so a job that cannot start leaves nothing behind.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 
 use coordinator_config::RunConfig;
 use coordinator_core::words::count;
@@ -15,8 +14,6 @@ use tokio::net::TcpListener;
 use crate::exit::Failure;
 
 pub struct Reserved {
-    /// The path of the worker program, or `None` with `--no-spawn`.
-    pub(crate) worker_program: Option<PathBuf>,
     pub(crate) access: Access,
     pub(crate) grpc: TcpListener,
     pub(crate) http: TcpListener,
@@ -29,12 +26,10 @@ impl Reserved {
         former: Option<SocketAddr>,
         say: &mut impl FnMut(&str),
     ) -> Result<Self, Failure> {
-        let worker_program = if config.no_spawn {
-            None
-        } else {
+        if !config.no_spawn {
             check_threads(config.threads_per_worker)?;
-            Some(launcher::worker_program(config.worker_binary.as_deref())?)
-        };
+            launcher::worker_program(config.worker_binary.as_deref())?;
+        }
         let (_, note) = Placement::choose(config.device, config.local_workers())?;
         note.iter().for_each(|note| say(note));
         limits::raise_descriptors();
@@ -50,12 +45,7 @@ impl Reserved {
         let (http, note) =
             bind::bind_or_free(config.metrics_listen, "--metrics-listen", is_asked).await?;
         note.iter().for_each(|note| say(note));
-        Ok(Self {
-            worker_program,
-            access,
-            grpc,
-            http,
-        })
+        Ok(Self { access, grpc, http })
     }
 }
 

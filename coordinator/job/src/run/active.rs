@@ -12,7 +12,7 @@ use coordinator_config::{Given, LogFormat, RunConfig};
 use coordinator_core::event::StopReason;
 use coordinator_core::plan::{Plan, Subject, Task};
 use coordinator_core::run::{NetworkTiming, Scope};
-use coordinator_server::launcher::{Placement, prepare_libtorch};
+use coordinator_server::launcher::{Placement, prepare_libtorch, worker_program};
 use coordinator_server::observe::console::Progress;
 use coordinator_server::rpc::convert::WorkerSharing;
 use coordinator_server::rpc::dataset::Dataset;
@@ -83,7 +83,9 @@ impl ActiveRun {
         let config = &request.config;
         let cache = (!config.no_spawn).then(|| MachineCache::create(config.cache_size));
         let cache = cache.transpose().map_err(Failure::internal)?;
-        if let Some(program) = &resources.worker_program {
+        let program = (!config.no_spawn).then(|| worker_program(config.worker_binary.as_deref()));
+        let program = program.transpose()?;
+        if let Some(program) = &program {
             let (placement, _) = Placement::choose(config.device, config.local_workers())?;
             let quiet = config.log_format == LogFormat::Json;
             prepare_libtorch(program, &placement, quiet, &mut |line| console.say(line))?;
@@ -113,7 +115,7 @@ impl ActiveRun {
             dataset: Arc::new(Dataset::new(&request.config, opened.known_files(), metrics)),
             uploads,
             upload_timeout: run.arguments.upload_timeout,
-            worker_program: resources.worker_program.clone(),
+            worker_program: program,
             cache_variable: cache.as_ref().map(MachineCache::variable),
             p2p_hangs: Arc::clone(&resources.p2p_hangs),
             signals: resources.signals.clone(),

@@ -18,6 +18,7 @@ use rundir::Checkpoints;
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
+use crate::output::Output;
 use crate::request::JobRequest;
 use crate::weights::weight_check::FileHead;
 
@@ -29,9 +30,9 @@ pub(super) fn prepare(
     arguments: TrainArgs,
     progress: &mut Progress,
 ) -> Result<Option<FileHead>, Failure> {
+    let output = &Output::new(request.config.log_format);
     if let Some(selection) = &mut request.config.selection {
-        let json = request.config.log_format == LogFormat::Json;
-        prepare_candidates(selection, json, progress)?;
+        prepare_candidates(selection, output, progress)?;
         let available = selection
             .candidates
             .iter()
@@ -47,8 +48,7 @@ pub(super) fn prepare(
     }
     let config = &request.config;
     if let (AutoWeights::Download, Some(file)) = (config.auto_weights, &config.pretrained) {
-        let json = config.log_format == LogFormat::Json;
-        match download(config.training.model, file, json, progress) {
+        match download(config.training.model, file, output, progress) {
             Ok(fetched) if fetched == *file => request.config.auto_weights = AutoWeights::Settled,
             // The fallback has another file name, which `--pretrained auto` now finds.
             Ok(_) => *request = JobRequest::load(arguments.config, None, arguments.settings)?,
@@ -103,7 +103,7 @@ pub(super) fn replace_missing(config: &RunConfig, progress: &mut Progress) {
 /// weights is left out.
 fn prepare_candidates(
     selection: &mut Selection,
-    json: bool,
+    output: &Output,
     progress: &mut Progress,
 ) -> Result<(), Failure> {
     let option = selection.option();
@@ -111,7 +111,7 @@ fn prepare_candidates(
         let model = candidate.training.model;
         if let (AutoWeights::Download, Some(file)) = (candidate.auto_weights, &candidate.pretrained)
         {
-            candidate.pretrained = download(model, file, json, progress)
+            candidate.pretrained = download(model, file, output, progress)
                 .inspect_err(|error| progress.say(&format!("weights: {error}")))
                 .ok();
         }
@@ -132,17 +132,21 @@ fn prepare_candidates(
     Err(Failure::new(ExitCode::Weights, line))
 }
 
-/// Downloads the weights of `model` to `file`. The download prints a line of its own, except with `json` logs.
+/// Downloads the weights of `model` to `file`. The download prints a line of its own, except in a JSON log.
 fn download(
     model: Model,
     file: &Path,
-    json: bool,
+    output: &Output,
     progress: &mut Progress,
 ) -> anyhow::Result<PathBuf> {
-    if json {
+    if output.is_json() {
         progress.say(&format!("weights: downloaded once to {}", file.display()));
     }
-    fetch::weights(model, file.parent().unwrap_or(Path::new("")), json)
+    fetch::weights(
+        model,
+        file.parent().unwrap_or(Path::new("")),
+        output.is_json(),
+    )
 }
 
 /// Builds the request for `arguments` with random initialisation, because pretrained weights are unavailable.

@@ -75,6 +75,9 @@ pub struct Entry {
     pub heat_map: Vec<Vec<u8>>,
     /// Without a run, the cluster of similar images that it belongs to.
     pub cluster: usize,
+    /// Whether an unlabelled image is out of the distribution of the run's images.
+    #[serde(default)]
+    pub is_unknown: bool,
 }
 
 /// The cross-validated results of a linear probe that learns from a quarter, a half and all of the labels.

@@ -3,7 +3,7 @@
 use jpeg_encoder::{ColorType, Encoder};
 use kernels::resize::{AxisFilter, resize};
 use models::ImageSize;
-use models::preprocessing::Preprocessing;
+use models::preprocessing::{Preprocessing, Resize};
 
 use crate::decode::{self, DecodeError, decode_bytes, padded};
 use crate::{Augmentation, Transform};
@@ -36,9 +36,11 @@ pub fn framed(image: &[u8], size: ImageSize, frame: ImageSize) -> Vec<u8> {
     padded(&scaled, fitted, frame, WHITE)
 }
 
-/// Returns a JPEG of `file` with the bands, the range and the framing of the model's input, but as sharp as `frame` and
-/// the file allow. It shrinks until it has at most `max_bytes`. Only pixels are encoded, and none of the file's metadata.
-pub fn as_seen(
+/// Returns a JPEG of `file` with the bands and the range of the model's input, but whole, in its own proportions, and as
+/// sharp as `frame` and the file allow.
+///
+/// It shrinks until it has at most `max_bytes`. Only pixels are encoded, and none of the file's metadata.
+pub fn whole(
     file: &[u8],
     preprocessing: Preprocessing,
     frame: ImageSize,
@@ -46,9 +48,11 @@ pub fn as_seen(
 ) -> Option<Vec<u8>> {
     let original = decode::size(file, preprocessing).ok()?;
     let longer_side = original.height.max(original.width);
-    let mut size = preprocessing
-        .image_size
-        .within(frame.map(|side| side.min(longer_side)));
+    let mut size = original.within(frame.map(|side| side.min(longer_side)));
+    let preprocessing = Preprocessing {
+        resize: Resize::Squash,
+        ..preprocessing
+    };
     loop {
         let pixels = decode_bytes(file, Transform::plain(preprocessing.at(size))).ok()?;
         let mut jpeg = Vec::new();
@@ -114,7 +118,7 @@ fn row(
     let (preprocessing, size) = (transform.preprocessing, transform.size());
     let fitted = decode::size(file, preprocessing)?.within(cell);
     let whole = Preprocessing {
-        resize: models::preprocessing::Resize::Squash,
+        resize: Resize::Squash,
         ..preprocessing.at(fitted)
     };
     let original = decode_bytes(file, Transform::plain(whole))?;
@@ -149,12 +153,28 @@ mod tests {
             (0..90_000_u32).map(|at| (at.wrapping_mul(at).wrapping_mul(2_654_435_761) >> 24) as u8);
         let file = Vec::from_iter(b"P5 300 300 255\n".iter().copied().chain(noise));
         let preprocessing = Transform::squash(32).preprocessing;
-        let picture = |max_bytes| as_seen(&file, preprocessing, 400.into(), max_bytes).unwrap();
+        let picture = |max_bytes| whole(&file, preprocessing, 400.into(), max_bytes).unwrap();
         assert_eq!(
             decode::size(&picture(usize::MAX), preprocessing).unwrap(),
             300.into()
         );
         assert!((2_000..=8_000).contains(&picture(8_000).len()));
+    }
+
+    #[test]
+    fn a_picture_has_the_proportions_of_its_file_whatever_the_model_gets() {
+        let file = [&b"P5 200 50 255\n"[..], &[0; 200 * 50]].concat();
+        for resize in [Resize::Squash, Resize::Crop, Resize::Letterbox] {
+            let preprocessing = Preprocessing {
+                resize,
+                ..Transform::squash(32).preprocessing
+            };
+            let picture = whole(&file, preprocessing, 100.into(), usize::MAX).unwrap();
+            assert_eq!(
+                decode::size(&picture, preprocessing).unwrap(),
+                ImageSize::new(25, 100)
+            );
+        }
     }
 
     #[test]

@@ -43,6 +43,21 @@ pub(super) struct Trained {
 }
 
 impl Trained {
+    /// Returns whether the image with this row of `features` is out-of-distribution, or `None` if its `predicted` class
+    /// has no centroid. That of a class without validation images is zero, so all its images would seem unknown.
+    pub(super) fn is_unknown(&self, features: &Tensor, predicted: i64) -> Result<Option<bool>> {
+        let Some((directions, below)) = &self.centroids else {
+            return Ok(None);
+        };
+        if directions.f_get(predicted)?.f_any()?.f_int64_value(&[])? == 0 {
+            return Ok(None);
+        }
+        let nearest = directions
+            .f_matmul(&l2_normalize(features).f_tr()?)?
+            .f_max()?;
+        Ok(Some(nearest.f_double_value(&[])? < *below))
+    }
+
     /// Reads the `best.safetensors` or the `ensemble.safetensors` of a run.
     pub(super) fn read(path: &Path, device: Device) -> Result<Self> {
         Self::load(path, device).map_err(|reason| InferenceError::Weights {

@@ -13,6 +13,7 @@ mod cli;
 mod pictures;
 mod queues;
 pub mod selection;
+mod unknown;
 
 use std::ops::Range;
 

@@ -5,7 +5,7 @@ use common::review::{Entry, Queues};
 use dataset::storage::read_each;
 use models::ImageSize;
 use tch::Tensor;
-use worker_data::pictures::as_seen;
+use worker_data::pictures::whole;
 
 use crate::inference::extract::Image;
 use crate::inference::model::Trained;
@@ -15,7 +15,7 @@ use crate::objective::activation_maps;
 use crate::trainer::cam_overlay::brightness;
 
 /// The frames of an image that is decided on and of an example. They are wide for lines of text and spectrograms.
-const LARGE: ImageSize = ImageSize::new(512, 1024);
+const LARGE: ImageSize = ImageSize::new(768, 1024);
 const SMALL: ImageSize = ImageSize::new(128, 256);
 /// The bytes of all pictures of each size. Base64 adds a third, and the page stays below 30 MB.
 const LARGE_BYTES: usize = 15_000_000;
@@ -27,7 +27,7 @@ pub(super) fn add_pictures(queues: &mut Queues, pass: Pass<'_>, images: &[Image]
     let preprocessing = pass.readers[0].transform.preprocessing;
     let add = |entries: Vec<&mut Entry>, frame, bytes: usize| {
         let picture = |entry: &&mut Entry| {
-            as_seen(
+            whole(
                 &images[entry.image].file.read().ok()?,
                 preprocessing,
                 frame,

@@ -1,5 +1,6 @@
 //! Fills the queues of a run's review from the features of its images.
 
+use std::cell::LazyCell;
 use std::collections::{HashMap, HashSet};
 
 use common::review::{Entry, Queues, Role};
@@ -8,6 +9,7 @@ use tch::{Device, Kind, Tensor};
 
 use super::audit::{Labelled, by_decreasing};
 use super::selection::{choose, uncertainty};
+use super::unknown::Neighbours;
 use crate::inference::extract::Image;
 use crate::inference::model::Trained;
 use crate::inference::relations::Relations;
@@ -92,7 +94,7 @@ impl Evidence<'_> {
                 .map(|row| self.entry(judged[*row], &outputs.get(*row as i64)))
                 .collect(),
             held_out: blind.into_iter().map(plain).collect(),
-            unlabelled: self.unlabelled(count),
+            unlabelled: self.unlabelled(count)?,
             examples: self.examples(
                 train
                     .iter()
@@ -105,7 +107,7 @@ impl Evidence<'_> {
         })
     }
 
-    fn unlabelled(&self, count: usize) -> Vec<Entry> {
+    fn unlabelled(&self, count: usize) -> Result<Vec<Entry>> {
         let pool = &self.relations.offered;
         let of_rows = |rows| {
             Some(values(&uncertainty(
@@ -115,13 +117,30 @@ impl Evidence<'_> {
         };
         let doubts: Option<Vec<Vec<f32>>> = pool.chunks(ROWS_AT_ONCE).map(of_rows).collect();
         let doubts = doubts.map(|parts| parts.concat());
-        let mut train = self.pooled.clone();
-        train.retain(|at| self.images[*at].role == Role::Train);
+        let (train, validation): (Vec<usize>, Vec<usize>) = self
+            .pooled
+            .iter()
+            .partition(|at| self.images[**at].role == Role::Train);
         let chosen = choose(self.features, pool, doubts.as_deref(), &train, count);
-        chosen
-            .into_iter()
-            .map(|at| self.entry(at, &self.outputs(&[at]).get(0)))
-            .collect()
+        let neighbours = LazyCell::new(|| Neighbours::new(self.features, &train, &validation));
+        let entry = |at: usize| {
+            let entry = self.entry(at, &self.outputs(&[at]).get(0));
+            let features = rows_of(self.features, &[at]);
+            let by_centroids = match entry.predictions.first() {
+                Some((class, _)) => self.trained.is_unknown(&features, (*class).into())?,
+                None => None,
+            };
+            let by_neighbours = || {
+                neighbours
+                    .as_ref()
+                    .is_some_and(|neighbours| neighbours.is_unknown(&features))
+            };
+            Ok(Entry {
+                is_unknown: by_centroids.unwrap_or_else(by_neighbours),
+                ..entry
+            })
+        };
+        chosen.into_iter().map(entry).collect()
     }
 
     /// Takes the first few of the `trusted` images of each class or label, and one of each stratum of a regression.

@@ -1,17 +1,22 @@
 //! The page of `coordinator review`: one HTML file with its images, which works offline. Its content is JSON, from which
 //! the script builds the page with text nodes only, so no name can become markup.
 
+use std::collections::BTreeMap;
+
+use coordinator_config::key;
+use models::ImageSize;
 use serde::Serialize;
 
 use crate::html::{HEAD, STYLE};
 
 /// The parts share one scope, and each uses only those before it.
-const SCRIPT: [&str; 6] = [
+const SCRIPT: [&str; 7] = [
     include_str!("review/decisions.js"),
     include_str!("review/numbers.js"),
     include_str!("review/csv.js"),
     include_str!("review/session.js"),
     include_str!("review/view.js"),
+    include_str!("review/dialogs.js"),
     include_str!("review/controls.js"),
 ];
 
@@ -29,6 +34,7 @@ pub struct Page {
     pub command: String,
     /// What the learning curve says about more labels.
     pub outlook: Option<String>,
+    pub framing: Option<Framing>,
     pub suspects: Vec<Item>,
     pub held_out: Vec<Item>,
     pub unlabelled: Vec<Item>,
@@ -49,6 +55,28 @@ pub struct Item {
     pub predictions: Vec<(u32, f32)>,
     pub heat_map: Vec<Vec<u8>>,
     pub cluster: usize,
+    /// Whether the image is out of the distribution of the run's images.
+    pub is_unknown: bool,
+}
+
+/// How an image becomes the model's input, which tells the page the region that a heat map covers.
+#[derive(Debug, Serialize)]
+pub struct Framing {
+    /// The value of `--resize`.
+    resize: String,
+    /// The input's width divided by its height.
+    aspect: f64,
+}
+
+impl Framing {
+    /// Reads the `settings` of a run. One that lacks them has squashed its images.
+    pub fn of(settings: &BTreeMap<String, String>) -> Option<Self> {
+        let size: ImageSize = settings.get(key::IMAGE_SIZE)?.parse().ok()?;
+        Some(Self {
+            resize: settings.get(key::RESIZE)?.clone(),
+            aspect: f64::from(size.width) / f64::from(size.height),
+        })
+    }
 }
 
 impl Page {

@@ -30,6 +30,12 @@ function writeImage(path, channel) {
   writeFileSync(join(folder, path), Buffer.concat([Buffer.from("P6 64 64 255\n"), Uint8Array.from({ length: 3 * 64 * 64 }, level)]));
 }
 
+/** Writes black and white stripes, which are like no other image, and twice as wide as high. */
+function writeStranger(path) {
+  const level = (_, at) => (Math.floor(at / 12) % 2) * 255;
+  writeFileSync(join(folder, path), Buffer.concat([Buffer.from("P6 128 64 255\n"), Uint8Array.from({ length: 3 * 128 * 64 }, level)]));
+}
+
 function writeData() {
   let list = "path,level,price,a|b,c\n";
   for (let number = 0; number < 60; number++) {
@@ -40,6 +46,8 @@ function writeData() {
     if (number < 24) writeImage(`inbox/@${channel}-${number}.ppm`, channel);
   }
   writeImage(`photos/train/${CLASSES[0]}/wrong.ppm`, 1);
+  mkdirSync(join(folder, "strange"));
+  writeStranger("strange/stripes.ppm");
   writeFileSync(join(folder, "list.csv"), list);
 }
 
@@ -62,12 +70,26 @@ async function visit(file, options) {
   await page.goto(url);
 }
 
+/** Changes the content of a page, so that it does not depend on what a model has learned. */
+function edit(file, change) {
+  const [, before, json, after] = /^(.*?application\/json">)(.*?)(<\/script>.*)$/s.exec(read(file));
+  const content = JSON.parse(json);
+  change(content);
+  writeFileSync(join(folder, "edited.html"), before + JSON.stringify(content).replaceAll("<", "\\u003c") + after);
+  return "edited.html";
+}
+
+const tiles = (pressed) => page.locator(`#tiles [aria-pressed=${pressed}]`).evaluateAll((tiles) => tiles.map((tile) => tile.title));
+const keyed = () => page.locator("#choices button").evaluateAll((choices) => choices.map((choice) => choice.value));
+const width = async (id) => (await page.locator(`#${id}`).boundingBox()).width;
+
 const openQueue = (queue) => page.locator(`#queues [value=${queue}]`).press("Enter");
 
 /** Saves the decisions, and runs the command that the page prints. Returns the labels by image, and the file. */
 async function saveAndTrain(run, flags = "") {
   const [download] = await Promise.all([page.waitForEvent("download"), press("d")]);
   await download.saveAs(join(folder, download.suggestedFilename()));
+  assert.equal(await text("saved-file"), download.suggestedFilename());
   const said = shell(`${await text("command")} --run-dir=${run} ${flags}`);
   const { decisions } = JSON.parse(read(`${run}/corrections.json`));
   const labels = Object.fromEntries(Object.entries(decisions).map(([path, { label }]) => [path.replace(/^unlabelled\//, ""), label]));
@@ -81,7 +103,7 @@ try {
   await visit("first/review.html");
   const expected = {};
 
-  await step("the wrong label comes first, with examples and a heat map, and a number key corrects it", async () => {
+  await step("the wrong label comes first, with examples and a heat map, and one key takes the suggestion", async () => {
     assert.equal(await text("file"), `train/${CLASSES[0]}/wrong.ppm`);
     assert.equal(await page.locator("#examples img").count(), 8);
     assert.ok(await page.locator("#heat-map").isHidden());
@@ -90,7 +112,28 @@ try {
     assert.ok(await page.locator("#heat-map").isVisible());
     await check(page, "review-heat-map");
     expected[await text("file")] = CLASSES[1];
-    await press("h", "1");
+    assert.deepEqual([await text("answer"), await text("suggestion")], [`Keep ${CLASSES[0]}`, `Change to ${CLASSES[1]}`]);
+    const look = (id) => page.locator(`#${id}`).evaluate((button) => [button.offsetWidth, getComputedStyle(button).background]);
+    assert.deepEqual(await look("change"), await look("accept"));
+    assert.deepEqual(await keyed(), CLASSES.toSorted());
+    await press("h", "c");
+    assert.deepEqual(await keyed(), CLASSES.toSorted());
+  });
+
+  await step("a picture is enlarged with the keys and the mouse, and nothing is decided meanwhile", async () => {
+    await press("e");
+    await check(page, "review-enlarged");
+    const fitted = await width("zoom-picture");
+    assert.ok(fitted > (await page.locator("#frame").boundingBox()).height);
+    await press("+", "x", "1");
+    assert.ok((await width("zoom-picture")) > 1.9 * fitted);
+    await press("Escape");
+    await page.locator("#frame").click();
+    await page.locator("#zoom-picture").click();
+    assert.ok((await width("zoom-picture")) > 2 * fitted);
+    await press("e");
+    assert.ok(await page.locator("#zoom").isHidden());
+    assert.equal(await text("tally"), "1 decision");
   });
 
   await step("an image is skipped or unusable, and undo takes that back", async () => {
@@ -137,14 +180,26 @@ try {
   });
 
   await step("a grid labels all its images but the one that is taken out", async () => {
-    await press("g", "ArrowRight", "ArrowRight", "Space");
-    await check(page, "review-grid");
-    const titles = (pressed) => page.locator(`#tiles [aria-pressed=${pressed}]`).evaluateAll((tiles) => tiles.map((tile) => tile.title));
-    const [leftOut] = await titles(false);
-    for (const file of await titles(true)) expected[file] = CLASSES[0];
-    await type("/007\n");
-    assert.deepEqual(await titles(true), [leftOut]);
     await press("g");
+    if ((await tiles(false)).length) await press("a");
+    await press("ArrowRight", "ArrowRight", "e", "Escape", "Space");
+    await check(page, "review-grid");
+    const [leftOut] = await tiles(false);
+    for (const file of await tiles(true)) expected[file] = CLASSES[0];
+    await type("/007\n");
+    assert.deepEqual([...(await tiles(true)), ...(await tiles(false))], [leftOut]);
+    await press("g");
+  });
+
+  await step("the list has every decision, and leads back to its image", async () => {
+    await press("l");
+    await check(page, "review-decisions");
+    assert.deepEqual((await page.locator("#decisions .note").allTextContents()).toSorted(), Object.keys(expected).toSorted());
+    const oldest = page.locator("#decisions li").last();
+    assert.ok((await oldest.textContent()).startsWith(`${CLASSES[0]} → ${CLASSES[1]}`));
+    await oldest.locator("button").click();
+    assert.deepEqual([await text("file"), await text("hint")], [`train/${CLASSES[0]}/wrong.ppm`, `Your decision: ${CLASSES[1]}`]);
+    await openQueue("unlabelled");
   });
 
   await step("progress survives closing the tab", async () => {
@@ -162,6 +217,7 @@ try {
     await openQueue("held_out");
     assert.doesNotMatch(await text("choices"), /%/);
     assert.ok(await page.locator("#heat").isDisabled());
+    assert.ok(await page.locator("#change").isHidden());
     await check(page, "review-held-out");
     while (await page.locator("#work").isVisible()) {
       const file = await text("file");
@@ -176,7 +232,8 @@ try {
     await check(page, "review-saved");
     assert.deepEqual(labels, expected);
     assert.doesNotMatch(csv, /(^|,)"?[=@\d]/m);
-    assert.match(said, /since the review: .* on the same 15 validation images/);
+    assert.match(said, /since the review: .*\n.* on the same 15 validation images/);
+    assert.doesNotMatch(said, /settings differ/);
     assert.deepEqual(read("second/labels.txt").split("\n"), [...CLASSES.toSorted(), NEW_CLASS, ""]);
   });
 
@@ -191,9 +248,39 @@ try {
     assert.deepEqual(await visible(), [false, true]);
   });
 
+  await step("the report sets flags as code, and breaks none on a phone", async () => {
+    await visit("first/report.html", { viewport: PHONE });
+    const flags = await page.locator(".remarks .flag").evaluateAll((flags) => flags.map((flag) => flag.getClientRects().length));
+    assert.deepEqual(new Set(flags), new Set([1]));
+    const prose = await page.locator("main").evaluate((main) => {
+      for (const code of main.querySelectorAll("code")) code.remove();
+      return main.textContent;
+    });
+    assert.doesNotMatch(prose, /--[a-z]/);
+  });
+
+  await step("a grid marks the images that the model does not know, and does not tick them", async () => {
+    const file = edit("first/review.html", (content) => {
+      const item = (probability, at) => ({ ...content.unlabelled[at], image: `${at}`, predictions: [[0, probability]], is_unknown: at === 0 });
+      Object.assign(content, { suspects: [], unlabelled: [0.99, 0.99, 0.5].map(item) });
+    });
+    await visit(file);
+    await press("g");
+    assert.deepEqual([await tiles(true), await page.locator("#tiles .mark").allTextContents()], [["1"], ["unknown", "", "unsure"]]);
+    await check(page, "review-grid-doubts");
+    await press("Enter", "Enter", "1", "x");
+    assert.deepEqual([await text("tally"), await tiles(false)], ["1 decision", ["0", "2"]]);
+    await press("s");
+    assert.equal(await text("tally"), "1 decision");
+    assert.doesNotMatch(await text("queues"), /[012] of 3/);
+  });
+
   await step("the page fits a phone, and says so if it cannot keep the progress", async () => {
     await visit("first/review.html", { viewport: PHONE, hasTouch: true, colorScheme: "dark" });
     await check(page, "review-phone");
+    await page.locator("#frame").tap();
+    await check(page, "review-phone-enlarged");
+    await page.getByRole("button", { name: "Close" }).tap();
     await page.evaluate(() => {
       Storage.prototype.setItem = () => {
         throw new DOMException("The storage is full.", "QuotaExceededError");
@@ -209,6 +296,10 @@ try {
   await step("several labels are toggled", async () => {
     shell(`coordinator --data=list.csv --task=multi-label --label-column='a|b,c' --run-dir=labels --pretrained=none ${SMALL}`);
     shell("coordinator review labels");
+    await visit(edit("labels/review.html", ({ suspects: [item] }) => Object.assign(item, { label: [["c", 1]], predictions: [[0, 1], [1, 0]] })));
+    assert.equal(await text("suggestion"), "Change to a|b");
+    await press("c");
+    assert.match(await text("status"), /→ a\|b$/);
     await visit("labels/review.html");
     while (await page.locator("#choices [aria-pressed=true]").count()) await page.locator("#choices [aria-pressed=true]").first().click();
     await type("/a|b\n/wet\n");
@@ -223,6 +314,10 @@ try {
     await visit("numbers/review.html");
     const fields = ["level", "price"].map((name) => page.locator(`#values [name=${name}]`));
     const file = await text("file");
+    const suggestion = await text("suggestion");
+    await press("Shift+Enter");
+    assert.equal((await text("status")).replace(/.*→/, "Change to"), suggestion);
+    await page.locator("#undo").click();
     await type("0x10 sbzhgd/2\n");
     assert.deepEqual([await fields[0].inputValue(), await text("tally"), await text("file")], ["0x10 sbzhgd/2", "0 decisions", file]);
     for (const [typed, ...meanings] of JSON.parse(readFileSync(TYPED_NUMBERS, "utf8"))) {
@@ -243,6 +338,17 @@ try {
     const { labels, csv } = await saveAndTrain("numbers-2");
     assert.deepEqual(Object.values(labels), [{ level: -2.5, price: 1250 }]);
     assert.match(csv, /,'-2\.5,1250,/);
+  });
+
+  await step("in every task, a strange image is marked, and keeps its proportions", async () => {
+    shell("coordinator --data=list.csv --task=regression --label-column=level --run-dir=probe --pretrained=first --recipe=probe --image-size=96");
+    for (const run of ["first", "labels", "probe"]) {
+      shell(`coordinator review ${run} --unlabelled=strange --count=1`);
+      await visit(`${run}/review.html`);
+      await openQueue("unlabelled");
+      assert.match(await text("mark"), /^Unlike/, run);
+      assert.equal(await page.locator("#picture").evaluate((picture) => picture.decode().then(() => picture.naturalWidth / picture.naturalHeight)), 2);
+    }
   });
 
   await step("without a run, each grid has similar images", async () => {

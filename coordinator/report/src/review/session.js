@@ -3,6 +3,10 @@
 
 const NUMBER_KEYS = 9;
 const GRID_SIZE = 12;
+/** The probability from which the model counts as sure of a class, or of a label's presence or absence. */
+const SURE = 0.7;
+
+const rounded = (prediction) => Number(prediction.toPrecision(4));
 
 class Session {
   /** The images on the screen: one, those of a grid, or none at the end of a queue. */
@@ -31,7 +35,9 @@ class Session {
 
   /** The classes, labels or targets of the run, and then those that were added. */
   get names() {
-    const decided = this.decisions.made().flatMap((decision) => namesOf(decision.label));
+    const used = new Set(this.decisions.made().flatMap((decision) => namesOf(decision.label)));
+    // The order of the log keeps each added name on its key.
+    const decided = this.decisions.steps.flat().flatMap((decision) => namesOf(decision.label)).filter((name) => used.has(name));
     return [...new Set([...this.page.names, ...decided, ...this.draft.keys()])];
   }
 
@@ -48,24 +54,56 @@ class Session {
     this.show(this.undecided()[0]);
   }
 
-  /** Shows `item`, and in a grid those of the `candidates` that would get the same label. */
+  /** Shows `item`, and in a grid those of the `candidates` that would get the same label and suggestion. */
   show(item, candidates = this.undecided()) {
-    const kind = (item) => JSON.stringify([item.cluster, this.proposal(item).toSorted()]);
+    const kind = (item) => JSON.stringify([item.cluster, this.proposal(item).toSorted(), this.predictedLabel(item)?.toSorted()]);
     const isAlike = (other) => other !== item && kind(other) === kind(item);
     const others = item && this.isGrid ? candidates.filter(isAlike) : [];
     this.shown = item ? [item, ...others].slice(0, GRID_SIZE) : [];
-    this.selected = new Set(this.shown);
+    this.selected = new Set(this.shown.filter((item) => !this.isGrid || !this.doubt(item)));
     this.draft = new Map(item ? this.proposal(item) : []);
     this.ambiguous.clear();
   }
 
+  /** Returns the class or the labels that the model predicts. It has no opinion on held-out images, or without a run. */
+  predictedLabel({ predictions }) {
+    const { task, names, thresholds } = this.page;
+    if (task === "regression" || !predictions.length) return undefined;
+    const isLikely = ([output, probability], rank) => (task === "multi-label" ? probability >= thresholds[output] : rank === 0);
+    return predictions.filter(isLikely).map(([output]) => [names[output], 1]);
+  }
+
   /** Returns the label that an image has, or else the one that the model predicts. */
   proposal(item) {
-    const { task, names, thresholds } = this.page;
-    const isLikely = ([output, probability], rank) => (task === "multi-label" ? probability >= thresholds[output] : rank === 0);
     // A predicted number is never exactly right, so accepting it would only teach the model its own error.
-    const predicted = task === "regression" ? [] : item.predictions.filter(isLikely);
-    return this.decisions.latest.get(item.id)?.label ?? item.label ?? predicted.map(([output]) => [names[output], 1]);
+    return this.decisions.latest.get(item.id)?.label ?? item.label ?? this.predictedLabel(item) ?? [];
+  }
+
+  /** Returns what the model would change the label on the screen to, if that is something else. */
+  suggestion() {
+    const [item] = this.shown;
+    if (!item.label) return undefined;
+    let label = this.predictedLabel(item);
+    if (this.page.task === "regression" && !this.isGrid && item.predictions.length) {
+      const predictions = this.predictions();
+      label = item.label.map(([name, value]) => [name, rounded(predictions.get(name) ?? value)]);
+    }
+    return label && !isSameLabel(label, [...this.draft]) ? label : undefined;
+  }
+
+  /** Returns why the model's prediction for an image cannot be relied on, if it cannot: "unknown" or "unsure". */
+  doubt(item) {
+    if (item.is_unknown) return "unknown";
+    const label = this.predictedLabel(item);
+    if (!label) return undefined;
+    const names = namesOf(label);
+    const isSure = ([output, probability]) => (names.includes(this.page.names[output]) ? probability : 1 - probability) >= SURE;
+    return item.predictions.every(isSure) ? undefined : "unsure";
+  }
+
+  /** Selects all images of a grid, or none if all are selected. */
+  selectAll() {
+    this.selected = new Set(this.selected.size < this.shown.length ? this.shown : []);
   }
 
   /** Returns the model's value for each name, the most probable first. */
@@ -73,15 +111,17 @@ class Session {
     return new Map(this.shown[0].predictions.map(([output, value]) => [this.page.names[output], value]));
   }
 
-  /** Returns the names on offer: the likely ones, or those that match `query` and then the query as a new name. */
+  /**
+   * Returns the names on offer. A few keep their order, and so their number keys, and of many the likely ones come first.
+   * With a `query`, they are those that match it, and then the query as a new name.
+   */
   choices(query) {
     const all = this.names;
     if (!query) {
       const added = all.slice(this.page.names.length).slice(-2);
-      const likely = [...new Set([...this.predictions().keys(), ...all])];
-      const first = this.page.run ? likely.filter((name) => !added.includes(name)) : likely;
-      const keyed = this.page.run ? [...first.slice(0, NUMBER_KEYS - added.length), ...added] : first.slice(0, NUMBER_KEYS);
-      return [...new Set([...keyed, ...this.draft.keys()])];
+      if (this.page.names.length <= NUMBER_KEYS) return [...new Set([...all.slice(0, NUMBER_KEYS), ...added, ...this.draft.keys()])];
+      const likely = [...new Set([...this.predictions().keys(), ...all])].filter((name) => !added.includes(name));
+      return [...new Set([...likely.slice(0, NUMBER_KEYS - added.length), ...added, ...this.draft.keys()])];
     }
     const folded = (name) => name.normalize().trim().toLowerCase();
     const rank = (name) => [name === query, folded(name) === folded(query), folded(name).startsWith(folded(query)), true].indexOf(true);
@@ -127,6 +167,7 @@ class Session {
   }
 
   decide(verb, label) {
+    if (verb === "skipped" && !this.selected.size) this.selectAll();
     if (!this.selected.size) return;
     const verbFor = (item) => {
       if (namesOf(label).some((name) => !this.page.names.includes(name))) return "new";
@@ -151,6 +192,18 @@ class Session {
     const [decision] = this.decisions.change((steps) => steps.pop()) ?? [];
     this.queue = this.queueOf(decision) ?? this.queue;
     this.show(this.items.find((item) => item.id === decision?.id) ?? this.shown[0]);
+  }
+
+  /** Returns the image of a decision, unless that was made on another page of the run. */
+  itemOf(decision) {
+    return this.page[this.queueOf(decision)]?.find((item) => item.id === decision.id);
+  }
+
+  /** Shows the image of a decision by itself. */
+  reopen(decision) {
+    this.queue = this.queueOf(decision);
+    this.isGrid = false;
+    this.show(this.itemOf(decision));
   }
 
   /** Returns the image before the one on the screen. */

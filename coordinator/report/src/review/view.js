@@ -6,7 +6,8 @@ const QUEUES = {
   unlabelled: ["New images", "The most useful come first, so you can stop at any time."],
   held_out: ["Held-out labels", "These images measure the model, so its opinion is hidden. Please check them all."],
 };
-const GRID_HINT = "Click the images that do not belong, or use the arrow keys and Space. They come up next.";
+const GRID_HINT = "Your answer is for the ticked images, and the others come up next. Click one, or use the arrow keys and Space.";
+const DOUBTS = { unknown: "Unlike the images that the model has learned from", unsure: "The model is not sure" };
 const FIELD_HINT = "Press Esc to leave the field, and then the letter keys work.";
 /** The share of the light that a heat map takes from a region without activation. */
 const SHADE = 0.7;
@@ -23,6 +24,12 @@ const note = (text) => element("span", { className: "note" }, text);
 const source = (item) => `data:image/jpeg;base64,${item.jpeg}`;
 const counted = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
 
+/** Returns the width and the height of the region of a picture that the model's input covers. Both have one centre. */
+function coveredSize(framing, width, height) {
+  const fit = { crop: Math.min, letterbox: Math.max }[framing?.resize];
+  return fit ? [fit(width, height * framing.aspect), fit(height, width / framing.aspect)] : [width, height];
+}
+
 class View {
   showsHeatMap = false;
   /** The position of the search result that Enter takes. */
@@ -37,6 +44,8 @@ class View {
     $("name").textContent = `review of ${name}`;
     $("outlook").textContent = outlook ? `More labels ${outlook}.` : "";
     $("search").placeholder = $("search").ariaLabel = `${task === "regression" ? "Add" : "Search or add"} a ${this.noun} ( / )`;
+    // The focus is in the field of a number, where a letter only types.
+    if (task === "regression") $("change-key").textContent = "⇧ Enter";
     $("picture").onload = () => this.drawHeatMap();
   }
 
@@ -49,16 +58,22 @@ class View {
     return parts.join(", ") || "no label";
   }
 
+  outcome({ label, verb }) {
+    return label ? this.describe(label) : verb;
+  }
+
   draw() {
     const { shown, isGrid } = this.session;
     this.drawProgress();
     $("work").hidden = !shown.length;
     $("finished").hidden = shown.length > 0;
-    $("unusable").disabled = $("skip").disabled = $("grid").disabled = !shown.length;
+    $("skip").disabled = $("enlarge").disabled = $("grid").disabled = !shown.length;
     $("back").disabled = isGrid || !this.session.previous();
     $("heat").disabled = isGrid || !shown[0]?.heat_map.length;
     $("heat").ariaPressed = this.showsHeatMap;
     $("grid").ariaPressed = isGrid;
+    $("all").hidden = !isGrid;
+    $("unusable").disabled = $("change").disabled = $("all").disabled = !shown.length;
     if (!shown.length) return this.drawEnd();
     this.drawImages();
     this.drawValues();
@@ -74,12 +89,12 @@ class View {
     };
     $("queues").replaceChildren(...queues.map(tab));
     $("tally").textContent = counted(decisions.made().length, "decision");
-    $("save").disabled = !decisions.made().length;
+    $("save").disabled = $("list").disabled = !decisions.made().length;
     $("undo").disabled = !decisions.steps.length;
     $("volatile").hidden = decisions.isStored;
     const step = decisions.steps.at(-1);
     const subject = step?.length === 1 ? step[0].image.split("/").at(-1) : counted(step?.length, "image");
-    $("status").textContent = step ? `Last: ${subject} → ${step[0].label ? this.describe(step[0].label) : step[0].verb}` : "";
+    $("status").textContent = step ? `Last: ${subject} → ${this.outcome(step[0])}` : "";
   }
 
   drawEnd() {
@@ -92,11 +107,17 @@ class View {
   }
 
   drawImages() {
-    const { shown, selected, isGrid, queue, decisions, page } = this.session;
+    const { shown, isGrid, queue, decisions, page } = this.session;
     const [item] = shown;
     $("single").hidden = isGrid;
-    const tile = (item, value) =>
-      element("button", { value, title: item.image, ariaPressed: selected.has(item) }, element("img", { src: source(item), alt: item.image }));
+    const tile = (item, value) => {
+      const doubt = this.session.doubt(item);
+      const mark = element("span", { className: "mark", title: DOUBTS[doubt] ?? "" }, doubt ?? "");
+      const picture = element("img", { src: source(item), alt: item.image });
+      const tick = element("button", { className: "tile", value, title: item.image }, picture, mark);
+      return element("div", {}, tick, element("button", { className: "enlarge", value, tabIndex: -1, ariaLabel: `Enlarge ${item.image}` }, "⤢"));
+    };
+    $("mark").textContent = DOUBTS[this.session.doubt(item)] ?? "";
     $("tiles").replaceChildren(...(isGrid ? shown.map(tile) : []));
     $("picture").src = source(item);
     $("file").textContent = item.image;
@@ -105,7 +126,7 @@ class View {
     const hint = page.run ? QUEUES[queue][1] : "These images cover the collection, and similar ones follow each other.";
     $("question").textContent = item.label ? `Labelled: ${this.describe(item.label)}` : `What ${shown.length > 1 ? "are these" : "is this"}?`;
     if (isGrid) $("hint").textContent = GRID_HINT;
-    else $("hint").textContent = decision ? `Your decision: ${decision.label ? this.describe(decision.label) : decision.verb}` : hint;
+    else $("hint").textContent = decision ? `Your decision: ${this.outcome(decision)}` : hint;
   }
 
   drawHeatMap() {
@@ -118,7 +139,14 @@ class View {
     cells.getContext("2d").putImageData(new ImageData(shades, cells.width), 0, 0);
     canvas.width = $("picture").naturalWidth;
     canvas.height = $("picture").naturalHeight;
-    canvas.getContext("2d").drawImage(cells, 0, 0, canvas.width, canvas.height);
+    const [width, height] = coveredSize(this.session.page.framing, canvas.width, canvas.height);
+    const region = [(canvas.width - width) / 2, (canvas.height - height) / 2, width, height];
+    const context = canvas.getContext("2d");
+    // What the model has not seen is as dark as a region without activation.
+    context.fillStyle = `rgb(0 0 0 / ${SHADE})`;
+    context.fillRect(0, 0, canvas.width, canvas.height);
+    context.clearRect(...region);
+    context.drawImage(cells, ...region);
   }
 
   drawValues() {
@@ -126,7 +154,7 @@ class View {
     const { names, draft, isGrid } = this.session;
     const predictions = this.session.predictions();
     const field = (name) => {
-      const predicted = predictions.has(name) && !isGrid ? ` predicted: ${Number(predictions.get(name).toPrecision(4))}` : "";
+      const predicted = predictions.has(name) && !isGrid ? ` predicted: ${rounded(predictions.get(name))}` : "";
       const input = element("input", { name, value: draft.get(name) ?? "", autocomplete: "off" });
       return element("label", {}, element("bdi", {}, name), note(predicted), input);
     };
@@ -141,9 +169,17 @@ class View {
     const [fraction, whole] = values?.toSorted((one, other) => Math.abs(one) - Math.abs(other)) ?? [];
     const request = values ? `Ambiguous: type ${whole} or ${fraction.toFixed(4)}` : "Enter a number";
     const lacking = this.task === "regression" ? request : "Choose or add a class";
-    const count = isGrid && label ? ` (${counted(selected.size, "image")})` : "";
-    $("answer").textContent = staysUnusable ? "Keep unusable" : (label ? `${verb} ${this.describe(label)}` : lacking) + count;
+    const count = isGrid ? ` (${counted(selected.size, "image")})` : "";
+    $("answer").textContent = staysUnusable ? "Keep unusable" : label ? `${verb} ${this.describe(label)}${count}` : lacking;
     $("accept").disabled = !staysUnusable && (!label || !selected.size);
+    const suggestion = this.session.suggestion();
+    $("suggestion").textContent = suggestion ? `Change to ${this.describe(suggestion)}${count}` : "";
+    $("change").hidden = !suggestion;
+    $("change").disabled = !suggestion || !selected.size;
+    $("unusable").disabled = !selected.size;
+    $("all").disabled = !isGrid;
+    $("all-text").textContent = selected.size < shown.length ? "Tick all" : "Tick none";
+    for (const tile of $("tiles").querySelectorAll(".tile")) tile.ariaPressed = selected.has(shown[tile.value]);
   }
 
   drawChoices() {
@@ -174,7 +210,7 @@ class View {
     const gallery = (name) => {
       const examples = this.session.examples(name).slice(0, isNumeric ? 10 : 4).sort((one, other) => one[1] - other[1]);
       const figure = ([item, value]) =>
-        element("figure", {}, element("img", { src: source(item), alt: item.image }), isNumeric ? element("figcaption", {}, value) : "");
+        element("figure", {}, element("button", {}, element("img", { src: source(item), alt: item.image })), isNumeric ? element("figcaption", {}, value) : "");
       return examples.length ? [element("h3", {}, "Examples of ", element("bdi", {}, name)), element("div", {}, ...examples.map(figure))] : [];
     };
     $("examples").replaceChildren(...names.slice(0, isNumeric ? 1 : 2).flatMap(gallery));

@@ -13,6 +13,9 @@ use report::review::{Item, Page};
 use report::rounds::describe_curve;
 use scoring::Objective;
 
+/// The form of the name under which the page saves the decisions. The page fills in a hash of their content.
+const SAVED_FILE: &str = "decisions-XXXXXXXX.csv";
+
 /// Moves the entries of `queues` into `page`.
 pub(super) fn fill(page: &mut Page, queues: &mut Queues, inventory: &Inventory) {
     let objective = Objective::named(page.task).unwrap_or_default();
@@ -43,6 +46,7 @@ pub(super) fn fill(page: &mut Page, queues: &mut Queues, inventory: &Inventory) 
             predictions: entry.predictions,
             heat_map: entry.heat_map,
             cluster: entry.cluster,
+            is_unknown: entry.is_unknown,
         })
     };
     let items = |entries: &mut Vec<Entry>| take(entries).into_iter().filter_map(item).collect();
@@ -106,7 +110,7 @@ pub(super) fn summary(
         );
     }
     text + &format!(
-        "open the page in a browser, save your decisions, and train with that file:\n  {} --corrections FILE.csv\n",
+        "open the page in a browser; it saves your decisions as {SAVED_FILE}, and completes this:\n  {} --corrections {SAVED_FILE}\n",
         printable(&page.command)
     )
 }

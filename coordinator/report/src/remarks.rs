@@ -358,6 +358,10 @@ fn without_files(warning: &Warning) -> String {
             | UndecodableClasses
             | UntrainedClasses
     ) || (RandomWeights..EditedSettings).contains(&warning.kind);
+    if warning.kind == MixedSettings {
+        // The remedy is a command with the user's paths.
+        return warning.cause.clone();
+    }
     if is_public {
         return warning.to_string();
     }

@@ -1,7 +1,10 @@
 //! Says whether a round of labelling has helped, and whether another one would.
 
-use coordinator_config::PATH_SETTINGS;
-use coordinator_core::words::count;
+use std::collections::BTreeMap;
+
+use coordinator_config::{PATH_SETTINGS, key};
+use coordinator_core::words::{count, few};
+use input::text::printable;
 use rundir::{ClassChange, Comparison};
 use scoring::difference::Difference;
 use scoring::{Metric, Objective};
@@ -11,38 +14,152 @@ use crate::scores::{format_number, format_value};
 pub const COMPARISON_TITLE: &str = "Since the review";
 /// A gain below this share of the metric's value does not repay twice as many labels.
 const NEGLIGIBLE: f64 = 0.02;
+/// The columns of a line in a terminal.
+const WIDTH: usize = 100;
+/// The most changes of classes or of settings that are named.
+const NAMED_CHANGES: usize = 3;
+/// The most characters of a setting's value that is shown.
+const SHORT_VALUE: usize = 32;
+/// The settings that are named first, because most others follow from them.
+const LEADING_SETTINGS: [&str; 5] = [
+    key::MODEL,
+    key::RECIPE,
+    key::DATA,
+    key::IMAGE_SIZE,
+    key::EPOCHS,
+];
+
+/// The earlier and the later value of each setting that differs.
+pub type ChangedSettings = BTreeMap<String, [Option<String>; 2]>;
 
 /// Returns the metric of both models, as in `accuracy from 69.58 % to 72.31 %`.
 pub fn summarize_comparison(comparison: &Comparison) -> String {
     let difference = &comparison.difference;
     let [before, after] =
         [difference.before, difference.after].map(|value| format_value(difference.metric, value));
-    format!("{} from {before} to {after}", difference.metric.title())
+    let mut text = format!("{} from {before} to {after}", difference.metric.title());
+    if let Some(other) = other_cause(comparison) {
+        text += &format!(", with {other}");
+    }
+    text
 }
 
+/// Describes in one paragraph how a run with corrections differs from the reviewed one.
 pub fn describe_comparison(comparison: &Comparison) -> String {
+    format!(
+        "{}: {}",
+        round_verdict(comparison),
+        details(comparison).join("; ")
+    )
+}
+
+/// Like [`describe_comparison`], as the lines of a terminal, below their title.
+pub fn round_lines(comparison: &Comparison) -> Vec<String> {
+    let title = COMPARISON_TITLE.to_lowercase();
+    lines(
+        &format!("{title}: {}", round_verdict(comparison)),
+        &details(comparison),
+    )
+}
+
+/// Describes the difference between any two runs as the lines of a terminal.
+pub fn paired_lines(comparison: &Comparison) -> Vec<String> {
+    lines(verdict(comparison), &details(comparison))
+}
+
+/// Wraps a `heading` and its indented `details` to the width of a terminal.
+pub fn lines(heading: &str, details: &[String]) -> Vec<String> {
+    let mut lines = wrap(heading, "");
+    lines.extend(details.iter().flat_map(|detail| wrap(detail, "  ")));
+    lines
+}
+
+/// Breaks `text` at spaces, and within a word that is longer than a line. Further lines are indented more.
+fn wrap(text: &str, indent: &str) -> Vec<String> {
+    let characters: Vec<char> = printable(text).chars().collect();
+    let mut rest = &characters[..];
+    let mut lines = Vec::new();
+    while !rest.is_empty() {
+        let mut line = if lines.is_empty() {
+            indent.to_owned()
+        } else {
+            format!("{indent}  ")
+        };
+        let room = WIDTH - line.len();
+        let end = if rest.len() <= room {
+            rest.len()
+        } else {
+            rest[..=room]
+                .iter()
+                .rposition(|character| *character == ' ')
+                .unwrap_or(room)
+        };
+        line.extend(&rest[..end]);
+        lines.push(line);
+        rest = rest[end..].strip_prefix(&[' ']).unwrap_or(&rest[end..]);
+    }
+    lines
+}
+
+fn verdict(comparison: &Comparison) -> &'static str {
+    match comparison.difference.is_improvement() {
+        _ if comparison.confounded => "no verdict",
+        Some(true) => "the later model is better",
+        Some(false) => "the later model is worse",
+        None => "no clear change",
+    }
+}
+
+/// Returns the verdict, which must not be read as one on the labels if more has changed.
+fn round_verdict(comparison: &Comparison) -> String {
+    let verdict = verdict(comparison);
+    match other_cause(comparison) {
+        Some(other) if comparison.difference.is_improvement().is_none() => {
+            format!("{verdict}, but {other} may hide the effect of the labels")
+        }
+        Some(other) => format!("{verdict}, but the cause may be {other}, not the labels"),
+        None => verdict.to_owned(),
+    }
+}
+
+fn other_cause(comparison: &Comparison) -> Option<&'static str> {
+    if comparison.settings.contains_key(key::MODEL) {
+        Some("another --model")
+    } else {
+        (!comparison.settings.is_empty()).then_some("other settings")
+    }
+}
+
+/// Returns the figures, and then what differs between the runs.
+fn details(comparison: &Comparison) -> Vec<String> {
     let Difference {
         metric,
         before,
         after,
         ..
     } = comparison.difference;
-    let verdict = match comparison.difference.is_improvement() {
-        _ if comparison.confounded => "no verdict",
-        Some(true) => "the later model is better",
-        Some(false) => "the later model is worse",
-        None => "no clear change",
-    };
-    let mut text = format!(
-        "{verdict}: the {} went from {} to {} on the same {} and labels, {}",
-        metric.title(),
-        format_value(metric, before),
-        format_value(metric, after),
-        count(comparison.images, &format!("{} image", comparison.set)),
-        change(&comparison.difference)
-    );
-    if let Some(groups) = comparison.groups {
-        text += &format!(", over {}", count(groups, "group"));
+    let groups = comparison
+        .groups
+        .map(|groups| format!(", over {}", count(groups, "group")));
+    let mut details = vec![
+        format!(
+            "the {} went from {} to {} on the same {} and labels",
+            metric.title(),
+            format_value(metric, before),
+            format_value(metric, after),
+            count(comparison.images, &format!("{} image", comparison.set)),
+        ),
+        format!(
+            "that is {}{}",
+            change(&comparison.difference),
+            groups.unwrap_or_default()
+        ),
+    ];
+    if !comparison.settings.is_empty() {
+        details.push(format!(
+            "the settings differ ({})",
+            describe_settings(&comparison.settings)
+        ));
     }
     if !comparison.classes.is_empty() {
         let mut objectives = Objective::ALL.into_iter();
@@ -53,22 +170,18 @@ pub fn describe_comparison(comparison: &Comparison) -> String {
         } else {
             "so both models are scored on what they have in common"
         };
-        text += &format!(
-            "; the {outputs} differ ({}), {consequence}",
+        details.push(format!(
+            "the {outputs} differ ({}), {consequence}",
             describe_changes(&comparison.classes)
-        );
+        ));
     }
-    if !comparison.settings.is_empty() {
-        let settings: Vec<String> = comparison.settings.iter().map(describe_setting).collect();
-        text += &format!("; the settings differ ({})", settings.join("; "));
-    }
-    text
+    details
 }
 
-/// Names every change of the classes, labels or targets.
+/// Names the first few changes of the classes, labels or targets, each with its first few names.
 pub fn describe_changes(changes: &[ClassChange]) -> String {
     let describe = |change: &ClassChange| {
-        let [before, after] = [&change.before, &change.after].map(|names| names.join(", "));
+        let [before, after] = [&change.before, &change.after].map(|names| few(names));
         match (change.before.len(), change.after.len()) {
             (0, _) => format!("{after} is added"),
             (_, 0) => format!("{before} is removed"),
@@ -80,19 +193,39 @@ pub fn describe_changes(changes: &[ClassChange]) -> String {
             _ => format!("{before} are regrouped into {after}"),
         }
     };
-    changes.iter().map(describe).collect::<Vec<_>>().join("; ")
+    first_changes(changes.iter().map(describe))
+}
+
+/// Names the first few settings that differ, starting with the model.
+pub fn describe_settings(settings: &ChangedSettings) -> String {
+    let mut settings: Vec<_> = settings.iter().collect();
+    settings.sort_by_key(|(key, _)| {
+        let rank = LEADING_SETTINGS.iter().position(|leading| leading == key);
+        rank.unwrap_or(LEADING_SETTINGS.len())
+    });
+    first_changes(settings.into_iter().map(describe_setting))
+}
+
+fn first_changes(changes: impl ExactSizeIterator<Item = String>) -> String {
+    let more = changes.len().saturating_sub(NAMED_CHANGES);
+    let mut named: Vec<String> = changes.take(NAMED_CHANGES).collect();
+    if more > 0 {
+        named.push(format!("and {more} more"));
+    }
+    named.join("; ")
 }
 
 /// Leaves paths out, because the model card publishes this text.
 fn describe_setting((key, values): (&String, &[Option<String>; 2])) -> String {
-    let [before, after] = values
+    let values = values
         .each_ref()
         .map(|value| value.as_deref().unwrap_or("unset"));
-    if PATH_SETTINGS.contains(&key.as_str()) || before.contains('/') || after.contains('/') {
-        format!("another --{key}")
-    } else {
-        format!("--{key} from {before} to {after}")
+    let is_hidden = |value: &&str| value.contains('/') || value.len() > SHORT_VALUE;
+    if PATH_SETTINGS.contains(&key.as_str()) || values.iter().any(is_hidden) {
+        return format!("another --{key}");
     }
+    let [before, after] = values;
+    format!("--{key} from {before} to {after}")
 }
 
 /// Describes the learning curve of a linear probe on this many `labels`, as a text that follows `more labels`.
@@ -142,6 +275,83 @@ fn change(difference: &Difference) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn worse(settings: &[(&str, &str, &str)]) -> Comparison {
+        let change = |(key, before, after): &(&str, &str, &str)| {
+            (
+                key.to_string(),
+                [before, after].map(|value| Some(value.to_string())),
+            )
+        };
+        Comparison {
+            weights: String::new(),
+            set: "test".to_owned(),
+            images: 146,
+            difference: Difference {
+                metric: Metric::Accuracy,
+                before: 0.9589,
+                after: 0.8151,
+                interval: Some([-0.21, -0.07]),
+            },
+            groups: None,
+            classes: Vec::new(),
+            confounded: false,
+            settings: settings.iter().map(change).collect(),
+        }
+    }
+
+    #[test]
+    fn the_labels_are_not_blamed_for_what_another_model_has_lost() {
+        let comparison = worse(&[
+            ("augment", "none", "flip"),
+            ("epochs", "1", "3"),
+            ("head", "probe", "soft"),
+            ("model", "convnext_tiny", "resnet18"),
+            ("pretrained", "a/b", "a/c"),
+            ("recipe", "auto", "transfer"),
+        ]);
+        let expected = [
+            "since the review: the later model is worse, but the cause may be another --model, not the labels",
+            "  the accuracy went from 95.89 % to 81.51 % on the same 146 test images and labels",
+            "  that is -14.4 points (95 % CI -21.0 to -7.0)",
+            "  the settings differ (--model from convnext_tiny to resnet18; --recipe from auto to transfer;",
+            "    --epochs from 1 to 3; and 3 more)",
+        ];
+        assert_eq!(round_lines(&comparison), expected);
+        assert!(summarize_comparison(&comparison).ends_with(", with another --model"));
+        let seeded = describe_comparison(&worse(&[("seed", "1", "2")]));
+        assert!(
+            seeded.contains("other settings, not the labels"),
+            "{seeded}"
+        );
+        assert_eq!(
+            round_lines(&worse(&[]))[0],
+            "since the review: the later model is worse"
+        );
+    }
+
+    #[test]
+    fn many_and_long_names_give_few_and_short_lines() {
+        let merged = ClassChange {
+            before: (0..500).map(|class| format!("class {class}")).collect(),
+            after: vec!["é\n".repeat(60)],
+            compared: true,
+        };
+        let comparison = Comparison {
+            classes: vec![merged; 200],
+            ..worse(&[])
+        };
+        let text = describe_changes(&comparison.classes);
+        assert!(
+            text.contains("class 4 and 495 more are merged") && text.ends_with("; and 197 more")
+        );
+        let lines = round_lines(&comparison);
+        assert!(lines.len() < 20, "{lines:#?}");
+        assert!(
+            lines.iter().all(|line| line.chars().count() <= 100),
+            "{lines:#?}"
+        );
+    }
 
     #[test]
     fn the_verdict_on_more_labels_follows_the_interval() {

@@ -99,7 +99,7 @@ fn classes_that_are_merged_in_a_list_are_named_with_the_settings_and_the_groups(
     let paired = || compare(&project, "--device=cpu --paired", [&first, &second]);
     assert_contains(
         &paired(),
-        &["no clear change", merged, "--image-size from", " groups;"],
+        &["no clear change", merged, "--image-size from", " groups\n"],
     );
 
     // An older version has stored no labels, so the list alone cannot tell a merged class from a removed one.

@@ -1,5 +1,7 @@
 //! `--corrections`: reads the files of decisions, and finds the run whose review they come from.
 
+pub mod repeat;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -68,6 +70,28 @@ pub(crate) fn of_new_run(sources: &Sources) -> Result<Option<Resolved>, Failure>
                 .map(|warning| warning.map_text(printable)),
         ),
     }))
+}
+
+/// Warns if the new run with `config`, which `sources` have led to, has other settings than the reviewed one.
+pub(crate) fn other_settings(
+    sources: &Sources,
+    config: &RunConfig,
+) -> Result<Option<Warning>, Failure> {
+    let corrections = sources.corrections.as_ref();
+    let wanted = corrections.and_then(|corrections| corrections.reviewed.as_ref());
+    let beside_config = sources.file.as_deref().and_then(Path::parent);
+    let Some(run) = wanted.and_then(|wanted| find_reviewed(wanted, beside_config)) else {
+        return Ok(None);
+    };
+    // The files that a stored run names may have been changed or deleted, whereas its own copy has not.
+    let stored = beside_config
+        .map(|run| run.join(CORRECTIONS))
+        .filter(|file| file.is_file());
+    let stored = stored.map(|file| file.to_string_lossy().into_owned());
+    let files = named_files(sources)?
+        .or(stored)
+        .or(sources.merged()?.text(SETTING));
+    repeat::warning(&run, config, sources, &files.unwrap_or_default())
 }
 
 /// Returns the corrections of a run if `names` is its `corrections.json`, or comes from its `config.toml`.

@@ -16,9 +16,12 @@ pub(crate) fn new(mut sources: Sources) -> Result<Loaded, Failure> {
         return with_bands(sources);
     };
     sources.annotations = Some(resolved.corrections.into());
-    let mut loaded = with_bands(sources)?;
+    let mut loaded = with_bands(sources.clone())?;
     loaded.notes.splice(0..0, resolved.notes);
     loaded.warnings.extend(resolved.warnings);
+    loaded
+        .warnings
+        .extend(corrections::other_settings(&sources, &loaded.config)?);
     Ok(loaded)
 }
 

@@ -21,15 +21,15 @@ use coordinator_job::inference::inventory::Inventory;
 use coordinator_job::inference::weights::{Weights, companions_of};
 use coordinator_job::inference::workers::{WorkerArgs, print_warnings, run_workers};
 use coordinator_job::output::{Output, PROGRESS_INTERVAL, output_folder, print};
-use coordinator_job::request::corrections::{lasting, reviewed};
+use coordinator_job::request::corrections::{lasting, repeat, reviewed};
 use coordinator_job::request::lineage::is_of_a_run;
 use coordinator_job::stored::find::{self, Needs};
 use coordinator_job::stored::latest::note_skipped_run;
-use coordinator_job::stored::run_data::{DEMO, RunData};
+use coordinator_job::stored::run_data::RunData;
 use coordinator_job::weights::backbone;
 use dataset::manifest::Companions;
 use input::text::quoted;
-use report::review::Page;
+use report::review::{Framing, Page};
 use rundir::{CONFIG, StoredRun, check_output, write_output};
 use scoring::Objective;
 
@@ -156,13 +156,7 @@ impl ReviewArgs {
         {
             arguments.extend(["--initial-weights".into(), initial.into()]);
         }
-        let mut command = format!(
-            "coordinator --config {}",
-            argument(&bucket::cache::origin(&run.path).join(CONFIG))
-        );
-        if settings.get(key::DATA).is_none_or(|data| data == DEMO) {
-            command += &format!(" --data {}", argument(&data.source.data));
-        }
+        let framing = Framing::of(&settings);
         let identity = reviewed(&run);
         let page = Page {
             name: report::facts::name(&identity.location),
@@ -174,7 +168,8 @@ impl ReviewArgs {
                 .filter_map(|output| output.threshold)
                 .collect(),
             run: format!("{}#{}", identity.location.display(), identity.id),
-            command,
+            command: repeat::command(&run, &data.source.data)?,
+            framing,
             ..Page::default()
         };
         self.write(page, inventory, arguments, &output, force)

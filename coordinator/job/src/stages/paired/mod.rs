@@ -5,12 +5,11 @@ mod correspondence;
 pub mod labels;
 mod scores;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use common::inference::Outcome;
-use coordinator_config::{Given, PATH_SETTINGS, RunConfig, divide_settings};
+use coordinator_config::RunConfig;
 use coordinator_core::split::Set;
 use coordinator_core::words::count;
 use dataset::image_file::ImageFile;
@@ -20,11 +19,11 @@ use input::text::{printable, quoted};
 use labels::RunLabels;
 use report::assessment::objective;
 use report::duplicates::RunFiles;
-use report::facts::settings;
 use report::rounds::{
-    COMPARISON_TITLE, describe_changes, describe_comparison, summarize_comparison,
+    COMPARISON_TITLE, describe_changes, describe_comparison, lines, paired_lines, round_lines,
+    summarize_comparison,
 };
-use rundir::{COMPARISON, CONFIG, ClassChange, Comparison, StoreError, StoredRun};
+use rundir::{COMPARISON, ClassChange, Comparison, StoredRun};
 use scores::Image;
 use scoring::Objective;
 
@@ -34,20 +33,11 @@ use crate::inference::candidate::{temporary_file, validated_model};
 use crate::inference::weights::Weights;
 use crate::inference::workers::{WorkerArgs, ask_rows};
 use crate::output::{Output, print};
+use crate::request::corrections::repeat::{changed_settings, effective};
 use crate::request::corrections::{find_reviewed, reviewed};
 use crate::stored::find::{self, Needs};
 use crate::stored::run_change::{change_run, update_documents};
 use crate::stored::run_data::RunData;
-
-/// The settings that results depend on although a resume may change them freely.
-const FURTHER_SETTINGS: [&str; 6] = [
-    "data",
-    "validation",
-    "unlabelled",
-    "teacher",
-    "workers",
-    "device",
-];
 
 pub fn run(names: &[PathBuf], workers: &WorkerArgs) -> Result<(), Failure> {
     let [before, after] = names else {
@@ -56,10 +46,7 @@ pub fn run(names: &[PathBuf], workers: &WorkerArgs) -> Result<(), Failure> {
         ));
     };
     let comparison = compare_and_store(&open(before)?, &open(after)?, workers)?;
-    print(&format!(
-        "{}\n",
-        printable(&describe_comparison(&comparison))
-    ))
+    print(&(paired_lines(&comparison).join("\n") + "\n"))
 }
 
 /// Compares the run at `location` with the one that was reviewed for it. The run is complete without that, so a failure
@@ -86,26 +73,32 @@ pub fn after_training(location: &Path, config: &RunConfig, output: &Output) -> S
             find_reviewed(earlier, None).ok_or_else(|| error::data("the reviewed run is gone"))?;
         compare_and_store(&open(&reviewed(&before).location)?, &after, &workers)
     };
-    let (result, details) = match compare() {
+    let title = COMPARISON_TITLE.to_lowercase();
+    let (result, paragraph, lines) = match compare() {
         Ok(comparison) => (
             summarize_comparison(&comparison),
             describe_comparison(&comparison),
+            round_lines(&comparison),
         ),
         Err(failure) => {
             let [before, after] =
                 [&earlier.location, location].map(|run| quoted(&run.to_string_lossy()));
-            let details = format!(
-                "not measured: {}; `coordinator compare --paired {before} {after}` tries again",
-                failure.message
-            );
-            ("not measured".to_owned(), details)
+            let cause = format!("not measured: {}", failure.message);
+            let remedy = format!("`coordinator compare --paired {before} {after}` tries again");
+            // The command stays on one line, so that it can be pasted.
+            let mut lines = lines(&format!("{title}: {cause}"), &[]);
+            lines.push(printable(&format!("  {remedy}")));
+            (
+                "not measured".to_owned(),
+                format!("{cause}; {remedy}"),
+                lines,
+            )
         }
     };
-    let line = printable(&format!("{}: {details}", COMPARISON_TITLE.to_lowercase()));
     if output.is_json() {
-        output.note(&line);
+        output.note(&printable(&format!("{title}: {paragraph}")));
     } else {
-        drop(print(&(line + "\n")));
+        drop(print(&(lines.join("\n") + "\n")));
     }
     result
 }
@@ -219,7 +212,7 @@ fn compare(
         groups: (!groups.are_independent()).then_some(groups.count()),
         classes,
         confounded,
-        settings: changed_settings(before, after)?,
+        settings: changed_settings(&effective(before)?, &effective(after)?),
     })
 }
 
@@ -273,31 +266,6 @@ fn may_confound(task: Objective, change: &ClassChange) -> bool {
     }
 }
 
-/// Returns both values of each setting that differs, and on which results depend.
-fn changed_settings(
-    before: &StoredRun,
-    after: &StoredRun,
-) -> Result<BTreeMap<String, [Option<String>; 2]>, StoreError> {
-    let both = [effective(before)?, effective(after)?];
-    let all: Given = both
-        .iter()
-        .flatten()
-        .map(|(key, value)| (key.clone(), value.clone()))
-        .collect();
-    let of_training = divide_settings(&all).0;
-    let keys = of_training.texts().map(|(key, _)| key);
-    let keys: BTreeSet<String> = keys.chain(FURTHER_SETTINGS.map(str::to_owned)).collect();
-    let place = |value: &Option<String>| Path::new(value.as_ref()?).canonicalize().ok();
-    let changed = keys.into_iter().filter_map(|key| {
-        let [before, after] = both.each_ref().map(|settings| settings.get(&key).cloned());
-        let is_path = PATH_SETTINGS.contains(&key.as_str());
-        let is_same_place =
-            is_path && place(&before).is_some_and(|before| Some(before) == place(&after));
-        (before != after && !is_same_place).then_some((key, [before, after]))
-    });
-    Ok(changed.collect())
-}
-
 struct Outputs {
     weights: Weights,
     /// The logits or regression values of each image. The row of an unreadable image is empty.
@@ -337,13 +305,5 @@ impl Outputs {
         })?;
         rows.resize(images.len(), Vec::new());
         Ok(Self { weights, rows })
-    }
-}
-
-/// Returns the settings of a run, with the defaults of any settings that its version did not have.
-pub fn effective(run: &StoredRun) -> Result<BTreeMap<String, String>, StoreError> {
-    match RunConfig::of_file(run.path.join(CONFIG)) {
-        Ok(loaded) => Ok(loaded.config.saved.texts().collect()),
-        Err(_) => settings(run),
     }
 }

@@ -24,6 +24,12 @@ def test_two_rounds_start_from_images_without_labels(run, photos):
     assert len((second.path / "files.jsonl").read_text().splitlines()) == 36
     assert second.comparison["before"] == first.history[0]["validation_accuracy"]
 
+    with pytest.warns(ft.ResultWarning, match=r"--seed from 42 to 7\).*--config .* --corrections a\.csv,b\.csv"):
+        other = ft.train(config=first.path / "config.toml", corrections=["a.csv", "b.csv"], seed=7)
+    assert other.comparison["settings"] == {"seed": ["42", "7"]}
+    header, *rows = other.export("labels.csv").read_text().splitlines()
+    assert (header, len(rows)) == ("path,label,split", 36)
+
 
 def test_images_in_memory_are_refused(run):
     with pytest.raises(TypeError, match="must be a path"):

@@ -1,4 +1,7 @@
-//! `coordinator export`: writes the best weights of a run as ONNX, safetensors or a standalone HTML page.
+//! `coordinator export`: writes the best weights of a run as ONNX, safetensors or a standalone HTML page, or its
+//! labels as a list.
+
+mod labels;
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -30,7 +33,7 @@ pub struct ExportArgs {
     #[arg(long, value_enum)]
     pub format: Option<Format>,
 
-    /// Output file [default: model.onnx, model.safetensors or model.html in the run directory; --raw,
+    /// Output file [default: model.onnx, model.safetensors, model.html or labels.csv in the run directory; --raw,
     /// --half and --int8 add suffixes, as in model-raw-half.onnx]
     #[arg(long, short, value_name = "FILE")]
     pub output: Option<PathBuf>,
@@ -86,6 +89,9 @@ web server. Drop a photo on the page, or take one with a phone, to see the class
 class activation map, and whether the photo is out-of-distribution. Photos stay on the device. The \
 page follows the run's preprocessing, and says so where the browser cannot.
 
+The list (--format csv) has the columns path, label and split, and group if the images have groups. For several labels \
+or numbers, each has a column in place of label, which is empty where the value is not known.
+
 When a run finds better weights, the exports with default names in its directory move to \
 previous-exports/.
 
@@ -108,6 +114,16 @@ pub enum Format {
     Safetensors,
     /// A standalone HTML page that classifies photos in the browser, offline
     Html,
+    /// The run's images with their corrected labels and their sets, as a list for --data and other tools
+    Csv,
+}
+
+/// The formats that hold a model.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ModelFormat {
+    Onnx,
+    Safetensors,
+    Html,
 }
 
 impl ExportArgs {
@@ -121,6 +137,9 @@ impl ExportArgs {
             (_, true, Format::Html) => {
                 Some("--half is for onnx and safetensors: the HTML export has 8-bit weights")
             }
+            (true, _, Format::Csv) | (_, true, Format::Csv) => {
+                Some("--raw and --half are for a model, and csv is a list of labels")
+            }
             _ if self.int8 && format != Format::Onnx => Some("--int8 is for --format onnx"),
             _ => None,
         };
@@ -132,18 +151,27 @@ impl ExportArgs {
         let output = self.output(output_folder(&self.run, &run));
         check_output(&output, self.force)?;
         protect_weights(&run, &output)?;
+        match format {
+            Format::Onnx => self.export_model(&run, ModelFormat::Onnx, &output),
+            Format::Safetensors => self.export_model(&run, ModelFormat::Safetensors, &output),
+            Format::Html => self.export_model(&run, ModelFormat::Html, &output),
+            Format::Csv => labels::export(&run, &output, self.force),
+        }
+    }
+
+    fn export_model(&self, run: &Path, format: ModelFormat, output: &Path) -> Result<(), Failure> {
         let dtype = if self.half { Dtype::F16 } else { Dtype::F32 };
-        let model = find::model(&run)?;
+        let model = find::model(run)?;
         if model.ends_with(ENSEMBLE) {
-            if format == Format::Onnx && !self.raw && !self.int8 {
-                return self.export_ensemble(&model, dtype, &output);
+            if format == ModelFormat::Onnx && !self.raw && !self.int8 {
+                return self.export_ensemble(&model, dtype, output);
             }
             eprintln!(
                 "this file has only the winner: for the run's ensemble, export as ONNX without --raw and --int8"
             );
         }
-        let (path, trained) = best_model(&run)?;
-        if trained.is_exported() && format == Format::Onnx && self.half {
+        let (path, trained) = best_model(run)?;
+        if trained.is_exported() && format == ModelFormat::Onnx && self.half {
             let message = "an exported model has no ONNX file in fp16: leave out --half";
             return Err(Failure::usage(message.to_owned()));
         }
@@ -153,17 +181,17 @@ impl ExportArgs {
             Interface::Images
         };
         let file = match format {
-            Format::Onnx if self.int8 => {
-                return self.export_int8(&run, trained, interface, &output);
+            ModelFormat::Onnx if self.int8 => {
+                return self.export_int8(run, trained, interface, output);
             }
-            Format::Onnx => to_onnx(&trained, &path, interface, dtype)?,
-            Format::Safetensors => trained.to_safetensors(dtype).map_err(unusable(&path))?,
-            Format::Html => trained
-                .to_html(&name(&run), STYLE)
+            ModelFormat::Onnx => to_onnx(&trained, &path, interface, dtype)?,
+            ModelFormat::Safetensors => trained.to_safetensors(dtype).map_err(unusable(&path))?,
+            ModelFormat::Html => trained
+                .to_html(&name(run), STYLE)
                 .map_err(unusable(&path))?
                 .into_bytes(),
         };
-        write_output(&output, &file, self.force)?;
+        write_output(output, &file, self.force)?;
         let extension = output.extension().unwrap_or_default();
         if extension == "pt" || extension == "pth" {
             eprintln!(
@@ -233,6 +261,7 @@ impl ExportArgs {
     fn format(&self) -> Format {
         let ending = self.output.as_ref().and_then(|output| output.extension());
         self.format.unwrap_or(match ending.and_then(OsStr::to_str) {
+            Some("csv") => Format::Csv,
             Some("html") => Format::Html,
             Some("safetensors") => Format::Safetensors,
             _ => Format::Onnx,
@@ -243,7 +272,12 @@ impl ExportArgs {
         let raw = if self.raw { "-raw" } else { "" };
         let half = if self.half { "-half" } else { "" };
         let int8 = if self.int8 { "-int8" } else { "" };
-        let name = format!("model{raw}{half}{int8}.{}", settings::word(&self.format()));
+        let stem = if self.format() == Format::Csv {
+            "labels"
+        } else {
+            "model"
+        };
+        let name = format!("{stem}{raw}{half}{int8}.{}", settings::word(&self.format()));
         self.output.clone().unwrap_or_else(|| run.join(name))
     }
 }

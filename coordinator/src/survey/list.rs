@@ -2,15 +2,15 @@
 //! together without searching for them.
 
 use std::collections::HashMap;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf, absolute};
 
 use coordinator_config::{DEFAULT_RUNS, RunConfig};
 use coordinator_job::error::unwritable;
-use dataset::image_file::ImageFile;
 use dataset::manifest::{Manifest, Part};
 use rundir::write_output;
 use scoring::Objective;
+
+use crate::rows::list;
 
 /// Writes the list to `runs/NAME-groups.csv`, and returns its path. `groups` has the group of each file. A run
 /// may depend on an earlier list, so a different one gets the next free number instead of replacing it.
@@ -40,58 +40,18 @@ pub(super) fn write(
 
 /// Formats the list, with absolute paths. It has a `split` column if the data set defines a test set.
 fn csv(manifest: &Manifest, objective: Objective, groups: &[u32]) -> Result<Vec<u8>, String> {
-    let tests = manifest.files.iter().any(|file| file.part == Part::Test);
-    let (classes, targets) = (
-        objective.classes(&manifest.classes),
-        objective.targets(&manifest.classes),
-    );
-    let names = classes
-        .first()
-        .map(|_| "label")
-        .into_iter()
-        .chain(targets.iter().map(String::as_str));
-    let names = Vec::from_iter(names.map(|name| field(name.as_bytes()))).join(&b',');
-    let last = if tests { ",group,split\n" } else { ",group\n" };
-    let mut text = [b"path,", &names[..], last.as_bytes()].concat();
     let mut numbers = HashMap::new();
-    for ((file, group), at) in manifest.files.iter().zip(groups).zip(0..) {
-        let (Some(ImageFile::Plain(_)), Some(path)) = (manifest.image(at), manifest.location(at))
-        else {
-            let message =
-                "a list cannot name images inside an archive; unpack it, and check the folder";
-            return Err(message.to_owned());
-        };
-        let path = match bucket::is_url(&path) {
-            true => path,
-            false => absolute(&path).map_err(|error| format!("{}: {error}", path.display()))?,
-        };
+    let groups = groups.iter().map(|group| {
         let next = numbers.len() + 1;
-        let group = numbers.entry(*group).or_insert(next).to_string();
-        let value = |at| file.targets.get(at).to_string().replace("NaN", "");
-        let class = classes.get(file.label as usize).cloned();
-        let cells = Vec::from_iter(
-            class
-                .into_iter()
-                .chain((0..targets.len() as u32).map(value)),
-        );
-        let mut fields = vec![path.as_os_str().as_bytes()];
-        fields.extend(cells.iter().chain([&group]).map(String::as_bytes));
-        let is_test = file.part == Part::Test;
-        let set = if is_test { "test" } else { "train" };
-        fields.extend(tests.then_some(set.as_bytes()));
-        text.extend(Vec::from_iter(fields.into_iter().map(field)).join(&b','));
-        text.push(b'\n');
+        numbers.entry(*group).or_insert(next).to_string()
+    });
+    let mut columns = vec![("group", groups.collect())];
+    let parts = manifest.files.iter().map(|file| file.part);
+    if parts.clone().any(|part| part == Part::Test) {
+        let sets = parts.map(|part| if part == Part::Test { "test" } else { "train" });
+        columns.push(("split", sets.map(str::to_owned).collect()));
     }
-    Ok(text)
-}
-
-/// Quotes a field as RFC 4180 does, if it needs that.
-fn field(text: &[u8]) -> Vec<u8> {
-    if !text.iter().any(|byte| b",;\t\"\r\n".contains(byte)) && text.trim_ascii() == text {
-        return text.to_vec();
-    }
-    let parts: Vec<&[u8]> = text.split(|byte| *byte == b'"').collect();
-    [b"\"", &parts.join(&b"\"\""[..])[..], b"\""].concat()
+    list::csv(manifest, objective, &columns)
 }
 
 #[cfg(test)]

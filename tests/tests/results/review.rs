@@ -139,7 +139,7 @@ fn held_out_images_are_reviewed_blindly_and_their_copies_are_not_offered() {
             "20 of 23; not offered: 2",
             "broken.ppm",
             "a quarter, a half",
-            "--corrections",
+            "--corrections decisions-XXXXXXXX.csv",
         ],
     );
     assert_lacks(&images(&page["unlabelled"]).join(" "), &["copy", "edited"]);
@@ -194,6 +194,7 @@ fn a_second_round_keeps_the_split_and_is_compared_on_the_same_labels() {
             "same 16 test images",
         ],
     );
+    assert_lacks(&second.said(), &["settings differ", "other settings"]);
     for set in ["validation", "test"] {
         assert_eq!(sorted(second.images(set)), sorted(first.images(set)));
     }
@@ -230,6 +231,125 @@ fn a_second_round_keeps_the_split_and_is_compared_on_the_same_labels() {
 
     fs::remove_dir_all(project.path("data/features")).unwrap();
     assert!(project.start_again(&refused, &[]).finish().weights() == weights);
+}
+
+#[test]
+fn other_settings_are_named_before_training_with_a_command_that_repeats_the_reviewed_ones() {
+    let project = Project::new();
+    let first = project.train(CLASSES);
+    let (_, page) = project.review(Some(&first), "");
+    project.save(
+        "a b.csv",
+        &page,
+        "class",
+        &[(&page["suspects"][0], "unusable,")],
+    );
+    let other = project
+        .start_again(&first, &["--corrections=a b.csv", "--image-size=40"])
+        .finish();
+    let said = other.said();
+    let (before_training, _) = said.split_once("train loss").unwrap();
+    assert_contains(before_training, &["reviewed run's (--image-size from "]);
+    assert_contains(
+        &said,
+        &[
+            "other settings",
+            "  the settings differ (--image-size from ",
+        ],
+    );
+
+    assert_lacks(&other.text("model-card.md"), &["config.toml --corrections"]);
+
+    let (_, rest) = before_training.split_once("`coordinator --config").unwrap();
+    let (arguments, _) = rest.split_once('`').unwrap();
+    let mut shell = std::process::Command::new("sh");
+    shell
+        .current_dir(&project.0)
+        .args(["-c", &format!("printf '%s\\n' --config{arguments}")]);
+    let arguments = String::from_utf8(shell.output().unwrap().stdout).unwrap();
+    let repeated = Run::start_in(&project.0, &arguments.lines().collect::<Vec<_>>()).finish();
+    repeated.assert_said(0, &["1 unusable"]);
+    assert_lacks(&repeated.said(), &["settings differ"]);
+    assert_eq!(
+        repeated.json("comparison.json")["settings"],
+        serde_json::json!({})
+    );
+}
+
+/// Returns each cell of a `list` with its path and its heading, whatever the order of the rows and the columns.
+fn cells(list: &str) -> Vec<String> {
+    let list = list.replace("=1,2", "=1;2");
+    let rows: Vec<Vec<&str>> = list.lines().map(|line| line.split(',').collect()).collect();
+    let cells = rows[1..].iter().flat_map(|row| {
+        let cells = rows[0].iter().zip(row);
+        cells.map(|(heading, cell)| format!("{} {heading} {cell}", row[0]))
+    });
+    sorted(cells.collect())
+}
+
+/// Exports the labels of `run`, and has the printed command train on them. Returns the list.
+fn assert_list_is_the_same_data(project: &Project, run: &Ended) -> String {
+    let file = project.path("exported.csv");
+    let [said, _] = run.ask("export", &[&flag("output", &file), "--force"], 0);
+    let (_, flags) = said.split_once("  coordinator ").unwrap();
+    let again = project.train(flags.trim());
+    for set in ["train", "validation", "test"] {
+        assert_eq!(again.images(set).len(), run.images(set).len(), "{set}");
+    }
+    let list = read(&file);
+    again.ask("export", &["--format=csv"], 0);
+    assert_eq!(cells(&again.text("labels.csv")), cells(&list));
+    list
+}
+
+#[test]
+fn the_corrected_data_of_every_task_is_exported_as_a_list_that_reads_back() {
+    let project = Project::new();
+    let cases = [
+        (
+            CLASSES,
+            "class",
+            "new,\"=1,2\"",
+            "path,label,split",
+            ",\"'=1,2\",train",
+        ),
+        (
+            "--task=multi-label --data=labels.csv --label-column=red,green",
+            "labels",
+            "new,red|+ve",
+            "path,green,red,\"\t+ve\",split",
+            ",0,1,1,train",
+        ),
+        (
+            &format!(
+                "--task=regression --data={} --label-column=mass,offset",
+                LISTS[1].1
+            ),
+            "value:mass",
+            "labelled,1500",
+            "path,mass,offset,split",
+            ",1500,,train",
+        ),
+    ];
+    for (flags, heading, cells, header, row) in cases {
+        let first = project.train(flags);
+        let (_, page) = project.review(Some(&first), "--unlabelled=inbox --count=5");
+        let [added, corrected] = [&page["unlabelled"][0], &page["suspects"][0]];
+        project.save(
+            "a.csv",
+            &page,
+            heading,
+            &[(added, cells), (corrected, cells)],
+        );
+        let second = project
+            .start_again(&first, &["--corrections=a.csv"])
+            .finish();
+        let list = assert_list_is_the_same_data(&project, &second);
+        assert_eq!(list.lines().next(), Some(header));
+        for item in [added, corrected] {
+            assert_contains(&list, &[&format!("/{}{row}\n", text(&item["image"]))]);
+        }
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod text;
 
 use std::path::PathBuf;
 
+use coordinator_core::words::count;
 use coordinator_job::exit::Failure;
 use coordinator_job::inference::judge::{Evaluator, Problems};
 use coordinator_job::inference::samples::{CellArgs, Samples, SplitChoice};
@@ -14,7 +15,7 @@ use coordinator_job::inference::workers::WorkerArgs;
 use coordinator_job::output::print;
 use coordinator_job::stored::find::{self, Needs};
 use coordinator_job::stored::latest::note_skipped_run;
-use input::text::printable;
+use input::text::{printable, quoted};
 use report::assessment::{Assessment, EvaluatedSet, SetKind};
 use report::html;
 use report::remarks::REFITTED;
@@ -98,7 +99,8 @@ impl EvaluateArgs {
             samples: &samples,
             workers: &self.workers,
         };
-        let mut results = recorded(&StoredRun::read(&run)?, kind).unwrap_or_default();
+        let stored = StoredRun::read(&run)?;
+        let mut results = recorded(&stored, kind).unwrap_or_default();
         if weights.path.ends_with(ENSEMBLE) {
             if !self.json {
                 eprintln!("evaluating the run's ensemble");
@@ -136,6 +138,7 @@ impl EvaluateArgs {
             true => json::of(&results, &set, &problems).map_err(Failure::internal)? + "\n",
             false => text::of(&results, &set, &problems.unreadable),
         })?;
+        print(&self.test_set_hint(&stored)?.unwrap_or_default())?;
         if let Some(file) = &self.report {
             if !is_recorded {
                 set.examples.truncate(MISTAKES);
@@ -146,6 +149,20 @@ impl EvaluateArgs {
             write_output(file, report.as_bytes(), self.force)?;
         }
         Ok(problems.unreadable.is_empty())
+    }
+
+    /// Says how to evaluate the run's test set, if it has one and the text is about the validation set by default.
+    fn test_set_hint(&self, run: &StoredRun) -> Result<Option<String>, Failure> {
+        if self.json || self.data.is_some() || self.part.is_some() {
+            return Ok(None);
+        }
+        let images = run.split()?.map_or(0, |split| split.test.len());
+        let name = printable(&quoted(&self.run.to_string_lossy()));
+        let hint = format!(
+            "\nfor the {}, run: coordinator evaluate {name} --part test\n",
+            count(images, "test image")
+        );
+        Ok((images > 0).then_some(hint))
     }
 }
 

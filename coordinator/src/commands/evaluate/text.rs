@@ -2,7 +2,7 @@
 
 use coordinator_job::output::table;
 use input::text::printable;
-use report::assessment::{Assessment, EvaluatedSet, SetKind};
+use report::assessment::{Assessment, EvaluatedSet};
 use report::scores::{format_estimate, outputs_table};
 use report::wording::Wording;
 use scoring::Metric;
@@ -40,14 +40,9 @@ fn summary(results: &Assessment, set: &EvaluatedSet) -> String {
     let mut add = |name: &str, value: String| rows.push(vec![name.to_owned(), value]);
     let title = Metric::headline(results.objective).title();
     for other in results.sets.iter().filter(|other| other.kind != set.kind) {
-        let details = if other.kind == SetKind::Test {
-            "; --part test has the details"
-        } else {
-            ""
-        };
         add(
             other.kind.name(),
-            format!("{title} {}, as the run recorded{details}", other.headline()),
+            format!("{title} {}, as the run recorded", other.headline()),
         );
     }
     add("samples", set.images());

@@ -33,6 +33,22 @@ pub(super) fn keys() -> impl Iterator<Item = &'static str> {
 }
 
 impl Given {
+    /// Returns whether the setting `key` takes `word` as a keyword, as `--recipe` takes `auto`.
+    pub fn is_keyword(key: &str, word: &str) -> bool {
+        let mut flags = FLAGS.get_arguments();
+        flags
+            .find(|flag| flag.get_long() == Some(key))
+            .is_some_and(|flag| {
+                let mut forms = flag.get_value_names().into_iter().flatten();
+                ["auto", "none"].contains(&word)
+                    || forms.any(|form| form.split('|').any(|keyword| keyword == word))
+                    || flag
+                        .get_possible_values()
+                        .iter()
+                        .any(|value| value.matches(word, false))
+            })
+    }
+
     pub fn has(&self, key: &str) -> bool {
         self.values.contains_key(key)
     }

@@ -9,6 +9,8 @@ use crate::assessment::{Assessment, SetKind, Training};
 const LARGE_SCALE: f64 = 3.0;
 /// The aspect ratio from which squashing to a square may have erased it too.
 const LARGE_ASPECT_RATIO: f64 = 3.0;
+/// The longer side in pixels that the photographs of ordinary cameras stay below.
+const LARGEST_PHOTOGRAPH: u32 = 10_000;
 /// A fraction from which more training has little to gain.
 const NEARLY_PERFECT: f64 = 0.98;
 
@@ -168,6 +170,19 @@ impl Training {
         self.settings.get(key::IMAGE_SIZE)?.clone().try_into().ok()
     }
 
+    /// Returns whether the images seem to be ordinary photographs, whose label is about the whole picture. Scans and
+    /// mosaics have bands or an intensity range, or are larger than a camera's pictures.
+    fn is_of_photographs(&self) -> bool {
+        let is_set = |key| {
+            let value = self.settings.get(key);
+            value.is_some_and(|value| !matches!(value.as_str(), Some("auto" | "rgb" | "none")))
+        };
+        let is_huge = self
+            .original_size
+            .is_some_and(|size| size.iter().any(|side| *side > LARGEST_PHOTOGRAPH));
+        !is_set(key::BANDS) && !is_set(key::INTENSITY_RANGE) && !is_huge
+    }
+
     /// Says how far the images have shrunk, if that is far.
     fn shrinkage(&self) -> Option<String> {
         let [width, height] = self.original_size?;
@@ -180,10 +195,15 @@ impl Training {
             Some("crop") => across.min(down),
             _ => across.max(down),
         };
+        let tiles = if self.is_of_photographs() {
+            ""
+        } else {
+            " or cut the images into tiles"
+        };
         (scale >= LARGE_SCALE).then(|| {
             format!(
                 "images of {width} × {height} px shrank by a factor of {scale:.0} to --image-size {size}: if details of \
-                 less than {:.0} px matter, raise that flag or cut the images into tiles",
+                 less than {:.0} px matter, use a larger size{tiles}",
                 2.0 * scale
             )
         })
@@ -285,6 +305,23 @@ mod tests {
         };
         let advice = training.next_step(&assessed(&[(SetKind::Validation, [(25, 50); 2])]));
         assert!(advice.contains("--precision fp32"), "{advice}");
+    }
+
+    #[test]
+    fn tiles_are_advised_for_scans_but_not_for_photographs() {
+        for (settings, size, is_advised) in [
+            (
+                "bands = 'auto'\nintensity-range = 'auto'",
+                [4000, 3000],
+                false,
+            ),
+            ("bands = 'rgb'", [20_000, 20_000], true),
+            ("bands = 'all:12'", [1000, 1000], true),
+            ("intensity-range = '0:4095'", [1000, 1000], true),
+        ] {
+            let advice = advice(settings, size, (25, 50));
+            assert_eq!(advice.contains("tiles"), is_advised, "{advice}");
+        }
     }
 
     #[test]

@@ -23,6 +23,7 @@ mod workers;
 use std::path::Path;
 use std::time::SystemTime;
 
+use coordinator_config::key;
 use markup::Html;
 use overview::Card;
 use rundir::record::rfc3339;
@@ -61,10 +62,16 @@ impl Section {
 
 pub fn render(report: &Report) -> String {
     let results = report.assessment.as_ref();
+    let augmented = report
+        .setting(key::AUGMENT)
+        .is_some_and(|kind| kind != "none");
     let sections = [
         trade_off::section(report),
-        results.and_then(mistakes::section),
-        report.inputs.as_deref().map(inputs::section),
+        results.and_then(|results| mistakes::section(results, &report.run.path)),
+        report
+            .inputs
+            .as_deref()
+            .map(|jpeg| inputs::section(jpeg, augmented)),
         results.and_then(confusion::section),
         results.and_then(outputs::plots),
         leaderboard::section(report),
@@ -87,12 +94,12 @@ pub fn render(report: &Report) -> String {
 /// Renders the report of `coordinator evaluate` for the run directory `run`. `title` describes the images.
 pub fn evaluation(run: &Path, title: &str, results: &Assessment) -> String {
     let sections = [
-        mistakes::section,
-        outputs::section,
-        confusion::section,
-        outputs::plots,
+        mistakes::section(results, run),
+        outputs::section(results),
+        confusion::section(results),
+        outputs::plots(results),
     ];
-    let sections = sections.into_iter().filter_map(|section| section(results));
+    let sections = sections.into_iter().flatten();
     let card = overview::evaluated(title, results);
     document([&name(run), "evaluation"], &card, sections, &directory(run))
 }
@@ -102,7 +109,7 @@ pub fn survey(title: &str, found: &Survey) -> String {
     let sections = found
         .inputs
         .as_deref()
-        .map(inputs::section)
+        .map(|jpeg| inputs::section(jpeg, found.is_augmented))
         .into_iter()
         .chain(survey::sections(found));
     let card = survey::card(title, found);

@@ -39,6 +39,9 @@ pub struct Survey {
     /// A JPEG of some images as the model sees them.
     #[serde(skip)]
     pub inputs: Option<Vec<u8>>,
+    /// Whether the settings augment the images of `inputs`.
+    #[serde(skip)]
+    pub is_augmented: bool,
 }
 
 #[derive(Debug, Serialize)]

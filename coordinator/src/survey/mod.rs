@@ -27,6 +27,7 @@ use report::survey::{
     Class, DuplicateGroup, Image, Outlier, Survey, TargetFindings, Unreadable, WrongLabel,
 };
 use scoring::Mistake;
+use settings::augment::Augment;
 
 /// The number of findings of each kind that get thumbnails in the report.
 const SHOWN: usize = 24;
@@ -62,6 +63,7 @@ pub fn look(config: &RunConfig, manifest: &Manifest, pictures: bool) -> Result<S
             Err(error) => survey.no_list = Some(error.to_string()),
         }
     }
+    survey.is_augmented = config.training.augment != Augment::None;
     survey.seconds = began.elapsed().as_secs_f64();
     Ok(survey)
 }

@@ -44,6 +44,11 @@ fn the_test_accuracy_leads_and_copies_of_training_images_are_pointed_out() {
     assert!(text.starts_with("test     "), "{text}");
     assert_contains(&text, &[copies, "\nbalanced accuracy "]);
     assert_lacks(&text, &["top-5"]);
+    let hint = text.lines().last().unwrap();
+    assert_contains(
+        hint,
+        &["test images, run: coordinator evaluate ", " --part test"],
+    );
 }
 
 #[test]
@@ -173,7 +178,7 @@ fn a_run_knows_the_sizes_of_its_training_classes_when_it_advises_class_weights()
         let ended = Run::on_data(data.path(), &[&weights, "--recipe=probe"]);
         let advises = ended
             .text("report.html")
-            .contains("try --class-weights balanced");
+            .contains(">--class-weights balanced</code>");
         assert_eq!(advises, is_advised);
     }
 }

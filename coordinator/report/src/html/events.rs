@@ -25,12 +25,7 @@ pub(super) fn section(report: &Report) -> Section {
         let EventDescription { tone, title, text } = words::event(&line.entry, report.objective);
         body.add(
             "<li class=\"tone-{}\">{}<span><b>{}</b> {}</span></li>\n",
-            &[
-                &tone.name(),
-                &time(&line.time),
-                &title,
-                &Html::with_commands(&text),
-            ],
+            &[&tone.name(), &time(&line.time), &title, &Html::prose(&text)],
         );
     }
     body.raw("</ol></div>\n");

@@ -20,10 +20,7 @@ pub(super) fn section(report: &Report) -> Option<Section> {
         .map(|row| row.iter().enumerate().map(cell).collect());
     body.table("Candidates", &board.columns, rows, false);
     for warning in &board.warnings {
-        body.add(
-            "<p class=\"bad\">{}</p>\n",
-            &[&Html::with_commands(warning)],
-        );
+        body.add("<p class=\"bad\">{}</p>\n", &[&Html::prose(warning)]);
     }
     Some(Section::new("candidates", "Candidates", body))
 }

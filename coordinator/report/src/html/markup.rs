@@ -1,6 +1,8 @@
 //! HTML fragments with automatic escaping. Markup must be a string constant, and data enters only as a
 //! [`Part`], which escapes text. A class, file or host name therefore cannot inject markup.
 
+mod prose;
+
 use std::fmt::Display;
 
 use data_encoding::BASE64;
@@ -54,21 +56,10 @@ impl Html {
 
     /// Creates an HTML fragment whose first paragraph is the explanatory `text`.
     pub(super) fn with_note(text: impl Display) -> Self {
-        Self::of("<p class=\"note\">{}</p>\n", &[&text])
-    }
-
-    /// Creates an HTML fragment of a console message, whose commands of the coordinator are set as code. Other backticks
-    /// stay, because they may be part of the user's names.
-    pub(super) fn with_commands(mut text: &str) -> Self {
-        let mut html = Self::default();
-        while let Some(start) = text.find("`coordinator ")
-            && let Some((command, rest)) = text[start + 1..].split_once('`')
-        {
-            html.add("{}<code>{}</code>", &[&&text[..start], &command]);
-            text = rest;
-        }
-        html.add("{}", &[&text]);
-        html
+        Self::of(
+            "<p class=\"note\">{}</p>\n",
+            &[&Self::prose(&text.to_string())],
+        )
     }
 
     /// Appends the template `markup`, replacing each `{}` with the next of `parts`.
@@ -172,21 +163,5 @@ impl Cell {
     /// Returns the `class` attribute of a numeric cell. A column's heading takes the class of its first cell.
     fn class(&self) -> &'static str {
         self.key.map_or("", |_| " class=\"number\"")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_commands_are_set_as_code() {
-        assert_eq!(
-            Html::with_commands(
-                "check `a<b` with `coordinator check --data <d>`, or `coordinator runs"
-            )
-            .into_string(),
-            "check `a&lt;b` with <code>coordinator check --data &lt;d&gt;</code>, or `coordinator runs"
-        );
     }
 }

@@ -1,15 +1,17 @@
 //! The report's sections on the worst mistakes and on the sample predictions.
 
+use std::path::Path;
+
 use scoring::Mistake;
 
-use super::Section;
 use super::markup::{Base64, Html};
+use super::{Section, home};
 use crate::assessment::{Assessment, Example, SetKind};
 use crate::facts::Report;
 use crate::wording::Wording;
 use crate::words::{self, percent};
 
-pub(super) fn section(results: &Assessment) -> Option<Section> {
+pub(super) fn section(results: &Assessment, run: &Path) -> Option<Section> {
     let set = results.set(results.examined)?;
     let (evaluation, images) = (&set.evaluation, set.images());
     evaluation.outputs.first()?;
@@ -31,8 +33,15 @@ pub(super) fn section(results: &Assessment) -> Option<Section> {
         }
         _ => "",
     };
+    // A student has its teacher's labels.
+    let reviewed = if results.is_of_student() {
+        "TEACHER".to_owned()
+    } else {
+        home::shell_word(run, home::directory().as_deref())
+    };
     let mut body = Html::with_note(format!(
-        "{which} on {images}, the highest loss first. A large error may be an error in the data, so check these images."
+        "{which} on {images}, the highest loss first. A large error may be an error in the data, so check these images. \
+         To find and correct wrong labels in the run's data, use `coordinator review {reviewed}`."
     ));
     let heat_map = format!("{}{origin}", Wording::of(results.objective).heat_map);
     let mut thumbnails = set

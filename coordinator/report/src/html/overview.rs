@@ -147,11 +147,11 @@ pub(super) fn render(card: &Card, sections: &[Section]) -> Html {
                 WARNING => "<li><b class=\"bad\">{}:</b> {}.</li>\n",
                 _ => "<li><b>{}:</b> {}.</li>\n",
             };
-            html.add(item, &[title, &Html::with_commands(text)]);
+            html.add(item, &[title, &Html::prose(text)]);
         }
         html.raw("</ul>\n");
     }
-    html.add("<p class=\"story\">{}</p>\n", &[&card.story]);
+    html.add("<p class=\"story\">{}</p>\n", &[&Html::prose(&card.story)]);
     html.raw("<nav aria-label=\"Sections\"><ul>\n");
     for section in sections {
         let link = "<li><a href=\"#{}\">{}</a></li>\n";

@@ -129,6 +129,26 @@ fn all_parts_are_there_in_order_and_reach_each_other() {
 }
 
 #[test]
+fn the_mistakes_lead_to_a_review_of_the_run() {
+    let document = evaluation(Path::new("the run"), "4 images", &judged());
+    assert!(document.contains("<code>coordinator review &#39;the run&#39;</code>"));
+}
+
+#[test]
+fn only_a_run_that_augments_shows_augmented_images() {
+    for (augment, is_shown) in [("none", false), ("flip", true)] {
+        let mut report = report(&[0.5], None);
+        report.inputs = Some(vec![0]);
+        report
+            .settings
+            .insert("augment".to_owned(), augment.to_owned());
+        let document = render(&report);
+        assert!(document.contains("Preprocessed"));
+        assert_eq!(document.contains("Augmented"), is_shown);
+    }
+}
+
+#[test]
 fn an_evaluation_begins_with_the_mistakes() {
     let document = evaluation(Path::new("the run"), "4 images of <x>", &judged());
     assert!(document.contains("The best weights of the run on 4 images of &lt;x&gt;."));

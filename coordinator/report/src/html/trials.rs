@@ -10,7 +10,10 @@ use crate::trials;
 pub(super) fn section(report: &Report) -> Option<Section> {
     let decision = report.run.record.decision()?;
     let (choice, reason) = (trials::choice(&decision.choice), trials::reason(&decision));
-    let mut body = Html::of("<p>The recipe chose {}. {}</p>\n", &[&choice, &reason]);
+    let mut body = Html::of(
+        "<p>The recipe chose {}. {}</p>\n",
+        &[&Html::prose(&choice), &Html::prose(&reason)],
+    );
     // The table cannot be sorted, so the numbers need no keys.
     let cell = |(column, text)| match column {
         0 | 1 | 6 => Cell::word(text),

@@ -192,6 +192,6 @@ def test_the_examples_of_a_page_run(page, workplace, monkeypatch):
             subprocess.run(["sh", "-e", "-c", code], check=True)
             if code.startswith("coordinator review runs/TIME"):
                 content = review_content("runs/TIME/review.html")
-                save_decisions("decisions.csv", content, content["unlabelled"], COLOURS)
+                save_decisions("decisions-2643ae24.csv", content, content["unlabelled"], COLOURS)
         else:
             exec(compile(code, str(page), "exec"), variables)  # noqa: S102

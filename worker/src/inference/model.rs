@@ -35,7 +35,7 @@ pub(super) struct Trained {
     pub(super) temperature: f64,
     /// The unit-length feature centroid of each class, `[classes, features]`, and a threshold. An image is
     /// out-of-distribution if its cosine similarity to the nearest centroid is below the threshold.
-    pub(super) centroids: Option<(Tensor, f64)>,
+    centroids: Option<(Tensor, f64)>,
     /// The factor of this model's outputs in an ensemble, and otherwise 1.
     pub(super) weight: f64,
     /// The further members, if this is the first of an ensemble.

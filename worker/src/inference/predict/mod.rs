@@ -17,7 +17,7 @@ use worker_data::pictures::framed;
 use worker_data::{ImageFile, Transform};
 
 use super::cli::{ComputeArgs, EmbedArgs};
-use super::model::{Trained, l2_normalize};
+use super::model::Trained;
 use super::pass::{BatchSize, Pass, readable};
 use super::{InferenceError, Result, write_line};
 use crate::features::StoredFeatures;
@@ -234,9 +234,10 @@ fn answer_one(
         }
         FileRequest::Image(_) => {
             let kept = arguments.top.clamp(1, trained.classes.len()) as i64;
-            let (temperature, centroids) = match arguments.uncalibrated {
-                true => (1.0, None),
-                false => (trained.temperature, trained.centroids.as_ref()),
+            let temperature = if arguments.uncalibrated {
+                1.0
+            } else {
+                trained.temperature
             };
             let (values, places) = logits
                 .f_div_scalar(temperature)?
@@ -244,15 +245,12 @@ fn answer_one(
                 .f_topk(kept, -1, true, true)?;
             let places: Vec<i64> = places.try_into()?;
             let name = |at: &i64| trained.classes[*at as usize].clone();
-            let mut unknown = None;
-            if let (Some((directions, below)), Some(predicted)) = (centroids, places.first())
-                // A class without validation images has no centroid, so all its images would seem unknown.
-                && directions.f_get(*predicted)?.f_any()?.f_int64_value(&[])? != 0
-            {
-                let own = l2_normalize(&explained.features.f_narrow(0, at, 1)?);
-                let nearest = directions.f_matmul(&own.f_tr()?)?.f_max()?;
-                unknown = Some(nearest.f_double_value(&[])? < *below);
-            }
+            let unknown = match places.first().filter(|_| !arguments.uncalibrated) {
+                Some(class) => {
+                    trained.is_unknown(&explained.features.f_narrow(0, at, 1)?, *class)?
+                }
+                None => None,
+            };
             Outcome::Done(json!(Prediction::Classes {
                 classes: places.iter().map(name).collect(),
                 probabilities: values.try_into()?,

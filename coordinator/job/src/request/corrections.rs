@@ -77,15 +77,15 @@ pub(crate) fn other_settings(
     sources: &Sources,
     config: &RunConfig,
 ) -> Result<Option<Warning>, Failure> {
-    let corrections = sources.corrections.as_ref();
-    let wanted = corrections.and_then(|corrections| corrections.reviewed.as_ref());
+    let annotations = sources.annotations.as_ref();
+    let wanted = annotations.and_then(|annotations| annotations.reviewed.as_ref());
     let beside_config = sources.file.as_deref().and_then(Path::parent);
     let Some(run) = wanted.and_then(|wanted| find_reviewed(wanted, beside_config)) else {
         return Ok(None);
     };
     // The files that a stored run names may have been changed or deleted, whereas its own copy has not.
     let stored = beside_config
-        .map(|run| run.join(CORRECTIONS))
+        .map(|run| run.join(ANNOTATIONS))
         .filter(|file| file.is_file());
     let stored = stored.map(|file| file.to_string_lossy().into_owned());
     let files = named_files(sources)?

@@ -11,7 +11,7 @@ use coordinator_job::exit::Failure;
 use coordinator_job::inference::workers::print_warnings;
 use coordinator_job::output::{print, printable_path};
 use coordinator_job::stored::run_data::RunData;
-use dataset::manifest::corrections::Label;
+use dataset::manifest::annotations::Label;
 use dataset::manifest::{Layout, Manifest, Part};
 use input::text::{printable, quoted};
 use rundir::{StoredRun, write_output};

@@ -128,7 +128,7 @@ pub enum Command {
     Predict(PredictArgs),
     /// Write the features of images as a NumPy array, from a run or a pretrained model
     Embed(EmbedArgs),
-    /// Export a run's best weights as ONNX, safetensors or a standalone HTML page
+    /// Export a run's model as ONNX, safetensors or an HTML page, or its labels as CSV
     Export(ExportArgs),
     /// Write a run's HTML report: curves, per-class metrics, worst mistakes and events
     Report(ReportArgs),

@@ -350,7 +350,7 @@ class EvaluateOptions(TypedDict, total=False):
 class ExportOptions(TypedDict, total=False):
     """The keywords of `Run.export`."""
 
-    format: Literal["onnx", "safetensors", "html"] | None
+    format: Literal["onnx", "safetensors", "html", "csv"] | None
     """Output format. Command-line default: from the extension of --output, otherwise onnx."""
     half: bool | None
     """Store the weights in fp16, which halves the file size."""

@@ -73,6 +73,8 @@ impl Task {
     }
 }
 
+const _: () = assert!(Task::ALL.len() == Task::Export as usize + 1, "`Task::ALL` lacks a task");
+
 /// The model on which a stage works. Each has a run directory of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {

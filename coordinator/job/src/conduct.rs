@@ -241,7 +241,10 @@ impl Conductor {
                 (Task::PairedTest, _) => {
                     return Ok(Some(paired::after_training(&run, &config, output)));
                 }
-                _ => None,
+                (Task::Ensemble, None) => None,
+                (Task::Teaching | Task::Trials | Task::Comparison | Task::Training, _) => {
+                    return Err(Failure::internal("the stage needs a run that is open"));
+                }
             };
             if let Some(line) = &result {
                 print(&format!("{line}\n"))?;

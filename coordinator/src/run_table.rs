@@ -7,8 +7,8 @@ use report::scores::{epoch_metrics, format_interval, format_value};
 use rundir::{Delivered, RunState, StoredRun};
 use scoring::{Estimate, Metric, Objective};
 
-/// A figure of several runs: its titles in the tables of `runs` and of `compare`, and its text for each run.
-pub(crate) type Figure = ([String; 2], Vec<String>);
+/// A row of `compare`: the title of a figure, and its text for each run.
+pub(crate) type Figure = (String, Vec<String>);
 
 pub(crate) fn or_dash(text: Option<String>) -> String {
     text.unwrap_or_else(|| "-".to_owned())
@@ -32,22 +32,21 @@ pub(crate) fn figures<'a>(
         .filter(|objective| runs.iter().any(|run| run.objective == *objective));
     let mut figures = Vec::new();
     for metric in objectives.flat_map(|objective| epoch_metrics(objective).take(metrics)) {
-        let mut add = |titles: [&str; 2], cell: &dyn Fn(&Assessment) -> Option<String>| {
-            if titles[0] == "VAL ACCURACY" || runs.iter().any(|run| cell(run).is_some()) {
+        let mut add = |title: &str, cell: &dyn Fn(&Assessment) -> Option<String>| {
+            if title == "validation accuracy" || runs.iter().any(|run| cell(run).is_some()) {
                 let cells = runs.iter().map(cell).map(or_dash);
-                figures.push((titles.map(str::to_owned), cells.collect()));
+                figures.push((title.to_owned(), cells.collect()));
             }
         };
         let (name, text) = (metric.title(), |value| format_value(metric, value));
-        for (short, set) in [("test", SetKind::Test), ("val", SetKind::Validation)] {
+        for set in [SetKind::Test, SetKind::Validation] {
             let estimate = |run: &Assessment| estimate(run, set, metric);
-            let short = format!("{short} {name}").to_uppercase();
-            let long = format!("{} {name}", set.name());
-            add([&short, &long], &|run| Some(text(estimate(run)?.value)));
-            add(["95 % CI", "  95 % CI"], &|run| {
+            let title = format!("{} {name}", set.name());
+            add(&title, &|run| Some(text(estimate(run)?.value)));
+            add("  95 % CI", &|run| {
                 Some(interval_cell(metric, estimate(run)?.interval?))
             });
-            // The baseline of an accuracy is worth a column only if the classes are unbalanced.
+            // The baseline of an accuracy is worth a row only if the classes are unbalanced.
             let is_unbalanced = |run: &Assessment| {
                 run.set(set)
                     .is_some_and(|set| set.evaluation.is_unbalanced())
@@ -55,27 +54,25 @@ pub(crate) fn figures<'a>(
             let mut baseline = "  baseline";
             if metric == Metric::Accuracy {
                 baseline = "  majority baseline";
-                let title = short.replace("ACCURACY", "BALANCED");
-                add([&title, "  balanced accuracy"], &|run| {
+                add("  balanced accuracy", &|run| {
                     let balanced = run.set(set)?.evaluation.value(Metric::BalancedAccuracy);
                     balanced.filter(|_| is_unbalanced(run)).map(text)
                 });
             }
-            add(["BASELINE", baseline], &|run| {
+            add(baseline, &|run| {
                 let is_shown = metric != Metric::Accuracy || is_unbalanced(run);
                 estimate(run)?.baseline.filter(|_| is_shown).map(text)
             });
         }
     }
     if has_other_model {
-        figures.push((
-            ["PREDICTS WITH", "predicts with"].map(str::to_owned),
-            models,
-        ));
+        figures.push(("predicts with".to_owned(), models));
     }
     if counts.iter().any(|count| *count > 0) {
-        let titles = ["WARNINGS", "warnings"].map(str::to_owned);
-        figures.push((titles, counts.iter().map(usize::to_string).collect()));
+        figures.push((
+            "warnings".to_owned(),
+            counts.iter().map(usize::to_string).collect(),
+        ));
     }
     figures
 }

@@ -116,7 +116,7 @@ fn compared(runs: &[StoredRun]) -> Result<String, StoreError> {
         row("epochs done", &|run| run.record.epochs.len().to_string()),
         best("best epoch", |epoch| epoch.epoch.to_string()),
     ];
-    for ([_, title], cells) in figures(runs.iter(), 2) {
+    for (title, cells) in figures(runs.iter(), 2) {
         rows.push([vec![title], cells].concat());
     }
     rows.extend([

@@ -13,10 +13,6 @@ const EXEMPT: &[&str] = &[
     "coordinator/core/src/split.rs",
     "crates/settings/src/preprocessing.rs",
     "proto/protocol/src/objective.rs",
-    // These are being reworked, and are still to be converted. This part of the list is to become empty.
-    "coordinator/job/src/request/corrections.rs",
-    "coordinator/job/src/request/load.rs",
-    "coordinator/job/src/stages/paired/mod.rs",
 ];
 
 /// The methods that take the name of a setting as their first argument.

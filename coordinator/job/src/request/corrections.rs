@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use coordinator_config::{DEFAULT_RUNS, Given, RunConfig, Sources};
+use coordinator_config::{DEFAULT_RUNS, Given, RunConfig, Sources, key};
 use coordinator_core::event::ListedFile;
 use coordinator_core::warning::{Warning, WarningKind, one_per_kind};
 use coordinator_core::words::count;
@@ -21,7 +21,7 @@ use crate::exit_code::ExitCode;
 use crate::stored::find::{self, Needs};
 use crate::stored::remote::{config_file, mount_data};
 
-const SETTING: &str = "corrections";
+const SETTING: &str = key::CORRECTIONS;
 /// The largest file of decisions, which has room for more than 200,000.
 const MAX_BYTES: u64 = 64 << 20;
 
@@ -32,7 +32,7 @@ fn refused(line: impl ToString) -> Failure {
 /// Returns the corrections that `sources` ask for. The `config.toml` of a run repeats that run's own.
 pub(crate) fn of_new_run(sources: &Sources) -> Result<Option<Resolved>, Failure> {
     let asked = sources.merged()?;
-    if asked.has("teacher") {
+    if asked.has(key::TEACHER) {
         // A student gets them from its teacher, or from the run that it repeats.
         return mount(
             &asked,
@@ -46,8 +46,8 @@ pub(crate) fn of_new_run(sources: &Sources) -> Result<Option<Resolved>, Failure>
     let Some(names) = asked.text(SETTING) else {
         let line = "--unlabelled images train only once they have labels: have --teacher RUN label them, or label some \
                     with `coordinator review RUN --unlabelled DATA`, and give its decisions as --corrections";
-        let has_limits = asked.has("max-model-size") || asked.has("max-latency");
-        return match asked.has("unlabelled") && !has_limits {
+        let has_limits = asked.has(key::MAX_MODEL_SIZE) || asked.has(key::MAX_LATENCY);
+        return match asked.has(key::UNLABELLED) && !has_limits {
             true => Err(Failure::usage(line.to_owned())),
             false => Ok(None),
         };
@@ -218,7 +218,7 @@ fn named_files(sources: &Sources) -> Result<Option<String>, Failure> {
 }
 
 fn mount(asked: &Given, collections: BTreeSet<&Path>) -> Result<(), Failure> {
-    let named = asked.text("unlabelled");
+    let named = asked.text(key::UNLABELLED);
     mount_collections(named.as_deref().map(Path::new), collections)
 }
 
@@ -246,7 +246,7 @@ fn uncorrected(asked: &Given) -> Result<Source, Failure> {
             "--corrections needs the images that it corrects: {remedy}"
         ))
     };
-    let data = match asked.text("data") {
+    let data = match asked.text(key::DATA) {
         None => {
             return Err(lacking(
                 "add --config RUN/config.toml of the reviewed run, or --data",
@@ -260,10 +260,12 @@ fn uncorrected(asked: &Given) -> Result<Source, Failure> {
     let layout = settings::read(settings::values::<Layout>(|key| asked.text(key)));
     let layout = layout.map_err(|error| Failure::usage(error.to_string()))?;
     Ok(Source {
-        validation: asked.text("validation").map(PathBuf::from),
-        unlabelled: asked.text("unlabelled").map(|path| lasting(path.as_ref())),
+        validation: asked.text(key::VALIDATION).map(PathBuf::from),
+        unlabelled: asked
+            .text(key::UNLABELLED)
+            .map(|path| lasting(path.as_ref())),
         limit_per_class: asked
-            .text("limit-per-class")
+            .text(key::LIMIT_PER_CLASS)
             .and_then(|limit| limit.parse().ok()),
         ..RunConfig::source_at(&lasting(data.as_ref()), layout)
     })

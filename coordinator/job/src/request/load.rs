@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use coordinator_config::{Given, Loaded, Preset, RunConfig, Sources};
+use coordinator_config::{Given, Loaded, Preset, RunConfig, Sources, key};
 use models::bands::Declarations;
 use raster::survey::Choice;
 
@@ -41,16 +41,16 @@ fn with_bands(mut sources: Sources) -> Result<Loaded, Failure> {
         // Without a look at the files, a given range is taken to be in their stored values.
         sources
             .flags
-            .set("declarations", &Declarations::Masks.to_string());
+            .set(key::DECLARATIONS, &Declarations::Masks.to_string());
         return with_earlier_model(sources, &asked);
     };
-    sources.flags.set("bands", &choice.bands.to_string());
+    sources.flags.set(key::BANDS, &choice.bands.to_string());
     sources
         .flags
-        .set("intensity-range", &choice.intensity_range.to_string());
+        .set(key::INTENSITY_RANGE, &choice.intensity_range.to_string());
     sources
         .flags
-        .set("declarations", &choice.declarations.to_string());
+        .set(key::DECLARATIONS, &choice.declarations.to_string());
     let mut loaded = with_earlier_model(sources, &asked)?;
     loaded.notes.splice(0..0, choice.notes);
     loaded.warnings.extend(choice.warnings);
@@ -60,18 +60,18 @@ fn with_bands(mut sources: Sources) -> Result<Loaded, Failure> {
 /// Chooses with the bands of the run that trained the initial weights. Returns `None` if the user has `asked` for other
 /// bands, or if the images do not have those.
 fn with_earlier_bands(sources: &Sources, asked: &Given) -> Option<Choice> {
-    let weights = earlier_weights(asked).filter(|_| !asked.has("bands"))?;
+    let weights = earlier_weights(asked).filter(|_| !asked.has(key::BANDS))?;
     let mut sources = sources.clone();
     sources
         .flags
-        .set("bands", &weight_files::metadata(&weights, "bands")?);
+        .set(key::BANDS, &weight_files::metadata(&weights, "bands")?);
     let draft = with_earlier_model(sources, asked).ok()?;
     measurements::choose(&draft.config, asked).ok()?
 }
 
 /// Returns the initial weights that the user has `asked` for, if an earlier run trained them.
 fn earlier_weights(asked: &Given) -> Option<PathBuf> {
-    let name = asked.text("pretrained");
+    let name = asked.text(key::PRETRAINED);
     let name = name.filter(|name| !["auto", "none"].contains(&name.as_str()))?;
     let weights = find::initial_weights(name.as_ref()).ok();
     weights.filter(|weights| lineage::is_of_a_run(weights))
@@ -80,7 +80,7 @@ fn earlier_weights(asked: &Given) -> Option<PathBuf> {
 /// Sets `flags` to the reading of files that a run has `chosen`, where the `asked` settings leave it open.
 /// The command that started a run then also continues it.
 pub(crate) fn keep_reading(flags: &mut Given, asked: &Given, chosen: &Given) {
-    for key in ["bands", "intensity-range", "declarations"] {
+    for key in [key::BANDS, key::INTENSITY_RANGE, key::DECLARATIONS] {
         if let (Some(asked), Some(value)) = (asked.text(key), chosen.text(key))
             && (asked == "auto" || asked == "all" && value.starts_with("all:"))
         {
@@ -96,13 +96,17 @@ fn with_earlier_model(mut sources: Sources, asked: &Given) -> Result<Loaded, Fai
         return load(&sources);
     };
     // `latest` may mean another run by the time the trials of `--recipe auto` have ended.
-    sources.flags.set("pretrained", &weights.to_string_lossy());
-    if let Some(model) = weight_files::metadata(&weights, "model").filter(|_| !asked.has("model")) {
-        sources.flags.set("model", &model);
+    sources
+        .flags
+        .set(key::PRETRAINED, &weights.to_string_lossy());
+    if let Some(model) =
+        weight_files::metadata(&weights, "model").filter(|_| !asked.has(key::MODEL))
+    {
+        sources.flags.set(key::MODEL, &model);
     }
     let mut loaded = load(&sources)?;
     if asked
-        .text("pretrained")
+        .text(key::PRETRAINED)
         .is_some_and(|name| weights != Path::new(&name))
     {
         loaded.notes.push(format!("weights: {}", weights.display()));
@@ -136,18 +140,18 @@ pub(crate) fn resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConf
         return Ok((load(&now)?, RunConfig::load(&saved)?.config));
     }
     let saved = RunConfig::load(&saved)?.config;
-    if is_auto("model") {
+    if is_auto(key::MODEL) {
         // Replace `auto` with the selected model, so that the command that started the run also resumes it.
-        now.flags.set("model", saved.training.model.name());
-        let weights = saved.saved.text("pretrained");
+        now.flags.set(key::MODEL, saved.training.model.name());
+        let weights = saved.saved.text(key::PRETRAINED);
         now.flags
-            .set("pretrained", weights.as_deref().unwrap_or("none"));
+            .set(key::PRETRAINED, weights.as_deref().unwrap_or("none"));
     }
-    if let (Preset::Auto, Some(lrs)) = (saved.recipe, saved.saved.text("layer-lr"))
-        && is_auto("layer-lr")
+    if let (Preset::Auto, Some(lrs)) = (saved.recipe, saved.saved.text(key::LAYER_LR))
+        && is_auto(key::LAYER_LR)
     {
         // The same holds for the learning rate that the recipe has chosen.
-        now.flags.set("layer-lr", &lrs);
+        now.flags.set(key::LAYER_LR, &lrs);
     }
     now.shared_weights = None;
     Ok((load(&now)?, saved))

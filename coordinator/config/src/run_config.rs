@@ -7,7 +7,7 @@
 //! 1. Add a field, and use it as `config.NAME`. Add its name to `key.rs`, for the code that handles settings as text.
 //! 2. If results depend on it, state in `on_resume.rs` whether a resume may change it. Rules that involve
 //!    several settings belong in `validate.rs`.
-//! 3. Pass it to the core through `app/spec.rs`, and to workers through `Settings` in `trainer.proto`.
+//! 3. Pass it to the core through `job/src/run/spec.rs`, and to workers through `Settings` in `trainer.proto`.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;

@@ -73,7 +73,10 @@ impl Task {
     }
 }
 
-const _: () = assert!(Task::ALL.len() == Task::Export as usize + 1, "`Task::ALL` lacks a task");
+const _: () = assert!(
+    Task::ALL.len() == Task::Export as usize + 1,
+    "`Task::ALL` lacks a task"
+);
 
 /// The model on which a stage works. Each has a run directory of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,9 +15,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use coordinator_config::{RunConfig, TrainArgs};
+use coordinator_core::event::StopReason;
 use coordinator_core::plan::{Plan, Subject, Task};
 use coordinator_server::observe::stages::Stages;
 use mirror::Session;
+use rundir::StoredRun;
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
@@ -82,7 +84,7 @@ impl Conductor {
             Start::Run(run) => self.open(*run).await?,
             Start::Student(student) => {
                 self.stages
-                    .change(|plan| plan::add_student(plan, student.is_sweep()));
+                    .change(|plan| plan::add_student(plan, &student.config));
                 self.acquire(&student.config, None).await?;
                 self.work = Work::Student(student);
             }
@@ -95,6 +97,7 @@ impl Conductor {
                     self.teach(|output| student.teach(output)).await?
                 }
                 (Task::Teaching, Work::Trained(teacher)) => {
+                    self.work = Work::Trained(teacher.clone());
                     let arguments = self.arguments.clone();
                     self.teach(move |output| teacher_first::teach(&teacher, arguments, output))
                         .await?
@@ -121,7 +124,10 @@ impl Conductor {
     /// Creates or resumes a run, and brings the plan up to date with it.
     async fn open(&mut self, mut run: RunArguments) -> Result<(), Failure> {
         self.lease = remote::open(&mut run.arguments, &self.output).await?;
-        let (plan, subject) = plan::stored(&mut run, self.stages.plan())?;
+        let (plan, subject) = plan::stored(&run, self.stages.plan())?;
+        if subject == Subject::Teacher || plan.trains_teacher() {
+            teacher_first::halve_time(&mut run.arguments)?;
+        }
         self.arguments = run.arguments.clone();
         let mut request = JobRequest::of(run.arguments.clone())?;
         request.ensemble = request.ensemble.or(plan.ensemble_size);
@@ -145,30 +151,31 @@ impl Conductor {
         subject: Subject,
     ) -> Result<(), Failure> {
         plan::complete(&mut plan, subject, &request)?;
-        let is_complete = plan.current().is_none();
-        if is_complete && !self.arguments.resume_if_exists && !request.config.has_limits() {
+        let end = StoredRun::read(&request.config.run_dir)?.record.end();
+        let has_diverged = end == Some(StopReason::NonFiniteLoss);
+        let is_over = has_diverged || plan.current().is_none();
+        if is_over
+            && !self.arguments.resume_if_exists
+            && (has_diverged || !request.config.has_limits())
+        {
             // The user expects more training, and is told which setting would allow it.
             request.resumed()?;
         }
-        self.stages.change(|current| *current = plan);
         let former = request.former_address()?;
         if let Some(lease) = self.lease.take() {
             let patience = self.arguments.upload_timeout;
             remote::close(lease, Ok(ExitCode::Success), patience, &self.output).await?;
         }
-        if is_complete {
+        if is_over {
             self.output = Output::new(request.config.log_format);
             self.output.start_log()?;
         } else {
+            self.stages.change(|current| *current = plan);
             self.acquire(&request.config, former).await?;
             self.work = Work::Trained(Box::new(request.config));
         }
         // The first line says how to train on, which does not concern a job that has other work left.
-        let lines = request
-            .ended
-            .iter()
-            .flatten()
-            .skip(usize::from(!is_complete));
+        let lines = request.ended.iter().flatten().skip(usize::from(!is_over));
         lines.for_each(|line| self.output.note(line));
         Ok(())
     }
@@ -204,6 +211,7 @@ impl Conductor {
             return Ok(ExitCode::Interrupted);
         };
         self.stages.change(|plan| plan.finish(result));
+        self.work = Work::Nothing;
         self.open(student).await?;
         Ok(ExitCode::Success)
     }
@@ -233,11 +241,15 @@ impl Conductor {
             let workers = WorkerArgs::of_job(&config);
             let result = match (task, plan.ensemble_size) {
                 (Task::Ensemble, Some(size)) => Some(ensemble::run(&run, size, &workers, output)?),
-                (Task::Test, _) => test::run(&run, &workers, output)?,
+                (Task::Test, _) => match test::run(&run, &workers, output)? {
+                    // No ensemble has replaced the best weights, whose test the summary has shown.
+                    None => return test::of_best_weights(&run),
+                    scored => scored,
+                },
                 (Task::Export, _) => {
                     Some(export::run(&run, &config, plan.trains_teacher(), output)?)
                 }
-                // It prints its result at more length.
+                // This stage prints a longer description in place of its result.
                 (Task::PairedTest, _) => {
                     return Ok(Some(paired::after_training(&run, &config, output)));
                 }
@@ -253,9 +265,7 @@ impl Conductor {
         };
         match self.in_background(work).await? {
             Some(Some(result)) => self.stages.change(|plan| plan.finish(result)),
-            Some(None) => self
-                .stages
-                .change(|plan| plan.skip("no ensemble, or no test set")),
+            Some(None) => self.stages.change(|plan| plan.skip("no test set")),
             None => return Ok(ExitCode::Interrupted),
         }
         Ok(ExitCode::Success)

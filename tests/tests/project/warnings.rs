@@ -25,7 +25,7 @@ const CONSOLE_ONLY: [(&str, usize); 14] = [
     ("coordinator/src/commands/fetch.rs", 1),
     ("coordinator/src/commands/export.rs", 1),
     // Both are about latency.
-    ("coordinator/job/src/stages/export.rs", 2),
+    ("coordinator/job/src/stages/export/mod.rs", 2),
     ("crates/bucket/src/patience.rs", 1),
 ];
 

@@ -3,6 +3,7 @@
 
 use std::fs;
 
+use integration_tests::snapshot::{DEFAULT_CONSOLE, LINES_OF_A_RUN, assert_console};
 use integration_tests::{
     Ended, METRICS, PATIENT, Run, assert_contains, assert_succeeded, flag, read, words,
 };
@@ -84,6 +85,49 @@ fn further_epochs_reopen_the_training_and_the_test() {
     let result = stage(&second, "test")["result"].to_string();
     let accuracy = 100.0 * second.json("test.json")["test_accuracy"].as_f64().unwrap();
     assert_contains(&result, &[&format!("test accuracy {accuracy:.2}")]);
+
+    let plan = second.text("plan.json");
+    let refused = second
+        .resume_in(&project.0, &["--max-model-size=50"])
+        .wait();
+    refused.assert_said(2, &["max-model-size"]);
+    assert_eq!(refused.text("plan.json"), plan);
+}
+
+#[test]
+fn a_student_is_exported_only_if_it_has_trained_to_its_end() {
+    let project = Project::new();
+    let teacher = project.train("--data=classes.csv --test-fraction=0.2");
+    let taught = flag("teacher", teacher.path());
+    let start = |own: &[&str]| {
+        let flags =
+            words("--model=tiny --image-size=32 --epochs=2 --device=cpu --threads-per-worker=1");
+        Run::start_in(
+            &project.0,
+            &[&flags, METRICS, &[taught.as_str()], own].concat(),
+        )
+        .wait()
+    };
+    let student = start(&["--unlabelled=inbox", DEFAULT_CONSOLE]).succeeded();
+    assert_console(&student, LINES_OF_A_RUN, "");
+
+    let finder = start(&["--lr-finder"]).succeeded();
+    assert_eq!(
+        states(&finder.json("plan.json")),
+        ["teaching finished", "training finished"]
+    );
+
+    let diverged = start(&["--layer-lr=uniform=1e30"]);
+    let stopped = [
+        "teaching finished",
+        "training stopped",
+        "test pending",
+        "export pending",
+    ];
+    assert_eq!(states(&diverged.json("plan.json")), stopped);
+    let refused = diverged.resume_in(&project.0, &[]).wait();
+    refused.assert_said(2, &["--layer-lr"]);
+    assert_eq!(states(&refused.json("plan.json")), stopped);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 mod start;
 pub(crate) mod teacher_first;
 
-use coordinator_config::Preset;
+use coordinator_config::{Preset, RunConfig};
 use coordinator_core::plan::{Evidence, Plan, Subject, Task};
 use rundir::{CANDIDATES, ENSEMBLE, STUDENT, StoredRun};
 pub(crate) use start::{Start, start};
@@ -12,9 +12,8 @@ pub use start::{refuse_combinations, refuse_in_check};
 use crate::exit::Failure;
 use crate::request::{JobRequest, RunArguments, directory_to_resume};
 
-/// Returns the plan that the `run` has stored, or else the job's plan `so_far`, and the run's part in it. A run of a job
-/// that trains a teacher gets its share of the time.
-pub(crate) fn stored(run: &mut RunArguments, so_far: Plan) -> Result<(Plan, Subject), Failure> {
+/// Returns the plan that the `run` has stored, or else the job's plan `so_far`, and the run's part in it.
+pub(crate) fn stored(run: &RunArguments, so_far: Plan) -> Result<(Plan, Subject), Failure> {
     let mut plan = so_far;
     let mut is_teacher = run.student.is_some();
     if let Some(directory) = directory_to_resume(&run.arguments)? {
@@ -24,9 +23,6 @@ pub(crate) fn stored(run: &mut RunArguments, so_far: Plan) -> Result<(Plan, Subj
             plan = rundir::plan::read(&directory)?.unwrap_or(plan);
         }
     }
-    if is_teacher || plan.trains_teacher() {
-        teacher_first::halve_time(&mut run.arguments)?;
-    }
     let subject = if is_teacher {
         Subject::Teacher
     } else {
@@ -35,13 +31,12 @@ pub(crate) fn stored(run: &mut RunArguments, so_far: Plan) -> Result<(Plan, Subj
     Ok((plan, subject))
 }
 
-/// Adds the stages of a student whose run does not exist yet.
-pub(crate) fn add_student(plan: &mut Plan, is_sweep: bool) {
-    plan.require(
-        Subject::Model,
-        [Task::Teaching, Task::Training, Task::Test, Task::Export],
-    );
-    plan.require(Subject::Model, is_sweep.then_some(Task::Comparison));
+/// Adds the stages of a student whose run does not exist yet. `config` are the settings of its job.
+pub(crate) fn add_student(plan: &mut Plan, config: &RunConfig) {
+    plan.require(Subject::Model, [Task::Teaching, Task::Training]);
+    if !config.lr_finder {
+        plan.require(Subject::Model, [Task::Test, Task::Export]);
+    }
 }
 
 /// Adds the stages that the `request` calls for, and corrects the plan of a resumed run by its files. That also gives a
@@ -60,7 +55,7 @@ pub(crate) fn complete(
     plan.require(subject, tasks(request, resumed.as_ref())?);
     plan.ensemble_size = request.ensemble;
     if subject == Subject::Teacher {
-        add_student(plan, false);
+        add_student(plan, config);
     }
     let Some(run) = resumed else {
         return Ok(());
@@ -76,7 +71,8 @@ pub(crate) fn complete(
         has_export: has_export(&run, request),
     };
     plan.resume(subject, &evidence);
-    // Candidates in a bucket are not in the working copy.
+    // A version without plans took an ensemble as built if its file existed, or if the candidates had been removed. In a
+    // bucket, the working copy does not show whether they are.
     let may_combine =
         bucket::is_url(bucket::cache::origin(&run.path)) || run.path.join(CANDIDATES).exists();
     if is_unplanned
@@ -122,10 +118,12 @@ fn tasks(request: &JobRequest, resumed: Option<&StoredRun>) -> Result<Vec<Task>,
     Ok(Task::ALL.into_iter().filter(is_needed).collect())
 }
 
-/// Whether the `run` has an ONNX file within the limits of the `request`, or its measurements if there are no limits.
+/// Whether the `run` has its measurements, and an ONNX file within the limits of the `request` if there are any.
 fn has_export(run: &StoredRun, request: &JobRequest) -> bool {
-    if !request.config.has_limits() {
-        return !run.trade_off().models.is_empty();
+    // Without measurements, an ONNX file is one that the user has exported.
+    let is_measured = !run.trade_off().models.is_empty();
+    if !is_measured || !request.config.has_limits() {
+        return is_measured;
     }
     let limit = 1e6 * request.config.max_model_size.unwrap_or(f64::INFINITY);
     let fits = |name: &&str| {

@@ -305,7 +305,7 @@ pub(super) fn awaits_student(directory: &Path) -> Result<bool, Failure> {
 }
 
 /// Gives a run half of the `--max-time` in `arguments`, which limits the teacher and the student together.
-pub(super) fn halve_time(arguments: &mut TrainArgs) -> Result<(), Failure> {
+pub(crate) fn halve_time(arguments: &mut TrainArgs) -> Result<(), Failure> {
     let asked = Sources::of_process(None, arguments.settings.clone()).merged()?;
     if let Some(time) = asked.max_time() {
         let seconds = (time.as_secs() / 2).max(1);

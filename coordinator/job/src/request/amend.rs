@@ -4,13 +4,12 @@ use std::path::Path;
 
 use coordinator_config::{RunConfig, Sources, Sweep, is_amendable};
 use coordinator_core::warning::{Warning, WarningKind};
-use mirror::MirrorError;
 use rundir::study::StudyRecord;
 use rundir::{CANDIDATES, CONFIG, Checkpoints, StoredRun};
 
 use crate::exit::Failure;
 use crate::request::continuation::ended;
-use crate::stored::find::{self, FindError, Needs};
+use crate::stored::location::named_run;
 
 /// Returns whether `sweep` has other values of `--vary` than the one in the run to resume. One without `--vary` and
 /// `--folds` fits any.
@@ -156,11 +155,7 @@ pub(crate) fn missed_by_winner(
 /// Reads the run of the candidate with this `index`, unless it has not started or has been removed.
 fn stored_candidate(job: &Path, index: usize) -> Result<Option<StoredRun>, Failure> {
     let name = bucket::cache::origin(job).join(format!("{CANDIDATES}/{}", index + 1));
-    match find::run(&name, Needs::Progress) {
-        Ok(directory) if directory.join(CONFIG).is_file() => Ok(Some(StoredRun::read(&directory)?)),
-        Ok(_) | Err(FindError::Bucket(MirrorError::NoRun(_))) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+    named_run(&name)
 }
 
 /// Returns the warning about the candidates with these `numbers`, which have `missed` some changes.

@@ -180,10 +180,14 @@ impl JobRequest {
             if !widens {
                 request.ended = resume.why_nothing_is_left(config)?;
             }
+            // A supervisor repeats its command, and a job with limits may have only its export left.
+            let is_repeated = cli.resume.is_none() || resume.saved.has_limits();
+            if request.ended.is_none() || !is_repeated {
+                config.check_continues(&resume.saved)?;
+            }
             if request.ended.is_some() {
                 return Ok(request);
             }
-            config.check_continues(&resume.saved)?;
             if let Some(study) = &study
                 && let Some(warning) = amend::missed_by_winner(study, config, &resume.saved)?
             {
@@ -279,17 +283,14 @@ impl JobRequest {
                 }
                 let (loaded, saved) = load::resumed(file, settings)?;
                 let now = &loaded.config;
-                let changed = now.changed(&saved);
-                changes = Continuation { now, saved: &saved }.notes(&changed);
+                let resume = Resume::new(now, saved);
+                changes = Continuation {
+                    now,
+                    saved: &resume.saved,
+                }
+                .notes(&resume.changed);
                 changes.extend(exports_note(&exports::list(&now.run_dir)));
-                (
-                    loaded,
-                    Some(Resume {
-                        changed,
-                        saved,
-                        widens: false,
-                    }),
-                )
+                (loaded, Some(resume))
             }
         };
         if let Some(source) = loaded.config.source() {

@@ -25,7 +25,7 @@ pub(crate) struct Resources {
     pub(crate) servers: Servers,
     pub(crate) stages: Stages,
     pub(crate) signals: Signals,
-    /// The console between the runs. Each run gets its successor.
+    /// The console while no run is active. A run gets a console of its own, which continues this one.
     pub(crate) console: Progress,
     pub(crate) logs: LogTrace,
     /// Whether a run has found that peer-to-peer transfers hang on this machine.
@@ -83,7 +83,8 @@ impl Resources {
     pub(crate) fn begin_without_run(&mut self) -> Result<mpsc::UnboundedReceiver<()>, Failure> {
         self.signals.obey()?;
         self.servers.announce(&mut self.console);
-        self.lend_console()?;
+        // Dropping a console waits until its lines are printed.
+        self.console = self.console.successor().map_err(Failure::internal)?;
         Ok(self.signals.interrupts())
     }
 
@@ -91,7 +92,7 @@ impl Resources {
         self.servers
             .close(
                 is_complete,
-                self.signals.next_interrupt(),
+                self.signals.next_interrupt(is_complete),
                 &mut self.console,
             )
             .await;

@@ -1,5 +1,5 @@
 //! The servers of a job: gRPC for its workers, and HTTP for its metrics and its live page. They start before the
-//! weights are downloaded, and last until the job ends. Each phase of the job points them to its own state.
+//! weights are downloaded, and last until the job ends. They show whichever run or comparison is active.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -177,7 +177,7 @@ impl Servers {
         Ok(())
     }
 
-    /// Points the servers to a phase of the job, and prints their addresses.
+    /// Points the servers to a run or a comparison, and prints their addresses.
     pub(crate) fn switch_to(
         &mut self,
         route: Route,
@@ -217,7 +217,7 @@ impl Servers {
         }
     }
 
-    /// Makes the workers that connect from now on wait for the next phase.
+    /// Makes the workers that connect from now on wait for the next run.
     pub(crate) fn hold_workers(&self) {
         self.route.send_replace(None);
     }

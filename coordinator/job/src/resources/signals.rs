@@ -49,11 +49,11 @@ impl Signals {
     pub(crate) fn interrupts(&self) -> mpsc::UnboundedReceiver<()> {
         let (sender, interrupts) = mpsc::unbounded_channel();
         let mut state = self.is_interrupted.subscribe();
-        // An earlier interrupt must be the first input of a phase, or that would start its workers.
+        // An earlier interrupt must be the first input of a run, or that would start its workers.
         let was_interrupted = *state.borrow_and_update() && sender.send(()).is_ok();
         tokio::spawn(async move {
             if !was_interrupted && state.changed().await.is_ok() {
-                // Sending fails if the phase has ended.
+                // Sending fails if the stage has ended.
                 let _ = sender.send(());
             }
             sender.closed().await;
@@ -61,9 +61,12 @@ impl Signals {
         interrupts
     }
 
-    /// Waits for an interrupt that has not come yet.
-    pub(super) async fn next_interrupt(&self) {
-        // The sender cannot be dropped while `self` has it.
-        let _ = self.is_interrupted.subscribe().changed().await;
+    /// Waits for an interrupt. An earlier one counts only if the job `is_complete`, and so has not obeyed it.
+    pub(super) async fn next_interrupt(&self, is_complete: bool) {
+        let mut state = self.is_interrupted.subscribe();
+        if !(is_complete && *state.borrow()) {
+            // The sender cannot be dropped while `self` has it.
+            let _ = state.changed().await;
+        }
     }
 }

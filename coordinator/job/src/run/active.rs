@@ -127,7 +127,7 @@ impl ActiveRun {
             job: Arc::new(job),
             cache,
             sharing: WorkerSharing {
-                has_successor: subject == Subject::Teacher,
+                job_continues: subject == Subject::Teacher,
                 ..WorkerSharing::default()
             },
             one_worker: None,
@@ -199,7 +199,7 @@ impl Context {
         if outcome == Ok(StopReason::ModelSelected) {
             return self.adopt_choice(running, resources).await;
         }
-        if self.sharing.has_successor && outcome.as_ref().is_ok_and(|reason| reason.is_complete()) {
+        if self.sharing.job_continues && outcome.as_ref().is_ok_and(|reason| reason.is_complete()) {
             resources.servers.hold_workers();
         }
         running.release_workers(&outcome).await;

@@ -63,13 +63,13 @@ impl Running {
         }
     }
 
-    /// Stores the results, finishes the `mirror`, and only then reports the run as ended. A refused resume goes back
-    /// to its `savepoint` instead, and leaves the `mirror` to the caller.
+    /// Stores the results, finishes the `lease`, and only then reports the run as ended. A refused resume goes back
+    /// to its `savepoint` instead, and leaves the `lease` to the caller.
     pub(crate) async fn store(
         &mut self,
         outcome: &Outcome,
         savepoint: Option<Savepoint>,
-        mirror: &mut Option<Session>,
+        lease: &mut Option<Session>,
         patience: Duration,
     ) -> Result<ExitCode, Failure> {
         let mut flushed = self.driver.flush(outcome, &mut self.inputs.recorded).await;
@@ -87,7 +87,7 @@ impl Running {
                 Ok(StopReason::Interrupted) => Ending::Hurry(patience),
                 _ => Ending::Upload(patience),
             };
-            if let Some(session) = mirror.take() {
+            if let Some(session) = lease.take() {
                 uploaded = observers.await_upload(session, ending).await;
             }
         }

@@ -46,6 +46,21 @@ pub fn run(
     Ok(result)
 }
 
+/// Describes the test that the run's own workers have performed, if it has a test set.
+pub(crate) fn of_best_weights(location: &Path) -> Result<Option<String>, Failure> {
+    let results = Assessment::read_figures(&find::trained(location)?);
+    let headline = results
+        .set(SetKind::Test)
+        .and_then(|set| set.evaluation.headline());
+    Ok(headline.map(|(metric, estimate)| {
+        format!(
+            "test {} {}",
+            metric.title(),
+            format_value(metric, estimate.value)
+        )
+    }))
+}
+
 fn score(run: &StoredRun, workers: &WorkerArgs, output: &Output) -> Result<TestFigures, Failure> {
     let weights = &Weights::find(&run.path)?;
     let set = Some(SplitChoice::Test);

@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::block_in_place;
 
 use super::candidate;
-use super::lineup::Plan;
+use super::lineup::Lineup;
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
 use crate::output::Output;
@@ -32,7 +32,7 @@ use crate::run::spec;
 use crate::stored::remote;
 
 pub(crate) struct Attempt {
-    pub(crate) plan: Arc<Plan>,
+    pub(crate) lineup: Arc<Lineup>,
     pub(crate) study: StudyRecord,
     pub(crate) index: usize,
     /// The local workers to start. There are none if the candidate trains on remote ones.
@@ -62,9 +62,9 @@ impl Attempt {
             _ = interrupts.recv() => return interrupted(),
         };
         let ended = match leased {
-            Ok(mut mirror) => {
-                let ended = self.train(interrupts, &mut mirror).await;
-                self.close(mirror, ended).await
+            Ok(mut lease) => {
+                let ended = self.train(interrupts, &mut lease).await;
+                self.close(lease, ended).await
             }
             Err(failure) => Err(failure),
         };
@@ -72,8 +72,9 @@ impl Attempt {
     }
 
     async fn lease(&self) -> Result<Option<Session>, Failure> {
-        let job = &self.plan.job;
-        let (Some(copy), Some(uploads)) = (self.plan.working_copy(self.index), &job.uploads) else {
+        let job = &self.lineup.job;
+        let (Some(copy), Some(uploads)) = (self.lineup.working_copy(self.index), &job.uploads)
+        else {
             return Ok(None);
         };
         // A candidate is of no use without its study, and would keep a new run out of the folder.
@@ -81,13 +82,13 @@ impl Attempt {
         candidate::lease(copy, job.upload_timeout).await.map(Some)
     }
 
-    /// Finishes the `mirror` of an attempt that has not trained.
+    /// Finishes the `lease` of an attempt that has not trained.
     async fn close(
         &self,
-        mirror: Option<Session>,
+        lease: Option<Session>,
         ended: Result<AttemptResult, Failure>,
     ) -> Result<AttemptResult, Failure> {
-        if let Some(session) = mirror {
+        if let Some(session) = lease {
             let code = match &ended {
                 Ok((Ending::Finished | Ending::Failed, _)) => ExitCode::Success,
                 _ => ExitCode::Interrupted,
@@ -95,7 +96,7 @@ impl Attempt {
             remote::close(
                 session,
                 Ok(code),
-                self.plan.job.upload_timeout,
+                self.lineup.job.upload_timeout,
                 &Output::new(LogFormat::Json),
             )
             .await?;
@@ -106,13 +107,13 @@ impl Attempt {
     async fn train(
         &self,
         interrupts: mpsc::UnboundedReceiver<()>,
-        mirror: &mut Option<Session>,
+        lease: &mut Option<Session>,
     ) -> Result<AttemptResult, Failure> {
-        let plan = &self.plan;
+        let lineup = &self.lineup;
         let config = RunConfig {
-            run_dir: plan.directory(self.index),
-            max_workers: plan.max_group,
-            ..plan.candidates[self.index].config.clone()
+            run_dir: lineup.directory(self.index),
+            max_workers: lineup.max_group,
+            ..lineup.candidates[self.index].config.clone()
         };
         if self.is_out_of_time() {
             let failure = Failure::new(ExitCode::Interrupted, "--max-time has left it no time");
@@ -120,13 +121,13 @@ impl Attempt {
         }
         let opened = block_in_place(|| {
             let run_spec = |taken| self.run_spec(&config, taken);
-            candidate::open(plan, &self.study, self.index, &config, run_spec)
+            candidate::open(lineup, &self.study, self.index, &config, run_spec)
         });
         let Some(mut opened) = opened.map_err(candidate::with_remedy(&config.run_dir))? else {
             return result_on_record(&config);
         };
         let savepoint = opened.savepoint.take();
-        let (mut running, socket) = self.start(&config, opened, interrupts, mirror.as_ref())?;
+        let (mut running, socket) = self.start(&config, opened, interrupts, lease.as_ref())?;
         let outcome = running.driver.drive(&mut running.inputs).await;
         running.release_workers(&outcome).await;
         if let Some(mut socket) = socket {
@@ -134,7 +135,7 @@ impl Attempt {
         }
         self.report(Report::Released);
         let stored = running
-            .store(&outcome, savepoint, mirror, plan.job.upload_timeout)
+            .store(&outcome, savepoint, lease, lineup.job.upload_timeout)
             .await;
         drop(running);
         match (outcome, stored) {
@@ -147,7 +148,7 @@ impl Attempt {
 
     /// Returns whether the deadline has passed before this candidate has an epoch, and the job has a model without it.
     fn is_out_of_time(&self) -> bool {
-        let has_weights = |index| self.plan.directory(index).join(BEST_WEIGHTS).exists();
+        let has_weights = |index| self.lineup.directory(index).join(BEST_WEIGHTS).exists();
         let has_model =
             || self.study.leader().is_some() || (0..self.study.candidates.len()).any(has_weights);
         self.time == Some(Duration::ZERO) && !has_weights(self.index) && has_model()
@@ -155,7 +156,7 @@ impl Attempt {
 
     /// Returns the specification of the run, whose earlier attempts have `taken` this time.
     fn run_spec(&self, config: &RunConfig, taken: Duration) -> RunSpec {
-        let job = &self.plan.config;
+        let job = &self.lineup.config;
         let mut run_spec = RunSpec {
             scope: Scope::Candidate,
             local_ranks: self.local_workers.len() as u32,
@@ -187,9 +188,9 @@ impl Attempt {
         config: &RunConfig,
         opened: OpenedRun,
         interrupts: mpsc::UnboundedReceiver<()>,
-        mirror: Option<&Session>,
+        lease: Option<&Session>,
     ) -> Result<(Running, Option<GrpcTask>), Failure> {
-        let plan = &self.plan;
+        let lineup = &self.lineup;
         let log = config.run_dir.join(LOGS).join("coordinator.log");
         let unwritable = |error| {
             Failure::new(
@@ -200,23 +201,23 @@ impl Attempt {
         let route = watch::Sender::new(None);
         let is_local = !self.local_workers.is_empty();
         let socket = is_local
-            .then(|| plan.job.endpoint.serve_socket(config, route.subscribe()))
+            .then(|| lineup.job.endpoint.serve_socket(config, route.subscribe()))
             .transpose()?;
         let wiring = Wiring {
             study: Some(&self.study),
             sharing: WorkerSharing {
-                region: plan.candidates[self.index].region.clone(),
-                study_id: plan.id.clone(),
-                has_successor: false,
-                local_workers: Some(plan.busy_local_workers() as u32),
+                region: lineup.candidates[self.index].region.clone(),
+                study_id: lineup.id.clone(),
+                job_continues: false,
+                local_workers: Some(lineup.busy_local_workers() as u32),
             },
             socket_url: socket.as_ref().and_then(GrpcTask::socket_url),
-            placement: plan.placement.of_workers(&self.local_workers),
+            placement: lineup.placement.of_workers(&self.local_workers),
             interrupts,
             console: Progress::to_file(&log).map_err(unwritable)?,
-            uploads: mirror.map(Session::watch),
+            uploads: lease.map(Session::watch),
         };
-        let (mut running, service, dashboard) = assemble(&plan.job, config, opened, wiring)?;
+        let (mut running, service, dashboard) = assemble(&lineup.job, config, opened, wiring)?;
         let reports = self.reports.clone();
         let index = self.index;
         running.driver.observers().incidents = Some(Box::new(move |entry| {

@@ -14,7 +14,7 @@ use rundir::study::{CandidateResult, Figures, StudyRecord};
 use rundir::{BEST_WEIGHTS, CONFIG, RunStore, StoreError, StoredRun};
 use tokio::task::block_in_place;
 
-use super::lineup::Plan;
+use super::lineup::Lineup;
 use super::outputs::BestOutputs;
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
@@ -43,15 +43,15 @@ pub(crate) async fn lease(copy: WorkingCopy, patience: Duration) -> Result<Sessi
 }
 
 /// Returns whether a candidate that has finished is still there. Checks its files, and downloads those in a bucket.
-pub(crate) async fn fetch(plan: &Plan, index: usize) -> Result<bool, Failure> {
-    if let Some(copy) = plan.working_copy(index) {
-        let session = lease(copy, plan.job.upload_timeout).await;
+pub(crate) async fn fetch(lineup: &Lineup, index: usize) -> Result<bool, Failure> {
+    if let Some(copy) = lineup.working_copy(index) {
+        let session = lease(copy, lineup.job.upload_timeout).await;
         session
-            .map_err(with_remedy(&plan.directory(index)))?
+            .map_err(with_remedy(&lineup.directory(index)))?
             .finish(Ending::Release, |_| {})
             .await?;
     }
-    let directory = plan.directory(index);
+    let directory = lineup.directory(index);
     if !directory.join(CONFIG).is_file() {
         return Ok(false);
     }
@@ -78,7 +78,7 @@ pub(crate) fn with_remedy(directory: &Path) -> impl Fn(Failure) -> Failure {
 /// Opens the run of the candidate with this `index` and `config`. Returns `None` if that has ended, and cannot continue.
 /// `run_spec` gets the time that the run has taken so far.
 pub(crate) fn open(
-    plan: &Plan,
+    lineup: &Lineup,
     study: &StudyRecord,
     index: usize,
     config: &RunConfig,
@@ -87,7 +87,7 @@ pub(crate) fn open(
     let directory = &config.run_dir;
     if !directory.join(CONFIG).is_file() {
         return open::start_from_split(
-            create(plan, study, index, config)?,
+            create(lineup, study, index, config)?,
             run_spec(Duration::ZERO),
         )
         .map(Some);
@@ -110,12 +110,12 @@ pub(crate) fn open(
 }
 
 fn create(
-    plan: &Plan,
+    lineup: &Lineup,
     study: &StudyRecord,
     index: usize,
     config: &RunConfig,
 ) -> Result<RunStore, Failure> {
-    let (source, directory) = (&plan.config.run_dir, &config.run_dir);
+    let (source, directory) = (&lineup.config.run_dir, &config.run_dir);
     let inherits = study.is_migrating && index == 0;
     if inherits {
         // A crash may have left a part of the copy. If that stays, `create` reports it.
@@ -123,7 +123,7 @@ fn create(
     }
     let mut store = RunStore::create(directory)?;
     let job = StoredRun::read(source)?;
-    let mut journal = open::begin(&store, config, plan.run_id(index))?;
+    let mut journal = open::begin(&store, config, lineup.run_id(index))?;
     let of_job = job.record.warnings().into_values();
     let shared = of_job.filter(|warning| !study.is_foreign(warning, index));
     journal.add_warnings(shared.chain(study.candidates[index].warnings.clone()))?;

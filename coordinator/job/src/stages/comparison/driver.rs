@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
 use super::attempt::{Attempt, AttemptResult, Report};
-use super::lineup::Plan;
+use super::lineup::Lineup;
 use super::publisher::Update;
 use super::remote_workers::RemoteWorkers;
 
@@ -35,7 +35,7 @@ pub(crate) struct StudyDriver {
     /// What each candidate's last attempt gives as its result.
     pub(crate) last_results: BTreeMap<usize, CandidateResult>,
     study: Study,
-    plan: Arc<Plan>,
+    lineup: Arc<Lineup>,
     began: Instant,
     /// The time up to which the record counts what the job has taken of its limit.
     counted_until: Instant,
@@ -62,14 +62,14 @@ type Updates = mpsc::UnboundedSender<Update>;
 impl StudyDriver {
     pub(crate) fn new(
         record: StudyRecord,
-        plan: Arc<Plan>,
+        lineup: Arc<Lineup>,
         lobby: LobbyControl,
         observers: StudyObservers,
     ) -> Self {
-        let config = &plan.config;
+        let config = &lineup.config;
         let spec = StudySpec {
-            group: plan.group(),
-            max_group: plan.max_group,
+            group: lineup.group(),
+            max_group: lineup.max_group,
             local_workers: config.local_workers() as u32,
             expected_workers: if config.no_spawn { config.workers } else { 0 },
             max_remote_workers: config.max_workers + config.spares - config.local_workers(),
@@ -78,7 +78,7 @@ impl StudyDriver {
             max_restarts: config.max_restarts,
             deadline: record
                 .seconds_taken
-                .and_then(|taken| plan.deadline(Duration::from_secs(taken))),
+                .and_then(|taken| lineup.deadline(Duration::from_secs(taken))),
         };
         let past = |candidate: &CandidateRecord| match candidate.result {
             Some(_) => Past::Ended,
@@ -92,7 +92,7 @@ impl StudyDriver {
             record,
             observers,
             last_results: BTreeMap::new(),
-            plan,
+            lineup,
             began: Instant::now(),
             counted_until: Instant::now(),
             lobby,
@@ -114,7 +114,7 @@ impl StudyDriver {
     ) -> StudyEnd {
         let entry = JournalEntry::Study {
             candidates: self.record.candidates.len(),
-            workers_per_candidate: self.plan.group(),
+            workers_per_candidate: self.lineup.group(),
         };
         self.happened(entry, &publisher);
         let mut ticks = tokio::time::interval(TICK);
@@ -160,7 +160,7 @@ impl StudyDriver {
             self.counted_until += TIME_RECORD_INTERVAL;
             send(publisher, Update::Record(self.record.clone()));
         }
-        let workers = self.plan.config.local_workers() + self.workers.count();
+        let workers = self.lineup.config.local_workers() + self.workers.count();
         self.observers.tick(&self.record, &self.dashboards, workers);
         let reached = |(index, dashboard): (&usize, &Dashboard)| {
             let status = dashboard.status.borrow();
@@ -190,7 +190,7 @@ impl StudyDriver {
                     former: arrival
                         .former
                         .as_ref()
-                        .and_then(|id| self.plan.index_of(id)),
+                        .and_then(|id| self.lineup.index_of(id)),
                 };
                 let left = self
                     .workers
@@ -208,7 +208,7 @@ impl StudyDriver {
     fn on_report(&mut self, index: usize, report: Report, publisher: &Updates) -> Vec<Event> {
         match report {
             Report::Opened(service, dashboard) => {
-                let id = self.plan.run_id(index);
+                let id = self.lineup.run_id(index);
                 self.lobby
                     .runs
                     .send_modify(|runs| drop(runs.insert(id, service.clone())));
@@ -247,7 +247,7 @@ impl StudyDriver {
     }
 
     fn release(&mut self, index: usize) {
-        let id = self.plan.run_id(index);
+        let id = self.lineup.run_id(index);
         self.lobby.runs.send_modify(|runs| drop(runs.remove(&id)));
         self.dashboards.remove(&index);
         let unused = self
@@ -318,7 +318,7 @@ impl StudyDriver {
         let waiting = Vec::from_iter(workers.iter().filter_map(Worker::remote));
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let max_threads = match waiting.is_empty() {
-            true => (processors / self.plan.busy_local_workers()).max(1) as u32,
+            true => (processors / self.lineup.busy_local_workers()).max(1) as u32,
             false => self.workers.max_threads(&waiting),
         };
         self.record.candidates[index]
@@ -327,7 +327,7 @@ impl StudyDriver {
         send(publisher, Update::Record(self.record.clone()));
         self.happened(event(index, "started", self.record.title(index)), publisher);
         let attempt = Attempt {
-            plan: Arc::clone(&self.plan),
+            lineup: Arc::clone(&self.lineup),
             study: self.record.clone(),
             index,
             local_workers,
@@ -353,7 +353,7 @@ impl StudyDriver {
         let entry = result.as_ref().map(|result| match result {
             CandidateResult::Failed { reason, .. } => event(index, "failed", reason.clone()),
             CandidateResult::Finished(figures) => {
-                let metric = Metric::headline(self.plan.config.layout.objective());
+                let metric = Metric::headline(self.lineup.config.layout.objective());
                 let (title, value) = (metric.title(), format_value(metric, figures.metric));
                 event(
                     index,

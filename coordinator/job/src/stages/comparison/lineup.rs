@@ -28,7 +28,7 @@ const FEATURE_SETTINGS: [&str; 5] = [
     key::CONVOLUTION,
 ];
 
-pub(crate) struct Plan {
+pub(crate) struct Lineup {
     pub(crate) job: Arc<Job>,
     /// The settings of the job.
     pub(crate) config: RunConfig,
@@ -50,7 +50,7 @@ pub(crate) struct Candidate {
     pub(crate) region: CacheRegion,
 }
 
-impl Plan {
+impl Lineup {
     /// Parses the stored settings of each candidate. All later steps use these typed settings.
     pub(crate) fn new(
         job: Arc<Job>,

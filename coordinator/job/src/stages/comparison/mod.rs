@@ -1,4 +1,4 @@
-//! The phase of a job that trains several candidates, and makes the best one the job's model.
+//! The stage of a job that trains several candidates, and makes the best one the job's model.
 //!
 //! ```text
 //! remote workers ──▶ Lobby ──▶ StudyDriver ──starts──▶ Attempt: a run in candidates/N
@@ -30,7 +30,7 @@ use coordinator_server::rpc::lobby::Lobby;
 use coordinator_server::rpc::service::Route;
 use driver::{StudyDriver, event};
 use input::text::printable;
-use lineup::Plan;
+use lineup::Lineup;
 use mirror::{Ending, Session};
 use outputs::advise_ensemble;
 use publisher::Publisher;
@@ -50,7 +50,7 @@ use crate::run::ending::{undo_if_refused, write_report};
 use crate::run::open::OpenedRun;
 
 pub(crate) struct Comparison {
-    plan: Arc<Plan>,
+    lineup: Arc<Lineup>,
     driver: StudyDriver,
     publisher: Publisher,
 }
@@ -68,7 +68,7 @@ impl Comparison {
         let (Some(mut record), Some(split)) = (request.study.clone(), stored.split()?) else {
             return Err(StoreError::not_a_run(&config.run_dir).into());
         };
-        let plan = Arc::new(Plan::new(
+        let lineup = Arc::new(Lineup::new(
             Arc::clone(job),
             config,
             opened.run_id,
@@ -76,7 +76,7 @@ impl Comparison {
             &split,
         )?);
         let widens = request.resume.as_ref().is_some_and(|resume| resume.widens);
-        if let Err(failure) = reopen_candidates(&mut record, &plan, widens).await {
+        if let Err(failure) = reopen_candidates(&mut record, &lineup, widens).await {
             undo_if_refused(opened.savepoint.as_ref());
             return Err(failure);
         }
@@ -112,11 +112,11 @@ impl Comparison {
             publisher: Publisher::new(
                 opened.store,
                 opened.journal,
-                Arc::clone(&plan),
+                Arc::clone(&lineup),
                 record.clone(),
             ),
-            driver: StudyDriver::new(record, Arc::clone(&plan), handle, observers),
-            plan,
+            driver: StudyDriver::new(record, Arc::clone(&lineup), handle, observers),
+            lineup,
         })
     }
 
@@ -163,13 +163,13 @@ impl Comparison {
                 .append(JournalEntry::RecipeChosen(decision.into()))?;
         }
         record.winner = Some(winner + 1);
-        record.ensemble_advice = block_in_place(|| advise_ensemble(&self.plan, record));
-        block_in_place(|| add_latencies(&self.plan, record));
+        record.ensemble_advice = block_in_place(|| advise_ensemble(&self.lineup, record));
+        block_in_place(|| add_latencies(&self.lineup, record));
         publisher.store.write_study(record)?;
-        let candidate = &self.plan.candidates[winner];
+        let candidate = &self.lineup.candidates[winner];
         // Remote workers are all welcome, but this machine needs to start only those of one candidate.
-        request.config = match self.plan.config.no_spawn {
-            true => candidate.config.on_workers_of(&self.plan.config),
+        request.config = match self.lineup.config.no_spawn {
+            true => candidate.config.on_workers_of(&self.lineup.config),
             false => candidate.config.clone(),
         };
         request.study = Some(record.clone());
@@ -177,7 +177,7 @@ impl Comparison {
             .store
             .write(CONFIG, request.config.to_toml().as_bytes())?;
 
-        self.plan.job.stages.change(|plan| plan.finish(result));
+        self.lineup.job.stages.change(|plan| plan.finish(result));
         let observers = &mut self.driver.observers;
         observers.print_leaderboard(record);
         if let Some(decision) = decision {
@@ -191,7 +191,7 @@ impl Comparison {
 
     /// Leaves the workers and the directory to the winner's own run.
     pub(crate) async fn hand_over(mut self, servers: &Servers) -> RunStore {
-        if !self.plan.config.no_spawn {
+        if !self.lineup.config.no_spawn {
             self.driver.dismiss_workers().await;
         }
         servers.hold_workers();
@@ -202,9 +202,9 @@ impl Comparison {
     pub(crate) async fn suspend(
         &mut self,
         failure: Option<&Failure>,
-        mirror: &mut Option<Session>,
+        lease: &mut Option<Session>,
     ) -> Result<(), Failure> {
-        let config = &self.plan.config;
+        let config = &self.lineup.config;
         let ended = failure.map_or(
             JournalEntry::ended(&Ok(StopReason::Interrupted)),
             |failure| JournalEntry::Ended {
@@ -215,7 +215,7 @@ impl Comparison {
             },
         );
         let shown = self.publisher.show_best().await;
-        let stages = &self.plan.job.stages;
+        let stages = &self.lineup.job.stages;
         stages.change(|plan| plan.stop());
         let shown = shown.and(
             self.publisher
@@ -230,9 +230,9 @@ impl Comparison {
                 "warning: the report was not written: {error}"
             )));
         }
-        if let Some(session) = mirror.take() {
+        if let Some(session) = lease.take() {
             let uploaded = session
-                .finish(Ending::Hurry(self.plan.job.upload_timeout), |line| {
+                .finish(Ending::Hurry(self.lineup.job.upload_timeout), |line| {
                     progress.say(&printable(line))
                 })
                 .await;
@@ -264,13 +264,13 @@ impl Comparison {
 }
 
 /// Times each distinct model while the machine is idle. No choice depends on that, so a failure is only logged.
-fn add_latencies(plan: &Plan, record: &mut StudyRecord) {
-    let Some(program) = &plan.job.worker_program else {
+fn add_latencies(lineup: &Lineup, record: &mut StudyRecord) {
+    let Some(program) = &lineup.job.worker_program else {
         return;
     };
     let mut requests = Vec::new();
     let mut finished = Vec::new();
-    for (candidate, planned) in record.candidates.iter_mut().zip(&plan.candidates) {
+    for (candidate, planned) in record.candidates.iter_mut().zip(&lineup.candidates) {
         if let Some(CandidateResult::Finished(figures)) = &mut candidate.result {
             let request =
                 latency::of_backbone(&planned.config, planned.config.preprocessing.image_size);
@@ -294,7 +294,7 @@ fn add_latencies(plan: &Plan, record: &mut StudyRecord) {
 /// the sweep `widens`, because the job's directory then has the only copy of that model.
 async fn reopen_candidates(
     record: &mut StudyRecord,
-    plan: &Plan,
+    lineup: &Lineup,
     widens: bool,
 ) -> Result<(), Failure> {
     let best = record.leader().filter(|_| widens);
@@ -305,13 +305,13 @@ async fn reopen_candidates(
             .all(|candidate| candidate.result.is_some());
     for (index, candidate) in record.candidates.iter_mut().enumerate() {
         let is_gone =
-            plan.working_copy(index).is_none() && !plan.directory(index).join(CONFIG).is_file();
+            lineup.working_copy(index).is_none() && !lineup.directory(index).join(CONFIG).is_file();
         if has_no_winner && candidate.has_failed() || is_gone {
             candidate.result = None;
         }
     }
     while let Some(leader) = record.leader()
-        && !candidate::fetch(plan, leader).await?
+        && !candidate::fetch(lineup, leader).await?
     {
         record.candidates[leader].result = None;
     }

@@ -6,7 +6,7 @@ use rundir::study::{EnsembleAdvice, StudyRecord};
 use scoring::ensemble::{CONTENDERS_PER_MEMBER, DEFAULT_SIZE, select_if_clearly_better};
 use scoring::{ImageGroups, Objective, OutputStats, Truth, ValidationOutputs, paired};
 
-use super::lineup::Plan;
+use super::lineup::Lineup;
 
 /// The fewest validation images for a paired test, which assumes that the mean difference is about normally distributed.
 const MIN_IMAGES: usize = 32;
@@ -92,22 +92,25 @@ fn groups_of(run: &StoredRun, validation: &ValidationOutputs) -> Option<ImageGro
 }
 
 /// Returns the ensemble that `coordinator ensemble` would build, if it is clearly better than the study's leader.
-pub(crate) fn advise_ensemble(plan: &Plan, study: &StudyRecord) -> Option<EnsembleAdvice> {
+pub(crate) fn advise_ensemble(lineup: &Lineup, study: &StudyRecord) -> Option<EnsembleAdvice> {
     if study.folds > 1 {
         return None;
     }
     let mut standings = study.standings();
     standings.truncate(CONTENDERS_PER_MEMBER * DEFAULT_SIZE);
     let mut contenders = standings.iter().map(|standing| {
-        let run = StoredRun::read(&plan.directory(standing.candidate)).ok()?;
+        let run = StoredRun::read(&lineup.directory(standing.candidate)).ok()?;
         // The working copy of a candidate in a bucket is outdated if another machine has finished it.
         let figures = study.candidates[standing.candidate].figures()?;
         let is_current = figures.are_those_of(&run.record.best()?.into());
         // An ensemble needs a probe's head from before its refit, whose checkpoint later epochs replace.
-        let is_refitted = plan.candidates[standing.candidate].config.training.refits()
+        let is_refitted = lineup.candidates[standing.candidate]
+            .config
+            .training
+            .refits()
             && run.record.best()?.epoch == 1;
         let has_validated_head = !is_refitted || run.record.epochs.len() == 1;
-        let best = BestOutputs::read(&run, plan.config.layout.objective())
+        let best = BestOutputs::read(&run, lineup.config.layout.objective())
             .filter(|_| is_current && has_validated_head)?;
         Some((standing.candidate, best))
     });
@@ -123,7 +126,7 @@ pub(crate) fn advise_ensemble(plan: &Plan, study: &StudyRecord) -> Option<Ensemb
     let truth = best.truth();
     let (members, mean) = select_if_clearly_better(&outputs, truth, &best.groups)?;
     let members = members.iter().map(|member| indices[*member]);
-    let work = |index: usize| plan.candidates[index].config.forward_work();
+    let work = |index: usize| lineup.candidates[index].config.forward_work();
     Some(EnsembleAdvice {
         latency_factor: members.clone().map(work).sum::<f64>() / work(leader),
         members: members.map(|index| index + 1).collect(),

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::task::block_in_place;
 
 use super::candidate;
-use super::lineup::Plan;
+use super::lineup::Lineup;
 use crate::exit::Failure;
 use crate::run::open;
 
@@ -31,7 +31,7 @@ pub(crate) enum Update {
 pub(crate) struct Publisher {
     pub(crate) store: RunStore,
     pub(crate) journal: Journal,
-    plan: Arc<Plan>,
+    lineup: Arc<Lineup>,
     study: StudyRecord,
     opened: BTreeSet<usize>,
     /// The candidate whose results the directory has, and the times at which its metrics and weights were written.
@@ -43,13 +43,13 @@ impl Publisher {
     pub(crate) fn new(
         store: RunStore,
         journal: Journal,
-        plan: Arc<Plan>,
+        lineup: Arc<Lineup>,
         study: StudyRecord,
     ) -> Self {
         Self {
             store,
             journal,
-            plan,
+            lineup,
             study,
             opened: BTreeSet::new(),
             shown: None,
@@ -99,7 +99,7 @@ impl Publisher {
         let ended = candidates
             .iter()
             .filter(|candidate| candidate.result.is_some());
-        let stages = &self.plan.job.stages;
+        let stages = &self.lineup.job.stages;
         stages.change(|plan| plan.count(ended.count() as u64, candidates.len() as u64));
         Ok(self.store.write_plan(&stages.plan())?)
     }
@@ -111,8 +111,8 @@ impl Publisher {
             .candidates
             .iter()
             .position(|candidate| !candidate.has_failed())?;
-        let is_usable =
-            self.study.leader().is_none() || self.plan.directory(index).join(BEST_WEIGHTS).exists();
+        let is_usable = self.study.leader().is_none()
+            || self.lineup.directory(index).join(BEST_WEIGHTS).exists();
         (self.study.candidates[index].result.is_none() && self.opened.contains(&index) && is_usable)
             .then_some(index)
     }
@@ -130,10 +130,10 @@ impl Publisher {
         if self.study.is_migrating {
             return Ok(());
         }
-        if !self.opened.contains(&index) && candidate::fetch(&self.plan, index).await? {
+        if !self.opened.contains(&index) && candidate::fetch(&self.lineup, index).await? {
             self.opened.insert(index);
         }
-        let source = self.plan.directory(index);
+        let source = self.lineup.directory(index);
         let written = [METRICS, BEST_WEIGHTS].map(|name| {
             source
                 .join(name)
@@ -152,9 +152,9 @@ impl Publisher {
                     .map_err(|error| candidate::with_remedy(&source)(error.into()))?;
             }
             self.store.copy_results(&source)?;
-            let config = self.plan.candidates[index]
+            let config = self.lineup.candidates[index]
                 .config
-                .on_workers_of(&self.plan.config);
+                .on_workers_of(&self.lineup.config);
             Ok::<_, Failure>(self.store.write(CONFIG, config.to_toml().as_bytes())?)
         })?;
         self.shown = Some((index, written));
@@ -169,7 +169,7 @@ impl Publisher {
         winner: usize,
         study: &mut StudyRecord,
     ) -> Result<(), Failure> {
-        let source = self.plan.directory(winner);
+        let source = self.lineup.directory(winner);
         // A run writes its plots and its model card last.
         self.shown = None;
         self.show(winner).await?;

@@ -45,25 +45,27 @@ pub(crate) fn run(
         let teacher = find_reviewed(&distillation.teacher, None)?;
         find::trained(&reviewed(&teacher).location).ok()
     });
-    let mut stage = Stage {
+    let mut stage = Export {
         location,
         config,
         output,
         trade_off: run.trade_off(),
     };
-    if stage.trade_off.models.is_empty() {
-        // The run is complete without these figures.
-        if let Err(failure) = stage.measure(&run, teacher.as_ref()) {
-            output.note(&format!("warning: {}", failure.message));
-        }
+    let is_measured = !stage.trade_off.models.is_empty();
+    // The run is complete without these figures.
+    if !is_measured && let Err(failure) = stage.measure(&run, teacher.as_ref()) {
+        output.note(&format!("warning: {}", failure.message));
     }
-    let is_exported = exports::list(&run.path)
-        .iter()
-        .any(|name| name.ends_with(".onnx"));
+    // An ONNX file from before the measurements is the user's own.
+    let is_exported = is_measured
+        && exports::list(&run.path)
+            .iter()
+            .any(|name| name.ends_with(".onnx"));
+    let mut loser = None;
     if has_own_teacher && !is_exported && run.delivered() == Delivered::BestWeights {
-        stage.compete(&run, teacher.as_ref())?;
+        loser = stage.compete(&run, teacher.as_ref())?;
     }
-    let result = if config.has_limits() {
+    let mut result = if config.has_limits() {
         stage.export()
     } else {
         Ok(format!(
@@ -71,18 +73,25 @@ pub(crate) fn run(
             count(stage.trade_off.models.len(), "model")
         ))
     };
+    // A student whose int8 file is refused has lost after all.
+    if let Some(rival) =
+        loser.filter(|_| matches!(&result, Err(failure) if failure.code == ExitCode::Weights))
+    {
+        stage.deliver(rival)?;
+        result = stage.export();
+    }
     stage.show()?;
     result
 }
 
-struct Stage<'a> {
+struct Export<'a> {
     location: &'a Path,
     config: &'a RunConfig,
     output: &'a Output,
     trade_off: TradeOff,
 }
 
-impl Stage<'_> {
+impl Export<'_> {
     fn metric(&self) -> Metric {
         Metric::headline(self.config.layout.objective())
     }
@@ -116,24 +125,31 @@ impl Stage<'_> {
         self.store(None)
     }
 
-    /// Makes the run deliver the best candidate of the `teacher`'s job that fits, if that beats the `student`.
-    fn compete(&mut self, student: &StoredRun, teacher: Option<&StoredRun>) -> Result<(), Failure> {
+    /// Makes the run deliver the best candidate of the `teacher`'s job that fits, if that beats the `student`. Returns
+    /// that candidate if it has lost.
+    fn compete(
+        &mut self,
+        student: &StoredRun,
+        teacher: Option<&StoredRun>,
+    ) -> Result<Option<Rival>, Failure> {
         let Some(teacher) = teacher else {
             self.output
                 .note("the teacher is gone, so none of its candidates competes with the student");
-            return Ok(());
+            return Ok(None);
         };
         let own = Assessment::read_figures(student);
         let own = own
             .set(SetKind::Validation)
             .and_then(|set| set.evaluation.headline());
-        let rival = Rival::find(teacher, self.config, self.output)?;
-        let winner = rival
-            .zip(own)
-            .filter(|(rival, (metric, own))| rival.beats(own.value, *metric));
-        let Some((rival, _)) = winner else {
-            return Ok(());
-        };
+        match (Rival::find(teacher, self.config, self.output)?, own) {
+            (Some(rival), Some((metric, own))) if rival.beats(own.value, metric) => {
+                self.deliver(rival).map(|()| None)
+            }
+            (loser, _) => Ok(loser),
+        }
+    }
+
+    fn deliver(&mut self, rival: Rival) -> Result<(), Failure> {
         self.trade_off.add([rival.figures]);
         self.trade_off.warning = None;
         change_run(self.location, |store| {
@@ -146,7 +162,7 @@ impl Stage<'_> {
     fn export(&mut self) -> Result<String, Failure> {
         let mut run = find::trained(self.location)?;
         if run.delivered() == Delivered::Candidate {
-            self.output.note("the run delivers a candidate of the teacher's job, which fits and beats the student");
+            self.output.note("the run delivers a candidate of the teacher's job, which fits, in place of its student");
             test::run(self.location, &WorkerArgs::of_job(self.config), self.output)?;
             run = find::trained(self.location)?;
         }

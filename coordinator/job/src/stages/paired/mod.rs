@@ -5,11 +5,10 @@ mod correspondence;
 pub mod labels;
 mod scores;
 
-use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use common::inference::Outcome;
-use coordinator_config::RunConfig;
+use coordinator_config::{RunConfig, key};
 use coordinator_core::split::Set;
 use coordinator_core::words::count;
 use dataset::image_file::ImageFile;
@@ -35,7 +34,7 @@ use crate::inference::workers::{WorkerArgs, ask_rows};
 use crate::output::{Output, print};
 use crate::request::corrections::repeat::{changed_settings, effective};
 use crate::request::corrections::{find_reviewed, reviewed};
-use crate::stored::find::{self, Needs};
+use crate::stored::find;
 use crate::stored::run_change::{change_run, update_documents};
 use crate::stored::run_data::RunData;
 
@@ -45,18 +44,14 @@ pub fn run(names: &[PathBuf], workers: &WorkerArgs) -> Result<(), Failure> {
             "--paired compares two runs: name the earlier one first".to_owned(),
         ));
     };
-    let comparison = compare_and_store(&open(before)?, &open(after)?, workers)?;
+    let comparison = compare_and_store(&find::trained(before)?, &find::trained(after)?, workers)?;
     print(&(paired_lines(&comparison).join("\n") + "\n"))
 }
 
 /// Compares the run at `location` with the one that was reviewed for it. The run is complete without that, so a failure
 /// is only reported. Prints the comparison, and returns its result in a few words.
 pub fn after_training(location: &Path, config: &RunConfig, output: &Output) -> String {
-    let workers = WorkerArgs {
-        workers: NonZeroUsize::MIN,
-        device: config.device,
-        worker_binary: config.worker_binary.clone(),
-    };
+    let workers = WorkerArgs::of_job(config);
     let Some(earlier) = config
         .annotations
         .as_ref()
@@ -65,13 +60,17 @@ pub fn after_training(location: &Path, config: &RunConfig, output: &Output) -> S
         return "no run was reviewed".to_owned();
     };
     let compare = || {
-        let after = open(location)?;
+        let after = find::trained(location)?;
         if let Some(stored) = after.comparison().unwrap_or_default() {
             return Ok(stored);
         }
         let before =
             find_reviewed(earlier, None).ok_or_else(|| error::data("the reviewed run is gone"))?;
-        compare_and_store(&open(&reviewed(&before).location)?, &after, &workers)
+        compare_and_store(
+            &find::trained(&reviewed(&before).location)?,
+            &after,
+            &workers,
+        )
     };
     let title = COMPARISON_TITLE.to_lowercase();
     let (result, paragraph, lines) = match compare() {
@@ -103,10 +102,6 @@ pub fn after_training(location: &Path, config: &RunConfig, output: &Output) -> S
     result
 }
 
-fn open(name: &Path) -> Result<StoredRun, Failure> {
-    Ok(StoredRun::read(&find::existing(name, Needs::Weights)?)?)
-}
-
 /// If `before` was reviewed for `after`, the result becomes a part of that run and of its report.
 fn compare_and_store(
     before: &StoredRun,
@@ -122,7 +117,9 @@ fn compare_and_store(
     if !is_next_round && earlier.decisions != later.decisions {
         let values = [earlier.decisions, later.decisions]
             .map(|all| Some(count(all.len(), "decision").to_string()));
-        comparison.settings.insert("corrections".to_owned(), values);
+        comparison
+            .settings
+            .insert(key::CORRECTIONS.to_owned(), values);
     }
     if is_next_round && after.comparison().unwrap_or_default().as_ref() != Some(&comparison) {
         let stored = change_run(&bucket::cache::origin(&after.path), |store| {

@@ -120,10 +120,6 @@ impl Student {
         })
     }
 
-    pub(crate) fn is_sweep(&self) -> bool {
-        self.arguments.sweep.is_some()
-    }
-
     /// Returns the student's run with its soft targets, and the result of the stage.
     pub(crate) fn teach(self, output: &Output) -> Result<(RunArguments, String), Failure> {
         output.note(&format!(

@@ -33,7 +33,7 @@ pub struct WorkerSharing {
     /// The number of workers on this machine, if other runs have some of them.
     pub local_workers: Option<u32>,
     /// Whether the job needs the workers for another run once this one is complete.
-    pub has_successor: bool,
+    pub job_continues: bool,
 }
 
 /// The run's settings and ID, which outgoing messages need in addition to the command.
@@ -42,7 +42,7 @@ pub struct MessageContext {
     settings: v1::Settings,
     run_id: String,
     study_id: String,
-    has_successor: bool,
+    job_continues: bool,
     pub(in crate::rpc) objective: Objective,
     pub(in crate::rpc) grace: Duration,
 }
@@ -101,7 +101,7 @@ impl MessageContext {
             settings,
             run_id,
             study_id: String::new(),
-            has_successor: false,
+            job_continues: false,
             objective: config.layout.objective(),
             grace: config.grace,
         }
@@ -113,7 +113,7 @@ impl MessageContext {
         self.settings.feature_region = sharing.region.features;
         self.settings.neighbours = sharing.local_workers.unwrap_or(self.settings.neighbours);
         self.study_id = sharing.study_id;
-        self.has_successor = sharing.has_successor;
+        self.job_continues = sharing.job_continues;
         self
     }
 
@@ -192,7 +192,7 @@ pub fn message(
         Command::Shutdown { reason, abort } => Down::Shutdown(v1::Shutdown {
             reason: reason.to_string(),
             abort,
-            job_continues: wire.has_successor
+            job_continues: wire.job_continues
                 && matches!(reason, ShutdownReason::Ended(reason) if reason.is_complete()),
             without_p2p: matches!(reason, ShutdownReason::WithoutP2p),
             refused: matches!(reason, ShutdownReason::Refused(_)),

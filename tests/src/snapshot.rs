@@ -91,10 +91,17 @@ fn single_spaced(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Replaces each number by `N`, and a duration of minutes by one of seconds.
+/// Replaces each number by `N`, a duration of minutes by one of seconds, and the name of a teacher or a
+/// processor by `…`.
 fn masked(line: &str) -> String {
+    let mut line = single_spaced(line);
+    for before_name in ["taught by ", "on one thread of "] {
+        if let Some((start, _)) = line.split_once(before_name) {
+            line = format!("{start}{before_name}…");
+        }
+    }
     let mut text = String::new();
-    for character in single_spaced(line).chars() {
+    for character in line.chars() {
         if !character.is_ascii_digit() {
             text.push(character);
         } else if text.ends_with("N.") {

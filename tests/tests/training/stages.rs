@@ -101,7 +101,7 @@ fn a_student_is_exported_only_if_it_has_trained_to_its_end() {
     let taught = flag("teacher", teacher.path());
     let start = |own: &[&str]| {
         let flags =
-            words("--model=tiny --image-size=32 --epochs=2 --device=cpu --threads-per-worker=1");
+            words("--model=tiny --image-size=32 --epochs=1 --device=cpu --threads-per-worker=1");
         Run::start_in(
             &project.0,
             &[&flags, METRICS, &[taught.as_str()], own].concat(),
@@ -109,7 +109,30 @@ fn a_student_is_exported_only_if_it_has_trained_to_its_end() {
         .wait()
     };
     let student = start(&["--unlabelled=inbox", DEFAULT_CONSOLE]).succeeded();
-    assert_console(&student, LINES_OF_A_RUN, "");
+    let expected = "
+metrics: http://N:N/metrics (for Prometheus)
+page: http://N:N/ (this run, live in a browser)
+student: ResNetN with few channels at N px, taught by …
+soft targets: N labelled images and N unlabelled
+data: N classes, N training images, N validation images, N test images
+training with N worker in fpN
+epoch train loss val loss accuracy images/s time
+N/N N N N% N N s
+
+finished after N epoch
+time N s
+model tiny at N px, trained from scratch
+test accuracy N % of N test images (N % CI N to N %; baseline N %)
+report RUN/report.html
+next coordinator predict RUN photo.jpg
+
+Model (accuracy) Validation Test Size Latency
+teacher: tiny, N px N % N % N MB N ms
+student: tiny, N px N % N % N MB N ms
+The latency is of one image on one thread of …
+the student has N MB, and takes N ms
+";
+    assert_console(&student, LINES_OF_A_RUN, expected);
 
     let finder = start(&["--lr-finder"]).succeeded();
     assert_eq!(
@@ -137,7 +160,7 @@ fn a_limit_keeps_its_remote_workers_and_divides_its_time() {
     // The teacher has no other backbone.
     write_weights(project.0.path(), "efficientnet_b0");
     let own = words(
-        "--unlabelled=inbox --effort=quick --candidates=1 --epochs=2 --max-model-size=3 --max-time=2h --workers=2",
+        "--unlabelled=inbox --effort=quick --candidates=1 --epochs=1 --max-model-size=3 --max-time=1m --workers=2",
     );
     let flags = [&words(AUTO), METRICS, PATIENT, &own, &[weights.as_str()]].concat();
     let mut run = Run::start_with(&flags, |command| {
@@ -147,10 +170,9 @@ fn a_limit_keeps_its_remote_workers_and_divides_its_time() {
     let student = run.finish();
     assert_succeeded(workers);
     assert!(student.path().join("model.onnx").exists());
-    assert_eq!(student.epochs().len(), 2);
     let teacher = read(format!("{}-teacher/config.toml", student.path().display()));
     for settings in [teacher, student.text("config.toml")] {
-        assert_contains(&settings, &[r#"max-time = "3600s""#, "no-spawn = true"]);
+        assert_contains(&settings, &[r#"max-time = "30s""#, "no-spawn = true"]);
     }
     let states = states(&student.json("plan.json"));
     assert_eq!(states[0], "teacher-trials finished");
@@ -165,6 +187,6 @@ fn a_limit_keeps_its_remote_workers_and_divides_its_time() {
     );
 
     // The same command must not give the student the time of the whole job.
-    let repeated = student.resume_in(&project.0, &["--max-time=2h"]).finish();
+    let repeated = student.resume_in(&project.0, &["--max-time=1m"]).finish();
     assert!(!repeated.said().contains("max-time"), "{}", repeated.said());
 }

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use common::inference::LatencyRequest;
 use coordinator_config::RunConfig;
-use coordinator_core::words::count;
 use export::{Dtype, Interface};
 use models::Model;
 use report::assessment::{Assessment, SetKind};
@@ -68,10 +67,7 @@ pub(crate) fn run(
     let mut result = if config.has_limits() {
         stage.export()
     } else {
-        Ok(format!(
-            "{} measured",
-            count(stage.trade_off.models.len(), "model")
-        ))
+        Ok(stage.describe_student())
     };
     // A student whose int8 file is refused has lost after all.
     if let Some(rival) =
@@ -94,6 +90,18 @@ struct Export<'a> {
 impl Export<'_> {
     fn metric(&self) -> Metric {
         Metric::headline(self.config.layout.objective())
+    }
+
+    fn describe_student(&self) -> String {
+        let mut models = self.trade_off.models.iter();
+        match models.find(|model| model.name.starts_with("student")) {
+            Some(model) => format!(
+                "the student has {:.1} MB, and takes {}",
+                model.bytes as f64 / 1e6,
+                milliseconds(&model.latency)
+            ),
+            None => "the student has not been measured".to_owned(),
+        }
     }
 
     /// Returns what the table calls the model of `run`.

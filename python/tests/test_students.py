@@ -98,6 +98,15 @@ def test_a_refitted_winner_is_delivered_with_its_final_head_and_measured_with_it
     run.export("int8.onnx", int8=True)
 
 
+def test_a_named_teacher_does_not_compete_and_a_student_far_behind_it_is_a_warning(photos):
+    teacher = ft.train(photos, validation_fraction=0.5, **TINY | {"epochs": 6})
+    with pytest.warns(ft.ResultWarning, match="far behind its teacher, with a validation accuracy"):
+        student = ft.train(teacher=teacher, max_model_size=3, **TINY | {"lr": 1e-9})
+    assert not (student.path / "delivered").exists()
+    report = (student.path / "report.html").read_text()
+    assert "far behind its teacher" in report and "student: tiny, 33 px → model.onnx" in report
+
+
 def test_resuming_the_teacher_of_a_limit_gives_its_student(finished_run):
     teacher = Path(shutil.copytree(finished_run, "small-teacher"))
     settings = {key.replace("_", "-"): str(value) for key, value in TINY.items()} | {"max-model-size": "3"}

@@ -1,7 +1,9 @@
-"""Tests a student whose teacher, images and results are all in a bucket."""
+"""Tests students and ensembles whose runs are in a bucket."""
+
+import json
 
 from reviews import upload_photos_and_inbox
-from scenarios import STORE, Data, Scenario, store
+from scenarios import BEST, DEMO, SMALL, STORE, Data, Scenario, store
 
 
 class Students(Scenario):
@@ -14,3 +16,32 @@ class Students(Scenario):
         self.assertLessEqual({"model.onnx", "trade-off.json"}, set(store().objects(f"{self.key}-student")))
         self.assertIn("teacher: tiny", self.machine().run("--resume", student, "--epochs=2"))
         self.assertEqual(len(store().request("GET", f"{self.key}-student/metrics.jsonl").splitlines()), 2)
+
+    def test_a_better_teacher_that_fits_is_delivered_and_outlives_its_run(self) -> None:
+        teacher = self.machine()
+        teacher.run(*DEMO, "--model=tiny", "--pretrained=none", "--epochs=6", "--test-fraction=0.2", "--run-dir=run")
+        flags = (*SMALL, "--model=tiny", "--pretrained=none", "--epochs=1", "--lr=1e-9", "--max-model-size=3")
+        settings = dict(flag.removeprefix("--").split("=") for flag in flags)
+        (teacher.disk / "run/student.json").write_text(json.dumps({"settings": settings, "side": 64}))
+        store().upload(teacher.disk / "run", f"{self.key}-teacher")
+        self.assertIn("delivers a candidate", teacher.run("--resume", f"{self.url}-teacher"))
+        for key in store().keys(f"{self.key}-teacher/"):
+            store().request("DELETE", key)
+
+        objects = store().objects(self.key)
+        self.assertEqual(objects[f"delivered/{BEST}"], (teacher.disk / "run" / BEST).read_bytes())
+        self.assertEqual(json.loads(objects["test.json"])["model"], f"delivered/{BEST}")
+        reader = self.machine()
+        self.assertIn("teacher's candidate", reader.run("compare", self.url))
+        reader.run("export", self.url)
+        self.assertEqual((reader.disk / "model.onnx").read_bytes(), objects["model.onnx"])
+
+    def test_the_test_figures_follow_an_ensemble(self) -> None:
+        flags = ("--model=tiny", "--pretrained=none", "--epochs=2", "--test-fraction=0.2", "--validation-fraction=0.4")
+        machine = self.machine()
+        machine.run("sweep", *DEMO, *flags, "--vary=seed=1,2,3", f"--run-dir={self.url}")
+        own = store().request("GET", f"{self.key}/test.json")
+        self.assertIn("ensemble: test accuracy", machine.run("ensemble", self.url))
+        self.assertIn("validation figures are its winner's", self.machine().run("compare", self.url))
+        self.machine().run("ensemble", self.url, "--size=1")
+        self.assertEqual(store().request("GET", f"{self.key}/test.json"), own)

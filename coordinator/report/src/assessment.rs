@@ -17,6 +17,7 @@ use scoring::{Breakdown, Evaluation, Metric, Objective};
 
 use crate::duplicates::{Leaks, RunFiles};
 use crate::scores::{format_value, qualifiers};
+use crate::trade_off::lag;
 
 /// The kinds of evaluated images, in the order in which their results are shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -280,7 +281,10 @@ impl Assessment {
         };
         assessment.delivered = run.delivered();
         assessment.tested = run.tested();
-        assessment.data_warnings.extend(run.trade_off().warning);
+        let metric = Metric::headline(assessment.objective);
+        assessment
+            .data_warnings
+            .extend(lag(&run.trade_off().models, metric));
         if candidate.is_some() {
             // A candidate's journal lacks what its job has found in the data.
             for warning in run.record.warnings().into_values() {

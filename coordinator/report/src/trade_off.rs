@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 
 use coordinator_core::warning::{Warning, WarningKind};
 use input::text::printable;
-use rundir::Comparison;
 use rundir::trade_off::{Latency, MeasuredModel};
 use scoring::Metric;
-use scoring::difference::Difference;
 
 use crate::scores::{DASH, format_interval, format_value};
 
@@ -69,31 +67,28 @@ pub fn narrow_table(models: &[MeasuredModel], metric: Metric) -> Vec<Vec<String>
     rows
 }
 
-/// Returns a warning if a student is far behind its teacher, and noise does not explain that.
-pub fn lag(comparison: &Comparison) -> Option<Warning> {
-    let Difference {
-        metric,
-        before,
-        after,
-        ..
-    } = comparison.difference;
-    let margin = if metric.is_fraction() {
-        FAR_BEHIND
+/// Returns a warning if the student among `models` is far behind its teacher on the validation set, by more than the
+/// confidence intervals of both explain. There is none if the run delivers another model.
+pub fn lag(models: &[MeasuredModel], metric: Metric) -> Option<Warning> {
+    let role = |model: &MeasuredModel| model.name.split(':').next().unwrap_or_default().to_owned();
+    let find = |end: &str| models.iter().find(|model| role(model).ends_with(end));
+    let teacher = find("teacher").or(find("teacher's ensemble"))?;
+    let student = find("student").filter(|_| find("delivered").is_none())?;
+    let (low, high, far) = if metric.lower_is_better() {
+        (teacher, student, FAR_BEHIND_RELATIVE * teacher.metric)
     } else {
-        FAR_BEHIND_RELATIVE * before
+        (student, teacher, FAR_BEHIND)
     };
-    let is_behind = comparison.difference.is_improvement() == Some(false);
-    let [own, teachers] = [after, before].map(|value| format_value(metric, value));
+    // Newcombe's interval of a difference. It ignores that both are scored on the same images, and so is cautious.
+    let noise = (low.interval?[1] - low.metric).hypot(high.metric - high.interval?[0]);
+    let [own, teachers] = [student, teacher].map(|model| format_value(metric, model.metric));
     let cause = format!(
-        "the student is far behind its teacher, with a {} {} of {own} against {teachers}",
-        comparison.set,
+        "the student is far behind its teacher, with a validation {} of {own} against {teachers}",
         metric.title()
     );
     let remedy = "add --unlabelled images, or allow a larger model";
-    (is_behind && (after - before).abs() > margin).then(|| {
-        Warning::new(WarningKind::WorseThanEarlierModel, cause, remedy)
-            .with_count(comparison.images)
-    })
+    (high.metric - low.metric > far.max(noise))
+        .then(|| Warning::new(WarningKind::WorseThanEarlierModel, cause, remedy))
 }
 
 pub fn milliseconds(latency: &Latency) -> String {
@@ -117,49 +112,11 @@ pub fn latency_note<'a>(latencies: impl IntoIterator<Item = &'a Latency>) -> Str
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_a_large_loss_beyond_noise_is_a_warning() {
-        let warning = |metric, before: f64, after: f64, margin: f64| {
-            let interval = Some([after - before - margin, after - before + margin]);
-            lag(&Comparison {
-                weights: String::new(),
-                set: "test".to_owned(),
-                images: 100,
-                difference: Difference {
-                    metric,
-                    before,
-                    after,
-                    interval,
-                },
-                groups: None,
-                classes: Vec::new(),
-                confounded: false,
-                settings: Default::default(),
-            })
-        };
-        let cause = warning(Metric::Accuracy, 0.9, 0.7, 0.1).unwrap().cause;
-        assert!(
-            cause.ends_with("test accuracy of 70.00 % against 90.00 %"),
-            "{cause}"
-        );
-        assert!(warning(Metric::Mae, 10.0, 12.0, 1.0).is_some());
-        for (metric, before, after, margin) in [
-            (Metric::Accuracy, 0.9, 0.7, 0.25),
-            (Metric::Accuracy, 0.9, 0.89, 0.001),
-            (Metric::Accuracy, 0.7, 0.9, 0.1),
-            (Metric::Mae, 10.0, 10.5, 0.1),
-            (Metric::Mae, 12.0, 10.0, 1.0),
-        ] {
-            assert_eq!(warning(metric, before, after, margin), None, "{after}");
-        }
-    }
-
-    #[test]
-    fn a_long_name_keeps_its_written_file_within_100_columns() {
-        let model = MeasuredModel {
-            name: "n".repeat(90),
-            metric: 1.0,
-            interval: Some([0.9, 1.0]),
+    fn model(name: &str, metric: f64, margin: f64) -> MeasuredModel {
+        MeasuredModel {
+            name: name.to_owned(),
+            metric,
+            interval: Some([metric - margin, metric + margin]),
             test: Some(1.0),
             bytes: 1_000_000_000,
             latency: Latency {
@@ -168,7 +125,40 @@ mod tests {
                 runtime: "ONNX Runtime".to_owned(),
             },
             file: Some("model-int8.onnx".to_owned()),
+        }
+    }
+
+    #[test]
+    fn only_a_large_loss_beyond_noise_is_a_warning() {
+        let warning = |metric, teacher: f64, student: f64, margin: f64| {
+            lag(
+                &[
+                    model("teacher: a", teacher, margin),
+                    model("student: b", student, margin),
+                ],
+                metric,
+            )
         };
+        let cause = warning(Metric::Accuracy, 0.9, 0.7, 0.1).unwrap().cause;
+        assert!(
+            cause.ends_with("accuracy of 70.00 % against 90.00 %"),
+            "{cause}"
+        );
+        assert!(warning(Metric::Mae, 10.0, 12.0, 1.0).is_some());
+        for (metric, teacher, student, margin) in [
+            (Metric::Accuracy, 0.9, 0.7, 0.15),
+            (Metric::Accuracy, 0.9, 0.89, 0.001),
+            (Metric::Accuracy, 0.7, 0.9, 0.1),
+            (Metric::Mae, 10.0, 10.5, 0.1),
+            (Metric::Mae, 12.0, 10.0, 1.0),
+        ] {
+            assert_eq!(warning(metric, teacher, student, margin), None, "{student}");
+        }
+    }
+
+    #[test]
+    fn a_long_name_keeps_its_written_file_within_100_columns() {
+        let model = model(&"n".repeat(90), 1.0, 0.0);
         let rows = narrow_table(&[model], Metric::Accuracy);
         assert!(rows[1][0].ends_with("n → model-int8.onnx"));
         assert!(rows[1].join("  ").chars().count() <= 100);

@@ -188,6 +188,8 @@ fn imbalance(results: &Assessment, set: SetKind) -> Option<String> {
 
 /// Returns a run's values of `--model` and `--data`. The model is `auto` until the trials have chosen one.
 fn model_and_data(run: &StoredRun) -> (String, Option<String>) {
+    let candidate = run.delivered_candidate().unwrap_or_default();
+    let run = candidate.as_ref().unwrap_or(run);
     let settings = toml::from_str::<Given>(&run.settings).unwrap_or_default();
     let model = settings.text(key::MODEL).unwrap_or_else(|| {
         let default = Model::default().name();

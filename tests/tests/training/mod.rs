@@ -2,6 +2,7 @@
 
 mod auto_recipe;
 pub(crate) mod backbones;
+mod delivered;
 mod determinism;
 mod flips;
 mod frozen;

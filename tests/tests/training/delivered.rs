@@ -1,0 +1,127 @@
+//! Tests that the figures of a run are those of the ensemble with which it predicts. `python/tests/test_students.py` does
+//! the same for a candidate that has beaten a student.
+
+use std::fs;
+
+use integration_tests::{Ended, METRICS, Run, assert_contains, coordinator, flag, printed, words};
+use safetensors::SafeTensors;
+use serde_json::Value;
+
+use crate::results::review::Project;
+
+const SWEEP: &str = "sweep --recipe=probe --model=tiny --pretrained=weights.safetensors --device=cpu --workers=2 --refit \
+    --vary=image-size=33,36,39 --validation-fraction=0.4 --test-fraction=0.2";
+
+fn ask(project: &Project, subcommand: &str, run: &Ended, flags: &str) -> [String; 2] {
+    let mut command = coordinator();
+    command
+        .current_dir(&project.0)
+        .arg(subcommand)
+        .arg(run.path());
+    printed(command.args(words(flags)), 0)
+}
+
+fn evaluated_loss(project: &Project, run: &Ended, part: &str) -> (f64, String) {
+    let flags = format!("--json --device=cpu --part={part}");
+    let [json, notes] = ask(project, "evaluate", run, &flags);
+    let figures: Value = serde_json::from_str(&json).unwrap();
+    (figures["loss"].as_f64().unwrap(), notes)
+}
+
+/// Builds and removes the ensemble of a sweep on this `data`, whose headline metric has this `key`.
+fn check_ensemble(data: &str, key: &str) {
+    let project = Project::new();
+    let flags = [&words(SWEEP), METRICS, &words(data)].concat();
+    let run = Run::start_in(&project.0, &flags).finish();
+    let files = ["test.json", "warnings.json", "model-card.md"];
+    let own = files.map(|file| run.text(file));
+    let own_loss = run.json("test.json")["test_loss"].clone();
+
+    let [said, _] = ask(&project, "ensemble", &run, "--device=cpu");
+    assert_contains(&said, &["before the refit", "ensemble: test ", "; winner "]);
+    let test = run.json("test.json");
+    assert_eq!(test["model"], "ensemble.safetensors");
+    assert_ne!(test["test_loss"], own_loss);
+    let (loss, _) = evaluated_loss(&project, &run, "test");
+    assert!((loss - test["test_loss"].as_f64().unwrap()).abs() < 1e-9);
+    assert_eq!(run.text("test-best.json"), own[0]);
+    for document in ["report.html", "model-card.md"] {
+        assert_contains(
+            &run.text(document),
+            &["the test figures are those of the ensemble"],
+        );
+    }
+    let mut runs = coordinator();
+    let [listed, _] = printed(
+        runs.args(["runs", "--json"])
+            .arg(run.path().parent().unwrap()),
+        0,
+    );
+    let listed: Value = serde_json::from_str(&listed).unwrap();
+    assert_eq!(listed["tested_file"], "ensemble.safetensors");
+    assert_eq!(
+        listed[key].as_f64().unwrap() as f32,
+        test[key].as_f64().unwrap() as f32
+    );
+
+    let ensemble = fs::read(run.path().join("ensemble.safetensors")).unwrap();
+    let ensemble = SafeTensors::deserialize(&ensemble).unwrap();
+    let first = SafeTensors::deserialize(ensemble.tensor("0").unwrap().data()).unwrap();
+    let head = integration_tests::floats(first.tensor("fc.weight").unwrap().data());
+    assert!(
+        head == run.tensor("fc.weight"),
+        "the winner keeps its refitted head"
+    );
+
+    // The heads that have not seen the validation images outlive the candidates.
+    fs::remove_dir_all(run.path().join("candidates")).unwrap();
+    let (_, rest) = said.split_once("ensemble  validation loss ").unwrap();
+    let chosen: f64 = rest.split(',').next().unwrap().parse().unwrap();
+    let (loss, notes) = evaluated_loss(&project, &run, "validation");
+    assert!((loss - chosen).abs() < 1e-3, "{loss}: {said}");
+    assert_contains(&notes, &["refit: "]);
+
+    ask(&project, "ensemble", &run, "--size=1");
+    assert_eq!(files.map(|file| run.text(file)), own);
+}
+
+#[test]
+fn the_test_set_scores_the_refitted_ensemble_of_classes() {
+    check_ensemble("--data=classes.csv", "test_accuracy");
+}
+
+#[test]
+fn the_test_set_scores_the_refitted_ensemble_of_labels() {
+    check_ensemble("--data=labels.csv --task=multi-label", "test_map");
+}
+
+#[test]
+fn the_test_set_scores_the_refitted_ensemble_of_a_regression() {
+    let data = "--data=numbers.csv --task=regression --label-column=mass,offset";
+    check_ensemble(data, "test_mae");
+}
+
+#[test]
+fn an_ensemble_teaches_with_the_heads_from_before_the_refit() {
+    let project = Project::new();
+    let data = "--data=numbers.csv --task=regression --label-column=mass,offset";
+    let targets = |refit: &str| {
+        let sweep = SWEEP.replace("--refit", refit);
+        let flags = [&words(&sweep), METRICS, &words(data)].concat();
+        let teacher = Run::start_in(&project.0, &flags).finish();
+        ask(&project, "ensemble", &teacher, "--device=cpu");
+        assert!(teacher.path().join("ensemble.safetensors").exists());
+        let student =
+            words("--model=tiny --pretrained=none --image-size=32 --epochs=1 --device=cpu");
+        let teacher_flag = flag("teacher", teacher.path());
+        let flags = [&student, METRICS, &[teacher_flag.as_str()]].concat();
+        let student = Run::start_in(&project.0, &flags).finish();
+        let targets = student.json("corrections.json")["distillation"]["labelled"].take();
+        let rows = targets.as_object().unwrap().values();
+        rows.map(|row| row[0][1].as_f64().unwrap())
+            .collect::<Vec<_>>()
+    };
+    for (refitted, plain) in std::iter::zip(targets("--refit"), targets("--refit=false")) {
+        assert!((refitted / plain - 1.0).abs() < 1e-4, "{refitted} {plain}");
+    }
+}

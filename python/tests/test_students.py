@@ -43,7 +43,7 @@ def accuracy_on_test_set(run, file, photos):
 
 def student_of(teacher, **settings):
     """Trains the student that follows the run `teacher` as in a job with a limit. It learns nothing."""
-    settings = TINY | {"lr": 1e-9, "epochs": 1} | settings
+    settings = TINY | {"layer_lr": "uniform=1e-9", "epochs": 1} | settings
     texts = {key.replace("_", "-"): str(value) for key, value in settings.items()}
     (teacher.path / "student.json").write_text(json.dumps({"settings": texts, "side": 64}))
     return ft.Run(teacher.path).resume()

@@ -20,8 +20,9 @@ class Students(Scenario):
     def test_a_better_teacher_that_fits_is_delivered_and_outlives_its_run(self) -> None:
         teacher = self.machine()
         teacher.run(*DEMO, "--model=tiny", "--pretrained=none", "--epochs=6", "--test-fraction=0.2", "--run-dir=run")
-        flags = (*SMALL, "--model=tiny", "--pretrained=none", "--epochs=1", "--lr=1e-9", "--max-model-size=3")
-        settings = dict(flag.removeprefix("--").split("=") for flag in flags)
+        flags = (*SMALL, "--model=tiny", "--pretrained=none", "--epochs=1", "--max-model-size=3",
+                 "--layer-lr=uniform=1e-9")
+        settings = dict(flag.removeprefix("--").split("=", 1) for flag in flags)
         (teacher.disk / "run/student.json").write_text(json.dumps({"settings": settings, "side": 64}))
         store().upload(teacher.disk / "run", f"{self.key}-teacher")
         self.assertIn("delivers a candidate", teacher.run("--resume", f"{self.url}-teacher"))

@@ -126,10 +126,10 @@ impl Training {
     fn improvement(&self, suspects_resizing: bool) -> String {
         let step = match (self.setting(key::RECIPE), self.setting(key::EFFORT)) {
             (Some("probe"), _) if self.setting(key::TEACHER).is_some() => {
-                "if the student is behind its teacher, train a new one with more --unlabelled images or another --model"
+                "for a better student, train a new one with more --unlabelled images or another --model"
             }
             _ if self.setting(key::TEACHER).is_some() => {
-                "if the student is behind its teacher, train a new one with more --unlabelled images, more --epochs or a larger --image-size"
+                "for a better student, train a new one with more --unlabelled images, more --epochs or a larger --image-size"
             }
             (Some("auto"), Some("thorough")) => {
                 "look for wrong labels with `coordinator review RUN`, or add images, cropped to what decides the label"

@@ -19,7 +19,7 @@ use coordinator_server::observe::About;
 use export::{Dtype, Ensemble, Interface, Trained};
 use report::facts::name;
 use report::html::STYLE;
-use rundir::{BEST_WEIGHTS, ENSEMBLE, check_output, write_output};
+use rundir::{BEST_WEIGHTS, DELIVERED, ENSEMBLE, check_output, write_output};
 
 #[derive(Debug, Clone, clap::Args)]
 // A fixed width keeps a narrow terminal from wrapping the lines of the Python example.
@@ -211,13 +211,17 @@ impl ExportArgs {
     ) -> Result<(), Failure> {
         let (file, verdict) = int8::quantize(run, trained, interface, self.int8_mode, u64::MAX)?;
         print(&verdict.describe())?;
-        // An export only reads a run in a bucket.
-        if !bucket::is_url(bucket::cache::origin(run)) {
-            record_measurements(run, &verdict.measurements());
-        }
         let is_written = verdict.loss().is_none() || self.int8_mode.is_some();
+        let mut models = verdict.measurements();
         if is_written {
             write_output(output, &file, self.force)?;
+            let mut written = verdict.measurement();
+            written.file = output.file_name().map(printable_path);
+            models.push(written);
+        }
+        // An export only reads a run in a bucket.
+        if !bucket::is_url(bucket::cache::origin(run)) {
+            record_measurements(run, &models);
         }
         let output = printable_path(output);
         let Some(loss) = verdict.loss() else {
@@ -286,7 +290,9 @@ impl ExportArgs {
 fn protect_weights(run: &Path, output: &Path) -> Result<(), Failure> {
     // Writing replaces a link at `output` rather than its target, so only the folder is resolved.
     let folder = output.with_file_name(".").canonicalize();
-    let is_in_run = folder.is_ok_and(|folder| run.canonicalize().is_ok_and(|run| run == folder));
+    let is_own = |folder: PathBuf, run: PathBuf| folder == run || folder == run.join(DELIVERED);
+    let is_in_run =
+        folder.is_ok_and(|folder| run.canonicalize().is_ok_and(|run| is_own(folder, run)));
     if is_in_run && (output.ends_with(BEST_WEIGHTS) || output.ends_with(ENSEMBLE)) {
         return Err(Failure::usage(format!(
             "{} is reserved for the run's own weights: choose another --output",

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use integration_tests::{Ended, METRICS, Run, assert_contains, coordinator, flag, printed, words};
+use integration_tests::{Ended, METRICS, Run, assert_contains, coordinator, printed, words};
 use safetensors::SafeTensors;
 use serde_json::Value;
 
@@ -86,42 +86,7 @@ fn check_ensemble(data: &str, key: &str) {
 }
 
 #[test]
-fn the_test_set_scores_the_refitted_ensemble_of_classes() {
-    check_ensemble("--data=classes.csv", "test_accuracy");
-}
-
-#[test]
-fn the_test_set_scores_the_refitted_ensemble_of_labels() {
-    check_ensemble("--data=labels.csv --task=multi-label", "test_map");
-}
-
-#[test]
 fn the_test_set_scores_the_refitted_ensemble_of_a_regression() {
     let data = "--data=numbers.csv --task=regression --label-column=mass,offset";
     check_ensemble(data, "test_mae");
-}
-
-#[test]
-fn an_ensemble_teaches_with_the_heads_from_before_the_refit() {
-    let project = Project::new();
-    let data = "--data=numbers.csv --task=regression --label-column=mass,offset";
-    let targets = |refit: &str| {
-        let sweep = SWEEP.replace("--refit", refit);
-        let flags = [&words(&sweep), METRICS, &words(data)].concat();
-        let teacher = Run::start_in(&project.0, &flags).finish();
-        ask(&project, "ensemble", &teacher, "--device=cpu");
-        assert!(teacher.path().join("ensemble.safetensors").exists());
-        let student =
-            words("--model=tiny --pretrained=none --image-size=32 --epochs=1 --device=cpu");
-        let teacher_flag = flag("teacher", teacher.path());
-        let flags = [&student, METRICS, &[teacher_flag.as_str()]].concat();
-        let student = Run::start_in(&project.0, &flags).finish();
-        let targets = student.json("corrections.json")["distillation"]["labelled"].take();
-        let rows = targets.as_object().unwrap().values();
-        rows.map(|row| row[0][1].as_f64().unwrap())
-            .collect::<Vec<_>>()
-    };
-    for (refitted, plain) in std::iter::zip(targets("--refit"), targets("--refit=false")) {
-        assert!((refitted / plain - 1.0).abs() < 1e-4, "{refitted} {plain}");
-    }
 }

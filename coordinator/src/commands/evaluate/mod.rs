@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use coordinator_core::words::count;
 use coordinator_job::exit::Failure;
+use coordinator_job::inference::candidate::before_refit;
 use coordinator_job::inference::judge::{Evaluator, Problems};
 use coordinator_job::inference::samples::{CellArgs, Samples, SplitChoice};
 use coordinator_job::inference::weights::Weights;
@@ -80,7 +81,8 @@ impl EvaluateArgs {
         let run = find::existing(&self.run, Needs::Weights)?;
         note_skipped_run(&self.run, &run);
         // Report missing weights before scanning for images.
-        let weights = Weights::find(&find::model(&run)?)?;
+        let mut weights = Weights::find(&find::model(&run)?)?;
+        let is_ensemble = weights.path.ends_with(ENSEMBLE);
         if let Some(file) = &self.report {
             check_output(file, self.force)?;
         }
@@ -94,6 +96,15 @@ impl EvaluateArgs {
             _ if samples.is_validation_set => SetKind::Validation,
             _ => SetKind::Other,
         };
+        // The refitted heads of an ensemble have seen the validation images.
+        let needs_earlier_heads = is_ensemble && kind == SetKind::Validation;
+        let validated = needs_earlier_heads
+            .then(|| before_refit(&run))
+            .transpose()?
+            .flatten();
+        if let Some(file) = &validated {
+            weights.path = file.path().to_owned();
+        }
         let evaluator = Evaluator {
             weights: &weights,
             samples: &samples,
@@ -101,13 +112,14 @@ impl EvaluateArgs {
         };
         let stored = StoredRun::read(&run)?;
         let mut results = recorded(&stored, kind).unwrap_or_default();
-        if weights.path.ends_with(ENSEMBLE) {
+        if is_ensemble {
             if !self.json {
                 eprintln!("evaluating the run's ensemble");
             }
             results = Assessment {
                 data_warnings: results.data_warnings,
                 leaks: results.leaks,
+                is_refitted: validated.is_some(),
                 ..Assessment::default()
             };
         }
@@ -131,7 +143,7 @@ impl EvaluateArgs {
         for warning in samples.warnings.iter().chain(&marks).filter(|_| self.json) {
             eprintln!("{}", warning.line());
         }
-        if is_recorded && self.json {
+        if results.is_refitted && self.json {
             eprintln!("refit: {REFITTED}");
         }
         print(&match self.json {

@@ -18,6 +18,7 @@ QUIET = {
     **dict.fromkeys(OF_CANDIDATES, "the run has no candidates"),
     "State: coordinator down": "the coordinator answers, or its run is over",
     "State: {{state}}": "the coordinator is down",
+    **dict.fromkeys(("Stage", "This stage"), "the job has ended"),
     "Alerts": "no alert is firing",
     "Age of the last step and of the last checkpoint: checkpoint in the bucket": "the run is in no bucket",
     "Stop reason": "the run has not stopped",

@@ -10,6 +10,7 @@ TOP_FIVE = 'label_replace(finetune_top_five_accuracy_ratio, "metric", "top-5 acc
 # The last state that was scraped is not a final one, and the coordinator does not answer.
 DOWN = ('sum by (job, instance) (last_over_time(finetune_run_state{state!~"finished|failed"}[$__range])) == 1 '
         "unless on (job, instance) up == 1")
+RUNNING = 'finetune_stage_info{state="running"}'
 FIRING = 'ALERTS{alertname=~"Finetune.+", alertstate="firing", severity="%s"}'
 
 
@@ -56,6 +57,25 @@ NOW = row(
           "step", now=True),
         width=6, height=5, decimals=1, noValue="not training",
         thresholds=limits((None, "green"), (30, "orange"), (90, "red")),
+    ),
+    number(
+        "Stage", "none",
+        "The stage that the job is in, such as the trials, the comparison, the training or the export. The state and "
+        "the epoch are those of the job's latest run, so the state may be finished while a later stage works.",
+        Q(RUNNING, "{{stage}}", now=True), width=8, words=True, noValue="none is running",
+    ),
+    bar(
+        "This stage",
+        "The part of the stage's work that is done: its trials, candidates, epochs, images or steps.",
+        Q('finetune_stage_work{state="done"} / ignoring (state) (sum without (state) (finetune_stage_work) > 0) '
+          f"and ignoring (state) {RUNNING}", "{{stage}}", now=True),
+        width=8, noValue="no count",
+    ),
+    number(
+        "Stages", "none",
+        "The stages that are finished or skipped, and all stages of the job.",
+        Q('sum by (job, instance) (finetune_stage_info{state=~"finished|skipped"} or 0 * finetune_stage_info)', "done"),
+        Q("count by (job, instance) (finetune_stage_info)", "in all"), width=8,
     ),
     number(
         "Epoch", "none",

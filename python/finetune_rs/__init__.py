@@ -16,6 +16,7 @@ from .models import export_model
 from .predictor import MultiLabelPrediction, Prediction, RegressionPrediction, UnreadableImage
 from .reviewing import review
 from .run import Run
+from .stages import Stage
 from .training import sweep, train
 from .warning_records import WarningRecord
 
@@ -33,6 +34,7 @@ __all__ = [
     "ResultWarning",
     "Run",
     "SettingsError",
+    "Stage",
     "StopTraining",
     "UnreadableImage",
     "WarningRecord",

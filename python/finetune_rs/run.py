@@ -11,7 +11,19 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, overload
 
-from . import buckets, candidates, embedding, forks, history, inputs, models, programs, reviewing, warning_records
+from . import (
+    buckets,
+    candidates,
+    embedding,
+    forks,
+    history,
+    inputs,
+    models,
+    programs,
+    reviewing,
+    stages,
+    warning_records,
+)
 from .candidates import Candidate
 from .errors import DataError, FinetuneError
 from .history import Callback, Metrics
@@ -22,6 +34,7 @@ from .process import Command
 from .programs import StrPath, switches
 from .settings import merged, named_columns
 from .signatures import with_keywords
+from .stages import Stage
 from .tables import Usage
 from .warning_records import WarningRecord
 
@@ -75,6 +88,11 @@ class Run:
     def candidates(self) -> list[Candidate]:
         """The models that a sweep or the auto recipe has compared, in the order of their numbers."""
         return candidates.read(self._records(), self.url or str(self.path))
+
+    @property
+    def stages(self) -> list[Stage]:
+        """The stages of the run's job in their order, or an empty list if the run has no `plan.json`."""
+        return stages.read(self._records())
 
     @property
     def warnings(self) -> list[str]:

@@ -1,5 +1,6 @@
 """Evaluation and export of a finished run."""
 
+import shutil
 import subprocess
 
 import numpy as np
@@ -49,3 +50,14 @@ def test_what_is_missing_is_named(run):
 
 def test_the_version_is_that_of_the_programs():
     assert subprocess.check_output(["coordinator", "--version"], text=True).split() == ["coordinator", ft.__version__]
+
+
+def test_the_stages_are_those_of_the_plan(run, tmp_path):
+    training = run.stages[0]
+    epochs = len(run.history)
+    assert training == ft.Stage("training", "finished", epochs, epochs, "epochs", training.result)
+    assert training.result.startswith("validation accuracy")
+    assert [(stage.name, stage.state) for stage in run.stages[1:]] == [("test", "skipped")]
+
+    without_plan = shutil.copytree(run.path, tmp_path / "earlier", ignore=shutil.ignore_patterns("plan.json"))
+    assert ft.Run(without_plan).stages == []

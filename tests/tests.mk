@@ -211,9 +211,9 @@ NPM := npm install --silent --no-audit --no-fund --no-save --prefix
 
 .PHONY: page-test
 page-test: setup ## Test the live page and the review page in Chromium with real runs
-	@for tool in node npm $${CHROMIUM:-chromium}; do \
+	@for tool in node npm python3 $${CHROMIUM:-chromium}; do \
 	    command -v "$$tool" >/dev/null 2>&1 || { \
-	        echo "missing: $$tool; on Debian or Ubuntu: apt install nodejs npm chromium" >&2; exit 1; }; \
+	        echo "missing: $$tool; on Debian or Ubuntu: apt install nodejs npm python3 chromium" >&2; exit 1; }; \
 	done
 	cargo build $(TESTED)
 	$(NPM) $(TARGET)/page-test $(PAGE_TEST)
@@ -221,6 +221,7 @@ page-test: setup ## Test the live page and the review page in Chromium with real
 	PAGE_TEST_SCREENSHOTS="$(abspath $(TARGET)/page-test/screenshots)" \
 	COORDINATOR="$(abspath $(TARGET)/release/coordinator)" WORKER="$(abspath $(TARGET)/release/worker)"; \
 	node tests/observability/page/test.mjs; \
+	node tests/observability/page/stages.mjs; \
 	node tests/observability/page/review.mjs
 
 .PHONY: observability

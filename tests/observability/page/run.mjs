@@ -49,6 +49,11 @@ export class Run {
     this.#address = new URL(this.url).host;
   }
 
+  /** The working directory of the coordinator. */
+  get folder() {
+    return this.#scratch;
+  }
+
   get directory() {
     return join(this.#scratch, "run");
   }

@@ -30,6 +30,7 @@ try {
     assert.match(await page.locator("#workers tbody tr").first().textContent(), /0.*cpu.*healthy.*ago/);
     assert.ok((await page.locator("#loss path.line").count()) >= 1);
     assert.match(await text("rates"), /fc/);
+    assert.ok(await page.locator("#stages-card").isHidden(), "a plain run lists no stages");
   });
 
   await step("the loss of a worker and the recovery are shown", async () => {
@@ -105,6 +106,9 @@ try {
         assert.equal(await other.page.locator("#workers tbody td").nth(1).textContent(), HOSTILE);
         assert.equal(await other.page.locator("script").count(), 1);
         assert.notEqual(await other.page.title(), "owned");
+      }
+      if (name === "empty") {
+        assert.equal(await other.page.locator("#figures:visible, #curves-card:visible, #workers-card:visible").count(), 0);
       }
       if (name === "regression") {
         assert.match(await other.page.locator("#figures").textContent(), /Validation MAE41\.67baseline 90\.00/);

@@ -26,7 +26,8 @@ function connect() {
     heard = Date.now();
     $("links").hidden = false;
     show(JSON.parse(message.data));
-    link(words.isOver(status) ? "over" : "live", words.isOver(status) ? "run ended" : "live");
+    if (words.hasJobEnded(status)) link("over", "run ended");
+    else link("live", "live");
   };
   source.onerror = lost;
 }
@@ -37,7 +38,7 @@ function lost() {
   source = null;
   const at = words.clock(new Date(heard));
   if (!status) link("gone", "The coordinator is not responding; retrying");
-  else if (words.isOver(status)) keep();
+  else if (words.hasJobEnded(status)) keep();
   else if ($("link").dataset.link !== "gone") link("gone", `The coordinator has been unreachable since ${at}; reconnecting`);
   setTimeout(connect, RETRY);
 }
@@ -98,7 +99,9 @@ function show(next) {
   document.title = `${title}${next.epoch && !words.isOver(next) ? ` ${next.epoch}/${next.epochs}` : ""} · ${next.run}`;
   showProgress(next);
   showFigures(next);
+  showStages(words.stages(next));
   showCandidates(next.candidates);
+  showTrials(next);
   showCurves(next);
   showHistory(next);
   showOutputs(next.display.outputs);
@@ -110,9 +113,12 @@ function show(next) {
   if (former) showNews(former, next, title, sentence);
 }
 
-function showProgress({ epoch, epochs, step, steps_per_epoch: steps, history }) {
+function showProgress(now) {
+  const { epoch, epochs, step, steps_per_epoch: steps, history } = now;
+  $("figures").hidden = !epoch && !history.length;
+  $("bars").hidden = $("figures").hidden || (words.isOver(now) && words.stages(now).length > 0);
   const part = steps && epoch > history.length ? step / steps : 0;
-  bar("epochs", history.length + part, epochs, epoch ? `Epoch ${epoch} of at most ${epochs}` : `At most ${words.plural(epochs, "epoch")}`);
+  bar("epochs", history.length + part, epochs, `Epoch ${epoch || history.length} of at most ${epochs}`);
   bar("steps", step, steps, steps ? `Step ${step} of ${steps}` : "Steps of this epoch");
 }
 
@@ -149,6 +155,27 @@ function showFigures(now) {
   });
 }
 
+function showStages(stages) {
+  $("stages-card").hidden = !stages.length;
+  each($("stages"), "li", stages, (node, stage) => {
+    if (!node.firstChild) node.append(...["b", "progress", "span", "span"].map((kind) => document.createElement(kind)));
+    const [name, progress, count, result] = node.children;
+    node.dataset.state = stage.state;
+    say(name, words.stageTitle(stage));
+    progress.ariaLabel = name.textContent;
+    progress.max = stage.total || 1;
+    progress.value = stage.state === "finished" ? progress.max : stage.done;
+    say(count, words.stageCount(stage));
+    say(result, stage.result ?? (stage.state === "pending" ? "" : stage.state));
+  });
+}
+
+function showTrials({ events }) {
+  const trials = events.filter(({ event }) => event === "trial");
+  $("trials-card").hidden = !trials.length;
+  each($("trials"), "li", trials, (node, { text }) => say(node, text));
+}
+
 function showCandidates(board) {
   $("candidates-card").hidden = !board;
   if (!board) return;
@@ -172,8 +199,9 @@ function showCurves(now, again = false) {
     !over && now.train_loss !== null && now.epoch > history.length && now.step > 0
       ? [now.epoch, now.train_loss]
       : null;
+  $("curves-card").hidden = !history.length && !running;
   const key = JSON.stringify([history, best, running, over]);
-  if (key === drawn && !again) return;
+  if ($("curves-card").hidden || (key === drawn && !again)) return;
   drawn = key;
   const charts = ofRun({
     metric,
@@ -192,7 +220,8 @@ function showCurves(now, again = false) {
 new ResizeObserver(() => status && showCurves(status, true)).observe($("loss"));
 
 function showOutputs(outputs) {
-  $("outputs-card").hidden = !outputs;
+  // The first row has the headings.
+  $("outputs-card").hidden = !outputs || outputs.rows.length < 2;
   if (!outputs) return;
   for (const part of ["title", "summary", "notes"]) say($(`outputs-${part}`), outputs[part]);
   const [headings, ...rows] = outputs.rows.map((cells) => cells.map((text, at) => [text, at ? "number" : "wide"]));
@@ -201,6 +230,7 @@ function showOutputs(outputs) {
 }
 
 function showHistory({ history, best, display: { metrics } }) {
+  $("history-details").hidden = !history.length;
   const headings = ["Epoch", "Training loss", "Validation loss", ...metrics.map(({ heading }) => heading), "Images/s", "Time"];
   row($("history").tHead.rows[0], [...headings.map((text) => [text, "number"]), ["Note"]], "th");
   each($("history").tBodies[0], "tr", history, (node, epoch) =>
@@ -217,8 +247,7 @@ function showHistory({ history, best, display: { metrics } }) {
 }
 
 function showRates({ learning_rates: lrs }) {
-  $("rates").hidden = lrs.length === 0;
-  $("rates-words").hidden = lrs.length > 0;
+  $("rates-card").hidden = !lrs.length;
   each($("rates").tBodies[0], "tr", lrs, (node, { group, lr }) =>
     row(node, [[group, "wide"], [words.lr(lr), "number"]]),
   );
@@ -238,7 +267,8 @@ function showWorkers(now) {
     those(slow) && `${those(slow)} over ${SLOW} times as slow as the median, which delays the others`,
     those(late) && `${those(late)} without a heartbeat for over ${LATE_SECONDS} s`,
   ];
-  say($("workers-words"), now.workers.length ? `${parts.filter(Boolean).join("; ")}.` : "No worker has joined yet.");
+  $("workers-card").hidden = !now.workers.length;
+  say($("workers-words"), `${parts.filter(Boolean).join("; ")}.`);
   each($("workers").tBodies[0], "tr", now.workers, (node, worker) => {
     const { rank, batch_share: share, straggler_ratio: ratio, heartbeat_timestamp: beat } = worker;
     const age = Math.max(0, now.now - beat);
@@ -256,7 +286,9 @@ function showWorkers(now) {
 }
 
 function showEvents({ events }) {
-  each($("events"), "li", events.toReversed(), (node, entry) => {
+  const others = events.filter(({ event }) => event !== "trial");
+  $("events-card").hidden = !others.length;
+  each($("events"), "li", others.toReversed(), (node, entry) => {
     if (!node.firstChild) {
       const text = document.createElement("span");
       text.append(document.createElement("b"), " ", document.createElement("span"));
@@ -273,14 +305,17 @@ function showEvents({ events }) {
 }
 
 function showPredictions({ predictions_timestamp: time, display }) {
-  $("predictions").hidden = $("predictions").hidden || time === null;
-  if (time === null) return;
-  const address = `predictions.png?${time}`;
   const image = $("predictions").firstElementChild;
+  if (time === null) {
+    $("predictions-card").hidden = true;
+    image.removeAttribute("src");
+    return;
+  }
+  const address = `predictions.png?${time}`;
   if (image.getAttribute("src") === address) return;
   image.src = $("predictions").href = address;
   image.onload = () => {
-    $("predictions").hidden = false;
+    $("predictions-card").hidden = false;
     say($("predictions-words"), `${display.predictions}.`);
   };
 }
@@ -289,7 +324,7 @@ function showPredictions({ predictions_timestamp: time, display }) {
 function showNews(former, next, title, sentence) {
   const newest = next.events.at(-1);
   const incident = newest && newest.time !== former.events.at(-1)?.time && ["lost", "recovered", "stalled"].includes(newest.event);
-  if (former.state !== next.state && !(former.state + next.state).includes("validating")) {
+  if (words.state(former).title !== title && !(former.state + next.state).includes("validating")) {
     announce(`${title}. ${sentence}`);
   } else if (incident) {
     announce(`${newest.title}: ${newest.text}`);

@@ -62,8 +62,43 @@ const STATES = {
   failed: "Failed",
 };
 
-/** Returns the title, the sentence and the tone that describe the run's state. */
+/** Returns the stages of a job, or none if it only trains and tests. */
+export function stages(status) {
+  return status.stages.every(({ name }) => name === "training" || name === "test") ? [] : status.stages;
+}
+
+function currentStage(status) {
+  return stages(status).find(({ state }) => state !== "finished" && state !== "skipped");
+}
+
+/** Formats the name of a stage, for example "Paired test" or "Teacher: trials". */
+export function stageTitle({ name }) {
+  return capital(name.replace("teacher-", "teacher: ").replace("-", " "));
+}
+
+export function stageCount({ done, total, unit }) {
+  return total ? `${done} of ${plural(total, unit.slice(0, -1))}` : "";
+}
+
+/** Returns the title, the sentence and the tone that describe the job's state. */
 export function state(status) {
+  const stage = currentStage(status);
+  const ofRun = runState(status);
+  if (!stage) return ofRun;
+  if (stage.state === "stopped") {
+    const hasRunStopped = isOver(status) && ofRun.tone !== "good";
+    return hasRunStopped ? ofRun : { title: "Stopped", sentence: `The stage ${stage.name} has not finished`, tone: "" };
+  }
+  const parts = [`Stage ${status.stages.indexOf(stage) + 1} of ${status.stages.length}`, stageCount(stage)];
+  // The status may still be that of an earlier run, and the other stages need no training workers.
+  if (!isOver(status) && /(trials|comparison|training)$/.test(stage.name)) {
+    if (status.waiting_for) parts.push(ofRun.sentence);
+    else if (stage.name.endsWith("training")) parts.push(status.state === "preparing" ? ofRun.title : ofRun.sentence);
+  }
+  return { title: stageTitle(stage), sentence: parts.filter(Boolean).join(" · "), tone: "" };
+}
+
+function runState(status) {
   const title = STATES[status.state] ?? status.state;
   if (status.state === "failed") {
     const end = status.events.findLast((entry) => entry.event === "ended");
@@ -89,6 +124,13 @@ export function remaining(status, seconds) {
   return seconds === null ? null : Math.max(0, seconds - (status.now - status.progress_timestamp));
 }
 
+/** Returns whether nothing more is to come, neither of the current run nor of a later stage. */
+export function hasJobEnded(status) {
+  const stage = currentStage(status);
+  return stage ? stage.state === "stopped" : isOver(status);
+}
+
+/** Returns whether the current run has ended. */
 export function isOver(status) {
   return status.state === "finished" || status.state === "failed";
 }

@@ -3,19 +3,20 @@
 use std::fmt::Display;
 use std::io::{ErrorKind, Write};
 use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use common::logging::{self, Stderr, report_fatal};
 use coordinator_config::LogFormat;
-use coordinator_server::observe::console::Progress;
+use coordinator_server::observe::console::{Progress, suspend_bar};
 use coordinator_server::observe::stages::Stages;
 use input::text::printable;
 
 use crate::error;
 use crate::exit::Failure;
 
-/// The minimum time between two progress lines of a command.
-pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// The time between two updates of a counter's clock.
+const TICK: Duration = Duration::from_millis(250);
 
 /// The standard error of a command, on which it writes text for people or a JSON log.
 #[derive(Debug, Clone)]
@@ -53,13 +54,25 @@ impl Output {
     }
 
     /// Shows the progress of work that is described as `what`, until the counter is dropped. A terminal gets a bar with
-    /// the time left, and a pipe gets a line now and then.
+    /// the time left, and a pipe gets a line now and then. In JSON, those lines are left out until the log has been started.
     pub fn counter(&self, what: &str, total: usize) -> Result<Counter, Failure> {
         let mut console = Progress::on_stderr(self.is_json).map_err(Failure::internal)?;
         console.stages.clone_from(&self.stages);
+        let console = Arc::new(Mutex::new(Some(console)));
+        let ticked = Arc::clone(&console);
+        let tick = move || {
+            while with_console(&ticked, Progress::tick).is_some() {
+                std::thread::sleep(TICK);
+            }
+        };
+        std::thread::Builder::new()
+            .spawn(tick)
+            .map_err(Failure::internal)?;
         let mut counter = Counter {
             console,
+            stages: self.stages.clone(),
             what: what.to_owned(),
+            step: String::new(),
             done: 0,
             total,
         };
@@ -72,7 +85,7 @@ impl Output {
         if self.is_json {
             tracing::info!("{line}");
         } else {
-            eprintln!("{}", printable(line));
+            print_to_stderr(line);
         }
     }
 
@@ -82,9 +95,14 @@ impl Output {
     }
 }
 
+/// The progress of some work. A thread keeps its clock moving while the count stands still.
 pub struct Counter {
-    console: Progress,
+    /// It is `None` once the counter has been dropped, which ends that thread.
+    console: Arc<Mutex<Option<Progress>>>,
+    stages: Option<Stages>,
     what: String,
+    /// The name of the current step, which is shown beside the count.
+    step: String,
     done: usize,
     total: usize,
 }
@@ -95,20 +113,66 @@ impl Counter {
     }
 
     pub fn set(&mut self, done: usize, total: usize) {
+        if done < self.done {
+            // A further pass has a pace of its own.
+            self.hide();
+        }
+        self.step.clear();
         self.done = done;
         self.total = total;
-        if let Some(stages) = &self.console.stages {
-            stages.change(|plan| plan.count(done as u64, total as u64));
-        }
-        self.console.counted(&self.what, done, total);
+        self.show();
     }
+
+    /// Adds work that has turned out to be necessary.
+    pub(crate) fn add(&mut self, work: usize) {
+        self.total += work;
+    }
+
+    /// Names what is being done until the count changes.
+    pub fn name_step(&mut self, step: &str) {
+        step.clone_into(&mut self.step);
+        self.show();
+    }
+
+    /// Removes the bar until the next change, to make room for that of another counter.
+    pub(crate) fn hide(&self) {
+        with_console(&self.console, Progress::clear);
+    }
+
+    fn show(&self) {
+        if let Some(stages) = &self.stages {
+            stages.change(|plan| plan.count(self.done as u64, self.total as u64));
+        }
+        with_console(&self.console, |console| {
+            console.describe(&self.what, self.done, self.total, self.step.clone());
+        });
+    }
+}
+
+impl Drop for Counter {
+    fn drop(&mut self) {
+        // Dropping the console waits until its bar is gone.
+        *self.console.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+}
+
+fn with_console(console: &Mutex<Option<Progress>>, call: impl FnOnce(&mut Progress)) -> Option<()> {
+    console.lock().ok()?.as_mut().map(call)
+}
+
+/// Prints a line to standard error as text, whatever the log format is.
+pub fn print_to_stderr(line: &str) {
+    suspend_bar(|| eprintln!("{}", printable(line)));
 }
 
 /// Prints `text` to standard output. A broken pipe, as with `| head`, is not an error.
 pub fn print(text: &str) -> Result<(), Failure> {
-    let mut output = std::io::stdout().lock();
-    let written = output.write_all(text.as_bytes());
-    match written.and_then(|()| output.flush()) {
+    let written = suspend_bar(|| {
+        let mut output = std::io::stdout().lock();
+        output.write_all(text.as_bytes())?;
+        output.flush()
+    });
+    match written {
         Err(source) if source.kind() != ErrorKind::BrokenPipe => {
             let path = Path::new("the standard output");
             Err(error::unwritable(path, source).into())

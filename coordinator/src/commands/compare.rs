@@ -7,7 +7,7 @@ use coordinator_config::{key, layer_lr};
 use coordinator_core::event::FinishedEpoch;
 use coordinator_job::exit::Failure;
 use coordinator_job::inference::workers::WorkerArgs;
-use coordinator_job::output::{print, printable_path, table};
+use coordinator_job::output::{Output, print, printable_path, table};
 use coordinator_job::request::corrections::repeat::effective;
 use coordinator_job::stages::paired;
 use coordinator_job::stages::paired::labels::RunLabels;
@@ -44,9 +44,9 @@ pub struct CompareArgs {
 }
 
 impl CompareArgs {
-    pub fn run(self) -> Result<(), Failure> {
+    pub fn run(self, output: &Output) -> Result<(), Failure> {
         if self.paired {
-            return paired::run(&self.runs, &self.workers);
+            return paired::run(&self.runs, &self.workers, output);
         }
         if let Some(output) = &self.output {
             check_output(output, self.force)?;

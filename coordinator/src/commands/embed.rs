@@ -17,12 +17,11 @@ use coordinator_job::exit::Failure;
 use coordinator_job::exit_code::ExitCode;
 use coordinator_job::inference::images::ImageArgs;
 use coordinator_job::inference::weights::{Weights, companions_of};
-use coordinator_job::inference::workers::{WorkerArgs, ask_rows, print_warnings, progress};
-use coordinator_job::output::{Output, print, printable_path};
+use coordinator_job::inference::workers::{WorkerArgs, ask_rows, print_warnings};
+use coordinator_job::output::{Output, print, print_to_stderr, printable_path};
 use coordinator_job::weights::backbone;
 use dataset::image_file::ImageFile;
 use dataset::manifest::Companions;
-use input::text::printable;
 
 use crate::rows::file::{OutputFile, check_extension};
 use crate::rows::row_files::RowFiles;
@@ -180,15 +179,17 @@ impl EmbedArgs {
             device: self.device,
             worker_binary: self.worker_binary.clone(),
         };
-        let (mut rows, mut features, mut advance) = (0, 0, progress("embedded", images.len()));
+        let mut rows = 0;
+        let mut features = 0;
         let mut marks = Tally::default();
         RowFiles::write(files, output, |files| {
+            let mut counter = output.counter("images", images.len())?;
             ask_rows(&workers, arguments, images, |answer: Response<Row>| {
-                advance();
+                counter.advance();
                 let row = match answer.outcome {
                     Outcome::Done(row) => row,
                     Outcome::Failed { error } => {
-                        eprintln!("skipped {}: {}", printable(&answer.path), printable(&error));
+                        print_to_stderr(&format!("skipped {}: {error}", answer.path));
                         return Ok(());
                     }
                 };

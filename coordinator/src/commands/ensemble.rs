@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use coordinator_config::{LogFormat, MAX_ENSEMBLE};
+use coordinator_config::MAX_ENSEMBLE;
 use coordinator_job::exit::Failure;
 use coordinator_job::inference::workers::WorkerArgs;
 use coordinator_job::output::{Output, print};
@@ -32,11 +32,10 @@ Examples:
   coordinator ensemble latest --size 1";
 
 impl EnsembleArgs {
-    pub fn run(self) -> Result<(), Failure> {
-        let output = Output::new(LogFormat::Text);
-        let result = ensemble::run(&self.run, self.size, &self.workers, &output)?;
+    pub fn run(self, output: &Output) -> Result<(), Failure> {
+        let result = ensemble::run(&self.run, self.size, &self.workers, output)?;
         print(&format!("{result}\n"))?;
-        let tested = test::run(&self.run, &self.workers, &output)?;
+        let tested = test::run(&self.run, &self.workers, output)?;
         tested.map_or(Ok(()), |result| print(&format!("{result}\n")))
     }
 }

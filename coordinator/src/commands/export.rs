@@ -11,7 +11,7 @@ use coordinator_job::exit::Failure;
 use coordinator_job::exit_code::ExitCode;
 use coordinator_job::export::int8::{self, Int8Mode};
 use coordinator_job::export::{best_model, read, to_onnx, unusable};
-use coordinator_job::output::{output_folder, print, printable_path};
+use coordinator_job::output::{Output, output_folder, print, printable_path};
 use coordinator_job::stored::find::{self, Needs};
 use coordinator_job::stored::latest::note_skipped_run;
 use coordinator_job::stored::run_change::record_measurements;
@@ -127,7 +127,7 @@ enum ModelFormat {
 }
 
 impl ExportArgs {
-    pub fn run(self) -> Result<(), Failure> {
+    pub fn run(self, console: &Output) -> Result<(), Failure> {
         let format = self.format();
         let refused = match (self.raw, self.half, format) {
             (true, _, Format::Safetensors) => {
@@ -152,14 +152,22 @@ impl ExportArgs {
         check_output(&output, self.force)?;
         protect_weights(&run, &output)?;
         match format {
-            Format::Onnx => self.export_model(&run, ModelFormat::Onnx, &output),
-            Format::Safetensors => self.export_model(&run, ModelFormat::Safetensors, &output),
-            Format::Html => self.export_model(&run, ModelFormat::Html, &output),
+            Format::Onnx => self.export_model(&run, ModelFormat::Onnx, &output, console),
+            Format::Safetensors => {
+                self.export_model(&run, ModelFormat::Safetensors, &output, console)
+            }
+            Format::Html => self.export_model(&run, ModelFormat::Html, &output, console),
             Format::Csv => labels::export(&run, &output, self.force),
         }
     }
 
-    fn export_model(&self, run: &Path, format: ModelFormat, output: &Path) -> Result<(), Failure> {
+    fn export_model(
+        &self,
+        run: &Path,
+        format: ModelFormat,
+        output: &Path,
+        console: &Output,
+    ) -> Result<(), Failure> {
         let dtype = if self.half { Dtype::F16 } else { Dtype::F32 };
         let model = find::model(run)?;
         if model.ends_with(ENSEMBLE) {
@@ -182,7 +190,7 @@ impl ExportArgs {
         };
         let file = match format {
             ModelFormat::Onnx if self.int8 => {
-                return self.export_int8(run, trained, interface, output);
+                return self.export_int8(run, trained, interface, output, console);
             }
             ModelFormat::Onnx => to_onnx(&trained, &path, interface, dtype)?,
             ModelFormat::Safetensors => trained.to_safetensors(dtype).map_err(unusable(&path))?,
@@ -208,8 +216,18 @@ impl ExportArgs {
         trained: Trained,
         interface: Interface,
         output: &Path,
+        console: &Output,
     ) -> Result<(), Failure> {
-        let (file, verdict) = int8::quantize(run, trained, interface, self.int8_mode, u64::MAX)?;
+        let mut counter = console.counter("steps", 0)?;
+        let (file, verdict) = int8::quantize(
+            run,
+            trained,
+            interface,
+            self.int8_mode,
+            u64::MAX,
+            &mut counter,
+        )?;
+        drop(counter);
         print(&verdict.describe())?;
         let is_written = verdict.loss().is_none() || self.int8_mode.is_some();
         let mut models = verdict.measurements();

@@ -39,7 +39,7 @@ pub fn cross_validate(
         skip_label_errors: true,
         pictures: 0,
     };
-    let mut found = pass.run(&config, &manifest)?;
+    let mut found = pass.run(&config, &manifest, output)?;
     notes.extend(leave_out_trained(&config, &manifest, &mut found));
     manifest.check().map_err(error::data)?;
     let identical = pass::duplicates(&found).identical;

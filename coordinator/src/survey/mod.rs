@@ -18,6 +18,7 @@ use coordinator_core::run::Files;
 use coordinator_core::split::Groups;
 use coordinator_job::error;
 use coordinator_job::exit::Failure;
+use coordinator_job::output::Output;
 use coordinator_job::request::lineage;
 use coordinator_job::run::spec;
 use coordinator_server::observe::mistakes::image;
@@ -36,7 +37,12 @@ const FOLDS: u32 = 5;
 /// Analyses the images of `manifest`, whose files must already be assigned to the run's splits. With
 /// `pictures`, the first findings get thumbnails. If a new run's split would divide duplicates, this writes a
 /// list with groups.
-pub fn look(config: &RunConfig, manifest: &Manifest, pictures: bool) -> Result<Survey, Failure> {
+pub fn look(
+    config: &RunConfig,
+    manifest: &Manifest,
+    pictures: bool,
+    output: &Output,
+) -> Result<Survey, Failure> {
     let weights = match &config.pretrained {
         _ if manifest.files.len() > pass::most_images(manifest) => None,
         Some(weights) => Some(weights.as_path()),
@@ -52,7 +58,7 @@ pub fn look(config: &RunConfig, manifest: &Manifest, pictures: bool) -> Result<S
         skip_label_errors: false,
         pictures: if pictures { SHOWN } else { 0 },
     };
-    let found = pass.run(config, manifest)?;
+    let found = pass.run(config, manifest, output)?;
     let drawn = new_split(config, manifest, &found)?;
     let parts = drawn.as_ref().map(|(_, parts)| parts.clone());
     let parts = parts.unwrap_or_else(|| manifest.files.iter().map(|file| file.part).collect());

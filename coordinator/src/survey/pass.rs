@@ -4,7 +4,6 @@ use std::collections::HashSet;
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
 use std::path::Path;
-use std::time::Instant;
 
 use common::inference::{Findings, SurveyLine};
 use coordinator_config::{RunConfig, key};
@@ -12,7 +11,7 @@ use coordinator_core::split::{Duplicates, Groups};
 use coordinator_job::error;
 use coordinator_job::exit::Failure;
 use coordinator_job::inference::workers::{WorkerArgs, print_warnings, run_workers};
-use coordinator_job::output::PROGRESS_INTERVAL;
+use coordinator_job::output::Output;
 use coordinator_job::weights::backbone;
 use dataset::manifest::{DataFile, Manifest};
 use serde_json::{Value, json};
@@ -51,7 +50,12 @@ pub fn most_images(manifest: &Manifest) -> usize {
 }
 
 impl Pass<'_> {
-    pub(super) fn run(&self, config: &RunConfig, manifest: &Manifest) -> Result<Findings, Failure> {
+    pub(super) fn run(
+        &self,
+        config: &RunConfig,
+        manifest: &Manifest,
+        output: &Output,
+    ) -> Result<Findings, Failure> {
         let workers = WorkerArgs {
             workers: NonZeroUsize::MIN,
             device: config.device,
@@ -62,32 +66,27 @@ impl Pass<'_> {
             json!([manifest.image(at), file.label, file.group, targets])
         };
         let questions: Vec<Value> = manifest.files.iter().zip(0..).map(question).collect();
-        let (all, weights) = (questions.len(), self.weights);
-        let did = weights.map_or("decoded", |_| "extracted the features of");
-        let (began, mut said, mut found) = (Instant::now(), Instant::now(), None);
         let objective = config.layout.objective();
         let mut arguments = self.arguments(config, manifest.classes.len());
         let _architecture = backbone::add_arguments(config, &mut arguments)?;
+        let mut counter = output.counter("images", questions.len())?;
+        let mut found = None;
         run_workers(&workers, &arguments, &questions, |line| {
             match line {
-                SurveyLine::Found(all) => {
-                    print_warnings(&all.warnings);
-                    found = Some(Findings { objective, ..*all });
+                SurveyLine::Found(all) => found = Some(Findings { objective, ..*all }),
+                SurveyLine::Done(images) => {
+                    counter.set(images, questions.len());
+                    if images == questions.len() {
+                        counter.name_step("analysing them");
+                    }
                 }
-                SurveyLine::Done(images)
-                    if images == all && began.elapsed() >= PROGRESS_INTERVAL =>
-                {
-                    eprintln!("{did} all {all} images; analysing them");
-                }
-                SurveyLine::Done(images) if said.elapsed() >= PROGRESS_INTERVAL => {
-                    said = Instant::now();
-                    eprintln!("{did} {images} of {all} images");
-                }
-                SurveyLine::Done(_) => {}
             }
             Ok(())
         })?;
-        found.ok_or_else(|| error::worker("a worker ended without an answer"))
+        drop(counter);
+        let found = found.ok_or_else(|| error::worker("a worker ended without an answer"))?;
+        print_warnings(&found.warnings);
+        Ok(found)
     }
 
     fn arguments(&self, config: &RunConfig, outputs: usize) -> Vec<OsString> {

@@ -50,7 +50,8 @@ impl Extracted {
         Ok(extracted)
     }
 
-    /// Like [`Self::from_files`], but reads only the images that the cache lacks, and adds them to it.
+    /// Like [`Self::from_files`], but reads only the images that the cache lacks, and adds them to it. The last call of
+    /// `progress` is that of an empty batch after all images, even if the cache had them all.
     pub(super) fn with_cache(
         pass: Pass<'_>,
         network: &Network,
@@ -83,7 +84,8 @@ impl Extracted {
                 let _ = cache.put(image.checksum ^ reading, input_key(tensor), record);
             }
         };
-        extracted.compute(pass, Some(network), &missing, progress, store)?;
+        extracted.compute(pass, Some(network), &missing, &progress, store)?;
+        progress(images.len()..images.len())?;
         Ok(extracted)
     }
 

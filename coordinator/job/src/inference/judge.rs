@@ -15,7 +15,8 @@ use super::samples::Samples;
 use crate::error;
 use crate::exit::Failure;
 use crate::inference::weights::Weights;
-use crate::inference::workers::{WorkerArgs, ask_rows, progress, run_workers};
+use crate::inference::workers::{WorkerArgs, ask_rows, run_workers};
+use crate::output::Output;
 
 /// The side length in pixels of a misclassified image's thumbnail.
 const SIZE: u16 = 224;
@@ -26,6 +27,7 @@ pub struct Evaluator<'a> {
     pub weights: &'a Weights,
     pub samples: &'a Samples,
     pub workers: &'a WorkerArgs,
+    pub output: &'a Output,
 }
 
 /// The images that the model cannot read, or that are unlike those of its training.
@@ -92,10 +94,10 @@ impl Evaluator<'_> {
             .map(|(file, truth)| InferenceRequest::WithTarget(file, *truth));
         let mut truths = (0..).zip(samples.files.iter().map(|(_, truth)| *truth));
         let (mut evaluated, mut top5_correct) = (Vec::new(), 0);
-        let mut advance = progress("evaluated", samples.files.len());
+        let mut counter = self.output.counter("images", samples.files.len())?;
         let record = |response: Response<Score>| {
             let (sample, truth) = truths.next().unwrap_or_default();
-            advance();
+            counter.advance();
             if let Some(score) = problems.note(response) {
                 evaluated.push(Evaluated {
                     sample,
@@ -127,13 +129,13 @@ impl Evaluator<'_> {
         let images = Vec::from_iter(samples.files.iter().map(|(file, _)| file));
         let (mut all, mut readable, mut outputs) =
             ((0..).zip(&samples.targets), Vec::new(), Vec::new());
-        let mut advance = progress("evaluated", images.len());
+        let mut counter = self.output.counter("images", images.len())?;
         ask_rows(
             self.workers,
             &weights.arguments(&["--raw"]),
             &images,
             |response| {
-                advance();
+                counter.advance();
                 let sample = all.next();
                 if let Some(row) = problems.note(response) {
                     readable.extend(sample);
@@ -181,11 +183,13 @@ impl Evaluator<'_> {
         let size = format!("--thumbnails={SIZE}");
         let arguments = self.weights.arguments(&["--top=1", &size]);
         let mut images = Vec::new();
+        let mut counter = self.output.counter("heat maps", questions.len())?;
         run_workers(
             self.workers,
             &arguments,
             questions,
             |answer: Response<Prediction>| {
+                counter.advance();
                 let probability = match answer.outcome {
                     Outcome::Done(Prediction::Classes { probabilities, .. }) => {
                         probabilities.first().copied()

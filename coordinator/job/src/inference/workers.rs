@@ -8,13 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::JoinHandle;
-use std::time::Instant;
 
 use common::inference::{Response, Row};
 use coordinator_config::{Device, RunConfig};
 use coordinator_core::warning::Warning;
 use coordinator_server::launcher::{Placement, prepare_libtorch, worker_program};
-use input::text::printable;
 use rundir::OutputError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -22,7 +20,7 @@ use serde::de::DeserializeOwned;
 use crate::error;
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
-use crate::output::PROGRESS_INTERVAL;
+use crate::output::print_to_stderr;
 
 const WAITING: &str = "OMP_WAIT_POLICY";
 /// The batch size of the workers. Whole batches are assigned round-robin, so they are the same for any number of workers.
@@ -92,22 +90,10 @@ pub fn ask_rows(
     collect(start_all(workers, arguments, images, Threads::Fixed)?, say)
 }
 
-/// Returns a function that counts one of `all` images, and now and then prints a line such as `embedded 5 of 9 images`.
-pub fn progress(verb: &'static str, all: usize) -> impl FnMut() {
-    let (mut done, mut said) = (0_usize, Instant::now());
-    move || {
-        done += 1;
-        if said.elapsed() >= PROGRESS_INTERVAL {
-            said = Instant::now();
-            eprintln!("{verb} {done} of {all} images");
-        }
-    }
-}
-
 /// Prints the summary of the marked images.
 pub fn print_warnings(warnings: &[Warning]) {
     for warning in warnings {
-        eprintln!("{}", printable(&warning.line()));
+        print_to_stderr(&warning.line());
     }
 }
 
@@ -132,9 +118,9 @@ fn start_all<A: DeserializeOwned + Send + 'static>(
     let count = workers.workers.get().min(batches.len());
     let (placement, note) = Placement::choose(workers.device, count)?;
     if let Some(note) = note {
-        eprintln!("{note}");
+        print_to_stderr(&note);
     }
-    prepare_libtorch(&program, &placement, false, &mut |line| eprintln!("{line}"))?;
+    prepare_libtorch(&program, &placement, false, &mut print_to_stderr)?;
     let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let threads = match (threads, &placement) {
         (Threads::Fixed, Placement::Cpu) => processors,

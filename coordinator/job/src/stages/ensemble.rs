@@ -1,6 +1,6 @@
 //! Combines the best candidates of a study into the model with which its run predicts.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use export::{Ensemble, Trained};
 use input::text::printable;
@@ -16,7 +16,7 @@ use crate::inference::candidate::{Scored, validated_model};
 use crate::inference::samples::{CellArgs, Samples};
 use crate::inference::weights::Weights;
 use crate::inference::workers::WorkerArgs;
-use crate::output::{Output, print};
+use crate::output::{Counter, Output, print};
 use crate::stored::find::{self, Needs};
 use crate::stored::run_change::{change_run, update_documents};
 
@@ -51,22 +51,13 @@ pub fn run(
             location.join(CANDIDATES).join(number.to_string())
         }
     };
-    let mut scored = Vec::new();
-    for number in order.iter().map(|index| index + 1) {
-        let is_winner = study.winner == Some(number);
-        match validated_model(&location_of(number)) {
-            Ok(Some(model)) => scored.push(Scored::new(number, &model, &samples, workers)?),
-            Ok(None) if is_winner => {
-                return Ok(format!("no new ensemble: the winner's {REFITTED}"));
-            }
-            Ok(None) => output.note(&format!("candidate {number} is left out: its {REFITTED}")),
-            Err(failure) if is_winner || failure.code.is_retryable() => return Err(failure),
-            Err(failure) => output.note(&format!(
-                "candidate {number} is left out: {}",
-                failure.message
-            )),
-        }
-    }
+    let mut counter = output.counter("candidates", order.len())?;
+    let score = |number, model: &Trained| Scored::new(number, model, &samples, workers);
+    let Some(scored) = score_usable(&study, &order, location_of, score, &mut counter, output)?
+    else {
+        return Ok(format!("no new ensemble: the winner's {REFITTED}"));
+    };
+    counter.name_step("choosing the members");
     // Keep any existing ensemble, because it cannot be rebuilt without its candidates.
     if scored.len() == 1 {
         return Ok("no new ensemble: no other candidate can be used".to_owned());
@@ -101,17 +92,49 @@ pub fn run(
     let is_refitted = ensemble.members().any(Trained::is_refitted);
     let validated = is_refitted.then(|| average(&Scored::model)).transpose()?;
     store(&location, Some(&ensemble), validated.as_ref(), output)?;
+    drop(counter);
     print(&summary(&study, &members, &mean, temperature, &truth))?;
     if is_refitted {
         print("They are of the heads before the refit. The ensemble has the refitted heads.\n")?;
     }
+    Ok(result(members.len(), &mean, &truth))
+}
+
+/// Scores the candidates in this `order` that can be used. Returns `None` if the winner's validated head is gone.
+fn score_usable(
+    study: &StudyRecord,
+    order: &[usize],
+    location_of: impl Fn(usize) -> PathBuf,
+    score: impl Fn(usize, &Trained) -> Result<Scored, Failure>,
+    counter: &mut Counter,
+    output: &Output,
+) -> Result<Option<Vec<Scored>>, Failure> {
+    let mut scored = Vec::new();
+    for number in order.iter().map(|index| index + 1) {
+        let is_winner = study.winner == Some(number);
+        match validated_model(&location_of(number)) {
+            Ok(Some(model)) => scored.push(score(number, &model)?),
+            Ok(None) if is_winner => return Ok(None),
+            Ok(None) => output.note(&format!("candidate {number} is left out: its {REFITTED}")),
+            Err(failure) if is_winner || failure.code.is_retryable() => return Err(failure),
+            Err(failure) => output.note(&format!(
+                "candidate {number} is left out: {}",
+                failure.message
+            )),
+        }
+        counter.advance();
+    }
+    Ok(Some(scored))
+}
+
+/// Describes an ensemble of so many `members`, whose outputs have this `mean`.
+fn result(members: usize, mean: &[f32], truth: &Truth<'_>) -> String {
     let metric = Metric::headline(truth.objective);
-    let value = format_value(metric, truth.headline(&mean));
-    Ok(format!(
-        "{} candidates, validation {} {value}",
-        members.len(),
+    let value = format_value(metric, truth.headline(mean));
+    format!(
+        "{members} candidates, validation {} {value}",
         metric.title()
-    ))
+    )
 }
 
 /// Returns the run's study, and the indices of the candidates that an ensemble of `size` chooses from, the winner first.

@@ -69,6 +69,7 @@ fn score(run: &StoredRun, workers: &WorkerArgs, output: &Output) -> Result<TestF
         weights,
         samples,
         workers,
+        output,
     };
     let (mut set, problems) = evaluator.judge(SetKind::Test)?;
     for line in problems.unreadable {

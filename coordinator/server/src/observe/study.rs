@@ -166,18 +166,21 @@ impl StudyObservers {
             .iter()
             .filter(|candidate| candidate.result.is_some())
             .count();
-        let mut parts = vec![format!("{ended}/{} ended", study.candidates.len())];
-        parts.extend(
-            statuses
-                .iter()
-                .map(|(index, status)| format!("{}: {}", index + 1, activity(status))),
-        );
+        let mut parts: Vec<_> = statuses
+            .iter()
+            .map(|(index, status)| format!("{}: {}", index + 1, activity(status)))
+            .collect();
         if workers == 0 {
             parts.push("waiting for workers".to_owned());
         }
         self.progress.list_candidates(self.objective, study);
         self.progress.count_workers((workers == 0).then_some(0));
-        self.progress.describe("candidates", parts.join(", "));
+        self.progress.describe(
+            "candidates",
+            ended,
+            study.candidates.len(),
+            parts.join(", "),
+        );
     }
 
     pub fn print_leaderboard(&mut self, study: &StudyRecord) {

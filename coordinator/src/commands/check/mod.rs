@@ -79,7 +79,7 @@ struct Report {
     images: Option<Survey>,
 }
 
-pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
+pub async fn check(arguments: CheckArgs, output: &Output) -> Result<ExitCode, Failure> {
     let resume = arguments.resume.as_ref();
     let resume = resume.map(|name| find::run(name, Needs::Progress));
     let config = arguments.config.as_deref().map(remote::config_file);
@@ -120,7 +120,7 @@ pub async fn check(arguments: CheckArgs) -> Result<ExitCode, Failure> {
     let room = room::of(config, data.found.as_ref())?;
     let weights = weight_check::look(config, data.found.as_ref().map(|found| found.classes.len()))?;
     let images = match arguments.images {
-        true => Some(images(config, &mut data, &arguments)?),
+        true => Some(images(config, &mut data, &arguments, output)?),
         false => None,
     };
     let report = Report {
@@ -161,7 +161,12 @@ fn job_time(config: &RunConfig, spec: &RunSpec, data: &data::Data) -> Option<for
 }
 
 /// Analyses the images with a pretrained model for `--images`, and writes the `--report` file if requested.
-fn images(config: &RunConfig, data: &mut data::Data, asked: &CheckArgs) -> Result<Survey, Failure> {
+fn images(
+    config: &RunConfig,
+    data: &mut data::Data,
+    asked: &CheckArgs,
+    output: &Output,
+) -> Result<Survey, Failure> {
     let (Some(_), Some(found)) = (config.source(), &mut data.found) else {
         let message = "--images needs images on this machine: name them with --data".to_owned();
         return Err(Failure::usage(message));
@@ -184,7 +189,7 @@ fn images(config: &RunConfig, data: &mut data::Data, asked: &CheckArgs) -> Resul
         }),
     )?;
     found.split.assign(&mut found.manifest.files);
-    let survey = survey::look(config, &found.manifest, asked.report.is_some())?;
+    let survey = survey::look(config, &found.manifest, asked.report.is_some(), output)?;
     if let Some(file) = &asked.report {
         let page = report::html::survey(&data.source, &survey);
         rundir::write_output(file, page.as_bytes(), asked.force)?;

@@ -13,7 +13,7 @@ use coordinator_job::inference::judge::{Evaluator, Problems};
 use coordinator_job::inference::samples::{CellArgs, Samples, SplitChoice};
 use coordinator_job::inference::weights::Weights;
 use coordinator_job::inference::workers::WorkerArgs;
-use coordinator_job::output::print;
+use coordinator_job::output::{Output, print};
 use coordinator_job::stored::find::{self, Needs};
 use coordinator_job::stored::latest::note_skipped_run;
 use input::text::{printable, quoted};
@@ -77,7 +77,7 @@ Examples:
 
 impl EvaluateArgs {
     /// Evaluates the run and prints the metrics. Returns whether every image was readable.
-    pub fn run(self) -> Result<bool, Failure> {
+    pub fn run(self, output: &Output) -> Result<bool, Failure> {
         let run = find::existing(&self.run, Needs::Weights)?;
         note_skipped_run(&self.run, &run);
         // Report missing weights before scanning for images.
@@ -87,15 +87,8 @@ impl EvaluateArgs {
             check_output(file, self.force)?;
         }
         let samples = Samples::of(&run, self.data.as_deref(), self.part, &self.cells)?;
-        for note in &samples.notes {
-            eprintln!("{note}");
-        }
-        let kind = match (&self.data, self.part) {
-            (None, None | Some(SplitChoice::Validation)) => SetKind::Validation,
-            (None, Some(SplitChoice::Test)) => SetKind::Test,
-            _ if samples.is_validation_set => SetKind::Validation,
-            _ => SetKind::Other,
-        };
+        samples.notes.iter().for_each(|note| eprintln!("{note}"));
+        let kind = self.kind_of(&samples);
         // The refitted heads of an ensemble have seen the validation images.
         let needs_earlier_heads = is_ensemble && kind == SetKind::Validation;
         let validated = needs_earlier_heads
@@ -109,6 +102,7 @@ impl EvaluateArgs {
             weights: &weights,
             samples: &samples,
             workers: &self.workers,
+            output,
         };
         let stored = StoredRun::read(&run)?;
         let mut results = recorded(&stored, kind).unwrap_or_default();
@@ -161,6 +155,15 @@ impl EvaluateArgs {
             write_output(file, report.as_bytes(), self.force)?;
         }
         Ok(problems.unreadable.is_empty())
+    }
+
+    fn kind_of(&self, samples: &Samples) -> SetKind {
+        match (&self.data, self.part) {
+            (None, None | Some(SplitChoice::Validation)) => SetKind::Validation,
+            (None, Some(SplitChoice::Test)) => SetKind::Test,
+            _ if samples.is_validation_set => SetKind::Validation,
+            _ => SetKind::Other,
+        }
     }
 
     /// Says how to evaluate the run's test set, if it has one and the text is about the validation set by default.

@@ -14,7 +14,7 @@ use coordinator_job::error;
 use coordinator_job::exit::Failure;
 use coordinator_job::inference::images::ImageArgs;
 use coordinator_job::inference::weights::{Weights, companions_of};
-use coordinator_job::inference::workers::{WorkerArgs, print_warnings, progress, run_workers};
+use coordinator_job::inference::workers::{WorkerArgs, print_warnings, run_workers};
 use coordinator_job::output::{Output, print, printable_path};
 use input::text::printable;
 use report::plots::grid::{self, BEST_SIZE, Detail, MAX_TILES, Tile};
@@ -134,11 +134,12 @@ impl PredictArgs {
         };
         if let Some(path) = &self.output {
             let table = Table::new(weights.objective, &weights.names, top);
-            let (header, mut advance) = (table.header().into_bytes(), progress("predicted", all));
+            let header = table.header().into_bytes();
             let file = OutputFile::create(path, self.force, Box::new(move |_, _| header.clone()))?;
             RowFiles::write([file], output, |files| {
+                let mut counter = output.counter("images", all)?;
                 predict(&mut |answer| {
-                    advance();
+                    counter.advance();
                     files.append([table.row(&answer).as_bytes()])
                 })
             })?;

@@ -9,7 +9,6 @@ mod content;
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::time::Instant;
 
 use checks::{check_reviewable, check_unlabelled};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -20,7 +19,7 @@ use coordinator_job::exit::Failure;
 use coordinator_job::inference::inventory::Inventory;
 use coordinator_job::inference::weights::{Weights, companions_of};
 use coordinator_job::inference::workers::{WorkerArgs, print_warnings, run_workers};
-use coordinator_job::output::{Output, PROGRESS_INTERVAL, output_folder, print};
+use coordinator_job::output::{Output, output_folder, print};
 use coordinator_job::request::corrections::{lasting, repeat, reviewed};
 use coordinator_job::request::lineage::is_of_a_run;
 use coordinator_job::stored::find::{self, Needs};
@@ -118,11 +117,11 @@ impl ReviewArgs {
             (Some(images), None) if images.is_dir() && !images.join(CONFIG).exists() => {
                 self.first_batch(images, output)
             }
-            (name, _) => self.of_run(&name.clone().unwrap_or_default()),
+            (name, _) => self.of_run(&name.clone().unwrap_or_default(), output),
         }
     }
 
-    fn of_run(&self, name: &Path) -> Result<(), Failure> {
+    fn of_run(&self, name: &Path, output: &Output) -> Result<(), Failure> {
         if let Some((flag, _)) = self.settings().next() {
             return Err(Failure::usage(format!(
                 "--{flag} is for a review without a run, as a run has its own: leave it out"
@@ -131,13 +130,13 @@ impl ReviewArgs {
         let run = StoredRun::read(&find::existing(name, Needs::Weights)?)?;
         note_skipped_run(name, &run.path);
         let weights = Weights::find(&find::best_weights(&run.path)?)?;
-        let output = self
+        let file = self
             .output
             .clone()
             .unwrap_or(output_folder(name, &run.path).join(PAGE));
-        let force = self.force || output == run.path.join(PAGE);
-        check_extension(&output, "html")?;
-        check_output(&output, force)?;
+        let force = self.force || file == run.path.join(PAGE);
+        check_extension(&file, "html")?;
+        check_output(&file, force)?;
 
         let data = RunData::of(&run, self.unlabelled.as_deref())?;
         check_reviewable(&data)?;
@@ -172,7 +171,7 @@ impl ReviewArgs {
             framing,
             ..Page::default()
         };
-        self.write(page, inventory, arguments, &output, force)
+        self.write(page, inventory, arguments, &file, force, output)
     }
 
     fn first_batch(&self, collection: &Path, output: &Output) -> Result<(), Failure> {
@@ -210,7 +209,7 @@ impl ReviewArgs {
             ),
             ..Page::default()
         };
-        self.write(page, inventory, arguments, &file, self.force)
+        self.write(page, inventory, arguments, &file, self.force, output)
     }
 
     fn model_flags(&self) -> backbone::Flags<'_> {
@@ -236,10 +235,11 @@ impl ReviewArgs {
         mut page: Page,
         mut inventory: Inventory,
         model: Vec<OsString>,
-        output: &Path,
+        file: &Path,
         force: bool,
+        output: &Output,
     ) -> Result<(), Failure> {
-        let mut queues = self.choose(&inventory, model)?;
+        let mut queues = self.choose(&inventory, model, output)?;
         inventory.add_unreadable(&queues.unreadable)?;
         page.source = inventory
             .collection
@@ -249,13 +249,18 @@ impl ReviewArgs {
             .display()
             .to_string();
         content::fill(&mut page, &mut queues, &inventory);
-        write_output(output, page.render().as_bytes(), force)?;
+        write_output(file, page.render().as_bytes(), force)?;
         print_warnings(&[inventory.warnings("review"), queues.warnings.clone()].concat());
-        print(&content::summary(&page, &queues, &inventory, output))
+        print(&content::summary(&page, &queues, &inventory, file))
     }
 
     /// Has a worker choose the images. `model` are its arguments that name the model.
-    fn choose(&self, inventory: &Inventory, model: Vec<OsString>) -> Result<Queues, Failure> {
+    fn choose(
+        &self,
+        inventory: &Inventory,
+        model: Vec<OsString>,
+        output: &Output,
+    ) -> Result<Queues, Failure> {
         let mut arguments = vec!["review".into(), format!("--count={}", self.count).into()];
         arguments.extend(["--cache-dir".into(), RunConfig::cache_dir().into()]);
         arguments.extend(model);
@@ -265,15 +270,16 @@ impl ReviewArgs {
             worker_binary: self.worker_binary.clone(),
         };
         let requests = Vec::from_iter(inventory.images.iter().map(|image| &image.request));
-        let mut said = Instant::now();
+        let mut counter = output.counter("images", requests.len())?;
         let mut queues = None;
         run_workers(&workers, &arguments, &requests, |line| {
             match line {
-                ReviewLine::Progress(done, all) if said.elapsed() >= PROGRESS_INTERVAL => {
-                    said = Instant::now();
-                    eprintln!("extracted the features of {done} of {all} images");
+                ReviewLine::Progress(done, all) => {
+                    counter.set(done, all);
+                    if done == all {
+                        counter.name_step("choosing the images to review");
+                    }
                 }
-                ReviewLine::Progress(..) => {}
                 ReviewLine::Done(found) => queues = Some(*found),
             }
             Ok(())

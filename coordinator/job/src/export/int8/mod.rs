@@ -18,6 +18,7 @@ use export::{Dtype, Interface, Trained};
 use input::text::quoted;
 use quantizer::Quantizer;
 use scoring::Truth;
+use verdict::Measured;
 
 use crate::exit::Failure;
 use crate::inference::latency::processor;
@@ -29,13 +30,15 @@ use crate::error;
 use crate::inference::candidate::validated_model;
 use crate::inference::samples::{CellArgs, Samples, SamplesError, SplitChoice};
 use crate::inference::weights::Weights;
-use crate::output::print;
+use crate::output::{Counter, print};
 
 const CALIBRATION_IMAGES: usize = 64;
 /// The most validation images. Training images fill a smaller set up to this number, for the agreement of the models.
 const VALIDATION_IMAGES: usize = 1000;
 /// The room that the preprocessing and the metadata may add to a measured model.
 const INTERFACE_BYTES: u64 = 100_000;
+/// The fewest steps of an export: the images, the float model, one mode and the file.
+const STEPS: usize = 4;
 
 /// The modes, in the order in which they are tried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -54,14 +57,20 @@ pub fn check_packages(purpose: &str) -> Result<(), Failure> {
 }
 
 /// Tries the `named` mode, or each one until it is good enough and within `max_bytes`. Returns the ONNX file of the best
-/// one, with the verdict.
+/// one, with the verdict. Its steps are added to the `counter`.
 pub fn quantize(
     run: &Path,
     mut trained: Trained,
     interface: Interface,
     named: Option<Int8Mode>,
     max_bytes: u64,
+    counter: &mut Counter,
 ) -> Result<(Vec<u8>, Verdict), Failure> {
+    let has_test_set = find::trained(run)?
+        .split()?
+        .is_some_and(|split| !split.test.is_empty());
+    counter.add(STEPS + usize::from(has_test_set));
+    counter.name_step("preparing the images");
     let quantizer = Quantizer::new("--int8")?;
     let weights = Weights::find(&find::best_weights(run)?)?;
     // A model that has no such file is refused before the work.
@@ -85,22 +94,11 @@ pub fn quantize(
         targets: &validation.targets,
         stats: &weights.outputs,
     };
+    counter.advance();
+    counter.name_step("measuring the float model");
     let float = quantizer.measure_float(&float, weights.names.len())?;
-    let mut verdict = Verdict::new(truth, &float, processor()).map_err(error::data)?;
-    let mut mode = named.unwrap_or(Int8Mode::Full);
-    loop {
-        let measured = quantizer.measure(mode, float.width)?;
-        verdict.add(mode, truth, &float, &measured);
-        let fits = measured.bytes + INTERFACE_BYTES <= max_bytes;
-        if !fits {
-            print("this mode leaves too little room within --max-model-size\n")?;
-        }
-        let is_good = verdict.is_faithful() && fits;
-        match Int8Mode::value_variants().get(mode as usize + 1) {
-            Some(next) if named.is_none() && !is_good => mode = *next,
-            _ => break,
-        }
-    }
+    counter.advance();
+    let mut verdict = try_modes(&quantizer, truth, &float, named, max_bytes, counter)?;
     if weight_files::metadata(&weights.path, "refit").is_some() {
         print(
             "The validation figures are of the probe before its refit. The file has the refitted head.\n",
@@ -111,6 +109,8 @@ pub fn quantize(
         .map_err(super::unusable(&weights.path))?;
     // Only the complete file shows whether a mode that has left little room is small enough after all.
     let mut file = Vec::new();
+    let mut mode = Int8Mode::Full;
+    counter.name_step("writing the file");
     for ranked in verdict.ranking() {
         mode = ranked;
         verdict.choose(mode);
@@ -125,15 +125,46 @@ pub fn quantize(
             break;
         }
     }
-    let split = find::trained(run)?.split()?.unwrap_or_default();
-    if !split.test.is_empty() {
+    counter.advance();
+    if has_test_set {
+        counter.name_step("testing the file");
         // The test set decides nothing, so the file is complete without its figure.
         match test(run, &quantizer, &trained, &weights, mode) {
             Ok(value) => verdict.set_test(value),
             Err(failure) => print(&format!("no test figure: {}\n", failure.message))?,
         }
+        counter.advance();
     }
     Ok((file, verdict))
+}
+
+/// Measures the `named` mode, or each one until it is close enough to the `float` model and within `max_bytes`.
+fn try_modes(
+    quantizer: &Quantizer,
+    truth: Truth<'_>,
+    float: &Measured,
+    named: Option<Int8Mode>,
+    max_bytes: u64,
+    counter: &mut Counter,
+) -> Result<Verdict, Failure> {
+    let mut verdict = Verdict::new(truth, float, processor()).map_err(error::data)?;
+    let mut mode = named.unwrap_or(Int8Mode::Full);
+    loop {
+        counter.name_step(&format!("measuring the mode {}", settings::word(&mode)));
+        let measured = quantizer.measure(mode, float.width)?;
+        counter.advance();
+        verdict.add(mode, truth, float, &measured);
+        let fits = measured.bytes + INTERFACE_BYTES <= max_bytes;
+        if !fits {
+            print("this mode leaves too little room within --max-model-size\n")?;
+        }
+        let is_good = verdict.is_faithful() && fits;
+        match Int8Mode::value_variants().get(mode as usize + 1) {
+            Some(next) if named.is_none() && !is_good => mode = *next,
+            _ => return Ok(verdict),
+        }
+        counter.add(1);
+    }
 }
 
 /// Returns the images of a set. An export has no `--data`, so missing images get another remedy.

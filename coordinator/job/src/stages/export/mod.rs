@@ -20,7 +20,7 @@ use crate::exit_code::ExitCode;
 use crate::export::{best_model, int8, to_onnx};
 use crate::inference::workers::WorkerArgs;
 use crate::limits;
-use crate::output::{Output, print, printable_path, table};
+use crate::output::{Counter, Output, print, printable_path, table};
 use crate::request::corrections::{find_reviewed, reviewed};
 use crate::stages::test;
 use crate::stored::find;
@@ -50,22 +50,30 @@ pub(crate) fn run(
         output,
         trade_off: run.trade_off(),
     };
+    let steps = 1 + usize::from(has_own_teacher) + usize::from(config.has_limits());
+    let mut counter = output.counter("steps", steps)?;
+    counter.name_step("timing the models");
     let is_measured = !stage.trade_off.models.is_empty();
     // The run is complete without these figures.
     if !is_measured && let Err(failure) = stage.measure(&run, teacher.as_ref()) {
         output.note(&format!("warning: {}", failure.message));
     }
+    counter.advance();
     // An ONNX file from before the measurements is the user's own.
     let is_exported = is_measured
         && exports::list(&run.path)
             .iter()
             .any(|name| name.ends_with(".onnx"));
     let mut loser = None;
-    if has_own_teacher && !is_exported && run.delivered() == Delivered::BestWeights {
-        loser = stage.compete(&run, teacher.as_ref())?;
+    if has_own_teacher {
+        if !is_exported && run.delivered() == Delivered::BestWeights {
+            counter.name_step("trying the teacher's candidates");
+            loser = stage.compete(&run, teacher.as_ref())?;
+        }
+        counter.advance();
     }
     let mut result = if config.has_limits() {
-        stage.export()
+        stage.export(&mut counter)
     } else {
         Ok(stage.describe_student())
     };
@@ -74,8 +82,10 @@ pub(crate) fn run(
         loser.filter(|_| matches!(&result, Err(failure) if failure.code == ExitCode::Weights))
     {
         stage.deliver(rival)?;
-        result = stage.export();
+        counter.add(1);
+        result = stage.export(&mut counter);
     }
+    drop(counter);
     stage.show()?;
     result
 }
@@ -167,16 +177,21 @@ impl Export<'_> {
     }
 
     /// Writes the ONNX file into the run, in float32 if that is small enough, and otherwise in int8.
-    fn export(&mut self) -> Result<String, Failure> {
+    fn export(&mut self, counter: &mut Counter) -> Result<String, Failure> {
         let mut run = find::trained(self.location)?;
         if run.delivered() == Delivered::Candidate {
             self.output.note("the run delivers a candidate of the teacher's job, which fits, in place of its student");
-            test::run(self.location, &WorkerArgs::of_job(self.config), self.output)?;
+            // The images of this test are not steps of the stage, so they get a bar of their own.
+            counter.hide();
+            let output = Output::new(self.config.log_format);
+            test::run(self.location, &WorkerArgs::of_job(self.config), &output)?;
             run = find::trained(self.location)?;
         }
+        counter.name_step("converting to ONNX");
         let max_bytes = max_bytes(self.config);
         let (weights, trained) = best_model(&run.path)?;
         let mut file = to_onnx(&trained, &weights, Interface::Images, Dtype::F32)?;
+        counter.advance();
         let needs_int8 = file.len() as u64 > max_bytes;
         let name = if needs_int8 {
             "model-int8.onnx"
@@ -191,8 +206,14 @@ impl Export<'_> {
         }
         let written = if needs_int8 {
             let verdict;
-            (file, verdict) =
-                int8::quantize(&run.path, trained, Interface::Images, None, max_bytes)?;
+            (file, verdict) = int8::quantize(
+                &run.path,
+                trained,
+                Interface::Images,
+                None,
+                max_bytes,
+                counter,
+            )?;
             verdict
                 .remarks()
                 .lines()

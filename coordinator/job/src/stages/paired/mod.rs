@@ -31,20 +31,25 @@ use crate::exit::Failure;
 use crate::inference::candidate::{temporary_file, validated_model};
 use crate::inference::weights::Weights;
 use crate::inference::workers::{WorkerArgs, ask_rows};
-use crate::output::{Output, print};
+use crate::output::{Counter, Output, print};
 use crate::request::corrections::repeat::{changed_settings, effective};
 use crate::request::corrections::{find_reviewed, reviewed};
 use crate::stored::find;
 use crate::stored::run_change::{change_run, update_documents};
 use crate::stored::run_data::RunData;
 
-pub fn run(names: &[PathBuf], workers: &WorkerArgs) -> Result<(), Failure> {
+pub fn run(names: &[PathBuf], workers: &WorkerArgs, output: &Output) -> Result<(), Failure> {
     let [before, after] = names else {
         return Err(Failure::usage(
             "--paired compares two runs: name the earlier one first".to_owned(),
         ));
     };
-    let comparison = compare_and_store(&find::trained(before)?, &find::trained(after)?, workers)?;
+    let comparison = compare_and_store(
+        &find::trained(before)?,
+        &find::trained(after)?,
+        workers,
+        output,
+    )?;
     print(&(paired_lines(&comparison).join("\n") + "\n"))
 }
 
@@ -70,6 +75,7 @@ pub fn after_training(location: &Path, config: &RunConfig, output: &Output) -> S
             &find::trained(&reviewed(&before).location)?,
             &after,
             &workers,
+            output,
         )
     };
     let title = COMPARISON_TITLE.to_lowercase();
@@ -107,8 +113,9 @@ fn compare_and_store(
     before: &StoredRun,
     after: &StoredRun,
     workers: &WorkerArgs,
+    output: &Output,
 ) -> Result<Comparison, Failure> {
-    let mut comparison = compare(before, after, workers)?;
+    let mut comparison = compare(before, after, workers, output)?;
     let [earlier, later] =
         [before.annotations()?, after.annotations()?].map(Option::unwrap_or_default);
     let is_next_round = later
@@ -144,6 +151,7 @@ fn compare(
     before: &StoredRun,
     after: &StoredRun,
     workers: &WorkerArgs,
+    output: &Output,
 ) -> Result<Comparison, Failure> {
     if objective(before) != objective(after) {
         return Err(Failure::usage(
@@ -154,9 +162,10 @@ fn compare(
         manifest, split, ..
     } = RunData::of(after, None)?;
     let (set, files, images) = held_out_by_both(before, &manifest)?;
+    let mut counter = output.counter("images", 2 * images.len())?;
     let models = [
-        Outputs::of(before, set, &images, workers)?,
-        Outputs::of(after, set, &images, workers)?,
+        Outputs::of(before, set, &images, workers, &mut counter)?,
+        Outputs::of(after, set, &images, workers, &mut counter)?,
     ];
     let earlier = RunLabels::stored(before)?;
     let later = RunLabels::current(after, &manifest)?;
@@ -276,6 +285,7 @@ impl Outputs {
         set: Set,
         images: &[ImageFile],
         workers: &WorkerArgs,
+        counter: &mut Counter,
     ) -> Result<Self, Failure> {
         let mut weights = Weights::find(&find::best_weights(&run.path)?)?;
         let validated;
@@ -294,6 +304,7 @@ impl Outputs {
         arguments.push(RunConfig::cache_dir().into());
         let mut rows = Vec::new();
         ask_rows(workers, &arguments, images, |response| {
+            counter.advance();
             rows.push(match response.outcome {
                 Outcome::Done(row) => row.values().collect(),
                 Outcome::Failed { .. } => Vec::new(),

@@ -8,6 +8,7 @@ use report::scores::format_score;
 use report::words::{DASH, duration};
 use scoring::{Metric, Objective, Scores};
 
+use super::wrap::WIDTH;
 use crate::observe::epoch_progress::CompletedStep;
 
 const BAR: usize = 8;
@@ -78,14 +79,9 @@ impl Activity {
             && self.parts.is_none()
             && total > 0
         {
-            let figures = if self.figures.is_empty() {
-                self.what
-            } else {
-                self.figures
-            };
             return Self::new(heading)
                 .counted(done, total)
-                .with_figures(figures);
+                .with_figures(self.what);
         }
         Self {
             what: format!("{heading}: {}", self.what),
@@ -117,7 +113,7 @@ impl Activity {
         }
     }
 
-    /// Formats the progress line, which fits in 80 columns:
+    /// Formats the progress line, which is cut before its time if it would exceed the width of the console:
     /// `epoch 2/15, step 10/50 [=       ]  loss 0.432  12.5 images/s  up to 13:40 left`.
     pub(super) fn text(&self, bar: bool) -> String {
         let mut text = self.what.clone();
@@ -140,6 +136,10 @@ impl Activity {
         };
         if !self.figures.is_empty() {
             text += &format!("  {}", self.figures);
+        }
+        let room = WIDTH - time.len() - 2;
+        if text.chars().count() > room {
+            text = text.chars().take(room - 1).chain(['…']).collect();
         }
         format!("{text}  {time}")
     }

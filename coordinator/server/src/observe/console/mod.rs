@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use common::logging::Stderr;
@@ -42,6 +43,14 @@ use super::stages::Stages;
 /// until an epoch ends, so that these lines do not bury the results.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_PROGRESS_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The place of the bar of every [`Progress::on_stderr`], since a process has one standard error.
+static STDERR_BARS: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
+
+/// Hides the bar of a [`Progress::on_stderr`] while `write` prints, so that neither garbles the other.
+pub fn suspend_bar<T>(write: impl FnOnce() -> T) -> T {
+    STDERR_BARS.suspend(write)
+}
 
 #[derive(Debug)]
 pub struct Progress {
@@ -97,7 +106,7 @@ impl Progress {
         if json {
             return Self::new(json);
         }
-        Self::with(Out::Text(Box::new(io::stderr())), MultiProgress::new())
+        Self::with(Out::Text(Box::new(io::stderr())), STDERR_BARS.clone())
     }
 
     /// Creates a console with the same destination, for the next phase of a job.
@@ -250,15 +259,19 @@ impl Progress {
         self.show(Activity::new(what));
     }
 
-    /// Shows an activity with `figures` that change while it goes on.
-    pub fn describe(&mut self, what: &str, figures: String) {
-        self.show(Activity::new(what.to_owned()).with_figures(figures));
+    /// Shows how far a task has come, with `figures` that change while it goes on. A `total` of 0 is not known yet.
+    pub fn describe(&mut self, what: &str, done: usize, total: usize, figures: String) {
+        let mut activity = Activity::new(what.to_owned()).with_figures(figures);
+        if total > 0 {
+            activity = activity.counted(done as u64, total as u64);
+        }
+        self.show(activity);
     }
 
     /// Shows how far a task has come. A task without any work is not shown.
     pub fn counted(&mut self, what: &str, done: usize, total: usize) {
         if total > 0 {
-            self.show(Activity::new(what.to_owned()).counted(done as u64, total as u64));
+            self.describe(what, done, total, String::new());
         }
     }
 

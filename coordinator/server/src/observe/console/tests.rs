@@ -132,6 +132,17 @@ fn the_clock_moves_while_a_step_is_long() {
 }
 
 #[test]
+fn a_long_progress_line_keeps_its_count_and_its_time() {
+    let activity = Activity::new("candidates".to_owned()).counted(0, 40);
+    let text = activity
+        .with_figures("1: epoch 2/15, ".repeat(8))
+        .text(true);
+    assert_eq!(text.chars().count(), 100);
+    assert!(text.starts_with("candidates 0/40 ["), "{text}");
+    assert!(text.contains("…  ") && text.ends_with(" so far"), "{text}");
+}
+
+#[test]
 fn progress_lines_become_rarer_until_an_epoch_ends() {
     let mut progress = display(io::sink());
     progress.begin("probing".to_owned());

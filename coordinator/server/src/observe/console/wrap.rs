@@ -1,7 +1,7 @@
 //! Wraps the lines of the default console, without splitting anything that a user may paste.
 
 /// The most columns of a line, unless a path or a command is longer.
-const WIDTH: usize = 100;
+pub(super) const WIDTH: usize = 100;
 
 /// Wraps each line of `text`, except for indented ones, which are rows of a table or commands.
 pub(super) fn wrapped(text: &str) -> String {

@@ -1,10 +1,9 @@
 //! Tests that metric names follow the conventions, that series exist at startup, and that facts update them.
 
+use coordinator_core::plan::{Plan, Subject, Task};
 use coordinator_core::Fact;
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
-use coordinator_core::event::{
-    BadFile, FinishedEpoch, Location, LossCause, Phases, Position, StepReport, StopReason,
-};
+use coordinator_core::event::{BadFile, FinishedEpoch, Location, LossCause, Phases, Position, StepReport, StopReason};
 use prometheus::TextEncoder;
 use rundir::record::{JournalEntry, RunRecord};
 use scoring::{Metric, Objective};
@@ -72,7 +71,10 @@ fn names_obey_the_conventions() {
 #[test]
 fn every_series_exists_before_anything_happens() {
     let (registry, ..) = after(&[]);
-    let families = registry.gather();
+    let mut plan = Plan::default();
+    plan.require(Subject::Model, [Task::Training]);
+    let mut families = registry.gather();
+    families.extend(stage_families(&plan).unwrap());
     // The labels of `worker_info` are unknown until a process group has formed. `validation_score` is for other tasks,
     // and the series of candidates are for a study.
     let later = |spec: &&MetricSpec| {

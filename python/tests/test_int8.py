@@ -135,7 +135,7 @@ def test_a_runtime_that_cannot_quantise_in_memory_is_refused_before_the_work(run
 def test_moved_images_get_a_remedy_that_the_command_has(photos):
     run = ft.train(shutil.copytree(photos, "photos"), **TINY)
     Path("photos").rename("moved")
-    with pytest.raises(ft.DataError, match="photos`?; restore them, or link to their new place$"):
+    with pytest.raises(ft.DataError, match="photos`; restore them, or link to their new place$"):
         run.export("int8.onnx", int8=True)
 
 

@@ -1,6 +1,5 @@
 //! `trade-off.json`: the validation result, the size and the latency of a run's model, its teacher and its int8 files.
 
-use coordinator_core::warning::Warning;
 use serde::{Deserialize, Serialize};
 
 use crate::{RunStore, StoreError, StoredRun, TRADE_OFF};
@@ -10,9 +9,6 @@ pub struct TradeOff {
     /// The [id](StoredRun::weights_id) of the weights that were measured.
     weights: String,
     pub models: Vec<MeasuredModel>,
-    /// The warning about a student that is far behind its teacher.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub warning: Option<Warning>,
 }
 
 impl TradeOff {
@@ -69,7 +65,7 @@ impl StoredRun {
             .filter(|stored| stored.weights == weights)
             .unwrap_or(TradeOff {
                 weights,
-                ..TradeOff::default()
+                models: Vec::new(),
             })
     }
 }

@@ -176,7 +176,7 @@ fn images(run: &Path, set: SplitChoice) -> Result<Samples, Failure> {
             other => return other.into(),
         };
         error::data(format!(
-            "--int8 reads the run's images, but misses some in {place}; restore them, or link to their new place"
+            "--int8 reads the run's images, but misses some in `{place}`; restore them, or link to their new place"
         ))
     })
 }

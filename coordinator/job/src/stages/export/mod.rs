@@ -169,7 +169,6 @@ impl Export<'_> {
 
     fn deliver(&mut self, rival: Rival) -> Result<(), Failure> {
         self.trade_off.add([rival.figures]);
-        self.trade_off.warning = None;
         change_run(self.location, |store| {
             store.write_trade_off(&self.trade_off)?;
             Ok(store.deliver_candidate(&rival.run.path, rival.validated_head.as_deref())?)
@@ -290,7 +289,7 @@ impl Export<'_> {
                 print("The exports are timed in ONNX Runtime.\n")?;
             }
         }
-        if let Some(warning) = &self.trade_off.warning {
+        if let Some(warning) = trade_off::lag(models, self.metric()) {
             self.output.note(&warning.line());
         }
         Ok(())

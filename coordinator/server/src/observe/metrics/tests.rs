@@ -1,9 +1,11 @@
 //! Tests that metric names follow the conventions, that series exist at startup, and that facts update them.
 
-use coordinator_core::plan::{Plan, Subject, Task};
 use coordinator_core::Fact;
 use coordinator_core::early_stopping::{Best, EarlyStoppingState};
-use coordinator_core::event::{BadFile, FinishedEpoch, Location, LossCause, Phases, Position, StepReport, StopReason};
+use coordinator_core::event::{
+    BadFile, FinishedEpoch, Location, LossCause, Phases, Position, StepReport, StopReason,
+};
+use coordinator_core::plan::{Plan, Subject, Task};
 use prometheus::TextEncoder;
 use rundir::record::{JournalEntry, RunRecord};
 use scoring::{Metric, Objective};

@@ -132,6 +132,16 @@ DOCS_STAMP := $(DOCS)/installed.stamp
 docs: $(DOCS_STAMP) ## Build the manual as a site in target/site; a broken link is an error
 	$(DOCS)/bin/python docs/build.py $(TARGET)/site
 
+# It also needs Chromium. ARGS=--resume continues after a failure.
+.PHONY: examples
+examples: setup $(if $(PYTHON),,$(PYTHON_STAMP) $(UV)) ## Generate the transcripts, pictures and notebook outputs of the manual from real runs (PYTHON= ARGS=)
+	$(BUILD)
+	$(if $(PYTHON),,$(call install,$(PYTHON_TEST)/venv,-r docs/examples/requirements.txt))
+	$(TARGET)/release/coordinator fetch caltech101 --data-dir data
+	$(TARGET)/release/coordinator fetch weights --model auto --data-dir data
+	$(WITH_PACKAGE) docs/examples --programs $(TARGET)/release --state $(TARGET)/examples $(ARGS)
+	$(MAKE) --no-print-directory bench-tables
+
 # A retry can hide a race, and the release profile lets integers wrap around. NEXTEST_RETRIES takes precedence over
 # .config/nextest.toml. Without the wrapper of .ci/run, Cargo would compile the workspace again for compat and buckets.
 # The last three targets run side by side, because compat mostly uses one core, and the bucket scenarios often wait.

@@ -17,7 +17,7 @@ ROOT = DOCS.parent
 CONFIG = DOCS / "mkdocs.yml"
 # The tools of the site, and what a run of the notebook leaves.
 NOT_PUBLISHED = shutil.ignore_patterns(
-    "build.py", "mkdocs.yml", "requirements.txt", ".*", "__pycache__", "data", "runs", "*.onnx", "*.whl"
+    "build.py", "examples", "mkdocs.yml", "requirements.txt", ".*", "__pycache__", "data", "runs", "*.onnx", "*.whl"
 )
 # Code comes first, so that a link inside code is not taken for one.
 CODE_OR_LINK = re.compile(r"```.*?```|`[^`\n]*`|\]\((?P<path>[^):#\s]+)(?:#[^)\s]*)?\)", re.DOTALL)

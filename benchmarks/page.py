@@ -1,7 +1,7 @@
 """`make bench-tables`: writes the tables of docs/reference/benchmarks.md from the stored results.
 
 Each table of that page follows a comment that names it. With --check, nothing is written, and the exit code is 1 if a
-table is stale or the README quotes other figures.
+table is stale. It is always 1 if the README quotes other figures.
 """
 
 import argparse
@@ -91,6 +91,28 @@ def accuracy() -> str:
     return markdown(["Test accuracy in %", "Probe", "Script", "`--recipe auto`", "Lead", "CPU seconds"], rows)
 
 
+def review_result() -> Any:
+    return json.loads((BENCHMARKS / "accuracy/label_errors.json").read_text())
+
+
+def errors_at_the_front() -> int:
+    """Returns the number of planted errors among as many of the review's first images as there are planted errors."""
+    result = review_result()
+    return sum(place <= result["planted"] for place in result["places"])
+
+
+def label_errors() -> str:
+    result = review_result()
+    rows = [
+        ["wrong labels in the training set", str(result["planted"])],
+        [f"of these, among the first {result['planted']} images of the review", str(errors_at_the_front())],
+        [f"among all {result['doubted']} images that it doubts", str(len(result["places"]))],
+        ["test accuracy before the corrections", f"{100 * result['before']:.1f} %"],
+        ["and after them", f"{100 * result['after']:.1f} %"],
+    ]
+    return markdown([f"Revision {result['revision']} on an {result['processor']}", "Result"], rows)
+
+
 def speed_result(machine: str) -> Any:
     return json.loads((BENCHMARKS / f"speed/results/{SPEED_RESULTS[machine]}.json").read_text())
 
@@ -156,8 +178,24 @@ def students() -> str:
 
 
 TABLES: dict[str, Callable[[], str]] = {
-    table.__name__: table for table in (recovery, scaling, accuracy, training, inference, students)
+    table.__name__: table for table in (recovery, scaling, accuracy, label_errors, training, inference, students)
 }
+
+
+def headlines() -> list[str]:
+    """Returns the phrases in which the README quotes the results."""
+    leads = [lead(methods) for methods in accuracy_results().values()]
+    planted = review_result()["planted"]
+    distances = distance_to_teacher()
+    return [
+        f"after {summary('recovery')['seconds']['a new worker'][0]:.1f} seconds",
+        f"ResNet18 {summary('scaling')['rows'][0]['speed_up'][0]:.1f} times as fast",
+        f"{errors_at_the_front()} of the {planted} wrong training labels into the first {planted} places",
+        f"lead of {mean_and_error(leads).removeprefix('+')} points",
+        f"{speed_ratio('Xeon, fp32'):.1f} to {speed_ratio('Zen 3, fp32'):.1f} times as fast",
+        f"lead was only {speed_ratio('Zen 5, bf16'):.1f}",
+        f"{-mean(distances):.1f} points on average, and {-min(distances):.1f} at worst",
+    ]
 
 
 def with_current_tables(page: str) -> str:
@@ -178,6 +216,9 @@ def main() -> None:
         given.page.write_text(current)
     elif current != page:
         sys.exit(f"{given.page} differs from the stored results: run `make bench-tables`")
+    readme = README.read_text()
+    if missing := [phrase for phrase in headlines() if phrase not in readme]:
+        sys.exit(f"README.md must quote the stored results: {'; '.join(missing)}")
 
 
 if __name__ == "__main__":

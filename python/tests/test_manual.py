@@ -173,6 +173,18 @@ def workplace(photos, tmp_path_factory):
 
 
 @pytest.mark.filterwarnings("ignore::finetune_rs.ResultWarning")
+def test_the_python_example_of_the_readme_runs(workplace, monkeypatch, capsys):
+    """tests/tests/project/quick_start.rs runs its shell commands."""
+    for name in ("photos", "photo.jpg", "data"):
+        Path(name).symlink_to(workplace / name)
+    monkeypatch.setenv("FINETUNE_LIMIT_PER_CLASS", "8")
+    readme = DOCS.parent / "README.md"
+    (code,) = (code for language, code in examples(readme) if language == "python")
+    exec(compile(code, str(readme), "exec"), {})  # noqa: S102
+    assert capsys.readouterr().out.splitlines()[-1] in COLOURS
+
+
+@pytest.mark.filterwarnings("ignore::finetune_rs.ResultWarning")
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 def test_the_examples_of_a_page_run(page, workplace, monkeypatch):
     for entry in workplace.iterdir():

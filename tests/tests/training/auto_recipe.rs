@@ -311,16 +311,16 @@ fn trials_and_training_run_on_two_fake_gpus() {
     assert_two_fake_gpus_choose(&["--limit-per-class=10", ONLY_PROBES], "a linear probe");
 }
 
-/// Returns the arguments of the README's command that has `word`, for the demo set.
-fn command_of_the_readme(word: &str) -> Vec<&'static str> {
-    let mut lines = include_str!("../../../README.md").lines();
+/// Returns the arguments of the first command that has `word` in the guide to distributed training.
+fn command_of_the_guide(word: &str) -> Vec<&'static str> {
+    let mut lines = include_str!("../../../docs/guides/distributed.md").lines();
     let line = lines
         .find(|line| line.starts_with("coordinator ") && line.contains(word))
         .unwrap();
     words(line.split(" # ").next().unwrap())[1..].to_vec()
 }
 
-/// The variables that keep a command of the README short and offline.
+/// The variables that keep a command of the guide short and offline.
 fn shorten(command: &mut Command, folder: &Folder) {
     let photos = folder.folder.path().join("photos");
     if !photos.exists() {
@@ -343,14 +343,14 @@ fn shorten(command: &mut Command, folder: &Folder) {
 }
 
 #[test]
-fn the_command_of_the_readme_trains_on_two_hosts() {
+fn the_command_of_the_guide_trains_on_two_hosts() {
     let Some(network) = Network::with_hosts(2) else {
         return;
     };
     let folder = Folder::new("tiny");
     let token = folder.folder.path().join("join-token");
     std::fs::write(&token, "a-token-that-is-long-enough-for-a-test\n").unwrap();
-    let arguments = [command_of_the_readme("--no-spawn"), vec!["--workers=2"]].concat();
+    let arguments = [command_of_the_guide("--no-spawn"), vec!["--workers=2"]].concat();
     let mut run = Run::start_with(&arguments, |command| {
         shorten(command, &folder);
         *command = network.on(0, command);
@@ -489,13 +489,13 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_command_of_the_readme_trains_on_eight_gpus() {
+    fn the_command_of_the_guide_trains_on_eight_gpus() {
         let Some(gpu) = FakeGpu::new() else { return };
         let folder = Folder::new("convnext_tiny");
         for model in ["efficientnet_b0", "resnet18"] {
             write_weights(folder.folder.path(), model);
         }
-        let run = Run::start_with(&command_of_the_readme("--workers auto"), |command| {
+        let run = Run::start_with(&command_of_the_guide("--workers auto"), |command| {
             // Its checkpoints are the smallest.
             command.env("FINETUNE_OPTIMIZER", "sgd");
             shorten(command, &folder);

@@ -211,7 +211,7 @@ pub(crate) fn base_lr(given: &Given, training: &Training) -> f64 {
     let model = training.model;
     let lr = model.fine_tuning().all_layers_lr;
     // The usual rates suit BatchNorm in training mode. With frozen running statistics, they often leave a model near
-    // chance: see docs/reference/benchmarks.md.
+    // chance: see docs/development/design-decisions.md.
     let has_frozen_statistics = model.has_batch_norm() && training.batch_norm == BatchNorm::Frozen;
     match has_frozen_statistics && !freezes_backbone(given, model) {
         true => layer_lr::rounded(lr / 10.0),

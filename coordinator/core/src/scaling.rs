@@ -12,7 +12,7 @@ use protocol::{Link, StepSeconds};
 /// hide nothing, as with CUDA graphs.
 const OVERLAP: f64 = 0.5;
 /// The factor by which several machines must be expected to beat one, so that a near tie goes to one machine. The error
-/// of the model can be larger than this margin: docs/reference/benchmarks.md compares its predictions with measured runs.
+/// of the model can be larger than this margin: its predictions have been off by up to a quarter.
 const WORTHWHILE_SPEED_UP: f64 = 1.1;
 /// The factor by which compression, a larger batch or fewer workers must be expected to shorten training.
 const WORTHWHILE_CHANGE: f64 = 1.05;

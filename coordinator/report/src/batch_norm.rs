@@ -1,5 +1,5 @@
 //! Notices that BatchNorm may have kept a model from validating as well as it trains, and names the flags that help.
-//! docs/reference/benchmarks.md has the measurements behind the limits.
+//! benchmarks/accuracy/batch_norm.jsonl has the measurements behind the limits.
 
 use coordinator_config::key;
 use models::Model;

@@ -11,7 +11,7 @@
 //! By default, the search also *prunes*: it probes only two backbones, leaves out a probe that is behind in step 2, and
 //! trains a second way to fine-tune only if the pretrained features are of little use.
 //!
-//! docs/reference/benchmarks.md describes how the constants were chosen.
+//! docs/development/design-decisions.md describes how the constants were chosen.
 
 use super::decision::ordered;
 use super::framing::Framing;

@@ -1,5 +1,5 @@
 //! Finds wrong labels and outliers from image features. The thresholds were tuned on Caltech101,
-//! and docs/reference/benchmarks.md shows what they find.
+//! and docs/development/design-decisions.md says what they find.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The settings that a student has unless the user sets them. docs/reference/benchmarks.md says what they rest on.
+//! The settings that a student has unless the user sets them.
+//! docs/development/design-decisions.md says what they rest on.
 
 use std::collections::BTreeMap;
 

@@ -21,6 +21,7 @@ class Session:
 
     def __init__(self, folder: Path, programs: Path) -> None:
         self.folder = folder
+        self.programs = programs
         self.outputs = folder / "outputs"
         self.outputs.mkdir(exist_ok=True)
         self.live_page = f"127.0.0.1:{free_port()}"
@@ -67,6 +68,7 @@ class Session:
         return [
             (f"{folder}/(notebook/)?", ""),
             (folder, "."),
+            (re.escape(f"{self.programs}/"), ""),
             (re.escape(f"{Path.home()}/"), "~/"),
             (rf"\b{re.escape(socket.gethostname())}\b", "localhost"),
             (r"http://127\.0\.0\.1:\d+", "http://127.0.0.1:9095"),

@@ -10,6 +10,12 @@ from nbclient import NotebookClient
 NOTEBOOK = Path(__file__).resolve().parents[2] / "docs" / "getting-started" / "quickstart.ipynb"
 
 
+def test_the_notebook_is_stored_with_its_outputs():
+    cells = {cell.id: cell for cell in nbformat.read(NOTEBOOK, as_version=4).cells}
+    for name in ("train", "resume", "evaluate", "predict"):
+        assert cells[name].outputs, "run `make examples`"
+
+
 def test_the_notebook_runs_and_shows_its_results(tmp_path, monkeypatch):
     monkeypatch.setenv("FINETUNE_LIMIT_PER_CLASS", "10")
     monkeypatch.setenv("IPYTHONDIR", str(tmp_path / "ipython"))

@@ -92,7 +92,7 @@ def shrink(session: Session, page: Page) -> None:
             if not running.done():
                 page.goto(f"http://{session.live_page}")
                 page.locator("#history tbody tr").nth(9).wait_for(state="attached", timeout=1_800_000)
-                pictures.photograph(page, session, "live-page", height=1000)
+                pictures.photograph(page, session, "live-page", height=860)
                 page.goto("about:blank")
             running.result()
     session.run("int8", "coordinator export latest --int8")

@@ -42,7 +42,7 @@ def features(
             flags = switches({"output": output or array, **options})
             command = Command(["embed", *run, *sources, *flags], variables=variables)
             command.wait()
-        if command.stderr:
-            warnings.warn("\n".join(command.stderr), stacklevel=3)
+        if command.notes:
+            warnings.warn(command.notes, stacklevel=3)
         with array.with_suffix(".csv").open(encoding="utf-8", newline="") as file:
             return numpy.load(array), [row["path"] for row in csv.DictReader(file)]

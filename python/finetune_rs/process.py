@@ -19,6 +19,7 @@ from .failures import failure
 
 _POLL_SECONDS = 0.1
 _ESCAPE_SEQUENCE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]?")
+_PROGRESS = re.compile(r"[a-z ]+ \d+/\d+ .*(left|so far)")
 # PR_SET_PDEATHSIG (1) sends SIGTERM (15) when Python dies, as in a restart of a notebook's kernel. A new interpreter
 # sets it, because `preexec_fn` can deadlock in a process that has threads.
 _LAUNCHER = "import ctypes, os, sys; ctypes.CDLL(None).prctl(1, 15); os.execv(sys.argv[1], sys.argv[1:])"
@@ -54,6 +55,11 @@ class Command:
     @property
     def exit_code(self) -> int | None:
         return self._process.poll()
+
+    @property
+    def notes(self) -> str:
+        """What the command has printed to stderr, without its lines of progress."""
+        return "\n".join(line for line in self.stderr if not _PROGRESS.fullmatch(line))
 
     def wait(self, poll: Callable[[], None] = lambda: None) -> list[str]:
         """Calls `poll` until the command ends, and returns `stdout`. Any exception stops the command first."""

@@ -320,6 +320,6 @@ class Run:
 def _output(command: Command, stacklevel: int = 3) -> list[str]:
     """Waits for a command, and turns its notes into a warning."""
     output = command.wait()
-    if command.stderr:
-        warnings.warn("\n".join(command.stderr), stacklevel=stacklevel)
+    if command.notes:
+        warnings.warn(command.notes, stacklevel=stacklevel)
     return output

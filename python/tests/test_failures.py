@@ -1,8 +1,9 @@
-"""The messages of exceptions name keywords where the programs name flags."""
+"""What the programs print becomes exceptions that name keywords, and warnings without lines of progress."""
 
 import pytest
 
 from finetune_rs.failures import failure
+from finetune_rs.process import Command
 
 
 @pytest.mark.parametrize(
@@ -32,3 +33,10 @@ def test_a_flag_becomes_its_keyword(printed: str, raised: str) -> None:
 )
 def test_commands_paths_and_flags_without_a_keyword_stay(printed: str) -> None:
     assert str(failure("coordinator", 2, f"error: {printed}")) == printed
+
+
+def test_lines_of_progress_are_no_notes() -> None:
+    command = Command(["--version"])
+    command.wait()
+    command.stderr += ["steps 2/5  measuring full  0:12 so far", "2 images are left out", "images 7/9  about 0:03 left"]
+    assert command.notes == "2 images are left out"

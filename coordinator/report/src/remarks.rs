@@ -358,7 +358,7 @@ fn without_files(warning: &Warning) -> String {
             | UndecodableClasses
             | UntrainedClasses
     ) || (RandomWeights..EditedSettings).contains(&warning.kind);
-    if warning.kind == MixedSettings {
+    if warning.kind == OtherSettings {
         // The remedy is a command with the user's paths.
         return warning.cause.clone();
     }

@@ -83,6 +83,7 @@ pub enum WarningKind {
 
     // The figures are uncertain or incomplete.
     MixedSettings,
+    OtherSettings,
     UnweightedRanking,
     OptimisticResult,
     TestMissed,

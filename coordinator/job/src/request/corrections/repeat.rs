@@ -142,7 +142,7 @@ pub(super) fn warning(
         command += &format!(" --unlabelled {}", quoted(&images));
     }
     let warning = Warning::new(
-        WarningKind::MixedSettings,
+        WarningKind::OtherSettings,
         format!("{cause}, so a comparison of the two runs does not measure the labels alone"),
         format!(
             "to repeat its settings, run `{command} --corrections {}`",

@@ -46,7 +46,7 @@ impl Output {
     }
 
     /// Starts the JSON log of a command that has no console.
-    pub(crate) fn start_log(&self) -> Result<(), Failure> {
+    pub fn start_log(&self) -> Result<(), Failure> {
         if self.is_json {
             logging::init(true, "info", Stderr).map_err(Failure::internal)?;
         }

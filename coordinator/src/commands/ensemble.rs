@@ -33,6 +33,7 @@ Examples:
 
 impl EnsembleArgs {
     pub fn run(self, output: &Output) -> Result<(), Failure> {
+        output.start_log()?;
         let result = ensemble::run(&self.run, self.size, &self.workers, output)?;
         print(&format!("{result}\n"))?;
         let tested = test::run(&self.run, &self.workers, output)?;

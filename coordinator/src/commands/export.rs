@@ -92,7 +92,7 @@ page follows the run's preprocessing, and says so where the browser cannot.
 The list (--format csv) has the columns path, label and split, and group if the images have groups. For several labels \
 or numbers, each has a column in place of label, which is empty where the value is not known.
 
-When a run finds better weights, the exports with default names in its directory move to \
+When a run finds better weights, the models with default names in its directory move to \
 previous-exports/.
 
 There is no TorchScript export, because PyTorch deprecated it in 2.5. Use the safetensors file in \

@@ -168,6 +168,8 @@ pub struct Evidence {
     pub has_winner: bool,
     /// Training has ended, and the current settings do not continue it.
     pub is_trained: bool,
+    /// There is an ensemble, although perhaps that of an earlier model.
+    pub has_ensemble: bool,
     pub has_paired_test: bool,
     pub has_export: bool,
 }
@@ -270,7 +272,8 @@ impl Plan {
                 Task::Comparison => evidence.has_winner,
                 Task::Training => evidence.is_trained,
                 Task::Test if tests_in_training => evidence.is_trained,
-                // These may leave no file, as when no ensemble beats the winner.
+                // Only their reports tell whether these describe the current model.
+                Task::Ensemble if report.state == State::Finished => evidence.has_ensemble,
                 Task::Ensemble | Task::Test => report.state.is_over(),
                 Task::PairedTest => evidence.has_paired_test,
                 Task::Export => evidence.has_export,

@@ -19,7 +19,7 @@ use coordinator_core::event::StopReason;
 use coordinator_core::plan::{Plan, Subject, Task};
 use coordinator_server::observe::stages::Stages;
 use mirror::Session;
-use rundir::StoredRun;
+use rundir::{ENSEMBLE, StoredRun};
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
@@ -236,6 +236,7 @@ impl Conductor {
     ) -> Result<ExitCode, Failure> {
         self.work = Work::Trained(config.clone());
         let plan = self.stages.plan();
+        let ensemble_file = config.run_dir.join(ENSEMBLE);
         let work = move |output: &Output| {
             let run = location(&config);
             let workers = WorkerArgs::of_job(&config);
@@ -264,6 +265,9 @@ impl Conductor {
             Ok(result)
         };
         match self.in_background(work).await? {
+            Some(Some(reason)) if task == Task::Ensemble && !ensemble_file.exists() => {
+ self.stages.change(|plan| plan.skip(&reason));
+}
             Some(Some(result)) => self.stages.change(|plan| plan.finish(result)),
             Some(None) => self.stages.change(|plan| plan.skip("no test set")),
             None => return Ok(ExitCode::Interrupted),
@@ -309,9 +313,16 @@ impl Conductor {
     /// Releases the lease and stops the servers of a job that has `ended`.
     async fn close(&mut self, mut ended: Result<ExitCode, Failure>) -> Result<ExitCode, Failure> {
         self.stages.change(Plan::stop);
-        // An interrupted stage may still hold the lease. The error of the job matters more than this one.
-        if ended.is_err() {
-            let _ = self.store_plan().await;
+        if let Work::Trained(config) = &self.work {
+            let is_interrupted = matches!(ended, Ok(ExitCode::Interrupted));
+            if is_interrupted {
+                self.output.note(&format!("interrupted: `{}` continues the job", config.resume_command()));
+            }
+            // In a bucket, an interrupted stage may still hold the lease.
+            if ended.is_err() || is_interrupted && !bucket::is_url(location(config)) {
+                // How the job has ended matters more than an error here.
+                let _ = self.store_plan().await;
+            }
         }
         if let Some(lease) = self.lease.take() {
             ended = remote::close(lease, ended, self.arguments.upload_timeout, &self.output).await;

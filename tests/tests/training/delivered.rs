@@ -2,8 +2,9 @@
 //! the same for a candidate that has beaten a student.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 
-use integration_tests::{Ended, METRICS, Run, assert_contains, coordinator, printed, words};
+use integration_tests::{Ended, METRICS, Run, assert_contains, binary, coordinator, flag, printed, words};
 use safetensors::SafeTensors;
 use serde_json::Value;
 
@@ -89,4 +90,33 @@ fn check_ensemble(data: &str, key: &str) {
 fn the_test_set_scores_the_refitted_ensemble_of_a_regression() {
     let data = "--data=numbers.csv --task=regression --label-column=mass,offset";
     check_ensemble(data, "test_mae");
+}
+
+#[test]
+fn a_resume_builds_an_ensemble_that_was_interrupted_or_removed() {
+    let project = Project::new();
+    // This worker trains, but never answers when a model is applied.
+    let stuck = project.path("stuck-worker");
+    let script = format!(
+        "#!/bin/sh\nif [ \"$1\" = predict ]; then while kill -0 $PPID; do sleep 0.1; done; fi\nexec '{}' \"$@\"\n",
+        binary("worker").display()
+    );
+    fs::write(&stuck, script).unwrap();
+    fs::set_permissions(&stuck, PermissionsExt::from_mode(0o755)).unwrap();
+    let own = words("--data=numbers.csv --task=regression --label-column=mass,offset --ensemble=3");
+    let stuck = flag("worker-binary", stuck);
+    let mut run = Run::start_in(&project.0, &[&words(SWEEP), METRICS, &own, &[stuck.as_str()]].concat());
+    run.until("the ensemble", |run| {
+        run.metric(r#"finetune_stage_work{stage="ensemble",state="remaining"}"#) > Some(0.0)
+    });
+    let interrupted = run.interrupt();
+    interrupted.assert_said(130, &["` continues the job"]);
+    assert_eq!(interrupted.json("plan.json")["stages"][2]["state"], "stopped");
+
+    let worker = flag("worker-binary", binary("worker"));
+    let built = interrupted.resume_in(&project.0, &[&worker]).finish();
+    let test = built.json("test.json");
+    assert_eq!(test["model"], "ensemble.safetensors");
+    ask(&project, "ensemble", &built, "--size=1");
+    assert_eq!(built.resume_in(&project.0, &[&worker]).finish().json("test.json"), test);
 }

@@ -67,6 +67,7 @@ pub(crate) fn complete(
             .as_ref()
             .is_none_or(|study| study.winner.is_some()),
         is_trained: request.ended.is_some(),
+        has_ensemble: run.path.join(ENSEMBLE).exists(),
         has_paired_test: run.comparison().unwrap_or_default().is_some(),
         has_export: has_export(&run, request),
     };
@@ -77,7 +78,7 @@ pub(crate) fn complete(
         bucket::is_url(bucket::cache::origin(&run.path)) || run.path.join(CANDIDATES).exists();
     if is_unplanned
         && plan.is_at(Task::Ensemble)
-        && (run.path.join(ENSEMBLE).exists() || !may_combine)
+        && (evidence.has_ensemble || !may_combine)
     {
         while plan.is_at(Task::Ensemble) || plan.is_at(Task::Test) {
             plan.skip("an earlier version has completed the job");

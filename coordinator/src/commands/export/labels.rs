@@ -48,7 +48,7 @@ pub(super) fn export(run: &Path, output: &Path, force: bool) -> Result<(), Failu
         None => print_warnings(&[Warning::new(
             WarningKind::SuspectLabels,
             "--data does not read this list as the same data, because a name has a special meaning in lists",
-            "`coordinator check --data FILE` shows how it is read; rename such a class, label or target",
+            "`coordinator check --data FILE` shows how it is read; rename such a file, class, label or target",
         )]),
     }
     print(&summary)

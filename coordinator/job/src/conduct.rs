@@ -266,8 +266,8 @@ impl Conductor {
         };
         match self.in_background(work).await? {
             Some(Some(reason)) if task == Task::Ensemble && !ensemble_file.exists() => {
- self.stages.change(|plan| plan.skip(&reason));
-}
+                self.stages.change(|plan| plan.skip(&reason));
+            }
             Some(Some(result)) => self.stages.change(|plan| plan.finish(result)),
             Some(None) => self.stages.change(|plan| plan.skip("no test set")),
             None => return Ok(ExitCode::Interrupted),
@@ -316,7 +316,10 @@ impl Conductor {
         if let Work::Trained(config) = &self.work {
             let is_interrupted = matches!(ended, Ok(ExitCode::Interrupted));
             if is_interrupted {
-                self.output.note(&format!("interrupted: `{}` continues the job", config.resume_command()));
+                self.output.note(&format!(
+                    "interrupted: `{}` continues the job",
+                    config.resume_command()
+                ));
             }
             // In a bucket, an interrupted stage may still hold the lease.
             if ended.is_err() || is_interrupted && !bucket::is_url(location(config)) {

@@ -4,7 +4,9 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use integration_tests::{Ended, METRICS, Run, assert_contains, binary, coordinator, flag, printed, words};
+use integration_tests::{
+    Ended, METRICS, Run, assert_contains, binary, coordinator, flag, printed, words,
+};
 use safetensors::SafeTensors;
 use serde_json::Value;
 
@@ -105,18 +107,30 @@ fn a_resume_builds_an_ensemble_that_was_interrupted_or_removed() {
     fs::set_permissions(&stuck, PermissionsExt::from_mode(0o755)).unwrap();
     let own = words("--data=numbers.csv --task=regression --label-column=mass,offset --ensemble=3");
     let stuck = flag("worker-binary", stuck);
-    let mut run = Run::start_in(&project.0, &[&words(SWEEP), METRICS, &own, &[stuck.as_str()]].concat());
+    let mut run = Run::start_in(
+        &project.0,
+        &[&words(SWEEP), METRICS, &own, &[stuck.as_str()]].concat(),
+    );
     run.until("the ensemble", |run| {
         run.metric(r#"finetune_stage_work{stage="ensemble",state="remaining"}"#) > Some(0.0)
     });
     let interrupted = run.interrupt();
     interrupted.assert_said(130, &["` continues the job"]);
-    assert_eq!(interrupted.json("plan.json")["stages"][2]["state"], "stopped");
+    assert_eq!(
+        interrupted.json("plan.json")["stages"][2]["state"],
+        "stopped"
+    );
 
     let worker = flag("worker-binary", binary("worker"));
     let built = interrupted.resume_in(&project.0, &[&worker]).finish();
     let test = built.json("test.json");
     assert_eq!(test["model"], "ensemble.safetensors");
     ask(&project, "ensemble", &built, "--size=1");
-    assert_eq!(built.resume_in(&project.0, &[&worker]).finish().json("test.json"), test);
+    assert_eq!(
+        built
+            .resume_in(&project.0, &[&worker])
+            .finish()
+            .json("test.json"),
+        test
+    );
 }

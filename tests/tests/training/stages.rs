@@ -55,7 +55,11 @@ fn a_resume_during_the_trials_keeps_the_ensemble() {
 
     let resumed = killed.resume_in(&project.0, &["--no-spawn=false"]).finish();
     assert_eq!(resumed.json("study.json")["ensemble"], 2);
-    let state = if resumed.path().join("ensemble.safetensors").exists() { "finished" } else { "skipped" };
+    let state = if resumed.path().join("ensemble.safetensors").exists() {
+        "finished"
+    } else {
+        "skipped"
+    };
     assert_eq!(stage(&resumed, "ensemble")["state"], state);
     let trials = stage(&resumed, "trials");
     assert_eq!(trials["done"], resumed.events("trial").len());

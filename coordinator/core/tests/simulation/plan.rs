@@ -49,7 +49,10 @@ impl Process<'_> {
             has_choice: has(Task::Trials),
             has_winner: has(Task::Comparison),
             is_trained: has(Task::Training),
-            has_ensemble: self.disk.results.contains_key(&Stage { subject, task: Task::Ensemble }),
+            has_ensemble: self.disk.results.contains_key(&Stage {
+                subject,
+                task: Task::Ensemble,
+            }),
             has_paired_test: has(Task::PairedTest),
             has_export: has(Task::Export),
         }

@@ -76,10 +76,7 @@ pub(crate) fn complete(
     // bucket, the working copy does not show whether they are.
     let may_combine =
         bucket::is_url(bucket::cache::origin(&run.path)) || run.path.join(CANDIDATES).exists();
-    if is_unplanned
-        && plan.is_at(Task::Ensemble)
-        && (evidence.has_ensemble || !may_combine)
-    {
+    if is_unplanned && plan.is_at(Task::Ensemble) && (evidence.has_ensemble || !may_combine) {
         while plan.is_at(Task::Ensemble) || plan.is_at(Task::Test) {
             plan.skip("an earlier version has completed the job");
         }

@@ -121,6 +121,7 @@ def test_runs_that_start_together_get_directories_of_their_own():
 def test_the_coordinator_merges_the_sources_under_the_main_names(monkeypatch):
     Path("run.toml").write_text('batch-size = 8\nepochs = 1\nmean = [\n  0.1, 0.2, 0.3,\n]\nlabel-column = """a"b"""\n')
     monkeypatch.delenv("FINETUNE_METRICS_LISTEN")
+    monkeypatch.delenv("FINETUNE_VERBOSE")
     monkeypatch.setenv("FINETUNE_EPOCHS", "2")
     monkeypatch.setenv("FINETUNE_NO_SPAWN", "yes")
     monkeypatch.setenv("FINETUNE_SEED", "3")

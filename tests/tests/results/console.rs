@@ -64,18 +64,26 @@ next coordinator --workers auto --data DIR --recipe auto to train on your own im
 
 #[test]
 fn a_run_that_diverges_says_how_to_go_on() {
-    let ended = Run::small(1, &["--layer-lr=uniform=1e30", DEFAULT_CONSOLE]).wait();
+    // With one step in an epoch, the validation is always the first to see the divergence.
+    let flags = [
+        "--layer-lr=uniform=1e30",
+        "--global-batch=96",
+        DEFAULT_CONSOLE,
+    ];
+    let ended = Run::small(1, &flags).wait();
     assert_ne!(ended.code, 0);
     let expected = "
 metrics: http://N:N/metrics (for Prometheus)
 page: http://N:N/ (this run, live in a browser)
 data: N classes, N training images, N validation images
 training with N worker in fpN
+epoch train loss val loss accuracy images/s time
+N/N N NaN N% N N s
 
-stopped after N epochs: the loss became NaN or infinite
+stopped after N epoch: the loss became NaN or infinite
 time N s
 weights none yet: they are saved after the first epoch with a finite loss
-results RUN
+report RUN/report.html
 next `coordinator --resume RUN --layer-lr uniform=N` continues from the last epoch with a finite loss, with lower learning rates
 ";
     assert_console(&ended, LINES_OF_A_RUN, expected);

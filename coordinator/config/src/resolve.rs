@@ -113,7 +113,7 @@ pub(super) fn resolve(
     Ok((config, notes))
 }
 
-/// Returns a function that parses settings and attaches the annotations, on which the number of images depends.
+/// Returns a parser of settings that adds the corrected labels and soft targets, which can add or remove images.
 fn reader(
     given: &Given,
     sources: &Sources,

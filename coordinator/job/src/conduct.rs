@@ -174,7 +174,7 @@ impl Conductor {
             self.acquire(&request.config, former).await?;
             self.work = Work::Trained(Box::new(request.config));
         }
-        // The first line says how to train on, which does not concern a job that has other work left.
+        // The first line says how to continue training, which does not concern a job with stages left.
         let lines = request.ended.iter().flatten().skip(usize::from(!is_over));
         lines.for_each(|line| self.output.note(line));
         Ok(())

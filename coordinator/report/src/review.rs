@@ -55,7 +55,7 @@ pub struct Item {
     pub predictions: Vec<(u32, f32)>,
     pub heat_map: Vec<Vec<u8>>,
     pub cluster: usize,
-    /// Whether the image is out of the distribution of the run's images.
+    /// Whether the image is out-of-distribution, that is, unlike the images on which the model was trained.
     pub is_unknown: bool,
 }
 

@@ -75,7 +75,7 @@ pub struct Entry {
     pub heat_map: Vec<Vec<u8>>,
     /// Without a run, the cluster of similar images that it belongs to.
     pub cluster: usize,
-    /// Whether an unlabelled image is out of the distribution of the run's images.
+    /// Whether an unlabelled image is out-of-distribution, that is, unlike the images on which the model was trained.
     #[serde(default)]
     pub is_unknown: bool,
 }

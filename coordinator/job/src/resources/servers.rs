@@ -39,7 +39,7 @@ pub(crate) struct Servers {
     admin: AdminServer,
     route: watch::Sender<Option<Route>>,
     dashboard: watch::Sender<Dashboard>,
-    /// The value of `--metrics-linger`.
+    /// How long the metrics are served after the job has ended, if `--metrics-linger` sets that.
     linger: Option<Duration>,
     /// Whether a stage has begun. Before that, the metrics have nothing worth waiting for.
     has_begun: bool,

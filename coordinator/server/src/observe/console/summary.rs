@@ -59,7 +59,7 @@ pub struct Summary {
 /// The reader of a summary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Style {
-    /// The default console, which has no details and ends with the result.
+    /// The summary without `--verbose`: it leaves out class tables and file lists, and ends with the result.
     Brief,
     Verbose,
     /// The JSON log. Programs may parse it, so its rows do not change.

@@ -48,7 +48,7 @@ macro_rules! same {
 
 same! {
     Position as Position { epoch, completed }
-    ValidationChunk as Chunk { index, samples }
+    ValidationChunk as Chunk { index, samples, with_logits }
     Processors as Processors { machine, threads, cgroup, quota; ; ids }
     Locality as Locality { address, host_id, shm_device, p2p_disabled, shm_disabled, accessible_gpus }
     StepGrant as StepGrant { generation, epoch, granted }

@@ -116,7 +116,11 @@ pub fn validation_chunks(
     rank: usize,
     shares: &Shares,
 ) -> Vec<Chunk> {
-    let chunk = |(samples, index)| Chunk { index, samples };
+    let chunk = |(samples, index)| Chunk {
+        index,
+        samples,
+        with_logits: Vec::new(),
+    };
     let samples = validation.chunks(chunk_size).map(<[u32]>::to_vec);
     let chunks = Vec::from_iter(samples.zip(0..).map(chunk));
     shares.slice_of(&chunks, rank).to_vec()

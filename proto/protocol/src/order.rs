@@ -109,6 +109,8 @@ pub struct Chunk {
     /// The chunk's index within its set.
     pub index: u32,
     pub samples: Vec<u32>,
+    /// Those of the `samples` whose logits the rank reports, if the objective has classes.
+    pub with_logits: Vec<u32>,
 }
 
 /// One rank's work for the rest of an epoch. Step `completed + k` trains on the next `local_counts[k]` of

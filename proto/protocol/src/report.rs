@@ -280,8 +280,8 @@ pub struct ValidationSum {
     /// The statistics for [`calibration`](crate::calibration). In a large set, only some chunks have them.
     pub calibration: Vec<f64>,
     /// For an objective without classes, the row of logits or predicted numbers of each sample. It replaces the
-    /// fields from `losses` to `calibration`, because ranking metrics and quantiles are not sums. With classes, the
-    /// validation chunks of a small data set have their logits beside those fields.
+    /// fields from `losses` to `calibration`, because ranking metrics and quantiles are not sums. With classes, it
+    /// has the logits of the samples in [`Chunk::with_logits`](crate::Chunk::with_logits), beside those fields.
     pub outputs: Vec<f32>,
     /// With the `outputs` of a test chunk, the statistics that the evaluated weights store.
     pub output_stats: Vec<OutputStats>,

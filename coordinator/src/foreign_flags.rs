@@ -35,10 +35,6 @@ const TIPS: &[(&str, &str)] = &[
         "grad-accum-steps",
         "use --micro-batch, the number of samples per pass",
     ),
-    (
-        "drop-path",
-        "stochastic depth is not supported for built-in models; an exported model keeps its own",
-    ),
 ];
 
 /// Makes `command` refuse each of these flags as unknown, with its tip.

@@ -104,6 +104,7 @@ pub const RECIPE: &[&str] = &[
     "--random-erasing=0.3",
     "--mixup=0.4",
     "--cutmix=1",
+    "--drop-path=0.2",
 ];
 /// The number of epochs in a run with [`STEADY`].
 pub const STEADY_EPOCHS: usize = 3;

@@ -73,6 +73,9 @@ impl RunConfig {
             "optimizer adamw without weight-decay is the same as adam: set a weight-decay, such as 0.01");
         rule!(broken, [key::UNFREEZE_EPOCH, key::EPOCHS], training.unfreeze_epoch <= self.epochs =>
             "unfreeze-epoch {} is after the last epoch, {}", training.unfreeze_epoch, self.epochs);
+        rule!(broken, [key::DROP_PATH, key::MODEL], training.drop_path == 0.0 || training.model.graph().is_none() =>
+            "drop-path does not apply to the exported model {}, which keeps its own stochastic depth: set the rate \
+             before you export it, as with timm's drop_path_rate", training.model.title());
         let frozen = || training.freeze.iter().map(String::as_str);
         if let Err(reason) = layer_lr::check_groups(training.model, frozen()) {
             broken.push(BrokenRule::new(&[key::FREEZE], format!("freeze {reason}")));
@@ -274,7 +277,7 @@ const NEEDS: [(&str, (&str, &[&str])); 14] = [
 ];
 
 /// The settings that only steps of the optimizer read, apart from those in [`NEEDS`].
-const OF_STEPS: [&str; 24] = [
+const OF_STEPS: [&str; 25] = [
     key::LAYER_LR,
     key::LAYER_DECAY,
     key::LR_SCHEDULE,
@@ -287,6 +290,7 @@ const OF_STEPS: [&str; 24] = [
     key::RANDOM_ERASING,
     key::MIXUP,
     key::CUTMIX,
+    key::DROP_PATH,
     key::OPTIMIZER,
     key::WEIGHT_DECAY,
     key::FILTER_BIAS_AND_NORM,

@@ -7,7 +7,7 @@
 use protocol::ImageSize;
 
 use crate::graph::Graph;
-use crate::layer::{Conv, ConvBn, Layer};
+use crate::layer::{Branch, Conv, ConvBn, Layer};
 
 /// The shape of a network's input, without the batch dimension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,6 +121,16 @@ impl Architecture {
                 Layer::Tokens(tokens) => Some(tokens.grid),
                 _ => None,
             })
+    }
+
+    /// The residual branches of a built-in model, from the input on.
+    pub fn branches(&self) -> impl Iterator<Item = &Branch> {
+        let layers = self.stages.iter().flat_map(|stage| &stage.layers);
+        layers.filter_map(|layer| match layer {
+            Layer::Residual(_, branch) => Some(branch),
+            Layer::ResNetBlock(block) => Some(&block.branch),
+            _ => None,
+        })
     }
 
     /// The names of the parameter groups: one for each stage, then one for the classifier.

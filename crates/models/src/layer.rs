@@ -21,7 +21,7 @@ pub enum Layer {
     Tokens(Tokens),
     Attention(Attention),
     /// A skip connection: the input is added to the output of these layers.
-    Residual(Vec<Layer>),
+    Residual(Vec<Layer>, Branch),
     ResNetBlock(ResNetBlock),
     /// The stage with this index of an exported model. Its input and output may have any shape after the batch.
     Exported(&'static Graph, usize),
@@ -195,12 +195,29 @@ pub struct Attention {
     pub projection: Linear,
 }
 
+/// The residual branch of a block, which stochastic depth drops for some samples.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Branch {
+    /// A name that no other branch of the network has, such as `layer1.0` or `blocks.0.attn`.
+    pub name: String,
+    /// The share of `--drop-path` that applies to it. It rises linearly over the blocks, as in timm.
+    pub depth: f64,
+}
+
+impl Branch {
+    /// The branch of the block with this `index`, in a network whose block `last` has the full rate.
+    pub(crate) fn new(name: String, index: usize, last: usize) -> Self {
+        let depth = index as f64 / last as f64;
+        Self { name, depth }
+    }
+}
+
 /// A block of a ResNet: `relu(body(x) + shortcut(x))`. Unlike [`Layer::Residual`], it is computed with the sum and
 /// the ReLU fused into the last BatchNorm.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct ResNetBlock {
-    /// The name of the block, such as `layer1.0`.
-    pub name: String,
+    /// It has the name of the block, such as `layer1.0`.
+    pub branch: Branch,
     /// The convolutions before the last one, each with ReLU.
     pub body: Vec<ConvBn>,
     /// The convolution whose output is added to the shortcut. It has no activation of its own.

@@ -71,7 +71,7 @@ impl FeatureMap {
             // Queries, keys, values and two outputs. Flash attention does not keep the attention matrix.
             Layer::Attention(_) => 5 * self.values(),
             // The sum takes the place of the body's last output, which no gradient needs.
-            Layer::Residual(body) => self.layers(body),
+            Layer::Residual(body, _) => self.layers(body),
             // These stages leave `size` at that of the image.
             Layer::Exported(graph, stage) => {
                 graph.stages[*stage]

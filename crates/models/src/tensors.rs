@@ -125,7 +125,7 @@ impl List {
                     self.add(entry.name.clone(), &entry.shape, entry.role, zeros);
                 }
             }
-            Layer::Residual(body) => self.layers(body),
+            Layer::Residual(body, _) => self.layers(body),
             Layer::ResNetBlock(block) => {
                 let convs = block.body.iter().chain([&block.last]);
                 convs

@@ -86,6 +86,12 @@ pub struct Training {
     #[arg(long, value_name = "ALPHA", default_value = "0", value_parser = not_negative)]
     pub cutmix: f64,
 
+    /// Stochastic depth, such as 0.1, as timm's --drop-path; 0 disables it. In training, each sample skips each residual
+    /// branch with a probability that rises linearly over the blocks, from 0 to this rate. The random draws depend only
+    /// on --seed, the epoch and the image
+    #[arg(long, value_name = "RATE", default_value = "0", value_parser = below_one)]
+    pub drop_path: f64,
+
     /// The optimizer, as in torch.optim with fused=True. sgd needs a larger --lr than adam and adamw
     #[arg(long, value_name = "KIND", default_value = "adam")]
     pub optimizer: Optimizer,

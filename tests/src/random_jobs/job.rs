@@ -46,6 +46,7 @@ const SETTINGS: &[&str] = &[
     "--random-erasing=0.3",
     "--mixup=0.2",
     "--cutmix=1",
+    "--drop-path=0.2",
     "--optimizer=sgd",
     "--weight-decay=0.01",
     "--clip-grad-norm=1",

@@ -22,7 +22,7 @@ const DEMO: &str =
 const SETTINGS: [&str; 3] = [
     "--clip-grad-norm=0.5 --class-weights=balanced --split=random --label-smoothing=0.1 --batch-norm=per-rank \
      --optimizer=sgd --momentum=0.8 --nesterov=true --weight-decay=0.01 --lr-schedule=cosine --lr-interval=step \
-     --freeze=stem,layer1 --unfreeze-epoch=3 --epochs=4 --micro-batch=2",
+     --freeze=stem,layer1 --unfreeze-epoch=3 --epochs=4 --micro-batch=2 --drop-path=0.3",
     "--augment=randaugment --crop-scale=0.5 --affine-degrees=10 --hflip=0.3 --vflip=0.3 --random-erasing=0.3 \
      --mixup=0.4 --cutmix=1 --image-size-schedule=33:1,36 --epochs=3 --ema=0.8 --optimizer=adamw --weight-decay=0.05 \
      --filter-bias-and-norm=true --batch-norm=ghost --convolution=direct --precision=bf16 --validation-fraction=0.15 \
@@ -140,7 +140,7 @@ fn compare_model(model: &str, workers: usize) {
     let frozen = groups[..groups.len() - 2].join(",");
     let flags = demo(&format!(
         "--limit-per-class=2 --validation-fraction=0.5 --global-batch=3 --image-size=42 \
-         --recipe=notebook --optimizer=sgd --layer-lr=1e-4 --freeze={frozen}"
+         --recipe=notebook --optimizer=sgd --layer-lr=1e-4 --drop-path=0.3 --freeze={frozen}"
     ));
     compare(Some(model), &flags, &[workers]);
 }

@@ -53,6 +53,18 @@ fn micro_batches_give_the_same_result() {
     assert_same(&whole, &pieces, "micro-batches");
 }
 
+#[test]
+fn stochastic_depth_changes_training_alike_in_any_micro_batches_and_is_off_in_validation() {
+    let arguments = [COMMON, &["--drop-path=0.5"]].concat();
+    let whole = Run::small(1, &arguments).finish();
+    let pieces = Run::small(2, &[&arguments[..], &["--micro-batch=3"]].concat()).finish();
+    assert_same(&whole, &pieces, "micro-batches");
+    let constant = Run::small(1, &[&arguments[..], &["--layer-lr=1e-30"]].concat()).finish();
+    let [train, validation] = ["train_loss", "validation_loss"].map(|key| constant.column(key));
+    assert!((train[0] - train[1]).abs() > 1e-4, "{train:?}");
+    assert_eq!(validation[0], validation[1]);
+}
+
 /// As in PyTorch, each step divides by the total weight of its own batch.
 #[test]
 fn class_weights_cancel_out_in_batches_of_one_image() {

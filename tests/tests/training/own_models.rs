@@ -151,6 +151,14 @@ fn the_run_directory_suffices_for_every_later_command() {
 }
 
 #[test]
+fn the_stochastic_depth_of_an_exported_model_cannot_be_set() {
+    let folder = tempfile::tempdir().unwrap();
+    let (code, said) = run_in(folder.path(), &["--data=demo", MODEL, "--drop-path=0.1"]);
+    assert_eq!(code, 2, "{said}");
+    assert_one_line(&said, "keeps its own stochastic depth");
+}
+
+#[test]
 fn a_bad_model_file_gets_one_line_and_no_run() {
     let folder = tempfile::tempdir().unwrap();
     for (file, cause) in [

@@ -42,7 +42,10 @@ impl<'a> Forward<'a> {
             Layer::SqueezeExcite(gate) => self.squeeze_excite(gate, x),
             Layer::Tokens(_) => per_position(x, |x| self.tokens(x)),
             Layer::Attention(attention) => per_position(x, |x| self.attention(attention, x)),
-            Layer::Residual(body) => self.layers(body, x)? + x,
+            Layer::Residual(body, branch) => match self.mask(branch) {
+                Some(mask) => add_masked(x, &self.layers(body, x)?, mask),
+                None => self.layers(body, x)? + x,
+            },
             Layer::ResNetBlock(block) => self.resnet_block(block, x)?,
             Layer::Exported(graph, stage) => exported::stage(self, graph, *stage, x)?,
         })
@@ -115,7 +118,11 @@ impl<'a> Forward<'a> {
             Some(conv) => self.conv_bn(conv, x)?,
         };
         let norm = self.norm(&block.last);
-        batch_norm(norm, &out, Then::AddRelu(&shortcut), self.statistics)
+        let forward = |then| batch_norm(norm, &out, then, self.statistics);
+        match self.mask(&block.branch) {
+            Some(mask) => Ok(add_masked(&shortcut, &forward(Then::Nothing)?, mask).relu_()),
+            None => forward(Then::AddRelu(&shortcut)),
+        }
     }
 
     fn squeeze_excite(self, layer: &SqueezeExcite, x: &Tensor) -> Tensor {
@@ -145,6 +152,11 @@ impl<'a> Forward<'a> {
         let heads = attend(&self.linear(&layer.qkv, x), layer.heads);
         self.linear(&layer.projection, &heads)
     }
+}
+
+/// Returns `shortcut + branch * mask`. Under autocast, the float32 mask does not widen the result.
+fn add_masked(shortcut: &Tensor, branch: &Tensor, mask: &Tensor) -> Tensor {
+    shortcut.addcmul(branch, &mask.to_kind(branch.kind()))
 }
 
 /// Maps queries, keys and values `[B, 1, T, 3·C]` to the concatenated outputs of all heads, `[B, 1, T, C]`.

@@ -4,6 +4,7 @@
 pub mod state;
 pub mod weights;
 
+mod drop_path;
 mod exported;
 mod fused;
 mod init;

@@ -10,6 +10,7 @@ use models::{Architecture, ImageSize, InputShape, Layer, Model, Pool, Role, Tens
 use settings::training::Convolution;
 use tch::{Device, Kind, Tensor};
 
+use super::drop_path::DropPath;
 use super::fused::{self, FusedStages};
 use super::norm::Statistics;
 use super::parameter::Parameter;
@@ -47,6 +48,7 @@ pub struct Network {
     constants: Vec<Tensor>,
     parameters: Vec<Parameter>,
     convolution: Convolution,
+    drop_path: Option<DropPath>,
     fused: FusedStages,
 }
 
@@ -87,6 +89,7 @@ impl Network {
                 .map_or_else(Vec::new, |graph| exported::constants(graph, device)),
             parameters,
             convolution: Convolution::Auto,
+            drop_path: None,
             fused: FusedStages::default(),
         }
     }
@@ -95,6 +98,13 @@ impl Network {
     #[must_use]
     pub fn with_convolution(mut self, convolution: Convolution) -> Self {
         self.convolution = convolution;
+        self
+    }
+
+    /// Sets the rate of stochastic depth, as timm's `drop_path_rate`. An exported model keeps its own.
+    #[must_use]
+    pub fn with_drop_path(mut self, rate: f64) -> Self {
+        self.drop_path = DropPath::new(&self.architecture, rate, self.classifier()[0].device());
         self
     }
 
@@ -124,7 +134,7 @@ impl Network {
             && kernels::fused::suits(inputs)
     }
 
-    /// Creates a network with the same architecture, classes and device, and random weights.
+    /// Creates a network with the same architecture, classes and device, and random weights. It has no stochastic depth.
     pub fn new_like(&self) -> Self {
         let [_, bias] = self.head();
         Self::new(self.model, self.input, bias.numel(), bias.device(), 0)
@@ -147,7 +157,8 @@ impl Network {
     }
 
     /// Returns the logits for `inputs`, the output of [`forward_frozen`](Self::forward_frozen). With the
-    /// [`sample_keys`](super::sample_keys) of the inputs, an exported model runs in train mode.
+    /// [`sample_keys`](super::sample_keys) of the inputs, stochastic depth applies, and an exported model runs in
+    /// train mode.
     pub fn forward_from(
         &self,
         frozen: usize,
@@ -156,7 +167,20 @@ impl Network {
         keys: Option<&Tensor>,
     ) -> Result<Tensor, Error> {
         let (stages, pass) = (frozen..self.architecture.stages.len(), self.pass(mode));
-        let features = self.backbone(stages, inputs, Forward { keys, ..pass })?;
+        let draws = self.drop_path.as_ref().zip(keys);
+        let masks = draws
+            .map(|(drop_path, keys)| drop_path.masks(keys))
+            .transpose()?;
+        let masks = masks.as_ref();
+        let features = self.backbone(
+            stages,
+            inputs,
+            Forward {
+                keys,
+                masks,
+                ..pass
+            },
+        )?;
         Ok(self.classify(&features.flatten(1, -1)))
     }
 
@@ -312,6 +336,7 @@ impl Network {
             tensors: &self.tensors,
             constants: &self.constants,
             keys: None,
+            masks: None,
             statistics,
             convolution: self.convolution,
         }

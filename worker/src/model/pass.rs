@@ -2,10 +2,15 @@
 
 use std::collections::HashMap;
 
+use models::layer::Branch;
 use settings::training::Convolution;
 use tch::Tensor;
 
 use super::norm::Statistics;
+
+/// The factor of each sample, float32 `[B, 1, 1, 1]`, by the name of a residual branch. It is 0 if the sample skips the
+/// branch, and otherwise the inverse of the probability that it does not.
+pub(super) type Masks<'a> = HashMap<&'a str, Tensor>;
 
 /// The context of one forward pass: the network's tensors and the BatchNorm mode.
 #[derive(Clone, Copy)]
@@ -14,8 +19,17 @@ pub(super) struct Forward<'a> {
     pub(super) tensors: &'a HashMap<String, Tensor>,
     /// The constants of an exported model.
     pub(super) constants: &'a [Tensor],
-    /// In a training step of an exported model, the key of each sample's random draws.
+    /// In a training step with dropout or stochastic depth, the key of each sample's random draws.
     pub(super) keys: Option<&'a Tensor>,
+    /// In a training step of a built-in model with stochastic depth, the factors of the residual branches.
+    pub(super) masks: Option<&'a Masks<'a>>,
     pub(super) statistics: Statistics<'a>,
     pub(super) convolution: Convolution,
+}
+
+impl<'a> Forward<'a> {
+    /// Returns the factors of `branch`, or `None` if no sample can skip it.
+    pub(super) fn mask(self, branch: &Branch) -> Option<&'a Tensor> {
+        self.masks?.get(branch.name.as_str())
+    }
 }

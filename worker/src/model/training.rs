@@ -48,12 +48,14 @@ impl<'a> Forward<'a> {
             }
             Layer::SqueezeExcite(gate) => self.fused_squeeze_excite(gate, x).map(Some),
             Layer::Attention(attention) => self.fused_attention(attention, x).map(Some),
-            Layer::Residual(body) => {
+            Layer::Residual(body, branch) => {
                 let [body @ .., Layer::LayerScale(scale)] = &body[..] else {
                     return Ok(None);
                 };
                 let gamma = self.get(&scale.name, "gamma");
-                training::scale(&self.layers(body, x)?, gamma, Some(x)).map(Some)
+                let masked = self.mask(branch).map(|mask| mask * gamma.view([-1, 1, 1]));
+                let factors = masked.as_ref().unwrap_or(gamma);
+                training::scale(&self.layers(body, x)?, factors, Some(x)).map(Some)
             }
             _ => Ok(None),
         }

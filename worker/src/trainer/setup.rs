@@ -45,15 +45,16 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns the keys of the random draws for `samples` in `epoch`, or `None` for a built-in model, which has none.
+    /// Returns the keys of the random draws for `samples` in `epoch`, or `None` for a built-in model without
+    /// stochastic depth, which draws nothing.
     pub(super) fn sample_keys(
         &self,
         epoch: u32,
         samples: &[u32],
         device: Device,
     ) -> Option<Tensor> {
-        let graph = self.training.model.graph();
-        graph.map(|_| crate::model::sample_keys(self.seed, epoch, samples, device))
+        let draws = self.training.model.graph().is_some() || self.training.drop_path > 0.0;
+        draws.then(|| crate::model::sample_keys(self.seed, epoch, samples, device))
     }
 }
 

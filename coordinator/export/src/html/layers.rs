@@ -94,7 +94,7 @@ impl Lowering<'_> {
                 let qkv = self.linear(&layer.qkv);
                 return Ok(vec![qkv, attention, self.linear(&layer.projection)]);
             }
-            Layer::Residual(body) => residual(self.layers(body)?, Vec::new()),
+            Layer::Residual(body, _) => residual(self.layers(body)?, Vec::new()),
         };
         Ok(vec![operation])
     }

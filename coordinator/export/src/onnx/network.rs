@@ -84,7 +84,7 @@ impl Builder<'_> {
             | Layer::LayerScale(_)
             | Layer::Tokens(_)
             | Layer::Attention(_) => Layout::ChannelsLast,
-            Layer::Exported(..) | Layer::Activation(_) | Layer::Residual(_) => x.layout,
+            Layer::Exported(..) | Layer::Activation(_) | Layer::Residual(..) => x.layout,
         };
         let x = self.in_layout(layout, x);
         let name = match layer {
@@ -111,7 +111,7 @@ impl Builder<'_> {
             Layer::Tokens(tokens) => self.tokens(tokens, &x)?,
             Layer::Attention(attention) => self.attention(attention, &x)?,
             Layer::Activation(activation) => self.activation(*activation, &x)?,
-            Layer::Residual(body) => {
+            Layer::Residual(body, _) => {
                 let name = x.clone();
                 let branch = self.layers(body, FeatureMap { name, layout })?;
                 let branch = self.in_layout(layout, branch);
@@ -191,7 +191,7 @@ impl Builder<'_> {
     }
 
     fn resnet_block(&mut self, block: &ResNetBlock, input: &str) -> Result<String, ExportError> {
-        let relu = |number: usize| format!("{}.relu{number}", block.name);
+        let relu = |number: usize| format!("{}.relu{number}", block.branch.name);
         let mut x = input.to_owned();
         for (number, layer) in (1..).zip(&block.body) {
             x = self.folded_conv(layer, &x)?;
@@ -202,7 +202,10 @@ impl Builder<'_> {
             Some(projection) => self.folded_conv(projection, input)?,
             None => input.to_owned(),
         };
-        let (add, last_relu) = (format!("{}.add", block.name), relu(block.body.len() + 1));
+        let (add, last_relu) = (
+            format!("{}.add", block.branch.name),
+            relu(block.body.len() + 1),
+        );
         let x = self.graph.node(&add, "Add", &[&x, &shortcut], &[]);
         Ok(self.graph.node(&last_relu, "Relu", &[&x], &[]))
     }

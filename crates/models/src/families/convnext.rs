@@ -2,7 +2,7 @@
 //! The weights are Meta's, pretrained on ImageNet-22k.
 
 use crate::architecture::{Architecture, BackboneStage, Pool};
-use crate::layer::{Activation, Conv, Layer, LayerScale, Linear};
+use crate::layer::{Activation, Branch, Conv, Layer, LayerScale, Linear};
 use crate::model::{Definition, FineTuning, Model, Pretrained, Spec};
 
 /// Only the last stage is fine-tuned. It is a sixth of the arithmetic of ConvNeXt-T.
@@ -58,6 +58,7 @@ fn convnext(depths: [usize; 4], width: usize) -> Architecture {
     let patches = Layer::Conv(Conv::patches("stem.0".into(), 3, width, 4));
     let stem = vec![patches, Layer::norm("stem.1".into(), width)];
     let mut stages = vec![BackboneStage::new("stem", stem)];
+    let last = depths.iter().sum::<usize>() - 1;
     for (stage, depth) in depths.into_iter().enumerate() {
         let (name, channels) = (format!("stages.{stage}"), width << stage);
         let mut layers = Vec::new();
@@ -66,7 +67,9 @@ fn convnext(depths: [usize; 4], width: usize) -> Architecture {
             layers.push(Layer::norm(format!("{name}.downsample.0"), channels / 2));
             layers.push(Layer::Conv(conv));
         }
-        layers.extend((0..depth).map(|index| block(format!("{name}.blocks.{index}"), channels)));
+        let before: usize = depths[..stage].iter().sum();
+        let branch = |index| Branch::new(format!("{name}.blocks.{index}"), before + index, last);
+        layers.extend((0..depth).map(|index| block(branch(index), channels)));
         stages.push(BackboneStage::new(name, layers));
     }
     let features = width << 3;
@@ -79,9 +82,9 @@ fn convnext(depths: [usize; 4], width: usize) -> Architecture {
     }
 }
 
-fn block(name: String, channels: usize) -> Layer {
-    let hidden = 4 * channels;
-    Layer::Residual(vec![
+fn block(branch: Branch, channels: usize) -> Layer {
+    let (name, hidden) = (branch.name.clone(), 4 * channels);
+    let body = vec![
         Layer::Conv(Conv::depthwise(format!("{name}.conv_dw"), channels, 7, 1)),
         Layer::norm(format!("{name}.norm"), channels),
         Layer::Linear(Linear::new(format!("{name}.mlp.fc1"), channels, hidden)),
@@ -92,5 +95,6 @@ fn block(name: String, channels: usize) -> Layer {
             channels,
             initial: 1e-6,
         }),
-    ])
+    ];
+    Layer::Residual(body, branch)
 }

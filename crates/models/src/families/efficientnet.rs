@@ -4,11 +4,13 @@
 
 use crate::architecture::{Architecture, BackboneStage, Pool};
 use crate::layer::Activation::{Hardsigmoid, Hardswish, Relu, Sigmoid, Silu};
-use crate::layer::{Activation, Conv, ConvBn, Layer, SqueezeExcite};
+use crate::layer::{Activation, Branch, Conv, ConvBn, Layer, SqueezeExcite};
 use crate::model::{Definition, FineTuning, Model, Pretrained, Spec};
 
 /// The number of inputs of the classifier in both networks.
 const FEATURES: usize = 1280;
+/// The number of blocks in both networks. timm divides the rate of stochastic depth by it, so no block has the full rate.
+const BLOCKS: usize = 16;
 
 /// Only `blocks.5` and `blocks.6` are fine-tuned.
 const FINE_TUNING: FineTuning = FineTuning {
@@ -72,7 +74,7 @@ fn mobilenet_v3() -> Architecture {
         (Hardswish, &[[3, 1, 480, 112, 120], [3, 1, 672, 112, 168]]),
         (Hardswish, &[[5, 2, 672, 160, 168], [5, 1, 960, 160, 240], [5, 1, 960, 160, 240]]),
     ];
-    let mut channels = 16;
+    let (mut channels, mut indices) = (16, 0..);
     let mut stages = vec![stem(channels, Hardswish)];
     for (index, (activation, rows)) in table.into_iter().enumerate() {
         let block = |&[kernel, stride, expanded, output, squeezed]: &[usize; 5]| Block {
@@ -84,7 +86,7 @@ fn mobilenet_v3() -> Architecture {
             activation,
             squeeze: (squeezed > 0).then_some((squeezed, Relu, Hardsigmoid)),
         };
-        stages.push(stage(index, rows.iter().map(block)));
+        stages.push(stage(index, rows.iter().map(block).zip(&mut indices)));
     }
     let conv = Conv::pointwise("blocks.6.0.conv".into(), channels, 960);
     let last = ConvBn::new(conv, "blocks.6.0.bn1".into(), Some(Hardswish));
@@ -112,7 +114,7 @@ fn efficientnet_b0() -> Architecture {
         [4, 5, 2, 6, 192],
         [1, 3, 1, 6, 320],
     ];
-    let mut channels = 32;
+    let (mut channels, mut indices) = (32, 0..);
     let mut stages = vec![stem(channels, Silu)];
     for (index, [blocks, kernel, stride, expansion, output]) in table.into_iter().enumerate() {
         let block = |position| {
@@ -127,7 +129,7 @@ fn efficientnet_b0() -> Architecture {
                 squeeze: Some((input / 4, Silu, Sigmoid)),
             }
         };
-        stages.push(stage(index, (0..blocks).map(block)));
+        stages.push(stage(index, (0..blocks).map(block).zip(&mut indices)));
     }
     if let Some(last) = stages.last_mut() {
         let conv = Conv::pointwise("conv_head".into(), channels, FEATURES);
@@ -149,15 +151,19 @@ fn stem(channels: usize, activation: Activation) -> BackboneStage {
     BackboneStage::new("stem", vec![Layer::ConvBn(layer)])
 }
 
-fn stage(index: usize, blocks: impl Iterator<Item = Block>) -> BackboneStage {
+/// Each of the `blocks` comes with its index in the whole network.
+fn stage(index: usize, blocks: impl Iterator<Item = (Block, usize)>) -> BackboneStage {
     let name = format!("blocks.{index}");
     let blocks = blocks.enumerate();
-    let layers = blocks.flat_map(|(position, block)| block.layers(&format!("{name}.{position}")));
+    let layers = blocks.flat_map(|(position, (block, overall))| {
+        block.layers(Branch::new(format!("{name}.{position}"), overall, BLOCKS))
+    });
     BackboneStage::new(&name, layers.collect())
 }
 
 impl Block {
-    fn layers(self, name: &str) -> Vec<Layer> {
+    fn layers(self, branch: Branch) -> Vec<Layer> {
+        let name = &branch.name;
         let named = |part: &str| format!("{name}.{part}");
         let mut norms = 0;
         let mut conv_bn = |conv, activation| {
@@ -184,7 +190,7 @@ impl Block {
         let projection = Conv::pointwise(projection, expanded, self.output);
         layers.push(conv_bn(projection, None));
         if self.stride == 1 && self.input == self.output {
-            vec![Layer::Residual(layers)]
+            vec![Layer::Residual(layers, branch)]
         } else {
             layers
         }

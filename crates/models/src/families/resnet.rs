@@ -1,7 +1,7 @@
 //! ResNet (He et al.: "Deep residual learning for image recognition", 2016), as torchvision and timm define it.
 
 use crate::architecture::{Architecture, BackboneStage, Pool};
-use crate::layer::{Activation, Conv, ConvBn, Layer, ResNetBlock};
+use crate::layer::{Activation, Branch, Conv, ConvBn, Layer, ResNetBlock};
 use crate::model::{Definition, FineTuning, Model, Pretrained, Spec};
 
 /// The stem, layer1 and layer2 are about half of the arithmetic of ResNet18.
@@ -91,13 +91,14 @@ fn resnet(depths: [usize; 4], width: usize, kind: Block) -> Architecture {
         ..ConvBn::new(conv, "bn1".into(), Some(Activation::Relu))
     };
     let mut stages = vec![BackboneStage::new("stem", vec![Layer::ConvBn(stem)])];
-    let mut channels = width;
+    let (mut channels, last) = (width, depths.iter().sum::<usize>() - 1);
     for (stage, depth) in depths.into_iter().enumerate() {
         let name = format!("layer{}", stage + 1);
+        let before: usize = depths[..stage].iter().sum();
         let blocks = (0..depth).map(|index| {
             let stride = if stage > 0 && index == 0 { 2 } else { 1 };
-            let name = format!("{name}.{index}");
-            let block = block(name, channels, width << stage, stride, kind);
+            let branch = Branch::new(format!("{name}.{index}"), before + index, last);
+            let block = block(branch, channels, width << stage, stride, kind);
             channels = block.last.conv.output;
             Layer::ResNetBlock(block)
         });
@@ -112,7 +113,8 @@ fn resnet(depths: [usize; 4], width: usize, kind: Block) -> Architecture {
     }
 }
 
-fn block(name: String, input: usize, width: usize, stride: usize, kind: Block) -> ResNetBlock {
+fn block(branch: Branch, input: usize, width: usize, stride: usize, kind: Block) -> ResNetBlock {
+    let name = &branch.name;
     let conv = |number: usize, input, output, kernel, stride, activation| {
         let [conv, norm] = ["conv", "bn"].map(|part| format!("{name}.{part}{number}"));
         let conv = Conv::new(conv, input, output, kernel, stride);
@@ -138,7 +140,7 @@ fn block(name: String, input: usize, width: usize, stride: usize, kind: Block) -
         ConvBn::new(conv, format!("{name}.downsample.1"), None)
     });
     ResNetBlock {
-        name,
+        branch,
         body,
         last,
         shortcut,

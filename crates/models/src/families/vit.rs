@@ -5,7 +5,7 @@
 use protocol::ImageSize;
 
 use crate::architecture::{Architecture, BackboneStage, Pool};
-use crate::layer::{Activation, Attention, Conv, Layer, LayerScale, Linear, Tokens};
+use crate::layer::{Activation, Attention, Branch, Conv, Layer, LayerScale, Linear, Tokens};
 use crate::model::{Definition, FineTuning, Model, Pretrained, Spec};
 
 const PATCH: usize = 14;
@@ -55,7 +55,7 @@ fn vit(channels: usize, image_size: ImageSize) -> Architecture {
     let grid = image_size.map(|side| side / PATCH as u32);
     let tokens = Layer::Tokens(Tokens { channels, grid });
     let stem = BackboneStage::new("stem", vec![Layer::Conv(patches), tokens]);
-    let blocks = (0..BLOCKS).map(|index| block(&format!("blocks.{index}"), channels));
+    let blocks = (0..BLOCKS).map(|index| block(index, channels));
     Architecture {
         stages: std::iter::once(stem).chain(blocks).collect(),
         pool: Pool::ClassToken,
@@ -65,7 +65,8 @@ fn vit(channels: usize, image_size: ImageSize) -> Architecture {
     }
 }
 
-fn block(name: &str, channels: usize) -> BackboneStage {
+fn block(index: usize, channels: usize) -> BackboneStage {
+    let name = format!("blocks.{index}");
     let named = |part: &str| format!("{name}.{part}");
     let norm = |part| Layer::norm(named(part), channels);
     let scale = |part| {
@@ -88,5 +89,10 @@ fn block(name: &str, channels: usize) -> BackboneStage {
         scale("ls2"),
     ];
     let attention = vec![norm("norm1"), attention, scale("ls1")];
-    BackboneStage::new(name, vec![Layer::Residual(attention), Layer::Residual(mlp)])
+    let residual =
+        |(part, body)| Layer::Residual(body, Branch::new(named(part), index, BLOCKS - 1));
+    BackboneStage::new(
+        &name,
+        [("attn", attention), ("mlp", mlp)].map(residual).into(),
+    )
 }

@@ -11,7 +11,7 @@ use kernels::operators::{self, Value};
 use models::graph::{
     ATTENTION, Argument, BATCH_NORM, Dtype, Fusion, Graph, LINEAR, MAX_ELEMENTS, Node, Reference,
 };
-use random::Draws;
+pub(super) use random::Draws;
 pub use random::sample_keys;
 use settings::training::Convolution;
 use tch::{Device, Kind, Tensor};

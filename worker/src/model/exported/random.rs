@@ -26,7 +26,7 @@ pub fn sample_keys(seed: u64, epoch: u32, samples: &[u32], device: Device) -> Te
 }
 
 /// The random numbers of one node for one batch.
-pub(super) struct Draws {
+pub(in crate::model) struct Draws {
     /// The seed of each sample, int64 `[B, 1]`.
     seeds: Tensor,
     batch_dim: usize,
@@ -34,7 +34,7 @@ pub(super) struct Draws {
 
 impl Draws {
     /// `place` is the node's stage and slot.
-    pub(super) fn new(keys: &Tensor, place: [usize; 2], batch_dim: u8) -> Self {
+    pub(in crate::model) fn new(keys: &Tensor, place: [usize; 2], batch_dim: u8) -> Self {
         let salt = SplitMix64::keyed(&place.map(|index| index as u64)).next_u64();
         Self {
             seeds: keys.unsqueeze(1).bitwise_xor(salt as i64),
@@ -90,7 +90,7 @@ impl Draws {
     }
 
     /// Returns float32 values strictly between 0 and 1.
-    fn uniform(&self, mut shape: Vec<i64>) -> Result<Tensor, TchError> {
+    pub(in crate::model) fn uniform(&self, mut shape: Vec<i64>) -> Result<Tensor, TchError> {
         shape.swap(0, self.batch_dim);
         let each = shape
             .iter()

@@ -90,7 +90,7 @@ impl<'a> Fusion<'a> {
                 self.push(Operation::Attention(attention.heads))?;
                 self.begin(Draft::linear(&attention.projection, pass))?;
             }
-            (Layer::Residual(body), _) => {
+            (Layer::Residual(body, _), _) => {
                 let body = Self::new(body, pass)?;
                 let can_add = |last: &Draft| last.activation.is_none() && !last.geometry.depthwise;
                 self.push(match body.open.filter(can_add) {

@@ -65,7 +65,9 @@ impl Replica {
             settings.transform.preprocessing.input_shape(),
         );
         let model = Network::new(model, input, classes, device, settings.seed);
-        let model = model.with_convolution(settings.training.convolution);
+        let model = model
+            .with_convolution(settings.training.convolution)
+            .with_drop_path(settings.training.drop_path);
         let optimizer = Optimizer::new(model.parameters(), &settings.training);
         let decay = Some(settings.training.ema).filter(|decay| *decay > 0.0);
         let refits = settings.training.refits();

@@ -68,6 +68,10 @@ const char* direction(cudaMemcpyKind kind) {
   }
 }
 
+void trace_copy(cudaMemcpyKind kind, size_t size) {
+  fake::trace("copy", (direction(kind) + (", " + std::to_string(size)) + " bytes").c_str());
+}
+
 size_t number(const char* variable, size_t otherwise) {
   const char* text = std::getenv(variable);
   return text == nullptr ? otherwise : std::strtoull(text, nullptr, 10);
@@ -96,7 +100,7 @@ void advance_fault_in_a_result(cudaMemcpyKind kind) {
 
 cudaError_t copy(
     void* to, const void* from, size_t size, cudaMemcpyKind kind, cudaStream_t stream) {
-  fake::trace("copy", direction(kind));
+  trace_copy(kind, size);
   advance_fault_in_a_result(kind);
   if (const auto error = fake::fault(); error != cudaSuccess) {
     return answer(error);
@@ -255,7 +259,7 @@ cudaError_t cudaMemcpyAsync(
   if (!follows || fake::fault() != cudaSuccess) {
     return copy(to, from, size, kind, stream);
   }
-  fake::trace("copy", direction(kind));
+  trace_copy(kind, size);
   fake::follow(stream, [=] { fake::copy_changes(to, from, size); });
   return cudaSuccess;
 }

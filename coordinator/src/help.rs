@@ -44,7 +44,8 @@ const GROUPS: &[(&str, &[&str])] = &[
     ]),
     ("Model and recipe", &[]),
     ("Augmentation", &[
-        key::AUGMENT, key::CROP_SCALE, key::AFFINE_DEGREES, key::HFLIP, key::VFLIP, key::IMAGE_SIZE_SCHEDULE,
+        key::AUGMENT, key::AUGMENT_ON, key::CROP_SCALE, key::AFFINE_DEGREES, key::HFLIP, key::VFLIP,
+        key::IMAGE_SIZE_SCHEDULE,
         key::RANDOM_ERASING, key::MIXUP, key::CUTMIX,
     ]),
     ("Optimizer and learning rate", &[

@@ -33,8 +33,9 @@ impl RunConfig {
         flags.or(key::BANDS, "rgb");
         flags.or(key::INTENSITY_RANGE, "none");
         flags.or(key::DECLARATIONS, "ignore");
-        // Those that lack this one validate the running statistics, whatever their recipe sets today.
+        // Those that lack these validate the running statistics and augment on the host, whatever their recipe sets today.
         flags.or(key::PRECISE_BATCH_NORM, "0");
+        flags.or(key::AUGMENT_ON, "host");
         if let Some(workers) = workers {
             flags.set(key::WORKERS, &workers.to_string());
             flags.set(key::MIN_WORKERS, &self.min_workers.min(workers).to_string());

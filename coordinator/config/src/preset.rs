@@ -35,6 +35,7 @@ const AUTO: &[(&str, &str)] = &[
 
 /// The further values of `--recipe auto` if it fine-tunes.
 const AUTO_FINE_TUNING: &[(&str, &str)] = &[
+    (key::AUGMENT_ON, "auto"),
     (key::BATCH_NORM, "ghost"),
     (key::OPTIMIZER, "adamw"),
     (key::WEIGHT_DECAY, "0.05"),

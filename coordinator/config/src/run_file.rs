@@ -69,7 +69,11 @@ pub(super) fn overrides(text: &str, settings: &toml::Table, run: &Path) -> toml:
         }
     }
     // Every run that has chosen stores `resize`.
-    for (key, value) in [(key::BANDS, "rgb"), (key::INTENSITY_RANGE, "none")] {
+    for (key, value) in [
+        (key::BANDS, "rgb"),
+        (key::INTENSITY_RANGE, "none"),
+        (key::AUGMENT_ON, "host"),
+    ] {
         if (!is_newer || settings.contains_key(key::RESIZE)) && !settings.contains_key(key) {
             overrides.insert(key.to_owned(), value.into());
         }
@@ -201,5 +205,8 @@ mod tests {
         assert_eq!(overrides(&auto)["precise-batch-norm"].as_integer(), Some(0));
         let newer = overrides(&format!("{auto}precise-batch-norm = 128\n"));
         assert!(!newer.contains_key("precise-batch-norm"));
+        let chosen = overrides(&format!("{auto}resize = 'squash'\n"));
+        assert_eq!(chosen["augment-on"].as_str(), Some("host"));
+        assert!(!overrides(&auto).contains_key("augment-on"));
     }
 }

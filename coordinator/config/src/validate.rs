@@ -4,7 +4,7 @@
 use coordinator_core::shard::Grouping;
 use dataset::manifest::is_list;
 use models::bands::IntensityRange;
-use settings::augment::Augment;
+use settings::augment::{Augment, AugmentOn};
 use settings::layout::Objective;
 use settings::training::{BatchNorm, ClassWeights, Head, Optimizer};
 
@@ -65,6 +65,9 @@ impl RunConfig {
         rule!(broken, [key::TEACHER, key::HEAD, key::EPOCHS],
             self.teacher.is_none() || training.head != Head::Probe || self.epochs == 1 =>
             "a student with head probe has only one epoch: use --recipe probe, or add --head random to fine-tune");
+        rule!(broken, [key::AUGMENT, key::AUGMENT_ON],
+            training.augment != Augment::Randaugment || training.augment_on != AugmentOn::Device =>
+            "augment randaugment runs only on the host: use augment standard, or leave out augment-on device");
         rule!(broken, [key::NESTEROV, key::OPTIMIZER, key::MOMENTUM],
             !training.nesterov || (training.optimizer == Optimizer::Sgd && training.momentum > 0.0) =>
             "nesterov needs optimizer sgd and a momentum above 0");
@@ -287,6 +290,7 @@ const OF_STEPS: [&str; 25] = [
     key::MIN_DELTA,
     key::EARLY_STOPPING_START,
     key::AUGMENT,
+    key::AUGMENT_ON,
     key::RANDOM_ERASING,
     key::MIXUP,
     key::CUTMIX,
@@ -331,6 +335,12 @@ pub(super) fn why_idle(config: &RunConfig, key: &str) -> Option<String> {
     let reason = match key {
         key::AUGMENT if never_flips && training.augment <= Augment::Flip => {
             "without --hflip or --vflip"
+        }
+        key::AUGMENT_ON
+            if training.augment == Augment::None
+                && training.image_size_schedule.smaller(1).is_none() =>
+        {
+            "without --augment or --image-size-schedule"
         }
         key::FILTER_BIAS_AND_NORM if training.weight_decay == 0.0 => "without --weight-decay",
         key::FREEZE_BATCH_NORM if training.freeze.is_empty() => "without --freeze",

@@ -17,6 +17,17 @@ pub enum Augment {
     Randaugment,
 }
 
+/// Where images are cropped, flipped and rotated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum AugmentOn {
+    /// On the CPU, with the pixels of torchvision's crops and flips
+    Host,
+    /// On the device that trains, with one call of grid_sample for each batch
+    Device,
+    /// On the device if it is a GPU and --augment is not randaugment, and otherwise on the host
+    Auto,
+}
+
 impl Augment {
     /// Returns the size of the larger copy from which random crops are taken, or `None` if this level
     /// does not crop. Validation keeps using the copy at `image_size`, so that it sees the same pixels as

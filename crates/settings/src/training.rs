@@ -16,7 +16,7 @@ use clap::builder::TypedValueParser;
 use clap::{ArgAction, Args, ValueEnum};
 use models::Model;
 
-use crate::augment::Augment;
+use crate::augment::{Augment, AugmentOn};
 use crate::image_sizes::ImageSizes;
 use crate::model::ModelParser;
 use crate::parse::{angle, below_one, between, not_negative, whole};
@@ -41,11 +41,15 @@ pub struct Training {
         default_value = "false", default_missing_value = "true")]
     pub refit: bool,
 
-    /// Data augmentation of the training images; each level includes the previous ones. It runs on the CPU,
-    /// also when training on a GPU. The random draws depend only on --seed, the epoch and the image, not on
-    /// the number of workers
+    /// Data augmentation of the training images; each level includes the previous ones. The random draws depend only
+    /// on --seed, the epoch and the image, not on the number of workers
     #[arg(long, value_name = "KIND", default_value = "none")]
     pub augment: Augment,
+
+    /// Where images are cropped, flipped and rotated. On a GPU, `device` frees the CPU cores of that work. It uses the
+    /// same random draws as `host`, but interpolates once instead of twice. --recipe auto uses `auto`
+    #[arg(long, value_name = "PLACE", default_value = "host")]
+    pub augment_on: AugmentOn,
 
     /// Smallest area of a random crop as a fraction of the image, as the lower end of RandomResizedCrop's scale. It
     /// applies from --augment standard on

@@ -43,6 +43,7 @@ const SETTINGS: &[&str] = &[
     "--head=random",
     "--augment=flip",
     "--augment=randaugment",
+    "--augment=standard --augment-on=device",
     "--random-erasing=0.3",
     "--mixup=0.2",
     "--cutmix=1",

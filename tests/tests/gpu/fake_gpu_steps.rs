@@ -94,19 +94,27 @@ fn assert_steady(workers: usize, further: &[&str], launches: usize, copies_on_de
 /// A small step replays two CUDA graphs: one for the gradients and one for the optimizer update.
 #[test]
 fn small_steps_are_replayed() {
-    assert_steady(1, &[], 5, 4);
+    assert_steady(1, &[], 4, 3);
 }
 
 #[test]
 fn small_steps_of_two_ranks_are_replayed_around_their_all_reduce() {
-    assert_steady(2, &[], 7, 4);
+    assert_steady(2, &[], 6, 3);
+}
+
+/// The crops, flips and affine transforms of a batch take seven launches, and nothing is copied from the host.
+#[test]
+fn augmentation_on_the_device_needs_no_host() {
+    let flags = words("--augment=standard --affine-degrees=15 --augment-on=auto");
+    assert_steady(1, &flags, 4 + 7, 3);
+    assert_steady(2, &flags, 6 + 7, 3);
 }
 
 /// The one further copy brings the keys of the step's dropout masks to the graph's input.
 #[test]
 fn steps_of_an_exported_model_with_dropout_are_replayed() {
-    assert_steady(1, &[crate::training::own_models::MODEL], 5, 5);
-    assert_steady(2, &[crate::training::own_models::MODEL], 7, 5);
+    assert_steady(1, &[crate::training::own_models::MODEL], 4, 4);
+    assert_steady(2, &[crate::training::own_models::MODEL], 6, 4);
 }
 
 /// Large steps run eagerly, without CUDA graphs, so that the all-reduce overlaps the backward pass.
@@ -114,9 +122,9 @@ fn steps_of_an_exported_model_with_dropout_are_replayed() {
 fn large_steps_of_two_ranks_are_launched() {
     let many = words("--limit-per-class=100 --validation-fraction=0.02 --epochs=5");
     let large = |flags| [&many[..], &words(flags)].concat();
-    assert_steady(2, &large("--global-batch=256"), 7, 4);
+    assert_steady(2, &large("--global-batch=256"), 6, 3);
     // DDP overlaps the all-reduce bucket by bucket, and the gradients of `tiny` are too small for its 25 MiB buckets.
-    assert_steady(2, &large("--global-batch=258 --model=resnet18"), 396, 3);
+    assert_steady(2, &large("--global-batch=258 --model=resnet18"), 395, 2);
 }
 
 /// With the feature cache, the stem runs in the first epoch only. Its max pooling, the model's only one,

@@ -19,7 +19,7 @@ const DEMO: &str =
 
 /// Together, these cases change every training setting. Where a graph lasts for one epoch only, a smaller
 /// validation set leaves a fifth full batch to replay it on.
-const SETTINGS: [&str; 3] = [
+const SETTINGS: [&str; 4] = [
     "--clip-grad-norm=0.5 --class-weights=balanced --split=random --label-smoothing=0.1 --batch-norm=per-rank \
      --optimizer=sgd --momentum=0.8 --nesterov=true --weight-decay=0.01 --lr-schedule=cosine --lr-interval=step \
      --freeze=stem,layer1 --unfreeze-epoch=3 --epochs=4 --micro-batch=2 --drop-path=0.3",
@@ -27,6 +27,8 @@ const SETTINGS: [&str; 3] = [
      --mixup=0.4 --cutmix=1 --image-size-schedule=33:1,36 --epochs=3 --ema=0.8 --optimizer=adamw --weight-decay=0.05 \
      --filter-bias-and-norm=true --batch-norm=ghost --convolution=direct --precision=bf16 --validation-fraction=0.15 \
      --gradient-compression=bf16 --precise-batch-norm=20",
+    "--augment=standard --augment-on=device --affine-degrees=10 --vflip=0.3 --random-erasing=0.3 --cutmix=1 \
+     --image-size-schedule=33:1,36 --epochs=3 --precision=fp16 --validation-fraction=0.15",
     "--model=tiny --head=probe --refit=true --freeze=stem,layer1 --freeze-batch-norm=true --unfreeze-epoch=4 --epochs=4 \
      --validation-fraction=0.15",
 ];
@@ -165,7 +167,9 @@ fn assert_destroyed_after_a_wait(trace: &str) {
 #[test]
 fn a_regroup_captures_anew() {
     let Some(gpu) = FakeGpu::new() else { return };
-    let flags = demo("--workers=2 --min-workers=2 --clip-grad-norm=0.5 --epochs=7");
+    let flags = demo(
+        "--workers=2 --min-workers=2 --clip-grad-norm=0.5 --epochs=7 --augment=standard --augment-on=device",
+    );
     let mut run = start_with(&gpu, &flags, true, &[("FAKEGPU_TRACE", "1")]);
     run.until("replayed steps", |run| run.steps() > 5);
     let workers = run.workers();

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::{Run, SMALL, STEADY};
+use integration_tests::{Run, SMALL, STEADY, words};
 
 use crate::training::backbones::EXACT;
 
@@ -47,6 +47,34 @@ fn uploaded_batches_give_the_bits_of_images_in_gpu_memory() {
         let run = Run::start_with(&flags, |command| gpu.prepare_to_compute(command, "0"));
         run.finish()
     });
+    Baseline::from(&resident).assert_within(&uploaded, EXACT);
+}
+
+#[test]
+fn the_device_augments_uploaded_batches_like_images_in_its_memory() {
+    let Some(gpu) = FakeGpu::new() else { return };
+    let run = |further: &str| {
+        let flags = format!(
+            "--workers=2 --device=cuda --epochs=2 --augment=standard --affine-degrees=15 {further}"
+        );
+        let flags = [SMALL, STEADY, &words(&flags)].concat();
+        Run::start_with(&flags, |command| {
+            gpu.prepare_to_compute(command.env("FAKEGPU_TRACE", "1"), "0,1")
+        })
+        .finish()
+    };
+    let launches = |operator| gpu.traces().matches(operator).count();
+    run("--augment-on=host --epochs=1");
+    assert_eq!(
+        launches("grid_sampler"),
+        0,
+        "only the setting selects the device"
+    );
+    let resident = run("--augment-on=device");
+    let resamplings = launches("grid_sampler");
+    assert!(resamplings > 0);
+    let uploaded = run("--augment-on=device --streaming=on");
+    assert_eq!(launches("grid_sampler"), 2 * resamplings);
     Baseline::from(&resident).assert_within(&uploaded, EXACT);
 }
 

@@ -10,8 +10,7 @@ use rustix::time::{ClockId, clock_gettime};
 use settings::augment::Augment;
 use tch::{Device, Kind};
 use worker_data::{
-    Augmentation, Augmented, Cache, DataError, Images, Labels, Loader, Manifest, OnDemand,
-    Transform,
+    Augmentation, Augmented, Cache, DataError, Labels, Loader, Manifest, OnDemand, Transform,
 };
 
 #[derive(Debug)]
@@ -55,7 +54,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             ..Augmentation::NONE
         };
         let cache = cache.share(threads.parse()?);
-        let images = Images::Augmented(Augmented::new(cache, augmentation, 0, 2));
+        let images = Augmented::new(cache, augmentation, 0, 2);
         let labels = Labels::Classes(vec![0; samples.len()].into());
         let batches = samples.chunks(32).map(Vec::from).collect();
         for batch in Loader::new(images, labels, batches, Device::Cpu, Kind::Float)? {

@@ -52,7 +52,7 @@ pub enum Batches {
     /// Batches prefetched from host memory by a background thread.
     Loaded(Loader),
     /// Batches gathered on demand from images in device memory.
-    Resident(ResidentBatches),
+    Resident(Box<ResidentBatches>),
 }
 
 impl Iterator for Batches {

@@ -13,6 +13,7 @@ pub mod pictures;
 
 mod checksum;
 mod error;
+mod finisher;
 mod labels;
 mod normalise;
 mod pipeline;
@@ -28,7 +29,7 @@ pub use dataset::memory::{available_memory, fits_in_memory};
 pub use decode::Transform;
 pub use error::DataError;
 pub use labels::{IGNORE_INDEX, Labels};
-pub use loader::{Images, Loader};
+pub use loader::Loader;
 pub use normalise::Normaliser;
 pub use records::Records;
 pub use resident::{Resident, ResidentBatches};

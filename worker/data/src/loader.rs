@@ -10,68 +10,49 @@ use std::thread::{self, JoinHandle};
 use c10d::Upload;
 use tch::{Device, Kind};
 
-use super::{Augmentation, Augmented, Batch, Cache, DataError, Labels, Normaliser};
+use super::finisher::{Finisher, RawBatch};
+use super::{Augmented, Batch, DataError, Labels};
 
 /// The number of prefetched batches. Two hide the loading time, and more would only use memory.
 const DEPTH: usize = 2;
-
-/// The source of a loader's images: the image cache, with or without augmentation.
-#[derive(Debug)]
-pub enum Images {
-    Cached(Cache),
-    /// Images augmented for a training epoch.
-    Augmented(Augmented),
-}
 
 /// An iterator over prefetched batches, like PyTorch's `DataLoader`. The time spent blocked in `next` is the
 /// time that training waits for data. Dropping the loader stops its threads.
 #[derive(Debug)]
 pub struct Loader {
     /// The queue of prefetched batches; `None` only while the loader is being dropped.
-    ready: Option<Receiver<Prefetched>>,
+    queue: Option<Queue>,
     thread: Option<JoinHandle<()>>,
-    uploader: Option<Uploader>,
 }
 
-/// A batch in host memory, with its samples. For a GPU, it has not passed the [`Finisher`] yet.
-type Prefetched = Result<(Vec<u32>, Batch), DataError>;
-/// The samples of a batch, and its pixels and labels on their way to a GPU.
-type Uploading = Result<(Vec<u32>, Upload, Upload), DataError>;
+type Prefetched<T> = Receiver<Result<T, DataError>>;
 
-/// The part of loading that runs on the device: normalisation, and the augmentations that follow it.
 #[derive(Debug)]
-struct Finisher(Normaliser, Augmented);
-
-impl Finisher {
-    fn apply(&mut self, samples: &[u32], mut batch: Batch) -> Result<Batch, DataError> {
-        batch.images = self.0.apply(&batch.images)?;
-        self.1.finish(samples, batch)
-    }
+enum Queue {
+    /// For a CPU, the loader's thread finishes the batches too.
+    Cpu(Prefetched<Batch>),
+    Gpu(Box<Uploader>),
 }
 
 /// Copies each batch to a GPU during the step of the batch before it, like timm's `PrefetchLoader`.
 #[derive(Debug)]
 struct Uploader {
     gpu: usize,
+    pinned: Prefetched<RawBatch>,
+    coming: Option<Result<RawBatch<Upload>, DataError>>,
     finisher: Finisher,
-    coming: Option<Uploading>,
 }
 
 impl Uploader {
-    fn next(&mut self, ready: &Receiver<Prefetched>) -> Option<Result<Batch, DataError>> {
-        let begin = |prefetched: Prefetched| -> Uploading {
-            let (samples, batch) = prefetched?;
-            let pixels = Upload::begin(batch.images, self.gpu)?;
-            Ok((samples, pixels, Upload::begin(batch.labels, self.gpu)?))
+    fn next(&mut self) -> Option<Result<Batch, DataError>> {
+        let begin = |pinned: Result<RawBatch, DataError>| {
+            Ok(pinned?.try_map(|tensor| Upload::begin(tensor, self.gpu))?)
         };
         let coming = self.coming.take();
-        let now = coming.or_else(|| ready.recv().ok().map(begin))?;
-        let batch = now.and_then(|(samples, pixels, labels)| {
-            let batch = Batch::new(pixels.join()?, labels.join()?);
-            self.finisher.apply(&samples, batch)
-        });
+        let now = coming.or_else(|| self.pinned.recv().ok().map(begin))?;
+        let batch = now.and_then(|uploads| self.finisher.apply(uploads.try_map(Upload::join)?));
         // This follows the joins, or the step would wait for the next batch too.
-        self.coming = ready.try_recv().ok().map(begin);
+        self.coming = self.pinned.try_recv().ok().map(begin);
         Some(batch)
     }
 }
@@ -83,64 +64,74 @@ impl Loader {
     /// Fails if the thread cannot be started or the device is out of memory. An out-of-range index is
     /// reported as the error of its batch, and ends the iteration.
     pub fn new(
-        images: Images,
+        images: Augmented,
         labels: Labels,
         batches: Vec<Vec<u32>>,
         device: Device,
         kind: Kind,
     ) -> Result<Self, DataError> {
-        let images = match images {
-            Images::Cached(cache) => Augmented::new(cache, Augmentation::NONE, 0, 0),
-            Images::Augmented(augmented) => augmented,
-        };
-        let preprocessing = images.cache().transform().preprocessing;
-        let normaliser = Normaliser::new(preprocessing, images.size(), device, kind)?;
-        let mut finisher = Some(Finisher(normaliser, images.clone()));
-        let uploader = match device {
-            Device::Cuda(gpu) => finisher.take().map(|finisher| Uploader {
+        let mut finisher = Finisher::new(images.clone(), device, kind)?;
+        let (queue, thread) = if let Device::Cuda(gpu) = device {
+            let (pinned, thread) = prefetch(images, labels, batches, device, Ok)?;
+            let uploader = Uploader {
                 gpu,
-                finisher,
+                pinned,
                 coming: None,
-            }),
-            _ => None,
-        };
-        let (sender, ready) = mpsc::sync_channel(DEPTH);
-        let thread = thread::Builder::new()
-            .name("loader".into())
-            .spawn(move || {
-                let loaded = images.load(&batches, device, |samples, pixels| {
-                    let labels = labels.batch(samples, |sample| images.cache().is_bad(sample))?;
-                    let mut batch = Batch::new(pixels, labels);
-                    if let Some(finisher) = &mut finisher {
-                        batch = finisher.apply(samples, batch)?;
-                    }
-                    // A send fails once the loader is dropped.
-                    Ok(sender.send(Ok((samples.to_vec(), batch))).is_ok())
-                });
-                if let Err(error) = loaded {
-                    let _ = sender.send(Err(error));
-                }
-            })
-            .map_err(|error| DataError::Threads {
-                threads: 1,
-                reason: error.to_string(),
+                finisher,
+            };
+            (Queue::Gpu(Box::new(uploader)), thread)
+        } else {
+            let (finished, thread) = prefetch(images, labels, batches, device, move |raw| {
+                finisher.apply(raw)
             })?;
+            (Queue::Cpu(finished), thread)
+        };
         Ok(Self {
-            ready: Some(ready),
+            queue: Some(queue),
             thread: Some(thread),
-            uploader,
         })
     }
+}
+
+/// Starts a thread that loads `batches`, and queues what `then` makes of each.
+fn prefetch<T: Send + 'static>(
+    images: Augmented,
+    labels: Labels,
+    batches: Vec<Vec<u32>>,
+    device: Device,
+    mut then: impl FnMut(RawBatch) -> Result<T, DataError> + Send + 'static,
+) -> Result<(Prefetched<T>, JoinHandle<()>), DataError> {
+    let (sender, queue) = mpsc::sync_channel(DEPTH);
+    let load = move || {
+        let loaded = images.load(&batches, device, |samples, pixels| {
+            let raw = RawBatch {
+                samples: samples.to_vec(),
+                pixels,
+                labels: labels.batch(samples, |sample| images.cache().is_bad(sample))?,
+                warps: images.warps(samples)?,
+            };
+            // A send fails once the loader is dropped.
+            Ok(sender.send(Ok(then(raw)?)).is_ok())
+        });
+        if let Err(error) = loaded {
+            let _ = sender.send(Err(error));
+        }
+    };
+    let thread = thread::Builder::new().name("loader".into()).spawn(load);
+    let thread = thread.map_err(|error| DataError::Threads {
+        threads: 1,
+        reason: error.to_string(),
+    })?;
+    Ok((queue, thread))
 }
 
 impl Iterator for Loader {
     type Item = Result<Batch, DataError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let ready = self.ready.as_ref()?;
-        let next = match &mut self.uploader {
-            Some(uploader) => uploader.next(ready),
-            None => ready.recv().ok().map(|prefetched| Ok(prefetched?.1)),
+        let next = match self.queue.as_mut()? {
+            Queue::Cpu(finished) => finished.recv().ok(),
+            Queue::Gpu(uploader) => uploader.next(),
         };
         // If the prefetching thread has panicked, raise that here, as `DataLoader` does with a worker's exception.
         if next.is_none()
@@ -156,7 +147,7 @@ impl Drop for Loader {
     fn drop(&mut self) {
         // Dropping the receiver makes the thread's next send fail. Join the thread, so that no batch stays on
         // the device after the loader is gone.
-        self.ready = None;
+        self.queue = None;
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
@@ -169,7 +160,7 @@ mod tests {
     use crate::{IGNORE_INDEX, Transform};
 
     fn loader(batches: Vec<Vec<u32>>) -> Loader {
-        let images = Images::Cached(crate::cache::tests::noise(4, 1, Transform::squash(2)));
+        let images = Augmented::plain(crate::cache::tests::noise(4, 1, Transform::squash(2)));
         let labels = Labels::Classes([0, 1, 2, 3, 4].into());
         Loader::new(images, labels, batches, Device::Cpu, Kind::Float).unwrap()
     }

@@ -31,7 +31,7 @@ use crate::{error, limits};
 
 const SUFFIX: &str = "-teacher";
 /// The settings of training that apply to both runs. The others, such as `--model` and `--epochs`, are the student's.
-const SHARED: [&str; 14] = [
+const SHARED: [&str; 15] = [
     key::RECIPE,
     key::EFFORT,
     key::SEED,
@@ -39,6 +39,7 @@ const SHARED: [&str; 14] = [
     key::MICRO_BATCH,
     key::CLASS_WEIGHTS,
     key::AUGMENT,
+    key::AUGMENT_ON,
     key::CROP_SCALE,
     key::HFLIP,
     key::VFLIP,

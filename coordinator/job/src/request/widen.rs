@@ -46,6 +46,7 @@ pub(crate) fn add_candidates(
     let fixed = [
         (key::DECLARATIONS, "ignore"),
         (key::PRECISE_BATCH_NORM, "0"),
+        (key::AUGMENT_ON, "host"),
     ]
     .into_iter()
     .filter(|(key, _)| is_lacking(key))

@@ -104,7 +104,7 @@ pub(crate) const ROWS: &[Row] = &[
         part: 3,
         number: 17,
         check: numerics::uploads,
-        run: "the same with augmented batches through pinned memory and the copy stream",
+        run: "the same with batches through pinned memory and the copy stream, which the GPU augments",
         must: "losses within 0.1 %",
     },
     Row {

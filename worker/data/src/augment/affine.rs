@@ -137,7 +137,8 @@ mod tests {
                     (first, (first + 1).min(last), position - first as f32)
                 });
             let [upper, lower] = [top, bottom].map(|y| {
-                let [one, other] = [left, right].map(|x| f32::from(input[3 * (y * width + x) + at % 3]));
+                let [one, other] =
+                    [left, right].map(|x| f32::from(input[3 * (y * width + x) + at % 3]));
                 one + (other - one) * across
             });
             (upper + (lower - upper) * down + 0.5) as u8

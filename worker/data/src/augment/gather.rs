@@ -1,10 +1,12 @@
-//! Gathers one epoch's batches from the image cache, augmenting each image as it is copied.
+//! Gathers one epoch's batches from the image cache. They are augmented on the host as they are copied, or later on
+//! the device.
 
 use models::ImageSize;
 use settings::augment::Augment;
-use tch::{Device, Tensor};
+use tch::{Device, Kind, Tensor};
 
 use super::Augmentation;
+use super::warp::{Resampler, Warp};
 use crate::{Batch, Cache, DataError};
 
 /// A source of augmented batches from the image cache, for one epoch.
@@ -12,6 +14,8 @@ use crate::{Batch, Cache, DataError};
 pub struct Augmented {
     cache: Cache,
     augmentation: Augmentation,
+    /// Whether the device crops, flips and rotates, instead of the host.
+    warps_on_device: bool,
     /// The index of the next batch's step within the epoch.
     step: u32,
     classes: u32,
@@ -24,8 +28,25 @@ impl Augmented {
         Self {
             cache,
             augmentation,
+            warps_on_device: false,
             step: completed,
             classes,
+        }
+    }
+
+    /// Creates a source of the images as they are.
+    pub fn plain(cache: Cache) -> Self {
+        Self::new(cache, Augmentation::NONE, 0, 0)
+    }
+
+    /// Leaves the crops, the flips, the affine transforms and resizing to the device. RandAugment's operations follow
+    /// them and work on bytes, so with RandAugment all stay on the host.
+    #[must_use]
+    pub fn on_device(self) -> Self {
+        Self {
+            warps_on_device: self.augmentation.warps()
+                && self.augmentation.kind != Augment::Randaugment,
+            ..self
         }
     }
 
@@ -33,13 +54,27 @@ impl Augmented {
         &self.cache
     }
 
+    /// Returns the size of the cached copy that the device can turn into batches alone, or `None` if they need the host.
+    pub fn source_on_device(&self) -> Option<ImageSize> {
+        (self.warps_on_device || !self.augmentation.warps()).then(|| self.source())
+    }
+
+    /// Returns the size of the images that [`load`](Self::load) returns.
+    pub(crate) fn loaded_size(&self) -> ImageSize {
+        self.source_on_device().unwrap_or(self.size())
+    }
+
+    fn source(&self) -> ImageSize {
+        self.augmentation.source(self.cache.transform())
+    }
+
     /// Returns the size of the augmented images.
-    pub(crate) fn size(&self) -> ImageSize {
+    fn size(&self) -> ImageSize {
         self.augmentation.smaller.unwrap_or(self.cache.size())
     }
 
-    /// Passes each batch's samples and augmented images to `consume`, for as long as it returns true. The images
-    /// are uint8 in host memory, ready to be copied to `device`.
+    /// Passes each batch's samples and images to `consume`, for as long as it returns true. The images have the host's
+    /// augmentations, and are uint8 in host memory, ready to be copied to `device`.
     pub(crate) fn load(
         &self,
         batches: &[Vec<u32>],
@@ -47,13 +82,44 @@ impl Augmented {
         mut consume: impl FnMut(&[u32], Tensor) -> Result<bool, DataError>,
     ) -> Result<(), DataError> {
         let larger = self.augmentation.kind >= Augment::Standard;
-        let draw = |sample, image| {
-            self.augmentation
-                .apply(self.cache.transform(), sample, image)
+        let draw = |sample, image| match self.warps_on_device {
+            true => image,
+            false => (self.augmentation).apply(self.cache.transform(), sample, image),
         };
         self.cache.load(batches, larger, draw, |samples, images| {
-            consume(samples, self.cache.stack(&images, self.size(), device)?)
+            consume(
+                samples,
+                self.cache.stack(&images, self.loaded_size(), device)?,
+            )
         })
+    }
+
+    /// Returns the [`resampler`](Self::resampler)'s input for `samples` in host memory, if there is a resampler.
+    pub(crate) fn warps(&self, samples: &[u32]) -> Result<Option<Tensor>, DataError> {
+        let (from, to) = (self.source(), self.size());
+        let warp = |&sample| Warp::new(&self.augmentation.geometry(sample, from, to), from, to);
+        let stacked = self
+            .warps_on_device
+            .then(|| Warp::stack(samples.iter().map(warp)));
+        Ok(stacked.transpose()?)
+    }
+
+    /// Returns what crops, flips and rotates on `device`, unless the host does that.
+    pub(crate) fn resampler(
+        &self,
+        device: Device,
+        kind: Kind,
+    ) -> Result<Option<Resampler>, DataError> {
+        let Augmentation {
+            kind: level,
+            smaller,
+            ..
+        } = self.augmentation;
+        let shrunk = smaller.map(|size| level.larger(size).unwrap_or(size));
+        let resampler = self
+            .warps_on_device
+            .then(|| Resampler::new(self.size(), shrunk, device, kind));
+        Ok(resampler.transpose()?)
     }
 
     /// Applies the augmentations that follow normalisation: random erasing, then mixup or CutMix. A mixed

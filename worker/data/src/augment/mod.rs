@@ -5,13 +5,16 @@
 mod affine;
 mod crop;
 mod gather;
+mod geometry;
 mod mix;
 mod operations;
 mod part;
 mod random;
+mod warp;
 
 use affine::Affine;
 pub use gather::Augmented;
+use geometry::Geometry;
 use mix::Mix;
 use models::ImageSize;
 use operations::Operation;
@@ -19,6 +22,7 @@ use part::{Region, RegionRanges};
 use random::Random;
 use settings::augment::Augment;
 use settings::training::Training;
+pub(crate) use warp::Resampler;
 
 use crate::Transform;
 
@@ -97,7 +101,12 @@ impl Augmentation {
 
     /// Returns whether any augmentation is enabled.
     pub fn is_some(&self) -> bool {
-        self.kind != Augment::None || self.smaller.is_some() || self.erasing > 0.0 || self.mixes()
+        self.warps() || self.erasing > 0.0 || self.mixes()
+    }
+
+    /// Returns whether pixels may move, as in a crop, a flip or a change of size.
+    fn warps(&self) -> bool {
+        self.kind != Augment::None || self.smaller.is_some()
     }
 
     /// Returns whether mixup or CutMix is enabled. The first image of a batch then serves only as the mixing
@@ -106,45 +115,48 @@ impl Augmentation {
         self.mixup > 0.0 || self.cutmix > 0.0
     }
 
-    /// Augments an image that `transform` has decoded, which is the larger copy if it is to be cropped.
-    pub(crate) fn apply(self, transform: Transform, sample: u32, mut image: Vec<u8>) -> Vec<u8> {
-        let (whole, size) = (transform.size(), self.smaller.unwrap_or(transform.size()));
-        if self.kind >= Augment::Standard {
-            let from = transform.larger.unwrap_or(whole);
-            let part = crop::draw(&mut self.random(sample, "crop"), from, self.crop_scale);
-            image = crop::resized(&image, from, part, size);
-        } else if size != whole {
-            image = crop::resized(&image, whole, Region::whole(whole), size);
-        }
-        for layer in image.chunks_exact_mut(3 * size.area()) {
-            self.apply_in_place(sample, layer, size);
-        }
-        image
+    /// Returns the size of the cached copy from which augmented images are made: the larger one if they are cropped.
+    fn source(self, transform: Transform) -> ImageSize {
+        let larger = transform.larger.filter(|_| self.kind >= Augment::Standard);
+        larger.unwrap_or(transform.size())
     }
 
-    /// Augments a layer. All layers of a sample draw the same numbers, so their bands stay aligned.
-    fn apply_in_place(self, sample: u32, layer: &mut [u8], size: ImageSize) {
-        let (random, mut scratch) = (|transform| self.random(sample, transform), Vec::new());
-        if self.kind >= Augment::Flip && random("flip").chance(self.hflip) {
-            flip(layer, size.width as usize);
+    /// Draws the transforms that turn a sample's image of the size `from` into one of the size `to`.
+    fn geometry(self, sample: u32, from: ImageSize, to: ImageSize) -> Geometry {
+        let random = |transform| self.random(sample, transform);
+        let (flips, crops) = (self.kind >= Augment::Flip, self.kind >= Augment::Standard);
+        Geometry {
+            crop: match crops {
+                true => crop::draw(&mut random("crop"), from, self.crop_scale),
+                false => Region::whole(from),
+            },
+            flips: [("flip", self.hflip), ("vflip", self.vflip)]
+                .map(|(name, probability)| flips && random(name).chance(probability)),
+            affine: (crops && self.affine_degrees > 0.0)
+                .then(|| Affine::draw(&mut random("affine"), self.affine_degrees, to)),
         }
-        if self.kind >= Augment::Flip && random("vflip").chance(self.vflip) {
-            flip_vertically(layer, size.width as usize);
-        }
-        if self.kind >= Augment::Standard && self.affine_degrees > 0.0 {
-            Affine::draw(&mut random("affine"), self.affine_degrees, size).apply(
-                layer,
-                size,
-                &mut scratch,
-            );
-        }
+    }
+
+    /// Augments the [`source`](Self::source) copy of an image on the host. All its layers get the same draws, so their
+    /// bands stay aligned.
+    pub(crate) fn apply(self, transform: Transform, sample: u32, image: Vec<u8>) -> Vec<u8> {
+        let (from, size) = (
+            self.source(transform),
+            self.smaller.unwrap_or(transform.size()),
+        );
+        let mut image = self.geometry(sample, from, size).apply(image, from, size);
         if self.kind == Augment::Randaugment {
-            let mut random = random("randaugment");
-            for _ in 0..OPERATIONS {
-                let operation = Operation::ALL[random.below(Operation::ALL.len() as u32) as usize];
-                operation.apply(random.chance(0.5), layer, size, &mut scratch);
+            let mut scratch = Vec::new();
+            for layer in image.chunks_exact_mut(3 * size.area()) {
+                let mut random = self.random(sample, "randaugment");
+                for _ in 0..OPERATIONS {
+                    let operation =
+                        Operation::ALL[random.below(Operation::ALL.len() as u32) as usize];
+                    operation.apply(random.chance(0.5), layer, size, &mut scratch);
+                }
             }
         }
+        image
     }
 
     /// Returns the region that random erasing removes from a sample, if any.
@@ -162,22 +174,6 @@ impl Augmentation {
 
     fn random(self, at: u32, transform: &str) -> Random {
         Random::of(self.seed, self.epoch, at, transform)
-    }
-}
-
-/// Flips an image horizontally, like torchvision's `hflip`.
-fn flip(image: &mut [u8], width: usize) {
-    for row in image.chunks_exact_mut(3 * width) {
-        let (pixels, _) = row.as_chunks_mut::<3>();
-        pixels.reverse();
-    }
-}
-
-/// Flips an image vertically, like torchvision's `vflip`.
-fn flip_vertically(image: &mut [u8], width: usize) {
-    let mut rows = image.chunks_exact_mut(3 * width);
-    while let (Some(upper), Some(lower)) = (rows.next(), rows.next_back()) {
-        upper.swap_with_slice(lower);
     }
 }
 

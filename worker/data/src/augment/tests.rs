@@ -1,5 +1,6 @@
 mod mixed;
 mod pixels;
+mod warped;
 
 use coordinator_core::shard::{Shares, epoch_order, shard};
 use proptest::prelude::*;
@@ -7,7 +8,7 @@ use settings::augment::Augment;
 use tch::{Device, Kind, Tensor};
 
 use super::*;
-use crate::{Batch, Cache, Images, Labels, Loader, Transform};
+use crate::{Batch, Cache, Labels, Loader, Transform};
 
 const CLASSES: u32 = 5;
 /// The global batch size.
@@ -31,7 +32,7 @@ fn noise(images: usize) -> Cache {
 /// Returns an epoch's global batches after `completed` steps, joined from ranks with these `shares`.
 fn steps(
     cache: &Cache,
-    augmentation: Augmentation,
+    (augmentation, on_device): (Augmentation, bool),
     order: &[u32],
     shares: &Shares,
     (completed, threads): (usize, usize),
@@ -54,8 +55,18 @@ fn steps(
             completed as u32,
             CLASSES,
         );
-        let (images, labels) = (Images::Augmented(images), labels.clone());
-        let loader = Loader::new(images, labels, batches.collect(), Device::Cpu, Kind::Float);
+        let images = if on_device {
+            images.on_device()
+        } else {
+            images
+        };
+        let loader = Loader::new(
+            images,
+            labels.clone(),
+            batches.collect(),
+            Device::Cpu,
+            Kind::Float,
+        );
         loader.unwrap().map(|batch| batch.unwrap()).collect()
     };
     let ranks: Vec<Vec<Batch>> = (0..shares.world_size()).map(load).collect();
@@ -114,13 +125,13 @@ proptest! {
     #[test]
     fn steps_are_the_same_on_any_ranks_and_threads_and_after_a_resume(
         augmentation in augmentation(), images in 1_usize..40, shares in shares(),
-        threads in 1_usize..4, completed in 0_usize..4,
+        threads in 1_usize..4, completed in 0_usize..4, on_device: bool,
     ) {
         let cache = noise(images);
         let all: Vec<u32> = (0..images as u32).collect();
         let order = epoch_order(&all, augmentation.seed, augmentation.epoch);
-        let alone = steps(&cache, augmentation, &order, &Shares::equal(1), (0, 1));
-        let ranks = steps(&cache, augmentation, &order, &shares, (completed, threads));
+        let alone = steps(&cache, (augmentation, on_device), &order, &Shares::equal(1), (0, 1));
+        let ranks = steps(&cache, (augmentation, on_device), &order, &shares, (completed, threads));
         prop_assert_eq!(ranks.len(), alone.len().saturating_sub(completed));
         for (ours, expected) in ranks.iter().zip(alone.iter().skip(completed)) {
             prop_assert_eq!(&ours.images, &expected.images);

@@ -18,7 +18,8 @@ use raster::survey::{self, Summary};
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 use worker_data::{
-    Batch, Batches, Cache, Loader, Manifest, Resident, Transform, demo, fits_in_memory,
+    Augmented, Batch, Batches, Cache, Labels, Loader, Manifest, Resident, Transform, demo,
+    fits_in_memory,
 };
 
 use self::images::ImageLink;
@@ -46,9 +47,8 @@ pub(super) struct Data {
 enum ImageLocation {
     /// Not yet decided. The choice is made before the first epoch on these images.
     Undecided,
-    /// The cache of decoded images in host memory.
-    Cpu,
-    Gpu(Box<Resident>),
+    /// The cache in host memory, apart from these copies in GPU memory.
+    Decided(Vec<Resident>),
 }
 
 impl Data {
@@ -161,47 +161,51 @@ impl Data {
     /// Rules out GPU memory unless all images are decoded in advance, because the copy must not start with decoding them.
     pub(super) fn reset_location(&mut self, streams: bool) {
         self.location = match streams || self.cache.capacity() < self.cache.images() {
-            true => ImageLocation::Cpu,
+            true => ImageLocation::Decided(Vec::new()),
             false => ImageLocation::Undecided,
         };
     }
 
-    /// Copies the decoded images to the GPU if they fit. It runs before the first epoch, when all workers
-    /// that share the cache have decoded their parts.
-    pub(super) fn choose_location(&mut self, compute: &Compute) -> Result<(), TrainError> {
+    /// Copies the decoded images to the GPU as far as they fit. It runs before the first epoch, when all workers
+    /// that share the cache have decoded their parts. `training` are the images of that epoch.
+    pub(super) fn choose_location(
+        &mut self,
+        compute: &Compute,
+        training: &Augmented,
+    ) -> Result<(), TrainError> {
         let ImageLocation::Undecided = self.location else {
             return Ok(());
         };
-        self.location = ImageLocation::Cpu;
+        self.location = ImageLocation::Decided(Vec::new());
         let Some(gpu) = compute.gpu() else {
             return Ok(());
         };
-        let image_bytes = self
-            .cache
-            .transform()
-            .preprocessing
-            .bytes_at(self.cache.size());
-        let needed = (self.cache.images() * image_bytes) as u64 + self.supervision.labels.bytes();
         let free = c10d::cuda::free_memory(gpu).map_err(device)?;
-        let (needed_mib, free_mib) = (needed >> 20, free >> 20);
-        if !fits_in_memory(needed, free) {
-            tracing::info!(
-                needed_mib,
-                free_mib,
-                "the decoded images stay in host memory: they need more than half of the free \
-                 GPU memory"
-            );
-            return Ok(());
+        let (cache, all) = (self.cache.share(compute.threads), &self.supervision);
+        let mut taken = all.soft_targets.as_ref().unwrap_or(&all.labels).bytes();
+        // Training reads more images than validation, so its copy comes first.
+        let for_crops = training
+            .source_on_device()
+            .filter(|size| *size != cache.size());
+        let mut copies = Vec::new();
+        for size in for_crops.into_iter().chain([cache.size()]) {
+            let needed = (cache.images() * cache.transform().preprocessing.bytes_at(size)) as u64;
+            let (needed_mib, free_mib) = (needed >> 20, free >> 20);
+            if fits_in_memory(taken + needed, free) {
+                copies.push(Resident::new(&cache, size, compute.device).map_err(loading)?);
+                taken += needed;
+                tracing::info!(%size, needed_mib, free_mib, "the decoded images are cached in GPU memory");
+            } else {
+                tracing::info!(
+                    %size,
+                    needed_mib,
+                    free_mib,
+                    "the decoded images stay in host memory: they need more than half of the free \
+                     GPU memory"
+                );
+            }
         }
-        let cache = self.cache.share(compute.threads);
-        let resident =
-            Resident::new(&cache, &self.supervision.labels, compute.device).map_err(loading)?;
-        tracing::info!(
-            needed_mib,
-            free_mib,
-            "the decoded images are cached in GPU memory"
-        );
-        self.location = ImageLocation::Gpu(Box::new(resident));
+        self.location = ImageLocation::Decided(copies);
         Ok(())
     }
 
@@ -212,13 +216,28 @@ impl Data {
         compute: &Compute,
         kind: Kind,
     ) -> Result<Batches, TrainError> {
-        if let ImageLocation::Gpu(resident) = &self.location {
-            let batches = resident.batches(batches, kind).map(Batches::Resident);
-            return batches.map_err(internal);
+        let images = Augmented::plain(self.cache.share(compute.threads));
+        self.batches_of(images, &self.supervision.labels, batches, compute, kind)
+    }
+
+    /// Returns a loader of `batches` of these `images` and `labels`, from GPU memory if a copy there serves them.
+    pub(super) fn batches_of(
+        &self,
+        images: Augmented,
+        labels: &Labels,
+        batches: Vec<Vec<u32>>,
+        compute: &Compute,
+        kind: Kind,
+    ) -> Result<Batches, TrainError> {
+        if let ImageLocation::Decided(copies) = &self.location
+            && let Some(copy) = copies.iter().find(|copy| copy.serves(&images))
+        {
+            let gathered = copy
+                .batches(images, labels, batches, kind)
+                .map_err(loading)?;
+            return Ok(Batches::Resident(Box::new(gathered)));
         }
-        let images = worker_data::Images::Cached(self.cache.share(compute.threads));
-        let labels = self.supervision.labels.clone();
-        let loader = Loader::new(images, labels, batches, compute.device, kind);
+        let loader = Loader::new(images, labels.clone(), batches, compute.device, kind);
         loader.map(Batches::Loaded).map_err(internal)
     }
 

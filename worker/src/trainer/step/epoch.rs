@@ -6,16 +6,17 @@ use std::time::{Instant, SystemTime};
 use c10d::HostCopy;
 use common::trace::{Span, Spans};
 use protocol::{EpochPlan, EpochReport, Phases};
+use settings::augment::AugmentOn;
 use settings::training::Head;
 use tch::Tensor;
 use worker_control::{Done, Stepped, TrainError};
-use worker_data::{Augmentation, Augmented, Batches, Images, Loader};
+use worker_data::{Augmentation, Augmented, Batches};
 
 use super::graph::StepKind;
 use crate::trainer::all_reduce::group::RankHandle;
 use crate::trainer::context::Context;
 use crate::trainer::data::feature_cache::FeatureCache;
-use crate::trainer::failure::{device, internal};
+use crate::trainer::failure::device;
 use crate::trainer::replica::Replica;
 use crate::trainer::validation::evaluate::Validation;
 use crate::trainer::validation::precise_batch_norm::PreciseBatchNorm;
@@ -56,7 +57,13 @@ impl EpochRun {
         replica: &Replica,
         cache: &mut FeatureCache,
     ) -> Result<Self, TrainError> {
-        context.data.choose_location(&context.compute)?;
+        let augmentation = Augmentation::new(
+            &context.settings.training,
+            context.settings.seed,
+            plan.epoch,
+        );
+        let augmented = augmented(context, augmentation, plan);
+        context.data.choose_location(&context.compute, &augmented)?;
         let (settings, data, compute) = (context.settings, &context.data, &context.compute);
         // Each of several GPUs has its own cache and gets other images in every epoch, so nearly every step would miss.
         if (rank.is_alone() || compute.gpu().is_none()) && replica.frozen_stages() > 0 {
@@ -65,29 +72,17 @@ impl EpochRun {
             cache.close();
         }
         cache.stored = context.stored_features(replica);
-        let augmentation = Augmentation::new(&settings.training, settings.seed, plan.epoch);
         let is_probe = plan.epoch == 1 && settings.training.head == Head::Probe;
         let is_changed = augmentation.is_some() && !is_probe;
         let steps = batches(plan, false);
         // A probe has been fitted before its steps, which only report its loss, and must get unchanged images.
-        let soft_targets = data.supervision.soft_targets.as_ref().filter(|_| !is_probe);
-        let training = if is_changed || soft_targets.is_some() {
-            // These batches are made on the CPU, even if the validation images are on the GPU.
-            let (lists, kind) = (batches(plan, augmentation.mixes()), replica.image_kind());
-            let classes = data.manifest.classes.len() as u32;
-            let images = data.cache.share(compute.threads);
-            let images = Augmented::new(images, augmentation, plan.completed, classes);
-            let labels = soft_targets.unwrap_or(&data.supervision.labels).clone();
-            let loader = Loader::new(
-                Images::Augmented(images),
-                labels,
-                lists,
-                compute.device,
-                kind,
-            );
-            Batches::Loaded(loader.map_err(internal)?)
-        } else {
+        let training = if is_probe {
             context.batches(replica, steps.clone())?
+        } else {
+            let all = &data.supervision;
+            let labels = all.soft_targets.as_ref().unwrap_or(&all.labels);
+            let lists = batches(plan, augmentation.mixes());
+            data.batches_of(augmented, labels, lists, compute, replica.image_kind())?
         };
         // The keys of all steps are copied to the device at once, because each copy waits for a GPU.
         let keys = settings.sample_keys(plan.epoch, &steps.concat(), compute.device);
@@ -183,6 +178,21 @@ impl EpochRun {
                 .with("validation_seconds", report.phases.validation),
             Err(reason) => span.failed(reason),
         });
+    }
+}
+
+/// Returns the training images of the epoch, which are augmented where `--augment-on` says.
+fn augmented(context: &Context<'_>, augmentation: Augmentation, plan: &EpochPlan) -> Augmented {
+    let (data, compute) = (&context.data, &context.compute);
+    let (cache, classes) = (
+        data.cache.share(compute.threads),
+        data.manifest.classes.len() as u32,
+    );
+    let images = Augmented::new(cache, augmentation, plan.completed, classes);
+    match context.settings.training.augment_on {
+        AugmentOn::Device => images.on_device(),
+        AugmentOn::Auto if compute.gpu().is_some() => images.on_device(),
+        AugmentOn::Auto | AugmentOn::Host => images,
     }
 }
 

@@ -13,7 +13,7 @@ use models::preprocessing::{Preprocessing, Resize};
 use protocol::{Activity, Precision, TrialSetup};
 use tch::Tensor;
 use worker_control::TrainError;
-use worker_data::{Augmentation, Augmented, Cache, Images, Loader, Transform};
+use worker_data::{Augmentation, Augmented, Cache, Loader, Transform};
 
 use super::context::Context;
 use super::failure::{collective, internal, loading};
@@ -104,7 +104,7 @@ impl<'a> Trial<'a> {
         let images = Augmented::new(cache, augmentation, 0, self.subset.weights.len() as u32);
         let (labels, kind) = (self.subset.labels.clone(), self.replica.image_kind());
         let device = self.replica.device();
-        Loader::new(Images::Augmented(images), labels, batches, device, kind).map_err(loading)
+        Loader::new(images, labels, batches, device, kind).map_err(loading)
     }
 
     /// Pairs the `features` of `samples` with their targets, for the images that could be decoded. Returns those

@@ -2,7 +2,7 @@
 //! `tests/fixtures/record_augment.py`.
 
 use super::super::crop::resized;
-use super::super::flip;
+use super::super::geometry::flip;
 use super::super::operations::Operation;
 use super::super::part::Region;
 

@@ -10,7 +10,7 @@ use std::fmt::Debug;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::num::NonZeroU64;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use dataset::image_file::ReadError;
@@ -170,23 +170,24 @@ impl Cache {
         }
     }
 
-    /// Decodes those of `samples` that the cache lacks, and returns the checksums and the errors of all.
-    /// `progress` receives the number of images done.
-    pub fn fill(
+    /// Decodes those of `samples` that the cache lacks. Returns the checksums and the errors of all, and what the
+    /// decoding threads make of the pixels of each with `inspect`, or `None` for one that cannot be decoded.
+    pub fn fill<T: Send>(
         &self,
         samples: &[u32],
-        progress: impl Fn(usize) + Sync,
-    ) -> Result<Decoded, DataError> {
+        inspect: impl Fn(&[u8]) -> T + Sync,
+    ) -> Result<(Decoded, Vec<Option<T>>), DataError> {
         let batches = Vec::from_iter(samples.chunks(CHUNK).map(Vec::from));
-        let (done, mut all) = (AtomicUsize::new(0), Decoded::default());
-        let count = |_, _| progress(done.fetch_add(1, Ordering::Relaxed) + 1);
-        self.read(&batches, false, count, |reads, _| {
-            for read in &reads {
+        let (mut all, mut results) = (Decoded::default(), Vec::new());
+        let inspect = |_, pixels: Vec<u8>| inspect(&pixels);
+        self.read(&batches, false, inspect, |reads, inspected| {
+            for (read, result) in reads.iter().zip(inspected) {
                 self.shared.note(read, &mut all);
+                results.push(read.error.is_none().then_some(result));
             }
             Ok(true)
         })?;
-        Ok(all)
+        Ok((all, results))
     }
 
     /// Returns the result of `read` for the file of each of `samples` that can be read.
@@ -378,11 +379,13 @@ impl Shared {
         };
         let bytes = bytes.map_err(DecodeError::from);
         let checksum = bytes.as_deref().ok().map(checksum::of);
-        let pixels = bytes.and_then(|bytes| decode::decode_bytes(&bytes, transform));
-        if let (Ok(pixels), Some(checksum), true) = (&pixels, checksum, file.stores) {
-            let record = [pixels, &checksum.get().to_le_bytes()[..]].concat();
+        let mut pixels = bytes.and_then(|bytes| decode::decode_bytes(&bytes, transform));
+        if let (Ok(record), Some(checksum), true) = (&mut pixels, checksum, file.stores) {
+            record.reserve_exact(CHECKSUM_BYTES);
+            record.extend(checksum.get().to_le_bytes());
             // An image that cannot be stored is decoded again when it is needed.
             let _ = self.records.put(0, file.sample, record);
+            record.truncate(transform.bytes());
         }
         let (image, error) = match pixels {
             Ok(pixels) => (pixels, None),

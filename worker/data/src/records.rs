@@ -9,6 +9,8 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt};
 
+use rustix::buffer::spare_capacity;
+
 use super::{available_memory, checksum};
 
 /// The maximum number of bytes on a disk. The file system does not report a Kubernetes volume's `sizeLimit`,
@@ -55,18 +57,25 @@ impl Records {
 
     /// Returns the record of an image, if a complete one with this length and key exists.
     pub fn get(&self, key: u64, image: u32, length: usize) -> Option<Vec<u8>> {
-        let mut bytes = vec![0; length + CHECKSUM_BYTES];
         let at = self.start + u64::from(image) * Self::size(length);
-        self.file.read_exact_at(&mut bytes, at).ok()?;
-        let found = bytes.split_off(length);
+        let mut found = [0; CHECKSUM_BYTES];
+        (self.file.read_exact_at(&mut found, at + length as u64)).ok()?;
+        // A record that was never written is not worth reading.
+        if found == [0; CHECKSUM_BYTES] {
+            return None;
+        }
+        let mut bytes = Vec::with_capacity(length);
+        rustix::io::pread(&self.file, spare_capacity(&mut bytes), at).ok()?;
+        bytes.truncate(length);
         (found == keyed_checksum(key ^ self.owner, &bytes)).then_some(bytes)
     }
 
     /// Writes the record of an image.
-    pub fn put(&self, key: u64, image: u32, mut bytes: Vec<u8>) -> io::Result<()> {
+    pub fn put(&self, key: u64, image: u32, bytes: &[u8]) -> io::Result<()> {
         let at = self.start + u64::from(image) * Self::size(bytes.len());
-        bytes.extend(keyed_checksum(key ^ self.owner, &bytes));
-        self.file.write_all_at(&bytes, at)
+        self.file.write_all_at(bytes, at)?;
+        let checksum = keyed_checksum(key ^ self.owner, bytes);
+        self.file.write_all_at(&checksum, at + bytes.len() as u64)
     }
 
     /// Fails once the records use as much space as remains free, or reach their size limit on a disk.
@@ -110,8 +119,8 @@ mod tests {
         let file = tempfile::tempfile().unwrap();
         let open = |owner| Records::new(file.try_clone().unwrap(), owner);
         let [one, other, stranger] = ["run", "run", "next run"].map(open);
-        one.put(7, 1, b"ant".into()).unwrap();
-        one.put(7, 2, b"bee".into()).unwrap();
+        one.put(7, 1, b"ant").unwrap();
+        one.put(7, 2, b"bee").unwrap();
         file.write_all_at(b"s", 2 * Records::size(3)).unwrap();
         let found = [0, 1, 2, 3].map(|image| other.get(7, image, 3));
         assert_eq!(found, [None, Some(b"ant".to_vec()), None, None]);
@@ -128,8 +137,8 @@ mod tests {
             open("first"),
             open("second").starting_at(2 * Records::size(3)),
         );
-        first.put(7, 1, b"ant".into()).unwrap();
-        second.put(7, 0, b"wasp".into()).unwrap();
+        first.put(7, 1, b"ant").unwrap();
+        second.put(7, 0, b"wasp").unwrap();
         assert_eq!(first.get(7, 1, 3).unwrap(), b"ant");
         assert_eq!(second.get(7, 0, 4).unwrap(), b"wasp");
     }

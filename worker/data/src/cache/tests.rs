@@ -58,7 +58,9 @@ pub(crate) fn noise(images: usize, bad: usize, transform: Transform) -> Cache {
     for image in 0..images {
         let record = (0..length).map(|at| ((image * length + at) * 37 % 251) as u8);
         let records = &cache.shared.records;
-        records.put(0, image as u32, record.collect()).unwrap();
+        records
+            .put(0, image as u32, &Vec::from_iter(record))
+            .unwrap();
     }
     cache
 }
@@ -99,7 +101,9 @@ fn filling_and_decoding_on_demand_find_the_same_pixels_checksums_and_bad_files()
     let (filled, heard) = open(&file(3, SMALL), "run", &manifest, SMALL);
     // The second call answers from the cache.
     for _ in 0..2 {
-        assert_eq!(filled.fill(&[2, 1, 0], |_| ()).unwrap(), expected);
+        let (decoded, levels) = filled.fill(&[2, 1, 0], |pixels| pixels[0]).unwrap();
+        assert_eq!(decoded, expected);
+        assert_eq!(levels, [Some(120), None, Some(40)]);
     }
     assert_eq!(levels(&filled, &[2, 0, 2]), [120, 40, 120]);
     assert_eq!(heard.take(), (vec![2, 1, 0, 1], vec![]));

@@ -136,7 +136,7 @@ impl FeatureCache {
                 let mut bytes = vec![0; images.len() * length];
                 outputs.f_copy_data_u8(&mut bytes, outputs.numel())?;
                 for (image, record) in images.iter().zip(bytes.chunks(length)) {
-                    records.put(self.key, *image, record.to_vec())?;
+                    records.put(self.key, *image, record)?;
                 }
             }
         }

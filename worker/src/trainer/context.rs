@@ -15,6 +15,7 @@ use super::data::Data;
 use super::failure::weights_failure;
 use super::link::{Download, Link, Outgoing, Scanned};
 use super::machine::device::{self, Compute};
+use super::machine::threads::side_by_side;
 use super::machine::{locality, processors};
 use super::replica::Replica;
 use super::setup::{Settings, Setup};
@@ -34,13 +35,18 @@ pub(super) struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    /// Selects the device and opens the data set.
+    /// Selects the device, which loads the libraries of a GPU, and meanwhile opens the data set.
     pub(super) fn open(
         setup: &'a Setup,
         link: &'a Link,
         activity: &'a ActivityTracker,
     ) -> Result<Self, TrainError> {
-        let mut compute = device::choose(setup.settings.device)?;
+        let (data, compute) = side_by_side(
+            "scan",
+            || Data::open(setup, link),
+            || device::choose(setup.settings.device),
+        )?;
+        let mut compute = compute?;
         // An earlier training thread of this process may have left its memory reserved.
         compute.empty_cache()?;
         let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
@@ -51,7 +57,7 @@ impl<'a> Context<'a> {
             link,
             activity,
             compute,
-            data: Data::open(setup, link)?,
+            data: data?,
             profile: InputProfile::default(),
             downloads: RefCell::default(),
         })

@@ -1,5 +1,6 @@
-//! What this worker runs on: its [`device`], its [`processors`], and its [place in the network](locality).
+//! What this worker runs on: its [`device`], its [`processors`] and [`threads`], and its [place in the network](locality).
 
 pub(super) mod device;
 pub(super) mod locality;
 pub mod processors;
+pub(super) mod threads;

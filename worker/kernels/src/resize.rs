@@ -238,10 +238,11 @@ mod avx2 {
                     .map(|x| halves(weight(x), weight(x + 1))),
             );
         }
-        let rows = |rows: &[u8], scaled: &mut [u8]| match pairs {
-            1 => scale_rows::<1>(rows, &starts, &all, scaled),
-            2 => scale_rows::<2>(rows, &starts, &all, scaled),
-            _ => scale_rows::<0>(rows, &starts, &all, scaled),
+        let quads = quads(&starts, &all, pairs);
+        let rows = |rows: &[u8], scaled: &mut [u8]| match (&quads, pairs) {
+            (Some(quads), 1) => scale_quads::<1>(rows, quads, scaled),
+            (Some(quads), _) => scale_quads::<2>(rows, quads, scaled),
+            (None, _) => scale_rows(rows, &starts, &all, scaled),
         };
         let mut paired = Vec::new();
         let add = |rows: &[u8], taps: &[Tap], scaled: &mut [u8]| {
@@ -295,15 +296,84 @@ mod avx2 {
         }
     }
 
-    /// The horizontal pass in AVX2. Each 256-bit register holds two rows, one per 128-bit lane. `PAIRS` is the
-    /// number of `weights` per pixel, or 0 for any number.
+    /// Four adjacent bytes of an output row, whose inputs lie within 16 bytes.
+    #[derive(Clone, Copy, Default)]
+    struct Quad {
+        /// The offset of those 16 bytes in a row.
+        start: usize,
+        /// For each pair of taps: the shuffle that makes 16-bit pairs of their levels, and both [`Halves`].
+        pairs: [[[i32; 4]; 3]; 2],
+    }
+
+    /// Rearranges the horizontal filter for [`scale_quads`]. Returns `None` if it shrinks too much for that.
+    fn quads(starts: &[usize], weights: &[Halves], pairs: usize) -> Option<Vec<[Quad; 4]>> {
+        /// The bits of a shuffle that clear the upper byte of both levels.
+        const WIDEN: i32 = 0x8000_8000_u32.cast_signed();
+        let bytes = 3 * starts.len();
+        let mut quads = (pairs <= 2).then(|| vec![[Quad::default(); 4]; bytes.div_ceil(16)])?;
+        for (quad, first) in quads
+            .as_flattened_mut()
+            .iter_mut()
+            .zip((0..bytes).step_by(4))
+        {
+            let outputs = [0, 1, 2, 3].map(|at| (first + at).min(bytes - 1));
+            let inputs = outputs.map(|byte| starts[byte / 3] + byte % 3);
+            quad.start = inputs.into_iter().min()?;
+            for (pair, [shuffle, upper, lower]) in quad.pairs[..pairs].iter_mut().enumerate() {
+                for at in 0..4 {
+                    let left = (inputs[at] - quad.start + 6 * pair) as i32;
+                    if left + 3 >= 16 {
+                        return None;
+                    }
+                    shuffle[at] = WIDEN | left | (left + 3) << 16;
+                    [upper[at], lower[at]] = weights[outputs[at] / 3 * pairs + pair];
+                }
+            }
+        }
+        Some(quads)
+    }
+
+    /// The horizontal pass of a filter with one or two `PAIRS` of taps. It computes 16 bytes of each row at a time.
+    /// Each 256-bit register holds two rows, one per 128-bit lane.
     #[target_feature(enable = "avx2")]
-    fn scale_rows<const PAIRS: usize>(
-        rows: &[u8],
-        starts: &[usize],
-        weights: &[Halves],
-        scaled: &mut [u8],
-    ) {
+    fn scale_quads<const PAIRS: usize>(rows: &[u8], quads: &[[Quad; 4]], scaled: &mut [u8]) {
+        let (length, row) = (rows.len() / ROWS, scaled.len() / ROWS);
+        assert!(16 * quads.len() <= row);
+        // SAFETY: the array is as long as half a vector.
+        let both = |four: &[i32; 4]| unsafe {
+            _mm256_loadu2_m128i(four.as_ptr().cast(), four.as_ptr().cast())
+        };
+        for (number, quads) in quads.iter().enumerate() {
+            let mut sums = [[Sums::new(); 4]; 2];
+            for (at, quad) in quads.iter().enumerate() {
+                assert!(quad.start + 16 <= length);
+                for (two, sums) in sums.iter_mut().enumerate() {
+                    // SAFETY: there are four rows, and each has 16 bytes from the start of the quad on.
+                    let pixels = unsafe {
+                        let row = rows.as_ptr().add(2 * two * length + quad.start);
+                        _mm256_loadu2_m128i(row.add(length).cast(), row.cast())
+                    };
+                    for [shuffle, upper, lower] in &quad.pairs[..PAIRS] {
+                        let levels = _mm256_shuffle_epi8(pixels, both(shuffle));
+                        sums[at].add_each(levels, [both(upper), both(lower)]);
+                    }
+                }
+            }
+            for (two, [a, b, c, d]) in sums.into_iter().enumerate() {
+                // SAFETY: there are four rows, and each has room for all quads.
+                unsafe {
+                    let place = scaled.as_mut_ptr().add(2 * two * row + 16 * number);
+                    let levels = _mm256_packus_epi16(a.pack(b), c.pack(d));
+                    _mm256_storeu2_m128i(place.add(row).cast(), place.cast(), levels);
+                }
+            }
+        }
+    }
+
+    /// The horizontal pass of any filter, one pixel at a time. Each 256-bit register holds two rows, one per 128-bit
+    /// lane.
+    #[target_feature(enable = "avx2")]
+    fn scale_rows(rows: &[u8], starts: &[usize], weights: &[Halves], scaled: &mut [u8]) {
         // Shuffles two adjacent pixels into 16-bit pairs per channel, with a fourth channel of zeros.
         let pairs = |at: i8| {
             let [r, g, b] = [at, at + 1, at + 2];
@@ -315,11 +385,7 @@ mod avx2 {
         let (left, right) = (pairs(0), pairs(6));
         let length = rows.len() / ROWS;
         let row = scaled.len() / ROWS;
-        let pairs = if PAIRS == 0 {
-            weights.len() / starts.len()
-        } else {
-            PAIRS
-        };
+        let pairs = weights.len() / starts.len();
         assert!(3 * starts.len() < row);
         for (pixel, (&start, weights)) in starts.iter().zip(weights.chunks_exact(pairs)).enumerate()
         {
@@ -373,9 +439,15 @@ mod avx2 {
 
         /// Adds a pair of 16-bit levels to each sum.
         #[target_feature(enable = "avx2")]
-        fn add(&mut self, pairs: __m256i, weights: Halves) {
+        fn add(&mut self, pairs: __m256i, [upper, lower]: Halves) {
+            self.add_each(pairs, [_mm256_set1_epi32(upper), _mm256_set1_epi32(lower)]);
+        }
+
+        /// Like [`Self::add`], with other weights for each sum.
+        #[target_feature(enable = "avx2")]
+        fn add_each(&mut self, pairs: __m256i, weights: [__m256i; 2]) {
             for (sum, half) in self.0.iter_mut().zip(weights) {
-                *sum = _mm256_add_epi32(*sum, _mm256_madd_epi16(pairs, _mm256_set1_epi32(half)));
+                *sum = _mm256_add_epi32(*sum, _mm256_madd_epi16(pairs, half));
             }
         }
 
@@ -401,7 +473,7 @@ mod tests {
             .map(|at| ((at * at) >> 7) as u8)
             .collect();
         for (width, height) in [(61, 83), (7, 83), (61, 5), (1, 1)] {
-            for size in [1, 24, 100] {
+            for size in [1, 24, 30, 31, 45, 61, 100] {
                 let across = AxisFilter::new(width, size, 0..size);
                 let down = AxisFilter::new(height, size, 0..size);
                 let mut pixels = vec![0; 3 * (size * size) as usize];

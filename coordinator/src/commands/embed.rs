@@ -22,10 +22,10 @@ use coordinator_job::output::{Output, print, print_to_stderr, printable_path};
 use coordinator_job::weights::backbone;
 use dataset::image_file::ImageFile;
 use dataset::manifest::Companions;
+use input::spreadsheet::{path_cell, text_cell};
 
 use crate::rows::file::{OutputFile, check_extension};
 use crate::rows::row_files::RowFiles;
-use crate::rows::table::{path_cell, text_cell};
 
 /// The header of the list of paths, and that of a list in which some rows have a warning.
 const LIST_HEADERS: [&str; 2] = ["path\n", "path,warning\n"];

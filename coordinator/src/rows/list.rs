@@ -5,9 +5,8 @@ use std::path::{PathBuf, absolute};
 
 use dataset::image_file::ImageFile;
 use dataset::manifest::Manifest;
+use input::spreadsheet::text_cell;
 use scoring::Objective;
-
-use super::table::text_cell;
 
 /// A further column: its heading, and a cell for each image. Neither may need quotes.
 pub(crate) type Column = (&'static str, Vec<String>);

@@ -5,4 +5,5 @@ pub mod class_name;
 pub mod content;
 pub mod file_name;
 pub mod format;
+pub mod spreadsheet;
 pub mod text;

@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use crate::groups::ImageGroups;
+
 /// The 97.5th percentile of the standard normal distribution, which gives a two-sided 95 % interval.
 const Z: f64 = 1.959_963_984_540_054;
 /// Classes are unbalanced if the largest has at least this many times the images of the smallest.
@@ -69,10 +71,7 @@ impl Accuracy {
         if self.total == 0 {
             return [0.0, 1.0];
         }
-        let (correct, total) = (self.correct as f64, self.total as f64);
-        let centre = correct + Z * Z / 2.0;
-        let radius = Z * (correct * (total - correct) / total + Z * Z / 4.0).sqrt();
-        [centre - radius, centre + radius].map(|bound| (bound / (total + Z * Z)).clamp(0.0, 1.0))
+        wilson(self.correct as f64, self.total as f64)
     }
 
     /// Formats the interval as `95 % CI 86.8 to 95.3 %`.
@@ -85,6 +84,28 @@ impl Accuracy {
     pub fn unbalanced(&self) -> Option<Balance> {
         self.balance.filter(|balance| balance.is_unbalanced)
     }
+}
+
+fn wilson(correct: f64, total: f64) -> [f64; 2] {
+    let centre = correct + Z * Z / 2.0;
+    let radius = Z * (correct * (total - correct) / total + Z * Z / 4.0).sqrt();
+    [centre - radius, centre + radius].map(|bound| (bound / (total + Z * Z)).clamp(0.0, 1.0))
+}
+
+/// Returns the 95 % interval of the accuracy on images in `groups`, given whether each is right. It is Wilson's interval
+/// for the effective sample size: the number of independent images that would vary as much as these groups do.
+pub(crate) fn interval_in_groups(hits: &[bool], groups: &ImageGroups) -> Option<[f64; 2]> {
+    let hits: Vec<f64> = hits.iter().copied().map(f64::from).collect();
+    let (correct, images) = (hits.iter().sum::<f64>(), hits.len() as f64);
+    let accuracy = correct / images;
+    let effective = if groups.are_independent() || correct == 0.0 || correct == images {
+        // Equal results do not show how alike the images of a group are, so each group counts once.
+        groups.count() as f64
+    } else {
+        let margin = groups.margin_of_sum(&hits)? / images;
+        (accuracy * (1.0 - accuracy) * (Z / margin).powi(2)).min(images)
+    };
+    Some(wilson(accuracy * effective, effective))
 }
 
 /// Formats the accuracy as `91.98 % (95 % CI 86.8 to 95.3 %, 162 images)`. For unbalanced classes, `; balanced
@@ -109,6 +130,7 @@ impl fmt::Display for Accuracy {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::groups::simulation::{noise, rate};
 
     fn of(correct: u64, total: u64) -> Accuracy {
         Accuracy::from_classes(&[(correct, total)])
@@ -127,6 +149,25 @@ mod tests {
                 assert!((found - expected).abs() < 1e-6, "{accuracy:?}: {found}");
             }
         }
+    }
+
+    #[test]
+    fn only_the_interval_in_groups_covers_the_accuracy_of_correlated_images() {
+        let groups = ImageGroups::new((0..240).map(|image| image / 12));
+        let [by_image, by_group] = [&ImageGroups::independent(240), &groups].map(|assumed| {
+            rate(2000, |random| {
+                // A standard normal number exceeds -1 with a probability of 84.13 %.
+                let margins = noise(&groups, 0.5, random).into_iter();
+                let hits: Vec<bool> = margins.map(|margin| margin > -1.0).collect();
+                let [low, high] = interval_in_groups(&hits, assumed).unwrap();
+                (low..=high).contains(&0.8413)
+            })
+        });
+        println!("{by_image} by image, {by_group} by group");
+        assert!(by_image < 0.75 && (0.92..0.98).contains(&by_group));
+
+        let all_right = interval_in_groups(&[true; 240], &groups);
+        assert_eq!(all_right, Some(of(20, 20).interval()));
     }
 
     #[test]

@@ -3,8 +3,8 @@
 
 use protocol::SplitMix64;
 
-/// The 97.5th percentile of the standard normal distribution.
-pub(crate) const Z: f64 = 1.96;
+use crate::groups::ImageGroups;
+
 /// The number of cells that all resamples together should not exceed, since a run waits for them before it ends.
 const CELLS: usize = 50_000_000;
 
@@ -22,15 +22,40 @@ pub(crate) fn resamples(rows: usize, outputs: usize) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// Returns the 95 % confidence interval of `value` within its range. There is none if the `resampled` values are all
-/// equal, as they are for a perfect score, because an interval of zero width would claim certainty.
-pub(crate) fn interval(
-    value: f64,
-    resampled: impl Iterator<Item = f64>,
-    [low, high]: [f64; 2],
-) -> Option<[f64; 2]> {
-    let error = standard_error(resampled)?;
-    Some([(value - Z * error).max(low), (value + Z * error).min(high)])
+/// The resamples behind confidence intervals. By default there are none, which gives no interval.
+#[derive(Default)]
+pub(crate) struct Resamples {
+    /// How often each image occurs in each resample.
+    pub(crate) counts: Vec<Vec<u8>>,
+    error_factor: Option<f64>,
+}
+
+impl Resamples {
+    /// Draws whole `groups` of images, each of which has so many `outputs`.
+    pub(crate) fn of(groups: &ImageGroups, outputs: usize) -> Self {
+        let cells_per_group = outputs * groups.numbers().len() / groups.count().max(1);
+        let of_images = |counts: Vec<u8>| {
+            let numbers = groups.numbers().iter();
+            numbers.map(|group| counts[*group]).collect()
+        };
+        let drawn = resamples(groups.count(), cells_per_group);
+        Self {
+            counts: drawn.into_iter().map(of_images).collect(),
+            error_factor: groups.error_factor(),
+        }
+    }
+
+    /// Returns the 95 % confidence interval of `value` within its range. There is none if the `resampled` values are all
+    /// equal, as they are for a perfect score, because an interval of zero width would claim certainty.
+    pub(crate) fn interval(
+        &self,
+        value: f64,
+        resampled: impl Iterator<Item = f64>,
+        [low, high]: [f64; 2],
+    ) -> Option<[f64; 2]> {
+        let margin = self.error_factor? * standard_error(resampled)?;
+        Some([(value - margin).max(low), (value + margin).min(high)])
+    }
 }
 
 /// Returns the standard deviation of the finite `resampled` values, or `None` if they are all equal.

@@ -1,8 +1,12 @@
 //! Evaluates a single-label model from its confusion matrix. As in scikit-learn's `classification_report`, a ratio
 //! whose denominator is zero is 0, and the macro average covers the classes that occur as a label or as a prediction.
 
+use std::iter::zip;
+
+use crate::accuracy::interval_in_groups;
 use crate::confusion::{Confusion, Evaluated};
 use crate::evaluation::{Estimate, Estimates, Evaluation, Mistake, OutputEvaluation};
+use crate::groups::ImageGroups;
 use crate::metric::Metric;
 
 impl From<Evaluated> for Mistake {
@@ -14,6 +18,20 @@ impl From<Evaluated> for Mistake {
             predicted: (-image.loss).exp(),
             loss: image.loss,
             confused_with: Some(image.predicted),
+        }
+    }
+}
+
+impl Evaluated {
+    /// Evaluates an image of the class `truth`, given the `probabilities` of all classes. A tie goes to the first class.
+    pub fn of(sample: u32, truth: u32, probabilities: &[f64]) -> Self {
+        let highest = probabilities.iter().copied().fold(0.0, f64::max);
+        let predicted = probabilities.iter().position(|own| *own == highest);
+        Self {
+            sample,
+            truth,
+            predicted: predicted.unwrap_or(0) as u32,
+            loss: -probabilities[truth as usize].ln(),
         }
     }
 }
@@ -89,6 +107,35 @@ impl Evaluation {
         }
         let top5 = top5_correct as f64 / confusion.samples() as f64;
         Self::from(confusion).with_top5(Some(top5))
+    }
+
+    /// Evaluates a row of `probabilities` for each of the `samples`, which have these `labels`. The interval of the
+    /// accuracy allows for the images' `groups`.
+    pub fn of_probabilities(
+        samples: &[u32],
+        labels: &[u32],
+        probabilities: &[f64],
+        groups: &ImageGroups,
+    ) -> Self {
+        let classes = probabilities.len() / samples.len();
+        let rows = || zip(labels, probabilities.chunks(classes));
+        let images: Vec<Evaluated> = zip(samples, rows())
+            .map(|(sample, (label, row))| Evaluated::of(*sample, *label, row))
+            .collect();
+        let is_among_five = |(label, row): &(&u32, &[f64])| {
+            let own = row[**label as usize];
+            row.iter().filter(|other| **other > own).count() < 5
+        };
+        let top5_correct = rows().filter(is_among_five).count() as u64;
+        let hits: Vec<bool> = images
+            .iter()
+            .map(|one| one.truth == one.predicted)
+            .collect();
+        let mut evaluation = Self::of_classes(classes as u32, images, top5_correct);
+        if let Some(accuracy) = evaluation.metrics.get_mut(&Metric::Accuracy) {
+            accuracy.interval = interval_in_groups(&hits, groups);
+        }
+        evaluation
     }
 
     /// Lists every misclassified one of the `images` in descending order of loss, in place of the worst few.

@@ -5,8 +5,8 @@ use std::iter::{repeat_n, zip};
 
 use serde::{Deserialize, Serialize};
 
-use crate::bootstrap::{self, Z};
-use crate::groups::critical_values;
+use crate::bootstrap;
+use crate::groups::Z;
 use crate::{ImageGroups, Metric, Truth};
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -34,7 +34,9 @@ impl Difference {
         } else {
             let gains =
                 zip(before, after).map(|(before, after)| f64::from(*after) - f64::from(*before));
-            margin_of_sum(&gains.collect::<Vec<_>>(), groups).map(|margin| margin.max(Z * error))
+            groups
+                .margin_of_sum(&gains.collect::<Vec<_>>())
+                .map(|margin| margin.max(Z * error))
         };
         let bounds = |margin: f64| {
             [-margin, margin].map(|margin| ((gained - lost + margin) / images).clamp(-1.0, 1.0))
@@ -80,12 +82,9 @@ impl Difference {
             .into_iter()
             .map(change);
         let [before, after] = [before, after].map(|outputs| truth.headline(outputs));
-        let factor = if groups.are_independent() {
-            Some(Z)
-        } else {
-            factor_for(groups)
-        };
-        let margin = factor.zip(bootstrap::standard_error(changes));
+        let margin = groups
+            .error_factor()
+            .zip(bootstrap::standard_error(changes));
         let margin = margin.map(|(factor, error)| factor * error);
         Self {
             metric: Metric::headline(truth.objective),
@@ -105,25 +104,6 @@ impl Difference {
         let [low, high] = self.interval?;
         (low > 0.0 || high < 0.0).then_some((low > 0.0) != self.metric.lower_is_better())
     }
-}
-
-/// Returns the multiple of a standard error between `groups` that gives a 95 % interval. Few groups understate that error,
-/// which Student's t and Bessel's correction make up for.
-fn factor_for(groups: &ImageGroups) -> Option<f64> {
-    let [_, t] = critical_values(groups.count())?;
-    let count = groups.count() as f64;
-    Some(t * (count / (count - 1.0)).sqrt())
-}
-
-/// Returns the 95 % margin of the sum of the images' `values`, from its cluster-robust standard error.
-fn margin_of_sum(values: &[f64], groups: &ImageGroups) -> Option<f64> {
-    let mean = values.iter().sum::<f64>() / values.len() as f64;
-    let mut residuals = vec![0.0; groups.count()];
-    for (group, value) in zip(groups.numbers(), values) {
-        residuals[*group] += value - mean;
-    }
-    let variance: f64 = residuals.iter().map(|residual| residual * residual).sum();
-    Some(factor_for(groups)? * variance.sqrt())
 }
 
 #[cfg(test)]

@@ -3,7 +3,10 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
+use std::iter::zip;
 
+/// The 97.5th percentile of the standard normal distribution.
+pub(crate) const Z: f64 = 1.96;
 /// Degrees of freedom, with the 95th and the 97.5th percentile of Student's t-distribution for them.
 #[rustfmt::skip]
 const STUDENT_T: [(usize, [f64; 2]); 18] = [
@@ -60,6 +63,28 @@ impl ImageGroups {
     /// Returns the number of each image's group.
     pub fn numbers(&self) -> &[usize] {
         &self.numbers
+    }
+
+    /// Returns the multiple of a standard error between the groups that gives a 95 % interval. Few groups understate that
+    /// error, which Student's t and Bessel's correction make up for.
+    pub(crate) fn error_factor(&self) -> Option<f64> {
+        if self.are_independent() {
+            return Some(Z);
+        }
+        let [_, t] = critical_values(self.count)?;
+        let count = self.count as f64;
+        Some(t * (count / (count - 1.0)).sqrt())
+    }
+
+    /// Returns the 95 % margin of the sum of the images' `values`, from its cluster-robust standard error.
+    pub(crate) fn margin_of_sum(&self, values: &[f64]) -> Option<f64> {
+        let mean = values.iter().sum::<f64>() / values.len() as f64;
+        let mut residuals = vec![0.0; self.count];
+        for (group, value) in zip(&self.numbers, values) {
+            residuals[*group] += value - mean;
+        }
+        let variance: f64 = residuals.iter().map(|residual| residual * residual).sum();
+        Some(self.error_factor()? * variance.sqrt())
     }
 }
 

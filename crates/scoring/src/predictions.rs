@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use protocol::{Objective, OutputStats, Targets};
 
-use crate::bootstrap;
+use crate::bootstrap::Resamples;
 use crate::column::{Cell, Scorer};
 use crate::confusion::MISTAKES;
 use crate::evaluation::{
     Estimate, Estimates, Evaluation, Mistake, OutputEvaluation, PendingIntervals, Tuning,
 };
+use crate::groups::ImageGroups;
 use crate::metric::Metric;
 use crate::multi_label::MultiLabel;
 use crate::regression::Regression;
@@ -35,14 +36,23 @@ impl Evaluation {
     #[must_use]
     pub fn bootstrap(self) -> Self {
         match &self.pending {
-            Some(pending) => pending.evaluate(),
+            Some(pending) => pending.evaluate(&ImageGroups::independent(pending.samples.len())),
+            None => self,
+        }
+    }
+
+    /// Like [`bootstrap`](Self::bootstrap), but resamples whole `groups` of images.
+    #[must_use]
+    pub fn bootstrap_groups(self, groups: &ImageGroups) -> Self {
+        match &self.pending {
+            Some(pending) => pending.evaluate(groups),
             None => self,
         }
     }
 }
 
 impl PendingIntervals {
-    fn evaluate(&self) -> Evaluation {
+    fn evaluate(&self, groups: &ImageGroups) -> Evaluation {
         let predictions = Predictions {
             objective: self.objective,
             samples: Vec::from_iter(
@@ -52,7 +62,7 @@ impl PendingIntervals {
             ),
             outputs: &self.outputs,
         };
-        let resamples = bootstrap::resamples(self.samples.len(), self.stats.len());
+        let resamples = Resamples::of(groups, self.stats.len());
         predictions.run(&self.stats, self.tuning, &resamples)
     }
 }
@@ -158,11 +168,11 @@ impl Predictions<'_> {
         });
         Evaluation {
             pending: pending.map(Arc::new),
-            ..self.run(stats, tuning, &[])
+            ..self.run(stats, tuning, &Resamples::default())
         }
     }
 
-    fn run(&self, stats: &[OutputStats], tuning: Tuning, resamples: &[Vec<u8>]) -> Evaluation {
+    fn run(&self, stats: &[OutputStats], tuning: Tuning, resamples: &Resamples) -> Evaluation {
         let (scorer, rows, width) = (self.scorer(), self.samples.len(), stats.len());
         let mut evaluation = Evaluation {
             samples: rows as u64,
@@ -187,7 +197,7 @@ impl Predictions<'_> {
             }));
             let with_margin = |margin| OutputStats { margin, ..stats };
             let mut table = scorer.metrics(&constant, &with_margin(None), &once);
-            for counts in [&once].into_iter().chain(resamples) {
+            for counts in [&once].into_iter().chain(&resamples.counts) {
                 table.extend(scorer.metrics(&column, &with_margin(margin), counts));
             }
             means.add(&table);
@@ -201,17 +211,17 @@ impl Predictions<'_> {
                 known: column.len() as u64,
                 positives: (!is_numeric)
                     .then(|| column.iter().filter(|cell| cell.truth != 0.0).count() as u64),
-                metrics: self.estimates(&table),
+                metrics: self.estimates(&table, resamples),
                 points: plotted.map(|cell| [cell.truth, cell.output]).collect(),
             });
         }
-        evaluation.metrics = self.estimates(&means.finish());
+        evaluation.metrics = self.estimates(&means.finish(), resamples);
         evaluation.mistakes = self.mistakes(&evaluation.output_stats());
         evaluation
     }
 
     /// Reads a table with a column for each metric. Its rows are the baseline, the model, and then the resamples.
-    fn estimates(&self, table: &[f64]) -> Estimates {
+    fn estimates(&self, table: &[f64], resamples: &Resamples) -> Estimates {
         let metrics = Metric::all_of(self.objective);
         let estimate = |(at, metric): (usize, &Metric)| {
             let mut values = table.iter().copied().skip(at).step_by(metrics.len());
@@ -219,7 +229,7 @@ impl Predictions<'_> {
             let value = values.next().filter(|value| value.is_finite())?;
             let estimate = Estimate {
                 value,
-                interval: bootstrap::interval(value, values, metric.range()),
+                interval: resamples.interval(value, values, metric.range()),
                 baseline,
             };
             Some((*metric, estimate))
@@ -259,5 +269,33 @@ impl Means {
 
     fn finish(self) -> Vec<f64> {
         self.0.into_iter().map(|(sum, count)| sum / count).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::groups::simulation::{noise, rate};
+
+    #[test]
+    fn only_a_bootstrap_of_whole_groups_covers_the_error_of_correlated_images() {
+        let groups = ImageGroups::new((0..120).map(|image| image / 8));
+        let target = Targets::from_iter([(0, 0.0)]);
+        let [by_image, by_group] = [&ImageGroups::independent(120), &groups].map(|assumed| {
+            rate(300, |random| {
+                let errors = noise(&groups, 0.5, random).into_iter();
+                let predictions = Predictions {
+                    objective: Objective::Regression,
+                    samples: (0..120).map(|sample| (sample, &target)).collect(),
+                    outputs: &Vec::from_iter(errors.map(|error| 10.0 + error as f32)),
+                };
+                let evaluation = predictions.evaluate(&[OutputStats::default()]);
+                let mae = evaluation.bootstrap_groups(assumed).metrics[&Metric::Mae];
+                let [low, high] = mae.interval.unwrap();
+                (low..=high).contains(&10.0)
+            })
+        });
+        println!("{by_image} by image, {by_group} by group");
+        assert!(by_image < 0.75 && (0.92..0.98).contains(&by_group));
     }
 }

@@ -90,6 +90,17 @@ class Run:
         return candidates.read(self._records(), self.url or str(self.path))
 
     @property
+    def cross_validation(self) -> dict[str, Any] | None:
+        """For a sweep with `folds`, the pooled `metrics` and the `folds` of the winner, as in `cross-validation.json`.
+
+        `predictions` is the path of the CSV file with the out-of-fold prediction for each image.
+        """
+        file = self.path / "cross-validation.json"
+        if not file.is_file():
+            return None
+        return {**json.loads(file.read_text(encoding="utf-8")), "predictions": file.with_name("out-of-fold.csv")}
+
+    @property
     def stages(self) -> list[Stage]:
         """The stages of the run's job in their order, or an empty list if the run has no `plan.json`."""
         return stages.read(self._records())

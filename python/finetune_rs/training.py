@@ -67,7 +67,8 @@ def sweep(
     Args:
         data: As for `train`.
         vary: The values of each setting, such as `{"lr": [1e-4, 1e-3], "model": ["resnet18", "convnext_tiny"]}`.
-        folds: The number of folds in which each combination is cross-validated.
+        folds: The number of folds in which each combination is cross-validated. It needs no `vary`. The run's
+            `cross_validation` has the winner's pooled results, and `ensemble=folds` joins its folds.
         model: As for `train`.
         verbose: Whether to print the progress and the leaderboard.
         settings: As for `train`. They hold for all candidates.

@@ -39,6 +39,7 @@ pub(crate) fn spec(workers: usize, local_ranks: u32) -> RunSpec {
         fixed_split: None,
         inherited: UsedImages::default(),
         has_earlier_model: false,
+        is_fold: false,
         unlabelled: 0,
         balance: false,
         exchange: Default::default(),

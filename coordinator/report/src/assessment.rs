@@ -10,6 +10,7 @@ use coordinator_core::event::{FinishedEpoch, ListedFile, StopReason, TestFigures
 use coordinator_core::split::FlippedClasses;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
+use rundir::cross_validation::CrossValidation;
 use rundir::{
     Comparison, Delivered, EarlierModel, MistakeImage, RunState, Split, StoreError, StoredRun,
 };
@@ -23,6 +24,8 @@ use crate::trade_off::lag;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum SetKind {
     Test,
+    /// All training and validation images, each predicted by the fold of a sweep that has held it out.
+    OutOfFold,
     /// Images of which none has trained the linear probe that predicted it.
     CrossValidated,
     #[default]
@@ -36,6 +39,7 @@ impl SetKind {
     pub fn name(self) -> &'static str {
         match self {
             Self::Test => "test",
+            Self::OutOfFold => "out-of-fold",
             Self::CrossValidated => "cross-validated",
             Self::Validation => "validation",
             Self::Other => "evaluation",
@@ -117,6 +121,10 @@ pub struct Assessment {
     pub delivered: Delivered,
     /// The model that the figures of the test set describe.
     pub tested: Delivered,
+    /// Whether the run predicts with an ensemble of folds, which has trained on the validation images.
+    pub joins_folds: bool,
+    /// The pooled folds of a sweep. They are among the `sets` too, unless the run has trained on since.
+    pub cross_validation: Option<CrossValidation>,
     pub leaks: Leaks,
     /// The score of the initial weights, if an earlier run trained them.
     pub earlier: Option<(SetKind, EarlierModel)>,
@@ -281,6 +289,8 @@ impl Assessment {
         };
         assessment.delivered = run.delivered();
         assessment.tested = run.tested();
+        assessment.joins_folds = run.joins_folds();
+        assessment.add_cross_validation(run);
         let metric = Metric::headline(assessment.objective);
         assessment
             .data_warnings
@@ -298,6 +308,18 @@ impl Assessment {
             }
         }
         Ok(Some(assessment))
+    }
+
+    fn add_cross_validation(&mut self, run: &StoredRun) {
+        // A damaged file costs only these figures.
+        self.cross_validation = run.cross_validation().unwrap_or_default();
+        if let Some(pooled) = &self.cross_validation
+            && pooled.describes(run)
+        {
+            let set = EvaluatedSet::new(SetKind::OutOfFold, pooled.evaluation.clone(), None);
+            self.sets.push(set);
+            self.sets.sort_by_key(|set| set.kind);
+        }
     }
 
     fn of_weights(run: &StoredRun, test: Option<TestFigures>) -> Result<Option<Self>, StoreError> {
@@ -392,9 +414,10 @@ impl Assessment {
         sets.filter(|set| !set.evaluation.outputs.is_empty())
     }
 
-    /// Returns the set for a display that has room for one table: the cross-validated one, or else the first.
+    /// Returns the set for a display that has room for one table: one that pools several folds, or else the first.
     pub fn main_set(&self) -> Option<&EvaluatedSet> {
-        self.set(SetKind::CrossValidated)
+        self.set(SetKind::OutOfFold)
+            .or(self.set(SetKind::CrossValidated))
             .or_else(|| self.detailed_sets().next())
     }
 }

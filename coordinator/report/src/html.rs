@@ -6,6 +6,7 @@
 mod confusion;
 mod curves;
 mod events;
+mod folds;
 mod home;
 mod inputs;
 mod leaderboard;
@@ -67,6 +68,7 @@ pub fn render(report: &Report) -> String {
         .is_some_and(|kind| kind != "none");
     let sections = [
         trade_off::section(report),
+        results.and_then(folds::section),
         results.and_then(|results| mistakes::section(results, &report.run.path)),
         report
             .inputs

@@ -243,7 +243,7 @@ fn notes(study: &StudyRecord, objective: Objective, finished: usize) -> Vec<Stri
     let images = match study.folds {
         1 => "The figures are those of the validation set".to_owned(),
         folds => format!(
-            "The figures are means over {folds} folds, and the model of a configuration is its first fold's"
+            "The figures are means over {folds} folds, each at its best epoch, and the model of a configuration is its first fold's"
         ),
     };
     let scaled = if objective.has_classes() {

@@ -8,6 +8,7 @@ pub mod duplicates;
 mod earlier;
 pub mod facts;
 mod flips;
+mod folds;
 pub mod html;
 pub mod leaderboard;
 mod phases;

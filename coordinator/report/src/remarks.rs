@@ -6,6 +6,7 @@ use rundir::Delivered;
 use scoring::{Doubt, FEW_PER_LABEL, Metric};
 
 use crate::assessment::{Assessment, Detection, EvaluatedSet, SetKind};
+use crate::folds;
 use crate::rounds::{COMPARISON_TITLE, describe_comparison};
 use crate::scores::{format_number, format_value, percent};
 use crate::wording::Wording;
@@ -30,6 +31,9 @@ impl Assessment {
             self.since_review
                 .as_ref()
                 .map(|comparison| (COMPARISON_TITLE, describe_comparison(comparison))),
+            self.set(SetKind::OutOfFold)
+                .and(self.cross_validation.as_ref())
+                .map(|pooled| ("Folds", folds::remark(pooled))),
             self.other_model(),
             self.earlier_model().map(|text| ("Earlier model", text)),
             self.is_refitted.then(|| (REFIT, REFITTED.to_owned())),
@@ -50,6 +54,9 @@ impl Assessment {
                 "a candidate of the teacher's job fits the limits and beats the student, so the run predicts with \
                  delivered/best.safetensors, which these figures describe; best.safetensors is the student".to_owned(),
             ),
+            (Delivered::Ensemble(size), tested) if self.joins_folds => {
+                ("Ensemble", folds::ensemble_remark(size, tested == self.delivered))
+            }
             (_, Delivered::Ensemble(size)) => (
                 "Ensemble",
                 format!(
@@ -119,7 +126,9 @@ impl Assessment {
     pub(crate) fn weakness(&self, set: &EvaluatedSet) -> Option<Doubt> {
         let is_outweighed = set.kind == SetKind::Validation
             && set.evaluation.has_few_images()
-            && self.set(SetKind::CrossValidated).is_some();
+            && (self.set(SetKind::OutOfFold))
+                .or(self.set(SetKind::CrossValidated))
+                .is_some();
         set.evaluation.weakness().filter(|_| !is_outweighed)
     }
 
@@ -127,7 +136,7 @@ impl Assessment {
     fn reference(&self, set: &EvaluatedSet) -> Option<&EvaluatedSet> {
         match set.kind {
             SetKind::Test | SetKind::Other => None,
-            SetKind::Validation => self.set(SetKind::Test),
+            SetKind::OutOfFold | SetKind::Validation => self.set(SetKind::Test),
             SetKind::CrossValidated => self.set(SetKind::Test).or(self.set(SetKind::Validation)),
         }
     }
@@ -141,7 +150,7 @@ impl Assessment {
             SetKind::Validation => self.leaks.describe(0, samples),
             SetKind::Test => self.leaks.describe(1, samples),
             SetKind::CrossValidated => self.leaks.describe_across_folds(samples),
-            SetKind::Other => Vec::new(),
+            SetKind::OutOfFold | SetKind::Other => Vec::new(),
         };
         let (kind, remedy) = match leaks.is_empty() {
             true => kind_and_remedy(doubts.first()?),
@@ -274,7 +283,7 @@ impl Assessment {
         }
         notes.push(Wording::of(self.objective).baseline);
         let outputs = || evaluation.outputs.iter();
-        let has_tuned = matches!(set.kind, SetKind::Validation | SetKind::CrossValidated);
+        let has_tuned = !matches!(set.kind, SetKind::Test | SetKind::Other);
         if has_tuned && outputs().any(|output| output.stats.threshold.is_some()) {
             notes.push(
                 "Precision, recall and F1 are optimistic: these images chose the thresholds.",

@@ -10,6 +10,7 @@ mod breakdowns;
 pub mod checkpoints;
 mod checksums;
 mod copy;
+pub mod cross_validation;
 mod delivered;
 mod epochs;
 mod error;
@@ -110,6 +111,10 @@ pub const HUB_CONFIG: &str = "config.json";
 pub const REPORT: &str = "report.html";
 pub const LOGS: &str = "logs";
 pub const STUDY: &str = "study.json";
+/// The pooled metrics of a sweep's folds.
+pub const CROSS_VALIDATION: &str = "cross-validation.json";
+/// The predictions behind [`CROSS_VALIDATION`].
+pub const OUT_OF_FOLD: &str = "out-of-fold.csv";
 /// The folder of the run directories of a study's candidates.
 pub const CANDIDATES: &str = "candidates";
 /// The settings of the linear probe that an older version of `--recipe auto` trained if its fine-tuning lost.

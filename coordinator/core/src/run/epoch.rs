@@ -104,7 +104,7 @@ impl Run {
             self.history.prefer(epoch);
             improved = true;
         }
-        if improved && self.spec.scope == Scope::Candidate {
+        if self.spec.is_fold || improved && self.spec.scope == Scope::Candidate {
             breakdown.outputs = self.dataset.evaluator().validation_outputs(&chunks);
         }
         let result = self.result(&finished, &breakdown, improved, &reports);

@@ -13,6 +13,7 @@
 //! A candidate that starts again resumes from its checkpoint, so its result depends neither on its workers nor on the
 //! other candidates. [`rank`] then orders the results.
 
+mod folds;
 mod pool;
 mod ranking;
 #[cfg(test)]
@@ -21,6 +22,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+pub use folds::{FoldEpochs, pooled_epoch};
 use pool::Pool;
 pub use pool::Worker;
 pub use ranking::{Score, Standing, rank};

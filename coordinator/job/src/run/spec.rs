@@ -139,6 +139,7 @@ pub fn run_spec(config: &RunConfig) -> RunSpec {
     let distillation = annotations.and_then(|annotations| annotations.distillation.as_ref());
     RunSpec {
         scope: Scope::Whole,
+        is_fold: false,
         workers: config.workers,
         local_ranks: config.local_workers() as u32,
         min_workers: config.min_workers,

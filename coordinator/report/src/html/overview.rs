@@ -189,6 +189,9 @@ fn meaning(set: &EvaluatedSet, has_warnings: bool) -> Option<String> {
         SetKind::Test => {
             " The test images were held out from training and from the choice of the model, so expect about this on new images like them."
         }
+        SetKind::OutOfFold => {
+            " Each image was predicted by a fold that was trained without it, so expect about this from one such model on new images from the same source."
+        }
         SetKind::CrossValidated => {
             " Each image was predicted by a classifier that was fitted without it, so expect about this on new images from the same source."
         }

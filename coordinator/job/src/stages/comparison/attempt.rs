@@ -159,6 +159,7 @@ impl Attempt {
         let job = &self.lineup.config;
         let mut run_spec = RunSpec {
             scope: Scope::Candidate,
+            is_fold: self.study.folds > 1,
             local_ranks: self.local_workers.len() as u32,
             // The study decides how many workers the run gets. A replacement may join before a loss is noticed.
             max_workers: 2 * config.max_workers,

@@ -11,6 +11,7 @@ mod attempt;
 mod candidate;
 mod driver;
 mod lineup;
+mod out_of_fold;
 mod outputs;
 mod publisher;
 mod remote_workers;
@@ -165,6 +166,13 @@ impl Comparison {
         record.winner = Some(winner + 1);
         record.ensemble_advice = block_in_place(|| advise_ensemble(&self.lineup, record));
         block_in_place(|| add_latencies(&self.lineup, record));
+        if record.folds > 1
+            && let Some(reason) =
+                block_in_place(|| out_of_fold::store(&publisher.store, record, winner))?
+        {
+            let line = format!("no out-of-fold predictions: {reason}");
+            self.driver.observers.progress.say(&printable(&line));
+        }
         publisher.store.write_study(record)?;
         let candidate = &self.lineup.candidates[winner];
         // Remote workers are all welcome, but this machine needs to start only those of one candidate.

@@ -43,6 +43,7 @@ fn spec() -> RunSpec {
         division_asked: Vec::new(),
         fixed_split: None,
         has_earlier_model: false,
+        is_fold: false,
         unlabelled: 0,
         balance: false,
         objective: Default::default(),

@@ -13,7 +13,9 @@ use report::wording::Wording;
 use report::words::{bytes, duration, retry};
 use rundir::surplus::JobSize;
 use rundir::tensorboard::TENSORBOARD;
-use rundir::{BAD_FILES, BEST_WEIGHTS, CONFIG, LOGS, METRICS, MISTAKES, PREDICTIONS, REPORT};
+use rundir::{
+    BAD_FILES, BEST_WEIGHTS, CONFIG, LOGS, METRICS, MISTAKES, OUT_OF_FOLD, PREDICTIONS, REPORT,
+};
 use scoring::{Metric, Objective};
 
 use super::wrap::hanging;
@@ -299,8 +301,8 @@ fn results(summary: &Summary, style: Style) -> Vec<Row> {
     rows
 }
 
-/// Returns the metrics and the loss of each set. Only one row is no detail: the headline metric of the test set, or else
-/// that of the validation set.
+/// Returns the metrics and the loss of each set. All are details, except the headline metric of a sweep's pooled folds,
+/// and that of the test set or else the validation set.
 fn figures(results: &Assessment, epoch: u32, style: Style) -> Vec<Row> {
     let title = Metric::headline(results.objective).title();
     let leading = (results.set(SetKind::Test)).map_or(SetKind::Validation, |test| test.kind);
@@ -308,7 +310,7 @@ fn figures(results: &Assessment, epoch: u32, style: Style) -> Vec<Row> {
     for set in &results.sets {
         let name = set.kind.name();
         let headline = set.headline();
-        let part = if set.kind == leading {
+        let part = if [leading, SetKind::OutOfFold].contains(&set.kind) {
             Part::Result
         } else {
             Part::Detail
@@ -316,7 +318,9 @@ fn figures(results: &Assessment, epoch: u32, style: Style) -> Vec<Row> {
         rows.push(match set.kind {
             SetKind::Validation if style == Style::Brief => part.row(title, headline),
             SetKind::Validation => part.row(title, format!("{headline}, after epoch {epoch}")),
-            SetKind::CrossValidated => part.row(name, format!("{title} {headline}")),
+            SetKind::OutOfFold | SetKind::CrossValidated => {
+                part.row(name, format!("{title} {headline}"))
+            }
             _ => part.row(format!("{name} {title}"), headline),
         });
         if results.main_set().is_some_and(|main| main.kind == set.kind) {
@@ -333,12 +337,16 @@ fn figures(results: &Assessment, epoch: u32, style: Style) -> Vec<Row> {
 }
 
 /// The output files that the summary lists, with their descriptions. Files that few users need are omitted.
-const OUTPUT_FILES: [(&str, &str); 9] = [
+const OUTPUT_FILES: [(&str, &str); 10] = [
     (REPORT, "a report with all metrics and the worst mistakes"),
     (BEST_WEIGHTS, "the trained weights"),
     (
         PREDICTIONS,
         "validation images with their predictions and heat maps",
+    ),
+    (
+        OUT_OF_FOLD,
+        "each image's prediction by the fold that held it out",
     ),
     (MISTAKES, "the images of the worst mistakes, for the report"),
     (METRICS, "losses, metrics and times, one line per epoch"),

@@ -1,13 +1,17 @@
 """Sweeps, and the candidates of a run."""
 
+import csv
+import json
 import re
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import onnxruntime
 import pytest
 from PIL import Image
+from sklearn import metrics
 from support import TINY, programs
 
 import finetune_rs as ft
@@ -40,6 +44,7 @@ def test_a_sweep_with_a_wrong_grid_is_refused(photos):
 
 def test_an_ordinary_run_has_no_candidates(run):
     assert run.candidates == []
+    assert run.cross_validation is None
 
 
 def write_list(photos, task):
@@ -81,6 +86,43 @@ def test_an_ensemble_predicts_and_exports_the_mean_of_its_members(photos, task, 
         exported = onnxruntime.InferenceSession(run.export("model.onnx")).run(None, {"images": np.asarray(image)[None]})
         assert exported[0][0] == pytest.approx([values[name] for name in run.classes], rel=0.02, abs=0.01)
         assert run.evaluate()["loss"] != members[0].evaluate()["loss"]
+
+
+@pytest.mark.parametrize("task", ["single-label", "multi-label", "regression"])
+def test_pooled_folds_agree_with_scikit_learn_and_calibrate_their_ensemble(photos: Path, task: str) -> None:
+    data = {"data": photos} if task == "single-label" else write_list(photos, task)
+    with ft.sweep(**data, folds=2, ensemble=2, **TINY | {"workers": 2, "lr": 1e-5}) as run:
+        pooled = run.cross_validation
+        assert pooled is not None
+        rows = list(csv.DictReader(pooled["predictions"].read_text().splitlines()))
+        assert len({row["path"] for row in rows}) == pooled["images"] == 36
+
+        def table(prefix: str) -> Any:
+            return np.array([[float(row[f"{prefix}_{name}"]) for name in run.classes] for row in rows])
+
+        if task == "single-label":
+            predicted = np.array(run.classes)[table("probability").argmax(axis=1)]
+            metric, expected = "accuracy", metrics.accuracy_score([row["label"] for row in rows], predicted)
+        elif task == "multi-label":
+            metric, expected = "map", metrics.average_precision_score(table("label"), table("probability"))
+        else:
+            metric, expected = "mae", metrics.mean_absolute_error(table("label"), table("predicted"))
+            # With one epoch, the pooled outputs are those of the ensemble's members. The margin is the 34th of 36 errors.
+            margins = [each["margin"] for each in json.loads(metadata(run.path / "ensemble.safetensors")["outputs"])]
+            assert margins == pytest.approx(np.sort(abs(table("label") - table("predicted")), axis=0)[33], rel=1e-3)
+        assert pooled["metrics"][metric]["value"] == pytest.approx(expected)
+        low, high = pooled["metrics"][metric]["interval"]
+        assert low <= expected <= high
+
+        image = Image.open(photos / rows[0]["path"])
+        with ft.Run(run.candidates[0].location) as first, ft.Run(run.candidates[1].location) as second:
+            assert outputs(run, image) == pytest.approx((outputs(first, image) + outputs(second, image)) / 2, abs=1e-3)
+        prediction = run.predict(image)
+        values = prediction.values if task == "regression" else prediction.probabilities
+        exported = onnxruntime.InferenceSession(run.export("model.onnx")).run(None, {"images": np.asarray(image)[None]})
+        assert exported[0][0] == pytest.approx([values[name] for name in run.classes], rel=0.02, abs=0.01)
+        with pytest.raises(ft.CommandError, match="no test set"):
+            run.evaluate()
 
 
 def outputs(run, image):

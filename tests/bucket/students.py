@@ -46,3 +46,14 @@ class Students(Scenario):
         self.assertIn("validation figures are its winner's", self.machine().run("compare", self.url))
         self.machine().run("ensemble", self.url, "--size=1")
         self.assertEqual(store().request("GET", f"{self.key}/test.json"), own)
+
+    def test_folds_are_pooled_and_another_machine_joins_them(self) -> None:
+        flags = ("--model=tiny", "--pretrained=none", "--epochs=2", "--test-fraction=0.2", "--folds=2")
+        self.machine().run("sweep", *DEMO, *flags, f"--run-dir={self.url}")
+        pooled = json.loads(store().request("GET", f"{self.key}/cross-validation.json"))
+        self.assertEqual(len(store().request("GET", f"{self.key}/out-of-fold.csv").splitlines()), pooled["images"] + 1)
+        other = self.machine()
+        other.run(*DEMO, "--model=tiny", "--pretrained=none", "--epochs=1")
+        self.assertIn("ensemble of 2 folds", other.run("ensemble", self.url))
+        test = json.loads(store().request("GET", f"{self.key}/test.json"))
+        self.assertEqual(json.loads(other.run("evaluate", self.url, "--json").splitlines()[-1])["loss"], test["test_loss"])

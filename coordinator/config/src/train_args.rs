@@ -53,7 +53,7 @@ pub struct TrainArgs {
 
     /// After a sweep or --recipe auto, combine up to K candidates into an ensemble, as `coordinator ensemble` does
     ///
-    /// That needs the worker program and the images on the coordinator's machine
+    /// After a sweep with --folds, it joins up to K folds of the winning configuration. It needs the worker program and the images on the coordinator's machine
     #[arg(long, value_name = "K", value_parser = whole::<u32>(2..=MAX_ENSEMBLE), conflicts_with = "folds")]
     pub ensemble: Option<u32>,
     #[command(flatten)]
@@ -65,6 +65,7 @@ pub struct TrainArgs {
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(mut_arg("folds", |folds| folds.help(FOLDS).conflicts_with(clap::builder::Resettable::Reset).help_heading(None)))]
+#[command(mut_arg("ensemble", |ensemble| ensemble.conflicts_with(clap::builder::Resettable::Reset)))]
 pub struct SweepArgs {
     /// A setting and its values, such as lr=1e-4,1e-3. Repeat it to train every combination
     ///
@@ -76,7 +77,7 @@ pub struct SweepArgs {
 }
 
 const FOLDS: &str = "Cross-validate: train each configuration K times, with another part of the training and validation \
-    images held out each time";
+    images held out each time. The winner's out-of-fold predictions are pooled. It needs no --vary";
 
 impl From<SweepArgs> for TrainArgs {
     fn from(SweepArgs { vary, mut train }: SweepArgs) -> Self {

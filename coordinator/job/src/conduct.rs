@@ -241,7 +241,9 @@ impl Conductor {
             let run = location(&config);
             let workers = WorkerArgs::of_job(&config);
             let result = match (task, plan.ensemble_size) {
-                (Task::Ensemble, Some(size)) => Some(ensemble::run(&run, size, &workers, output)?),
+                (Task::Ensemble, size @ Some(_)) => {
+                    Some(ensemble::run(&run, size, &workers, output)?)
+                }
                 (Task::Test, _) => match test::run(&run, &workers, output)? {
                     // No ensemble has replaced the best weights, whose test the summary has shown.
                     None => return test::of_best_weights(&run),

@@ -7,7 +7,6 @@ use coordinator_job::exit::Failure;
 use coordinator_job::inference::workers::WorkerArgs;
 use coordinator_job::output::{Output, print};
 use coordinator_job::stages::{ensemble, test};
-use scoring::ensemble::DEFAULT_SIZE;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -15,9 +14,9 @@ pub struct EnsembleArgs {
     /// Run directory of a sweep or of --recipe auto, or `latest` for the newest run in runs/ that has weights
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
-    /// Most candidates to combine. 1 removes the ensemble
-    #[arg(long, value_name = "K", default_value_t = DEFAULT_SIZE as u32, value_parser = settings::whole::<u32>(1..=MAX_ENSEMBLE))]
-    pub size: u32,
+    /// Most candidates to combine. 1 removes the ensemble [default: 3; after --folds, all folds up to 16]
+    #[arg(long, value_name = "K", value_parser = settings::whole::<u32>(1..=MAX_ENSEMBLE))]
+    pub size: Option<u32>,
     #[command(flatten)]
     pub workers: WorkerArgs,
 }
@@ -26,6 +25,8 @@ const AFTER_HELP: &str = "\
 The ensemble starts with the winner, and takes further candidates for as long as they lower the validation loss. \
 predict, evaluate and the ONNX export then use it, and the run's test figures are those of the ensemble. \
 best.safetensors stays the winner alone.
+
+After a sweep with --folds, the ensemble joins the folds of the winning configuration, and only a test set can score it.
 
 Examples:
   coordinator ensemble latest --size 4

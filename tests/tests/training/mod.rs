@@ -5,6 +5,7 @@ pub(crate) mod backbones;
 mod delivered;
 mod determinism;
 mod flips;
+mod folds;
 mod frozen;
 pub(crate) mod own_models;
 mod phases;

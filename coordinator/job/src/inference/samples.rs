@@ -130,7 +130,7 @@ fn split_of(run: &StoredRun, is_data_named: bool) -> Result<rundir::Split, Failu
         run: run.path.clone(),
     })?;
     let model = run.path.join(run.delivered().file());
-    if is_data_named && weight_files::metadata(&model, "refit").is_some() {
+    if is_data_named && (weight_files::metadata(&model, "refit").is_some() || run.joins_folds()) {
         split.train.append(&mut split.validation);
     }
     Ok(split)

@@ -1,14 +1,16 @@
-//! Combines the best candidates of a study into the model with which its run predicts.
+//! Combines the best candidates of a study, or the folds of its winner, into the model with which its run predicts.
 
 use std::path::{Path, PathBuf};
 
+use coordinator_config::MAX_ENSEMBLE;
+use coordinator_core::words::count;
 use export::{Ensemble, Trained};
 use input::text::printable;
 use report::scores::{format_value, loss};
 use rundir::study::StudyRecord;
-use rundir::{CANDIDATES, Delivered, ENSEMBLE, VALIDATED_HEADS, exports};
-use scoring::ensemble::{CONTENDERS_PER_MEMBER, select};
-use scoring::{Metric, Truth};
+use rundir::{CANDIDATES, Delivered, ENSEMBLE, StoredRun, VALIDATED_HEADS, exports};
+use scoring::ensemble::{CONTENDERS_PER_MEMBER, DEFAULT_SIZE, select};
+use scoring::{Metric, OutputStats, Truth};
 
 use crate::exit::Failure;
 use crate::export::best_model;
@@ -23,108 +25,210 @@ use crate::stored::run_change::{change_run, update_documents};
 const REFITTED: &str =
     "head has seen the validation images, and the checkpoint from before is gone";
 
-/// Combines up to `size` candidates of the run that is called `name`, and returns the result.
+/// Combines up to `size` candidates of the run that is called `name`, and returns the result. By default, these are
+/// [`DEFAULT_SIZE`] candidates, or all folds of a cross-validated winner.
 pub fn run(
     name: &Path,
-    size: u32,
+    size: Option<u32>,
     workers: &WorkerArgs,
     output: &Output,
 ) -> Result<String, Failure> {
     let run = find::existing(name, Needs::Weights)?;
-    let location = bucket::cache::origin(&run);
-    let (study, order) = contenders(&run, size, output)?;
+    let study = decided_study(&run, output)?;
     if Delivered::of(&run) == Delivered::Candidate {
         return Ok(
             "no ensemble: the run predicts with a candidate of its teacher's job".to_owned(),
         );
     }
-    if order.len() < 2 {
-        store(&location, None, None, output)?;
-        return Ok("no ensemble: the run predicts with its best weights alone".to_owned());
-    }
-    let samples = Samples::of(&run, None, None, &CellArgs::default())?;
-    // The winner may have trained on since the study.
-    let location_of = |number: usize| {
-        if study.winner == Some(number) {
-            location.clone()
-        } else {
-            location.join(CANDIDATES).join(number.to_string())
-        }
+    let size = match (size, study.folds) {
+        (Some(size), _) => size as usize,
+        (None, 1) => DEFAULT_SIZE,
+        (None, _) => MAX_ENSEMBLE as usize,
     };
-    let mut counter = output.counter("candidates", order.len())?;
-    let score = |number, model: &Trained| Scored::new(number, model, &samples, workers);
-    let Some(scored) = score_usable(&study, &order, location_of, score, &mut counter, output)?
-    else {
-        return Ok(format!("no new ensemble: the winner's {REFITTED}"));
+    let builder = Builder {
+        location: bucket::cache::origin(&run),
+        run,
+        study,
+        workers,
+        output,
     };
-    counter.name_step("choosing the members");
-    // Keep any existing ensemble, because it cannot be rebuilt without its candidates.
-    if scored.len() == 1 {
-        return Ok("no new ensemble: no other candidate can be used".to_owned());
+    let contenders = contenders(&builder.study, size);
+    if contenders.len() < 2 {
+        store(&builder.location, None, None, output)?;
+        Ok("no ensemble: the run predicts with its best weights alone".to_owned())
+    } else if builder.study.folds > 1 {
+        builder.join_folds(&contenders)
+    } else {
+        builder.choose(&contenders, size)
     }
-    let winner = Weights::find(&find::best_weights(&run)?)?;
-    let truth = Truth {
-        objective: winner.objective,
-        labels: &Vec::from_iter(samples.files.iter().map(|(_, label)| *label)),
-        targets: &samples.targets,
-        stats: &winner.outputs,
-    };
-    let outputs = Vec::from_iter(scored.iter().map(|candidate| candidate.outputs.clone()));
-    let (members, mean) = select(&outputs, size as usize, |outputs| truth.loss(outputs));
-    if members.len() == 1 {
-        store(&location, None, None, output)?;
-        return Ok(
-            "no ensemble: no other candidate lowers the winner's validation loss".to_owned(),
-        );
-    }
-
-    let members = Vec::from_iter(members.iter().map(|index| &scored[*index]));
-    let (temperature, stats) = truth.calibrate(&mean);
-    let average = |read: &dyn Fn(&Scored) -> Result<Trained, Failure>| {
-        let mut models = members
-            .iter()
-            .map(|member| read(member))
-            .collect::<Result<Vec<_>, _>>()?;
-        Ensemble::average(models.remove(0), models, temperature, &stats).map_err(Failure::internal)
-    };
-    let ensemble =
-        average(&|member| Ok(best_model(&find::trained(&location_of(member.number))?.path)?.1))?;
-    let is_refitted = ensemble.members().any(Trained::is_refitted);
-    let validated = is_refitted.then(|| average(&Scored::model)).transpose()?;
-    store(&location, Some(&ensemble), validated.as_ref(), output)?;
-    drop(counter);
-    print(&summary(&study, &members, &mean, temperature, &truth))?;
-    if is_refitted {
-        print("They are of the heads before the refit. The ensemble has the refitted heads.\n")?;
-    }
-    Ok(result(members.len(), &mean, &truth))
 }
 
-/// Scores the candidates in this `order` that can be used. Returns `None` if the winner's validated head is gone.
-fn score_usable(
-    study: &StudyRecord,
-    order: &[usize],
-    location_of: impl Fn(usize) -> PathBuf,
-    score: impl Fn(usize, &Trained) -> Result<Scored, Failure>,
-    counter: &mut Counter,
-    output: &Output,
-) -> Result<Option<Vec<Scored>>, Failure> {
-    let mut scored = Vec::new();
-    for number in order.iter().map(|index| index + 1) {
-        let is_winner = study.winner == Some(number);
-        match validated_model(&location_of(number)) {
-            Ok(Some(model)) => scored.push(score(number, &model)?),
-            Ok(None) if is_winner => return Ok(None),
-            Ok(None) => output.note(&format!("candidate {number} is left out: its {REFITTED}")),
-            Err(failure) if is_winner || failure.code.is_retryable() => return Err(failure),
-            Err(failure) => output.note(&format!(
-                "candidate {number} is left out: {}",
-                failure.message
-            )),
+struct Builder<'a> {
+    /// The directory of the run, or of its local copy.
+    run: PathBuf,
+    /// The directory or the URL of the run.
+    location: PathBuf,
+    study: StudyRecord,
+    workers: &'a WorkerArgs,
+    output: &'a Output,
+}
+
+impl Builder<'_> {
+    /// Builds the ensemble of up to `size` of the `contenders` that has the lowest loss on their shared validation set.
+    fn choose(&self, contenders: &[usize], size: usize) -> Result<String, Failure> {
+        let samples = Samples::of(&self.run, None, None, &CellArgs::default())?;
+        let mut counter = self.output.counter("candidates", contenders.len())?;
+        let score = |number, model: &Trained| Scored::new(number, model, &samples, self.workers);
+        let scored = match self.score_usable(contenders, score, &mut counter)? {
+            Ok(scored) => scored,
+            Err(reason) => return Ok(reason),
+        };
+        counter.name_step("choosing the members");
+        let winner = Weights::find(&find::best_weights(&self.run)?)?;
+        let truth = Truth {
+            objective: winner.objective,
+            labels: &Vec::from_iter(samples.files.iter().map(|(_, label)| *label)),
+            targets: &samples.targets,
+            stats: &winner.outputs,
+        };
+        let outputs = Vec::from_iter(scored.iter().map(|candidate| candidate.outputs.clone()));
+        let (members, mean) = select(&outputs, size, |outputs| truth.loss(outputs));
+        if members.len() == 1 {
+            store(&self.location, None, None, self.output)?;
+            return Ok(
+                "no ensemble: no other candidate lowers the winner's validation loss".to_owned(),
+            );
         }
-        counter.advance();
+
+        let members = Vec::from_iter(members.iter().map(|index| &scored[*index]));
+        let (temperature, stats) = truth.calibrate(&mean);
+        let is_refitted = self.store_average(&members, temperature, &stats)?;
+        drop(counter);
+        print(&summary(&self.study, &members, &mean, temperature, &truth))?;
+        if is_refitted {
+            print(
+                "They are of the heads before the refit. The ensemble has the refitted heads.\n",
+            )?;
+        }
+        Ok(result(members.len(), &mean, &truth))
     }
-    Ok(Some(scored))
+
+    /// Builds the ensemble of these `folds`. Together they have trained on every image outside the test set, so nothing
+    /// else can score it. It is calibrated on the outputs of each fold for the images that this fold has held out.
+    fn join_folds(&self, folds: &[usize]) -> Result<String, Failure> {
+        let mut counter = self.output.counter("folds", folds.len())?;
+        let mut labels = Vec::new();
+        let mut targets = Vec::new();
+        let score = |number, model: &Trained| {
+            let fold = find::existing(&self.location_of(number), Needs::Weights)?;
+            let held_out = Samples::of(&fold, None, None, &CellArgs::default())?;
+            labels.extend(held_out.files.iter().map(|(_, label)| *label));
+            targets.extend_from_slice(&held_out.targets);
+            Scored::new(number, model, &held_out, self.workers)
+        };
+        let members = match self.score_usable(folds, score, &mut counter)? {
+            Ok(scored) => scored,
+            Err(reason) => return Ok(reason),
+        };
+        let winner = Weights::find(&find::best_weights(&self.run)?)?;
+        let truth = Truth {
+            objective: winner.objective,
+            labels: &labels,
+            targets: &targets,
+            stats: &winner.outputs,
+        };
+        let pooled = members.iter().flat_map(|fold| &fold.outputs);
+        let (temperature, stats) = truth.calibrate(&pooled.copied().collect::<Vec<_>>());
+        self.store_average(&Vec::from_iter(&members), temperature, &stats)?;
+        drop(counter);
+
+        let joined = match (members.len(), self.study.folds) {
+            (joined, all) if joined == all => format!("{all} folds"),
+            (joined, all) => format!("{joined} of {all} folds"),
+        };
+        print(&format!(
+            "ensemble of {joined}, in {ENSEMBLE}, calibrated on {}\n",
+            count(labels.len(), "out-of-fold prediction")
+        ))?;
+        let split = StoredRun::read(&self.run)?.split()?;
+        Ok(if split.is_some_and(|split| !split.test.is_empty()) {
+            format!("{joined}, scored only on the test set")
+        } else {
+            format!(
+                "{joined}, not scored: they have trained on all images, and there is no test set"
+            )
+        })
+    }
+
+    fn location_of(&self, number: usize) -> PathBuf {
+        // The winner may have trained on since the study.
+        if self.study.winner == Some(number) {
+            self.location.clone()
+        } else {
+            self.location.join(CANDIDATES).join(number.to_string())
+        }
+    }
+
+    /// Scores those of the candidates with these `numbers` that can be used. If they make no ensemble, it returns the
+    /// result of the stage. Any existing ensemble then stays, because it cannot be rebuilt without its candidates.
+    fn score_usable(
+        &self,
+        numbers: &[usize],
+        mut score: impl FnMut(usize, &Trained) -> Result<Scored, Failure>,
+        counter: &mut Counter,
+    ) -> Result<Result<Vec<Scored>, String>, Failure> {
+        let mut scored = Vec::new();
+        for &number in numbers {
+            let is_winner = self.study.winner == Some(number);
+            let leave_out = |reason: &str| {
+                let line = format!("candidate {number} is left out: {reason}");
+                self.output.note(&line);
+            };
+            match validated_model(&self.location_of(number)) {
+                Ok(Some(model)) => scored.push(score(number, &model)?),
+                Ok(None) if is_winner => {
+                    return Ok(Err(format!("no new ensemble: the winner's {REFITTED}")));
+                }
+                Ok(None) => leave_out(&format!("its {REFITTED}")),
+                Err(failure) if is_winner || failure.code.is_retryable() => return Err(failure),
+                Err(failure) => leave_out(&failure.message),
+            }
+            counter.advance();
+        }
+        Ok(match scored.len() {
+            1 => Err("no new ensemble: no other candidate can be used".to_owned()),
+            _ => Ok(scored),
+        })
+    }
+
+    /// Makes the average of the `members` the run's ensemble, with this calibration. Returns whether any has been refitted.
+    fn store_average(
+        &self,
+        members: &[&Scored],
+        temperature: f64,
+        stats: &[OutputStats],
+    ) -> Result<bool, Failure> {
+        let average = |read: &dyn Fn(&Scored) -> Result<Trained, Failure>| {
+            let mut models = members
+                .iter()
+                .map(|member| read(member))
+                .collect::<Result<Vec<_>, _>>()?;
+            Ensemble::average(models.remove(0), models, temperature, stats)
+                .map_err(Failure::internal)
+        };
+        let ensemble = average(&|member| {
+            Ok(best_model(&find::trained(&self.location_of(member.number))?.path)?.1)
+        })?;
+        let is_refitted = ensemble.members().any(Trained::is_refitted);
+        let validated = is_refitted.then(|| average(&Scored::model)).transpose()?;
+        store(
+            &self.location,
+            Some(&ensemble),
+            validated.as_ref(),
+            self.output,
+        )?;
+        Ok(is_refitted)
+    }
 }
 
 /// Describes an ensemble of so many `members`, whose outputs have this `mean`.
@@ -137,22 +241,12 @@ fn result(members: usize, mean: &[f32], truth: &Truth<'_>) -> String {
     )
 }
 
-/// Returns the run's study, and the indices of the candidates that an ensemble of `size` chooses from, the winner first.
-fn contenders(
-    run: &Path,
-    size: u32,
-    output: &Output,
-) -> Result<(StudyRecord, Vec<usize>), Failure> {
+/// Returns the run's study, which has no candidates if the run has trained only one model.
+fn decided_study(run: &Path, output: &Output) -> Result<StudyRecord, Failure> {
     let study = StudyRecord::read(run)?.unwrap_or(StudyRecord::new(Vec::new(), 1));
     if study.winner.is_none() && !study.candidates.is_empty() {
         return Err(Failure::usage(
             "the run's study has no winner yet; resume it first".to_owned(),
-        ));
-    }
-    if study.folds > 1 {
-        return Err(Failure::usage(
-            "the folds of a sweep share no validation set on which to choose an ensemble"
-                .to_owned(),
         ));
     }
     if study.candidates.is_empty() {
@@ -160,18 +254,19 @@ fn contenders(
             "the run has trained only one model; --candidates of --recipe auto, or a sweep, trains several"
         );
     }
-    let most = if size == 1 {
-        1
+    Ok(study)
+}
+
+/// Returns the numbers of the candidates that an ensemble of `size` may take, the winner first.
+fn contenders(study: &StudyRecord, size: usize) -> Vec<usize> {
+    let standings = study.standings().into_iter();
+    let ranked = standings.map(|standing| standing.candidate + 1);
+    if study.folds > 1 || size == 1 {
+        let folds = |first| first..first + study.folds.min(size);
+        ranked.take(1).flat_map(folds).collect()
     } else {
-        CONTENDERS_PER_MEMBER * size as usize
-    };
-    let order = study
-        .standings()
-        .iter()
-        .take(most)
-        .map(|standing| standing.candidate)
-        .collect();
-    Ok((study, order))
+        ranked.take(CONTENDERS_PER_MEMBER * size).collect()
+    }
 }
 
 /// Replaces or removes the `ensemble` of the run at `location`, which may be in a bucket. `validated` is the same one

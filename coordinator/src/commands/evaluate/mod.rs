@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use coordinator_core::words::count;
 use coordinator_job::exit::Failure;
+use coordinator_job::exit_code::ExitCode;
 use coordinator_job::inference::candidate::before_refit;
 use coordinator_job::inference::judge::{Evaluator, Problems};
 use coordinator_job::inference::samples::{CellArgs, Samples, SplitChoice};
@@ -35,8 +36,8 @@ pub struct EvaluateArgs {
     #[arg(long, value_name = "DIR|FILE")]
     pub data: Option<PathBuf>,
 
-    /// Split to evaluate, for the run's own data or data with predefined splits [default: validation; with
-    /// --data, all images except the training images and copies of them]
+    /// Split to evaluate, for the run's own data or data with predefined splits [default: validation; test for an
+    /// ensemble of folds; with --data, all images except the training images and copies of them]
     #[arg(long, value_enum, value_name = "PART")]
     pub part: Option<SplitChoice>,
 
@@ -77,7 +78,7 @@ Examples:
 
 impl EvaluateArgs {
     /// Evaluates the run and prints the metrics. Returns whether every image was readable.
-    pub fn run(self, output: &Output) -> Result<bool, Failure> {
+    pub fn run(mut self, output: &Output) -> Result<bool, Failure> {
         let run = find::existing(&self.run, Needs::Weights)?;
         note_skipped_run(&self.run, &run);
         // Report missing weights before scanning for images.
@@ -86,6 +87,8 @@ impl EvaluateArgs {
         if let Some(file) = &self.report {
             check_output(file, self.force)?;
         }
+        let stored = StoredRun::read(&run)?;
+        self.part = self.part_of(&stored)?;
         let samples = Samples::of(&run, self.data.as_deref(), self.part, &self.cells)?;
         samples.notes.iter().for_each(|note| eprintln!("{note}"));
         let kind = self.kind_of(&samples);
@@ -104,7 +107,6 @@ impl EvaluateArgs {
             workers: &self.workers,
             output,
         };
-        let stored = StoredRun::read(&run)?;
         let mut results = recorded(&stored, kind).unwrap_or_default();
         if is_ensemble {
             if !self.json {
@@ -155,6 +157,26 @@ impl EvaluateArgs {
             write_output(file, report.as_bytes(), self.force)?;
         }
         Ok(problems.unreadable.is_empty())
+    }
+
+    /// Returns the part to evaluate. An ensemble of folds has no validation set among the run's own data.
+    fn part_of(&self, run: &StoredRun) -> Result<Option<SplitChoice>, Failure> {
+        if self.data.is_some() || !run.joins_folds() {
+            return Ok(self.part);
+        }
+        let has_test_set = run.split()?.is_some_and(|split| !split.test.is_empty());
+        let remedy = match (self.part, has_test_set) {
+            (None, true) => return Ok(Some(SplitChoice::Test)),
+            (Some(SplitChoice::Validation), true) => "use --part test",
+            (None | Some(SplitChoice::Validation), false) => {
+                "the run has no test set, so name new images with --data"
+            }
+            (part, _) => return Ok(part),
+        };
+        Err(Failure::new(
+            ExitCode::Data,
+            format!("the run's ensemble of folds has trained on the validation images: {remedy}"),
+        ))
     }
 
     fn kind_of(&self, samples: &Samples) -> SetKind {

@@ -45,6 +45,8 @@ class Outcome:
     candidates: list[dict[str, Any]] = field(default_factory=list)
     # With `--ensemble`, its test metrics. `test` is always of the winner alone.
     ensemble: dict[str, float] = field(default_factory=dict)
+    # With `--folds`, the metrics of the pooled out-of-fold predictions.
+    out_of_fold: dict[str, float] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)

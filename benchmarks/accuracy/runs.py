@@ -31,6 +31,10 @@ def with_prefix(prefix: str, record: dict[str, Any]) -> dict[str, float]:
     return {key.removeprefix(prefix): value for key, value in record.items() if key.startswith(prefix)}
 
 
+def values(evaluation: dict[str, Any]) -> dict[str, float]:
+    return {name: metric["value"] for name, metric in evaluation["metrics"].items()}
+
+
 @dataclass(frozen=True)
 class Runner:
     programs: Path
@@ -51,7 +55,8 @@ class Runner:
             (directory.parent / "data").mkdir()
             (directory.parent / "data/weights").symlink_to(self.weights)
             stopwatch = Stopwatch()
-            with Run(self.programs, directory, *common, *shlex.split(flags)) as started:
+            command = "sweep" if "--folds" in flags else ""
+            with Run(self.programs, directory, *common, *shlex.split(flags), command=command) as started:
                 try:
                     started.ends(seconds=math.inf)
                 finally:
@@ -71,8 +76,9 @@ class Runner:
             epochs = {epoch["epoch"]: epoch for epoch in lines(directory / "metrics.jsonl")}
             decisions = [event for event in lines(directory / "events.jsonl") if event["event"] in DECISIONS]
             candidates = self.leaderboard(directory, test)
+            out_of_fold = values(json.loads((directory / "cross-validation.json").read_text())) if command else {}
         validation = with_prefix("validation_", epochs[report["epoch"]])
-        return Outcome(test, *seconds, validation, parallelism, decisions, candidates, ensemble)
+        return Outcome(test, *seconds, validation, parallelism, decisions, candidates, ensemble, out_of_fold)
 
     def leaderboard(self, directory: Path, winner_test: dict[str, float]) -> list[dict[str, Any]]:
         """Returns the candidates of the run's study, if it has one, with the winner first. The run has tested only the
@@ -93,4 +99,4 @@ class Runner:
         """Returns the test metrics of the model with which a run predicts, or the candidate in this subdirectory."""
         command = ("evaluate", directory / candidate, "--part=test", "--json")
         printed = json.loads(run(self.programs / "coordinator", *command, cwd=directory.parent))
-        return {"loss": printed["loss"]} | {name: metric["value"] for name, metric in printed["metrics"].items()}
+        return {"loss": printed["loss"]} | values(printed)

@@ -145,7 +145,7 @@ fn the_ensemble_of_the_winners_folds_is_scored_only_on_the_test_set_and_can_teac
     flags.retain(|flag| !["sweep", "--data=demo", "--limit-per-class=12"].contains(flag));
     let teacher = flag("teacher", ended.path());
     let student = Run::start(&[&flags[..], &[&teacher]].concat()).finish();
-    student.assert_said(0, &["taught by the ensemble"]);
+    student.assert_said(0, &["taught by the ensemble", "folds have trained on"]);
 }
 
 #[test]

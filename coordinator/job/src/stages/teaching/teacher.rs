@@ -219,21 +219,31 @@ impl Teacher {
         Ok((new > 0 && self.config.limit_per_class.is_none()).then(|| warning.with_count(new)))
     }
 
-    /// Returns a warning if the teacher's own run has found it no better than a model that ignores the images.
-    pub(super) fn weakness(&self) -> Result<Option<Warning>, Failure> {
+    /// Returns the warnings about the teacher's own model: that its run has found it no better than a model that ignores
+    /// the images, and that it has trained on the student's validation images.
+    pub(super) fn weakness(&self) -> Result<Vec<Warning>, Failure> {
         let own = self
             .run
             .warnings()?
             .unwrap_or_default()
             .into_iter()
             .find(|warning| warning.kind == WarningKind::NotAboveBaseline);
-        Ok(own.map(|own| {
+        let weak = own.map(|own| {
             Warning::new(
                 WarningKind::SuspectLabels,
                 format!("the teacher may have nothing to teach: {}", own.cause),
                 "train a better teacher first",
             )
-        }))
+        });
+        let leaked = self.run.joins_folds().then(|| {
+            Warning::new(
+                WarningKind::LeakedImages,
+                "the teacher's folds have trained on the validation images, so the student's validation figures are \
+                 optimistic",
+                "judge the student by a test set",
+            )
+        });
+        Ok(weak.into_iter().chain(leaked).collect())
     }
 
     pub(super) fn image_size(&self) -> ImageSize {

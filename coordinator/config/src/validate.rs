@@ -280,7 +280,7 @@ const NEEDS: [(&str, (&str, &[&str])); 14] = [
 ];
 
 /// The settings that only steps of the optimizer read, apart from those in [`NEEDS`].
-const OF_STEPS: [&str; 25] = [
+const OF_STEPS: [&str; 26] = [
     key::LAYER_LR,
     key::LAYER_DECAY,
     key::LR_SCHEDULE,

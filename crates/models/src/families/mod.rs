@@ -101,6 +101,40 @@ mod tests {
         }
     }
 
+    /// The rates are the `drop_prob` of timm's `DropPath` modules with a `drop_path_rate` of 1, where there is one.
+    #[test]
+    fn stochastic_depth_rises_over_the_blocks_as_in_timm() {
+        let of = |blocks: &[u8], last| {
+            Vec::from_iter(blocks.iter().map(|&index| f64::from(index) / last))
+        };
+        let each = |blocks: u8| of(&Vec::from_iter(0..blocks), f64::from(blocks - 1));
+        let twice = each(12).into_iter().flat_map(|rate| [rate; 2]);
+        for (name, rates) in [
+            ("resnet18", each(8)),
+            ("resnet50", each(16)),
+            ("convnext_base", each(36)),
+            ("vit_base_patch14_dinov2", twice.collect()),
+            (
+                "efficientnet_b0",
+                of(&[2, 4, 6, 7, 9, 10, 12, 13, 14], 16.0),
+            ),
+            (
+                "mobilenetv3_large_100",
+                of(&[0, 2, 4, 5, 7, 8, 9, 11, 13, 14], 16.0),
+            ),
+        ] {
+            let architecture = Model::named(name).unwrap().architecture(224);
+            let depths = architecture.branches().map(|branch| branch.depth);
+            assert_eq!(Vec::from_iter(depths), rates, "{name}");
+            let names = architecture.branches().map(|branch| &branch.name);
+            assert_eq!(
+                std::collections::BTreeSet::from_iter(names).len(),
+                rates.len(),
+                "{name}"
+            );
+        }
+    }
+
     #[test]
     fn each_model_has_distinct_names_and_fine_tunes_some_of_its_stages() {
         for model in Model::ALL {

@@ -5,6 +5,7 @@ on one thread in fp32. Prints the accuracy and the balanced accuracy on test/ as
 import argparse
 import json
 from collections import Counter
+from itertools import chain, islice, repeat
 from pathlib import Path
 
 import timm  # type: ignore[import-not-found]
@@ -22,6 +23,8 @@ def main() -> None:
     parser.add_argument("weights", type=Path, help="its safetensors file")
     parser.add_argument("--no-flips", action="store_true", help="for images whose class a flip changes")
     parser.add_argument("--seed", type=int, default=0)
+    parser.add_argument("--steps", type=int, help=f"the length of the schedule, in place of {EPOCHS} epochs")
+    parser.add_argument("--predictions", type=Path, help="a JSON file for the predicted class of each test image")
     given = parser.parse_args()
     torch.set_num_threads(1)
     torch.manual_seed(given.seed)
@@ -38,16 +41,19 @@ def main() -> None:
     )  # fmt: skip
     loader = torch.utils.data.DataLoader(train, BATCH, shuffle=True, drop_last=True)
     optimizer = torch.optim.AdamW(model.parameters(), LR, weight_decay=0.05)
-    schedule = torch.optim.lr_scheduler.OneCycleLR(optimizer, LR, total_steps=EPOCHS * len(loader))
-    for _ in range(EPOCHS):
-        for images, labels in loader:
-            optimizer.zero_grad()
-            torch.nn.functional.cross_entropy(model(images), labels, label_smoothing=0.1).backward()
-            optimizer.step()
-            schedule.step()
+    steps = given.steps or EPOCHS * len(loader)
+    schedule = torch.optim.lr_scheduler.OneCycleLR(optimizer, LR, total_steps=steps)
+    for images, labels in islice(chain.from_iterable(repeat(loader)), steps):
+        optimizer.zero_grad()
+        torch.nn.functional.cross_entropy(model(images), labels, label_smoothing=0.1).backward()
+        optimizer.step()
+        schedule.step()
     model.eval()
     with torch.inference_mode():
         predicted = torch.cat([model(images).argmax(1) for images, _ in torch.utils.data.DataLoader(test, BATCH)])
+    if given.predictions:
+        by_file = {path: train.classes[found] for (path, _), found in zip(test.samples, predicted)}
+        given.predictions.write_text(json.dumps(by_file))
     pairs = ((test.classes[label], train.classes[found]) for label, found in zip(test.targets, predicted))
     print(json.dumps(accuracies(Counter(pairs))))
 

@@ -1,10 +1,13 @@
 //! `--recipe auto`: what the user's settings leave open to the search, and the settings that its choice stands for.
 //! The values that the recipe does not search are in `preset`.
 
+use std::path::Path;
+
 use clap::ValueEnum;
 use coordinator_core::scaling::{Exchange, ExchangeConstraints};
 use coordinator_core::search::{
-    Augmentations, Choice, Constraints, Effort, FineTuning, MAX_EPOCHS,
+    Augmentations, Choice, Constraints, Effort, FineTuning, LARGE_DATA, MAX_EPOCHS, PAPER_RECIPES,
+    PaperRecipe,
 };
 use models::Model;
 use settings::augment::Augment;
@@ -13,7 +16,8 @@ use settings::training::{BatchNorm, GradientCompression, Head, Training};
 use super::selection::{RECIPE_AUTO, load_candidates, refuse_without_model};
 use super::sources::{Origin, Origins};
 use super::{
-    BrokenRule, ConfigError, DataParallel, Given, Loaded, Preset, RunConfig, key, layer_lr,
+    BrokenRule, ConfigError, DataParallel, Device, Given, Loaded, Preset, RunConfig, batch, key,
+    layer_lr,
 };
 
 /// The settings that the search chooses. A stored `config.toml` has all of them, so repeating it runs no trials.
@@ -97,9 +101,11 @@ impl RunConfig {
     }
 }
 
-/// Resolves the settings that would fine-tune each backbone. `load` resolves and validates them for one model.
+/// Resolves the settings that would fine-tune each backbone. `load` resolves and validates them for one model. Relative
+/// paths start at `root`.
 pub(super) fn load(
     mut given: Given,
+    root: &Path,
     load: impl Fn(Given) -> Result<Loaded, ConfigError>,
 ) -> Result<Loaded, ConfigError> {
     let refuse = |key, why: &str| {
@@ -116,14 +122,9 @@ pub(super) fn load(
     }
     given.or(key::EFFORT, "normal");
     let effort = effort_of(&given);
-    let backbones = match effort {
-        Effort::Thorough => Model::BACKBONES,
-        Effort::Quick | Effort::Normal => &Model::BACKBONES[..Model::SMALL_BACKBONES],
-    };
     let models = match is_set(&given, key::MODEL) {
         true => vec![given.read()?.training.model],
-        false => refuse_without_model(&given, RECIPE_AUTO)
-            .map(|()| [backbones, &[Model::RESNET18]].concat())?,
+        false => refuse_without_model(&given, RECIPE_AUTO).map(|()| backbones(&given, root))?,
     };
     let longest = |mut given: Given| {
         given.or(key::EPOCHS, &MAX_EPOCHS.to_string());
@@ -149,6 +150,33 @@ pub(super) fn load(
         selection.given.or(key, images);
     }
     Ok(loaded)
+}
+
+/// Returns the backbones that the search may choose from, in order of preference.
+fn backbones(given: &Given, root: &Path) -> Vec<Model> {
+    let probed = match effort_of(given) {
+        Effort::Thorough => Model::BACKBONES,
+        Effort::Quick | Effort::Normal => &Model::BACKBONES[..Model::SMALL_BACKBONES],
+    };
+    let mut models = [probed, &[Model::RESNET18]].concat();
+    if given.read().is_ok_and(|draft| may_grow(&draft, root)) {
+        let large = PAPER_RECIPES
+            .iter()
+            .filter_map(|recipe| Model::named(recipe.model));
+        models.extend(large.filter(|model| !probed.contains(model)));
+    }
+    models
+}
+
+/// Returns whether the search could choose a large backbone, whose weights it needs before the workers have told their
+/// devices. A job with a limit on its model goes without, because one backbone above the limit makes it train a student.
+fn may_grow(draft: &RunConfig, root: &Path) -> bool {
+    let may_have_gpus = || match draft.device {
+        Device::Auto => draft.no_spawn || !processes::gpus::detect().is_empty(),
+        device => device == Device::Cuda,
+    };
+    let has_limit = draft.max_model_size.is_some() || draft.max_latency.is_some();
+    !has_limit && batch::has_images(draft, root, LARGE_DATA) && may_have_gpus()
 }
 
 /// Returns the value of `--effort`. An invalid one is reported when all settings are parsed.
@@ -261,6 +289,14 @@ pub(super) fn apply(choice: &Choice, given: &mut Given, origins: &mut Origins) {
                 chosen.push((key::EARLY_STOPPING_START, start.to_string()));
             }
             chosen.extend(variations(tuning).map(|(key, value)| (key, value.to_owned())));
+            if let Some(recipe) = PaperRecipe::of(&choice.model).filter(|_| tuning.follows_paper) {
+                chosen.push((key::LAYER_DECAY, recipe.layer_decay.to_string()));
+                chosen.push((key::DROP_PATH, recipe.drop_path.to_string()));
+                // With another optimizer, the recipe has no weight decay.
+                if !given.has(key::OPTIMIZER) || given.is(key::OPTIMIZER, "adamw") {
+                    chosen.push((key::WEIGHT_DECAY, recipe.weight_decay.to_string()));
+                }
+            }
         }
         None => chosen
             .extend(Model::named(&choice.model).map(|model| (key::FREEZE, backbone_groups(model)))),

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use coordinator_core::search::MAX_BATCH;
 use coordinator_core::words::count;
 use dataset::manifest::Part;
 use settings::layout::Objective;
@@ -28,8 +29,6 @@ pub(super) const MOST_PIXELS: usize = 128 * 224 * 224;
 
 /// The default batch sizes above [`SMALLEST`].
 const LARGER: [usize; 2] = [64, DEFAULT];
-/// The largest batch size of `--recipe auto`. It gives each of eight GPUs the 32 images that keep it busy.
-const LARGEST: usize = 256;
 /// The number of images that a data set needs per sample of a larger batch. With the default split, an epoch
 /// then keeps 400 steps.
 const IMAGES_PER_SAMPLE: usize = 500;
@@ -44,15 +43,18 @@ pub(super) fn most_workers(batch: usize, recipe: Preset) -> usize {
     }
 }
 
+/// Returns whether the data set has at least this many `images`. Those that cannot be listed here do not count.
+pub(super) fn has_images(draft: &RunConfig, root: &Path, images: usize) -> bool {
+    draft.source().is_some_and(|mut source| {
+        source.data = root.join(source.data);
+        let is_within_limit = || source.read().is_ok_and(|all| all.files.len() >= images);
+        source.has(images) && (source.limit_per_class.is_none() || is_within_limit())
+    })
+}
+
 /// Returns a larger batch size for `auto`, or the default `transfer` or `finetune`, if the data set has enough
-/// images, and adds a note. Images that cannot be listed here do not count.
+/// images, and adds a note.
 pub(super) fn grow(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) -> Option<usize> {
-    let mut source = draft.source()?;
-    source.data = root.join(source.data);
-    let is_within_limit = |images: usize| {
-        source.limit_per_class.is_none() || source.read().is_ok_and(|all| all.files.len() >= images)
-    };
-    let has = |images: usize| source.has(images) && is_within_limit(images);
     let pixels = draft.preprocessing.image_size.area();
     let fits = |batch: &usize| !draft.training.model.is_resnet() || batch * pixels <= MOST_PIXELS;
     // A single worker may need gradient accumulation for the largest size, which `sync` rules out.
@@ -62,9 +64,9 @@ pub(super) fn grow(draft: &RunConfig, root: &Path, notes: &mut Vec<String>) -> O
     let larger = LARGER
         .into_iter()
         .filter(fits)
-        .chain(grows_further.then_some(LARGEST));
+        .chain(grows_further.then_some(MAX_BATCH));
     let batch = larger
-        .take_while(|batch| has(batch * IMAGES_PER_SAMPLE))
+        .take_while(|batch| has_images(draft, root, batch * IMAGES_PER_SAMPLE))
         .last()?;
     notes.push(format!(
         "batch: {batch} images, as the data set has at least {} (--batch-size chooses another)",

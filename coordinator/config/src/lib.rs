@@ -137,7 +137,7 @@ impl RunConfig {
     ) -> Result<Loaded, ConfigError> {
         let load = |given| Self::resolve(given, origins.clone(), sources);
         if sources.choice.is_none() && auto_recipe::is_open(&given) {
-            auto_recipe::load(given, load)
+            auto_recipe::load(given, &sources.root, load)
         } else if given.is(key::MODEL, Model::AUTO) {
             selection::refuse_without_model(&given, selection::MODEL_AUTO)?;
             selection::load_candidates(given, Model::CANDIDATES, selection::MODEL_AUTO, load)

@@ -91,8 +91,15 @@ pub fn choice(choice: &Choice) -> String {
     } else {
         ""
     };
+    let batch =
+        (tuning.batch_size).map_or_else(String::new, |size| format!(" in batches of {size}"));
+    let paper = if tuning.follows_paper {
+        ", with a paper's hyperparameters"
+    } else {
+        ""
+    };
     format!(
-        "{} for {epochs}, at a learning rate of {:e}{head}{crops}{flips}",
+        "{} for {epochs}{batch}, at a learning rate of {:e}{paper}{head}{crops}{flips}",
         method(choice),
         tuning.lr
     )
@@ -109,6 +116,7 @@ pub fn candidate(choice: &Choice) -> String {
                 count(tuning.epochs as usize, "epoch"),
                 tuning.lr
             ));
+            parts.extend(tuning.follows_paper.then(|| "paper's recipe".to_owned()));
             parts.extend(tuning.has_random_head.then(|| "random head".to_owned()));
             parts.extend(tuning.has_whole_images.then(|| "no crops".to_owned()));
         }
@@ -287,6 +295,7 @@ mod tests {
                 augmentations: Augmentations::ALL,
                 has_random_head: false,
                 has_whole_images: false,
+                follows_paper: false,
                 exchange: Default::default(),
                 batch_size: None,
             })),

@@ -9,4 +9,5 @@ mod first_step;
 mod gpu_check;
 mod graph_replay;
 mod input_pipeline;
+mod large_data;
 mod library_errors;

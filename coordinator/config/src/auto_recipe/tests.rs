@@ -37,6 +37,7 @@ fn choice(epochs: Option<u32>) -> Option<Choice> {
         has_whole_images: false,
         exchange: Default::default(),
         batch_size: None,
+        follows_paper: false,
         augmentations: Augmentations {
             hflip: false,
             ..Augmentations::ALL
@@ -171,6 +172,52 @@ fn a_thorough_search_has_more_backbones_and_caches_larger_images() {
             (backbones, size)
         );
     }
+}
+
+#[test]
+fn the_large_backbones_are_candidates_only_for_large_data_that_may_train_on_gpus_without_a_limit() {
+    let folder = tempfile::tempdir().unwrap();
+    for (images, settings, large) in [
+        (11_000, "device = 'cuda'", 2),
+        (11_000, "device = 'cuda'\neffort = 'thorough'", 2),
+        (11_000, "no-spawn = true", 2),
+        (9_000, "device = 'cuda'", 0),
+        (11_000, "device = 'cpu'", 0),
+        (11_000, "device = 'cuda'\nmodel = 'convnext_tiny'", 0),
+        (11_000, "device = 'cuda'\nmax-model-size = 200", 0),
+        (11_000, "device = 'cuda'\nmax-latency = 500", 0),
+    ] {
+        let list = folder.path().join(format!("{images}.csv"));
+        std::fs::write(&list, "a.jpg,ant\n".repeat(images)).unwrap();
+        let config = crate::tests::config(&format!("data = {list:?}\nrecipe = 'auto'\n{settings}"));
+        let candidates = config.selection.unwrap().candidates;
+        let recipes = candidates
+            .iter()
+            .filter_map(|config| PaperRecipe::of(config.model_name()));
+        assert_eq!(recipes.count(), large, "{images} {settings}");
+    }
+}
+
+#[test]
+fn a_papers_hyperparameters_apply_only_if_the_choice_says_so_and_yield_to_the_users() {
+    let values = |settings, follows_paper| {
+        let mut choice = choice(Some(7)).unwrap();
+        choice.model = "convnext_base".to_owned();
+        choice.fine_tuning.as_mut().unwrap().follows_paper = follows_paper;
+        let config = assert_repeats(&config(settings, Some(choice)));
+        [
+            config.layer_decay,
+            config.training.weight_decay,
+            config.training.drop_path,
+        ]
+    };
+    assert_eq!(values("", true), [0.8, 1e-8, 0.2]);
+    assert_eq!(values("", false), [0.9, 0.05, 0.0]);
+    assert_eq!(values("optimizer = 'sgd'", true), [0.8, 0.0, 0.2]);
+    assert_eq!(
+        values("layer-decay = 1\nweight-decay = 0.1\ndrop-path = 0", true),
+        [1.0, 0.1, 0.0]
+    );
 }
 
 #[test]

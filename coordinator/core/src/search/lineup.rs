@@ -18,7 +18,10 @@ pub(super) struct Lineup {
 impl Lineup {
     pub(super) fn new(preferred: &Backbone, constraints: Constraints, job: &Job) -> Self {
         let is_large = preferred.batch_size > BATCH_PER_GPU;
+        let compares_backbones = job.on_gpu && constraints.tunes_model && job.time.is_none();
         let paid = match constraints.effort {
+            // These are the usual backbone and the two large ones.
+            Effort::Thorough if is_large && compares_backbones => 3,
             _ if is_large => 1,
             Effort::Quick => 1,
             Effort::Normal => 2,

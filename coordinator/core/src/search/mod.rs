@@ -4,12 +4,14 @@
 //! replays its recorded results after a failure asks for the same further trials, and makes the same choice.
 //!
 //! `recipe` and `model` are the two strategies. `budget` says how much work the recipe may plan, and `plan` fits
-//! image sizes and epochs to that. `framing` has the shapes of the input, `portfolio` lists the ways to fine-tune, and `lineup` says how many of them a job
-//! trains. `sample` draws the images of the trials, and `trial` turns a trial into a plan for the workers.
+//! image sizes and epochs to that. `framing` has the shapes of the input, `portfolio` lists the ways to fine-tune, `growth`
+//! adds larger batches and backbones for large data sets, and `lineup` says how many ways a job trains. `sample` draws the
+//! images of the trials, and `trial` turns a trial into a plan for the workers.
 
 mod budget;
 mod decision;
 mod framing;
+mod growth;
 mod lineup;
 mod model;
 mod overview;
@@ -25,6 +27,7 @@ use std::time::Duration;
 
 pub use budget::OVERHEAD;
 pub use decision::{Decision, Reason};
+pub use growth::{PAPER_RECIPES, PaperRecipe};
 pub use overview::{Overview, overview};
 pub use plan::MAX_EPOCHS;
 pub(crate) use plan::timing;
@@ -36,7 +39,12 @@ use crate::scaling::{Exchange, ExchangeConstraints, Network, NetworkChoice};
 use crate::schedule::Schedule;
 use crate::split::Split;
 
-/// The images that a data set needs for each sample of a batch that a slow network has doubled.
+/// The number of training and validation images from which a data set is *large*. It is then always fine-tuned, because
+/// trials on a small sample cannot show what fine-tuning learns from all of it.
+pub const LARGE_DATA: usize = 10_000;
+/// The largest batch size for the usual hyperparameters. It gives each of eight GPUs the 32 images that keep it busy.
+pub const MAX_BATCH: usize = 256;
+/// The images that a data set needs for each sample of a batch that has grown for GPUs or for a slow network.
 const MIN_IMAGES_PER_SAMPLE: usize = 250;
 
 /// The search space.
@@ -165,8 +173,10 @@ pub struct FineTuning {
     /// Whether the recipe's random crops and affine transforms are turned off.
     pub has_whole_images: bool,
     pub exchange: Exchange,
-    /// The batch size, if a slow network has raised it above that of the backbone.
+    /// The batch size, if the search has chosen it for GPUs or for a slow network.
     pub batch_size: Option<usize>,
+    /// Whether the hyperparameters are those of the model's [`PaperRecipe`].
+    pub follows_paper: bool,
 }
 
 /// A flag for each augmentation that may change what an image shows.
@@ -199,7 +209,9 @@ pub enum Step {
 pub fn next(space: &Space, job: &Job, results: &[TrialResult]) -> Step {
     match space.strategy {
         Strategy::Model { image_size } => model::next(&space.backbones, image_size, job, results),
-        Strategy::Recipe(constraints) => recipe::next(space, constraints, job, results),
+        Strategy::Recipe(constraints) => {
+            recipe::next(&space.with_batches_of(job), constraints, job, results)
+        }
     }
 }
 
@@ -226,7 +238,9 @@ impl Space {
     /// Returns what the search chooses for the network of `job`, or `None` if it chooses only the model.
     pub(crate) fn network_choice(&self, job: &Job) -> Option<NetworkChoice> {
         match self.strategy {
-            Strategy::Recipe(constraints) => constraints.network_choice(&self.backbones[0], job),
+            Strategy::Recipe(constraints) => {
+                constraints.network_choice(&self.with_batches_of(job).backbones[0], job)
+            }
             Strategy::Model { .. } => None,
         }
     }
@@ -234,6 +248,17 @@ impl Space {
     fn backbone(&self, choice: &Choice) -> &Backbone {
         let named = (self.backbones.iter()).find(|backbone| backbone.model == choice.model);
         named.unwrap_or(&self.backbones[0])
+    }
+}
+
+impl Job {
+    /// Returns the number of training and validation images.
+    fn images(&self) -> usize {
+        self.train + self.validation
+    }
+
+    fn is_large(&self) -> bool {
+        self.images() >= LARGE_DATA
     }
 }
 
@@ -245,14 +270,18 @@ impl Constraints {
         self.tunes_model && self.candidates.is_none() && !asks_for_more
     }
 
+    /// Returns whether the search chooses the batch size for the GPUs of `job`.
+    fn grows_batch(self, job: &Job) -> bool {
+        self.tunes_batch && job.on_gpu && job.is_large()
+    }
+
     /// Returns the choice for the network, if `job` has timed one.
     fn network_choice(self, preferred: &Backbone, job: &Job) -> Option<NetworkChoice> {
-        let is_large =
-            job.train + job.validation >= MIN_IMAGES_PER_SAMPLE * 2 * preferred.batch_size;
+        let has_enough_images = job.images() >= MIN_IMAGES_PER_SAMPLE * 2 * preferred.batch_size;
         Some(job.network?.choose(ExchangeConstraints {
             compresses: self.compresses,
             stays_on_one_machine: self.stays_on_one_machine,
-            may_double_batch: self.tunes_batch && is_large,
+            may_double_batch: self.tunes_batch && has_enough_images,
         }))
     }
 }

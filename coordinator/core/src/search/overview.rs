@@ -20,6 +20,7 @@ pub fn overview(space: &Space, job: &Job, result: &TrialResult) -> Option<Overvi
     else {
         return None;
     };
+    let space = &space.with_batches_of(job);
     let backbone = &space.backbones[0];
     let mut plan = Plan::new(backbone, constraints, job, &result.score);
     if plan.prunes() {

@@ -28,7 +28,7 @@ const PROBE_SHARE: f64 = 0.75;
 /// The epochs and the steps that an image size must leave room for, unless it is the smallest.
 const ENOUGH_EPOCHS: u32 = 6;
 const ENOUGH_STEPS: usize = 60;
-/// With fewer epochs within a time limit, fine-tuning is not tried.
+/// With fewer epochs within a time limit, fine-tuning is not tried, unless the data set is large.
 const MIN_EPOCHS: u32 = 3;
 /// The most epochs that the search chooses.
 pub const MAX_EPOCHS: u32 = 30;
@@ -73,6 +73,7 @@ pub(super) fn pilot(preferred: &Backbone, constraints: Constraints, job: &Job) -
 
 /// Returns the plan for timing the usual fine-tuning, once the pilot has settled its image size.
 pub(crate) fn timing(space: &Space, job: &Job, results: &[TrialResult]) -> Option<TimingPlan> {
+    let space = space.with_batches_of(job);
     let (Strategy::Recipe(constraints), preferred) = (space.strategy, &space.backbones[0]) else {
         return None;
     };
@@ -89,7 +90,7 @@ pub(crate) fn timing(space: &Space, job: &Job, results: &[TrialResult]) -> Optio
 }
 
 pub(super) struct Plan<'a> {
-    job: &'a Job,
+    pub(super) job: &'a Job,
     constraints: Constraints,
     pub(super) budget: Budget,
     pub(super) lineup: Lineup,
@@ -226,7 +227,7 @@ impl<'a> Plan<'a> {
         {
             let usual = space.backbone(choice).batch_size;
             if let Some(tuning) = &mut choice.fine_tuning {
-                tuning.batch_size = Some(2 * usual);
+                tuning.batch_size = Some(2 * tuning.batch_size.unwrap_or(usual));
                 if self.constraints.tunes_lr {
                     tuning.lr = scaled(tuning.lr, std::f64::consts::SQRT_2);
                 }
@@ -285,16 +286,12 @@ impl<'a> Plan<'a> {
     /// `None` if the settings or the time limit leave only a linear probe.
     pub(super) fn fine_tuning(&self, backbone: &Backbone, work: f64) -> Option<Choice> {
         let (job, constraints) = (self.job, self.constraints);
-        let enough = self.enough_epochs(backbone);
-        // The user's epochs change the image size only if they have to fit into a time limit.
-        let needed = constraints
-            .epochs
-            .filter(|_| job.time.is_some())
-            .unwrap_or(enough);
+        let needed = self.needed_epochs(backbone);
         let affordable = |size| self.affordable(backbone, size);
         let image_size =
             self.largest_size(backbone, self.max_size, |size| affordable(size) >= needed);
-        let is_too_slow = job.time.is_some() && affordable(image_size) < needed.min(MIN_EPOCHS);
+        let fewest = if job.is_large() { 1 } else { MIN_EPOCHS };
+        let is_too_slow = job.time.is_some() && affordable(image_size) < needed.min(fewest);
         if !constraints.may_fine_tune || constraints.may_probe && is_too_slow {
             return None;
         }
@@ -309,10 +306,28 @@ impl<'a> Plan<'a> {
                     .network_choice
                     .map(|choice| choice.exchange)
                     .unwrap_or_default(),
-                batch_size: None,
+                batch_size: self.batch_size(backbone),
+                follows_paper: false,
             }),
             ..self.probe(backbone, image_size)
         })
+    }
+
+    /// Returns the batch size of `backbone`, if the search has chosen it.
+    pub(super) fn batch_size(&self, backbone: &Backbone) -> Option<usize> {
+        (self.constraints.grows_batch(self.job)).then_some(backbone.batch_size)
+    }
+
+    /// Returns the epochs that fine-tuning must be able to afford. The user's epochs count only if they have to fit into a
+    /// time limit.
+    fn needed_epochs(&self, backbone: &Backbone) -> u32 {
+        let limited = self.constraints.epochs.filter(|_| self.job.time.is_some());
+        limited.unwrap_or_else(|| self.enough_epochs(backbone))
+    }
+
+    /// Returns whether a candidate's share of `work` pays for enough epochs of `backbone`.
+    pub(super) fn pays_for(&self, backbone: &Backbone, image_size: u32, work: f64) -> bool {
+        backbone.epochs(self.share * work, self.job, image_size) >= self.needed_epochs(backbone)
     }
 
     fn enough_epochs(&self, backbone: &Backbone) -> u32 {

@@ -4,6 +4,7 @@
 //! `make portfolio` orders them greedily: each is the one that removes the most regret on the development sets, given
 //! those before it.
 
+use super::growth::add_large_backbones;
 use super::plan::{MAX_EPOCHS, Plan, scaled};
 use super::{Backbone, Choice, Constraints, FineTuning, Space};
 
@@ -87,8 +88,8 @@ pub const MAX_CANDIDATES: usize = PORTFOLIO.len() + 2;
 /// The most epochs of a member, relative to the usual fine-tuning. A small backbone gains little from more.
 const MAX_EPOCH_FACTOR: u32 = 2;
 
-/// Returns `usual`, and then the members whose backbone is available and that the `constraints` leave different. Each
-/// gets the epochs that `work` pays for.
+/// Returns `usual` and the large backbones that suit the job, and then the members whose backbone is available and that the
+/// `constraints` leave different. Each gets the epochs that `work` pays for.
 pub(super) fn fine_tunings(
     space: &Space,
     constraints: Constraints,
@@ -119,6 +120,7 @@ pub(super) fn fine_tunings(
                     && backbone.fits_head
                     && constraints.tunes_head,
                 has_whole_images,
+                batch_size: plan.batch_size(backbone),
                 ..usual_tuning
             }),
             ..plan.probe(backbone, side)
@@ -132,5 +134,6 @@ pub(super) fn fine_tunings(
         let new = backbone.map(|backbone| choice(member, backbone));
         all.extend(new.filter(|new| !all.contains(new)));
     }
+    add_large_backbones(&mut all, space, constraints, plan, work);
     all
 }

@@ -6,7 +6,7 @@
 //!    all stages at the image size of fine-tuning. The second shows what fine-tuning has to work with.
 //! 3. As far as the budget pays for it, cross-validation finds the best probe among other backbones and larger images.
 //! 4. That probe and the first ways to fine-tune in the `portfolio` become the candidates of a study. A side that was
-//!    clearly behind in step 2 is left out, unless it costs next to nothing.
+//!    clearly behind in step 2 is left out, unless it costs next to nothing. A large data set is fine-tuned in any case.
 //!
 //! By default, the search also *prunes*: it probes only two backbones, leaves out a probe that is behind in step 2, and
 //! trains a second way to fine-tune only if the pretrained features are of little use.
@@ -139,7 +139,9 @@ impl Search<'_> {
         // Fine-tuning pays where the last stage misses much that the earlier ones have. Otherwise, it cannot make up
         // for images that are too small.
         let stages_help = self.is_lower_by(all_stages.loss, last_stage_loss, CLEAR_MARGIN);
-        if !stages_help && self.is_lower_by(probe_loss, all_stages.loss, CLEAR_MARGIN) {
+        let probe_leads =
+            !stages_help && self.is_lower_by(probe_loss, all_stages.loss, CLEAR_MARGIN);
+        if probe_leads && !self.job.is_large() {
             let spent = self.spent();
             let probe = self.only_probe(probe)?;
             let has_room = self.plan.lineup.has_idle_workers();
@@ -157,7 +159,12 @@ impl Search<'_> {
         let is_behind =
             !has_features && self.is_lower_by(all_stages.loss, probe_loss, CLEAR_MARGIN);
         if is_behind || self.constraints.candidates == Some(1) {
-            return self.line_up(tuning, None, self.spent(), Reason::Trials);
+            let reason = if probe_leads {
+                Reason::Settings
+            } else {
+                Reason::Trials
+            };
+            return self.line_up(tuning, None, self.spent(), reason);
         }
         let share = if self.constraints.effort == Effort::Thorough {
             THOROUGH_PROBES_SHARE
@@ -281,7 +288,7 @@ impl Search<'_> {
             plan.lineup.group(fine_tunings)
         };
         plan.fit_batches(space, &mut candidates, workers);
-        // The longest start first, so that all workers end at about the same time. The usual one leads in any case,
+        // The longest start first, so that all workers end at about the same time. The first one leads in any case,
         // because the run directory shows the first candidate while it trains.
         let work = |choice: &Choice| space.backbone(choice).work(job, choice);
         candidates[1..].sort_by(|one, other| work(other).total_cmp(&work(one)));

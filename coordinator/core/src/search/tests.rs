@@ -1,6 +1,7 @@
 //! Tests of `--recipe auto`, against made-up losses.
 
 mod framing;
+mod growth;
 mod portfolio;
 mod pruning;
 mod symmetries;
@@ -467,6 +468,7 @@ fn what_the_user_has_set_is_not_searched() {
         has_whole_images: false,
         exchange: Default::default(),
         batch_size: None,
+        follows_paper: false,
     };
     assert_eq!(
         (

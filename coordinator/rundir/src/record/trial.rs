@@ -63,6 +63,8 @@ struct FineTuningRecord {
     one_machine: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     batch_size: Option<usize>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    paper_recipe: bool,
 }
 
 /// A trial with its score. JSON has no NaN, so the loss of a trial that diverged is `null`.
@@ -162,6 +164,7 @@ impl From<&Choice> for ChoiceRecord {
             compressed_gradients: tuning.exchange.compresses,
             one_machine: tuning.exchange.stays_on_one_machine,
             batch_size: tuning.batch_size,
+            paper_recipe: tuning.follows_paper,
         };
         Self {
             model: choice.model.clone(),
@@ -180,6 +183,7 @@ impl From<&ChoiceRecord> for Choice {
             has_random_head: record.random_head,
             has_whole_images: record.whole_images,
             batch_size: record.batch_size,
+            follows_paper: record.paper_recipe,
             exchange: Exchange {
                 compresses: record.compressed_gradients,
                 stays_on_one_machine: record.one_machine,

@@ -15,6 +15,9 @@ const MISSING_PARTS: u64 = 4;
 /// The fewest pixels of a thumbnail that can tell images apart.
 const MIN_MEASURED: usize = 16;
 
+/// The number of weighted rows whose sum fits 16 bits, of which a vector holds twice as many as of 32.
+const ROWS_IN_16_BITS: usize = u16::MAX as usize / (SIDE * 255);
+
 /// The colour of a thumbnail's pixel, times the area of the image.
 type Cell = [u64; 3];
 
@@ -120,20 +123,25 @@ fn cells(rgb: &[u8], size: ImageSize) -> [Cell; PIXELS] {
     let mut cells = [[0_u64; 3]; PIXELS];
     let [down, across] =
         [height, width].map(|side| Vec::from_iter((0..SIDE).map(|cell| span(cell, side))));
-    let mut columns = vec![0_u32; 3 * width];
+    let (mut columns, mut partial) = (vec![0_u32; 3 * width], vec![0_u16; 3 * width]);
     for (cells, rows) in cells.chunks_exact_mut(SIDE).zip(&down) {
         columns.fill(0);
-        for (row, weight) in rows {
-            let row = rgb.get(3 * width * row..).unwrap_or_default();
-            for (sum, value) in columns.iter_mut().zip(row) {
-                *sum += weight * u32::from(*value);
+        for rows in rows.chunks(ROWS_IN_16_BITS) {
+            for (row, weight) in rows {
+                let row = rgb.get(3 * width * row..).unwrap_or_default();
+                for (sum, value) in partial.iter_mut().zip(row) {
+                    *sum += u16::from(*weight) * u16::from(*value);
+                }
+            }
+            for (sum, partial) in columns.iter_mut().zip(&mut partial) {
+                *sum += u32::from(std::mem::take(partial));
             }
         }
+        let pixels = columns.as_chunks::<3>().0;
         for (cell, span) in cells.iter_mut().zip(&across) {
             for (column, weight) in span {
-                for (sum, value) in cell.iter_mut().zip(&columns[3 * column..]) {
-                    *sum += u64::from(weight * value);
-                }
+                let pixel = pixels[*column];
+                *cell = from_fn(|at| cell[at] + u64::from(u32::from(*weight) * pixel[at]));
             }
         }
     }
@@ -194,9 +202,31 @@ fn filled(mut known: [Option<Cell>; PIXELS]) -> [Cell; PIXELS] {
 }
 
 /// Returns the pixels that `cell` covers along one axis, each with its overlap in units of 1/[`SIDE`] pixel.
-fn span(cell: usize, size: usize) -> Vec<(usize, u32)> {
+fn span(cell: usize, size: usize) -> Vec<(usize, u8)> {
     let (start, end) = (cell * size, (cell + 1) * size);
     let overlap = |pixel: usize| end.min((pixel + 1) * SIDE) - start.max(pixel * SIDE);
     let pixels = start / SIDE..end.div_ceil(SIDE);
-    pixels.map(|pixel| (pixel, overlap(pixel) as u32)).collect()
+    pixels.map(|pixel| (pixel, overlap(pixel) as u8)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cell_is_the_sum_of_its_part_of_the_image_enlarged_by_the_side() {
+        for (height, width) in [(1, 1), (5, 7), (24, 48), (61, 37), (600, 2)] {
+            let rgb = Vec::from_iter((0..3 * height * width).map(|at| ((at * at) >> 3) as u8));
+            let mut expected = [[0; 3]; PIXELS];
+            for y in 0..SIDE * height {
+                for x in 0..SIDE * width {
+                    let cell = &mut expected[y / height * SIDE + x / width];
+                    let pixel = &rgb[3 * (y / SIDE * width + x / SIDE)..];
+                    *cell = from_fn(|channel| cell[channel] + u64::from(pixel[channel]));
+                }
+            }
+            let size = ImageSize::new(height as u32, width as u32);
+            assert!(cells(&rgb, size) == expected, "{height}x{width}");
+        }
+    }
 }

@@ -21,6 +21,8 @@ pub(crate) struct Orientation(pub(crate) u8);
 /// A slightly blurred thumbnail, which can be interpolated without much aliasing.
 pub(crate) struct Plane([f32; PIXELS]);
 
+type Rows = [[f32; SIDE]; SIDE];
+
 /// The shift and the stretch along the horizontal axis, then along the vertical one. A stretch of 1 moves
 /// both edges outwards by one pixel.
 type Warp = [f32; 4];
@@ -30,14 +32,18 @@ type Window = [std::ops::Range<usize>; 2];
 
 impl Plane {
     pub(crate) fn new(image: &Signature, Orientation(bits): Orientation) -> Self {
-        let flip = |at: usize, bit: u8| if bits & bit == 0 { at } else { SIDE - 1 - at };
         let thumbnail = image.thumbnail();
-        let plane: [f32; PIXELS] = from_fn(|at| {
-            let (x, y) = (flip(at % SIDE, 1), flip(at / SIDE, 2));
-            let (x, y) = if bits & 4 == 0 { (x, y) } else { (y, x) };
-            thumbnail[y * SIDE + x].into()
-        });
-        Self(blur_and_transpose(&blur_and_transpose(&plane)))
+        let mut rows: Rows = match bits & 4 {
+            0 => from_fn(|y| from_fn(|x| thumbnail[y * SIDE + x].into())),
+            _ => from_fn(|y| from_fn(|x| thumbnail[x * SIDE + y].into())),
+        };
+        if bits & 1 != 0 {
+            rows.iter_mut().for_each(|row| row.reverse());
+        }
+        if bits & 2 != 0 {
+            rows.reverse();
+        }
+        Self(blurred(&rows))
     }
 
     /// Returns the horizontal and the vertical gradient of blocks of 2 by 2 pixels, which are `step` pixels apart.
@@ -153,15 +159,20 @@ fn centred(at: usize) -> f32 {
     at as f32 * CENTRE.recip() - 1.0
 }
 
-/// Blurs the columns of a plane with the kernel [1, 2, 1], and returns them as rows.
-fn blur_and_transpose(plane: &[f32; PIXELS]) -> [f32; PIXELS] {
-    let mut blurred = [0.0; PIXELS];
-    for y in 0..SIDE {
-        let (above, below) = (y.saturating_sub(1), (y + 1).min(SIDE - 1));
+/// Blurs both axes with the kernel [1, 2, 1], and repeats the pixels at the edges.
+fn blurred(rows: &Rows) -> [f32; PIXELS] {
+    let blur = |before: f32, at: f32, after: f32| (before + 2.0 * at + after) / 4.0;
+    let mut plane = [0.0; PIXELS];
+    for (y, out) in plane.as_chunks_mut::<SIDE>().0.iter_mut().enumerate() {
+        let (above, below) = (&rows[y.saturating_sub(1)], &rows[(y + 1).min(SIDE - 1)]);
+        let mut row = [0.0; SIDE + 2];
         for x in 0..SIDE {
-            let pixel = |y: usize| plane[y * SIDE + x];
-            blurred[x * SIDE + y] = (pixel(above) + 2.0 * pixel(y) + pixel(below)) / 4.0;
+            row[x + 1] = blur(above[x], rows[y][x], below[x]);
+        }
+        (row[0], row[SIDE + 1]) = (row[1], row[SIDE]);
+        for x in 0..SIDE {
+            out[x] = blur(row[x], row[x + 1], row[x + 2]);
         }
     }
-    blurred
+    plane
 }

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::f32::consts::TAU;
 use std::iter::zip;
 
-use protocol::signature::{Flip, FlippedClasses, Signature};
+use protocol::signature::{Flip, FlippedClasses, SIDE, Signature};
+use rayon::prelude::*;
 
 use crate::compare::{Orientation, Plane};
 use crate::contrast::{MIN_IMAGES, Side, reversal};
@@ -17,28 +18,51 @@ const MAX_CLASSES: usize = 1000;
 /// The number of directions in a histogram of gradients.
 const DIRECTIONS: usize = 16;
 
-/// A way to describe a thumbnail, and the share of the gap between two classes that a flip must reverse in it.
-type Descriptor = (fn(&Plane) -> Vec<f32>, f64);
+/// A way to describe a thumbnail.
+struct Descriptor {
+    describe: fn(&Plane) -> Vec<f32>,
+    /// Turns the description of an image into that of the flipped image.
+    flip: fn(&[f32], Flip) -> Vec<f32>,
+    /// The share of the gap between two classes that a flip must reverse.
+    threshold: f64,
+}
 
 /// The first suits objects that are always in one place. The second ignores their place, and so has more
 /// coincidences.
-const DESCRIPTORS: [Descriptor; 2] = [(gradients, 0.6), (histogram, 0.75)];
+const DESCRIPTORS: [Descriptor; 2] = [
+    Descriptor {
+        describe: gradients,
+        flip: flip_gradients,
+        threshold: 0.6,
+    },
+    Descriptor {
+        describe: histogram,
+        flip: flip_histogram,
+        threshold: 0.75,
+    },
+];
 
 /// Returns the mirrored classes among the images that have a signature. `labels` has the class of each image.
 pub fn flipped_classes(signatures: &[Option<Signature>], labels: &[u32]) -> Vec<FlippedClasses> {
     let classes = by_class(signatures, labels);
     let mut found = Vec::new();
-    for (describe, threshold) in DESCRIPTORS {
-        let described = |orientation| {
-            let class = |(_, images): &(u32, Vec<&Signature>)| {
-                let planes = images.iter().map(|image| Plane::new(image, orientation));
-                Class::new(planes.map(|plane| unit(describe(&plane))).collect())
-            };
-            Vec::from_iter(classes.iter().map(class))
+    for descriptor in DESCRIPTORS {
+        let described = |(_, images): &(u32, Vec<&Signature>)| {
+            let planes = (images.iter()).map(|image| Plane::new(image, Orientation::default()));
+            Class::new(
+                planes
+                    .map(|plane| unit((descriptor.describe)(&plane)))
+                    .collect(),
+            )
         };
-        let plain = described(Orientation::default());
-        for (flip, bit) in [(Flip::Horizontal, 1), (Flip::Vertical, 2)] {
-            for pair in pairs(&plain, &described(Orientation(bit)), threshold) {
+        let plain: Vec<_> = classes.par_iter().map(described).collect();
+        for flip in [Flip::Horizontal, Flip::Vertical] {
+            let flipped = |class: &Class| {
+                let images = class.images.iter();
+                Class::new(images.map(|image| (descriptor.flip)(image, flip)).collect())
+            };
+            let flipped: Vec<_> = plain.par_iter().map(flipped).collect();
+            for pair in pairs(&plain, &flipped, descriptor.threshold) {
                 let classes = pair.map(|class| classes[class].0);
                 found.push(FlippedClasses { flip, classes });
             }
@@ -108,7 +132,7 @@ fn pairs(plain: &[Class], flipped: &[Class], threshold: f64) -> Vec<[usize; 2]> 
             others.map(|(at, other)| (at, distance(&flipped.centroid, &other.centroid)));
         Some(distances.min_by(|one, other| one.1.total_cmp(&other.1))?.0)
     };
-    let partners = Vec::from_iter(flipped.iter().enumerate().map(nearest));
+    let partners: Vec<_> = flipped.par_iter().enumerate().map(nearest).collect();
     let contrasts = plain.len() * plain.len().saturating_sub(1) / 2;
     let pair = |(one, partner): (usize, &Option<usize>)| {
         let other = partner.filter(|other| one < *other && partners[*other] == Some(one))?;
@@ -125,6 +149,17 @@ fn gradients(plane: &Plane) -> Vec<f32> {
     plane.gradients(2).flatten().collect()
 }
 
+fn flip_gradients(gradients: &[f32], flip: Flip) -> Vec<f32> {
+    let rows = gradients.as_chunks::<2>().0.chunks(SIDE / 2);
+    let flipped: Vec<_> = match flip {
+        Flip::Horizontal => (rows.flat_map(|row| row.iter().rev()))
+            .map(|&[x, y]| [-x, y])
+            .collect(),
+        Flip::Vertical => rows.rev().flatten().map(|&[x, y]| [x, -y]).collect(),
+    };
+    flipped.into_flattened()
+}
+
 /// Returns the energy of the gradients in each direction.
 fn histogram(plane: &Plane) -> Vec<f32> {
     let mut bins = vec![0.0; DIRECTIONS];
@@ -135,6 +170,15 @@ fn histogram(plane: &Plane) -> Vec<f32> {
         bins[(place as usize + 1) % DIRECTIONS] += energy * place.fract();
     }
     bins
+}
+
+fn flip_histogram(bins: &[f32], flip: Flip) -> Vec<f32> {
+    // An angle becomes its difference to half a turn, or to a whole one.
+    let turn = match flip {
+        Flip::Horizontal => DIRECTIONS + DIRECTIONS / 2,
+        Flip::Vertical => DIRECTIONS,
+    };
+    Vec::from_iter((0..DIRECTIONS).map(|bin| bins[(turn - bin) % DIRECTIONS]))
 }
 
 fn unit(values: Vec<f32>) -> Vec<f32> {
@@ -183,6 +227,25 @@ mod tests {
         let signatures = Vec::from_iter(labels.iter().map(image));
         let pairs = flipped_classes(&signatures, &labels).into_iter();
         pairs.map(|pair| (pair.flip, pair.classes)).collect()
+    }
+
+    #[test]
+    fn a_flipped_description_is_that_of_the_flipped_image() {
+        let mut random = SplitMix64::keyed(&[]);
+        let bytes = [(); Signature::BYTES].map(|()| random.below(256) as u8);
+        let image = Signature::from_bytes(&bytes).unwrap();
+        for descriptor in DESCRIPTORS {
+            let of = |bits| {
+                unit((descriptor.describe)(&Plane::new(
+                    &image,
+                    Orientation(bits),
+                )))
+            };
+            for (flip, bits) in [(Flip::Horizontal, 1), (Flip::Vertical, 2)] {
+                let flipped = (descriptor.flip)(&of(0), flip);
+                assert!(distance(&flipped, &of(bits)) < 1e-10, "{flip:?}");
+            }
+        }
     }
 
     #[test]

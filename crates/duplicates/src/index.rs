@@ -7,6 +7,7 @@ use std::f32::consts::PI;
 use crate::compare::Orientation;
 use protocol::SplitMix64;
 use protocol::signature::{SIDE, Signature};
+use rayon::prelude::*;
 
 /// The number of frequencies of the discrete cosine transform (DCT) along each axis.
 const FREQUENCIES: usize = 6;
@@ -21,6 +22,9 @@ const NEIGHBOURS: usize = 16;
 /// frequency. Mirroring negates the odd frequencies of one axis, and transposing swaps the axes.
 type Spectrum = [[f32; FREQUENCIES]; FREQUENCIES];
 
+/// A vector that is the same for all eight orientations of an image, by which the trees divide the images.
+type Key = [f32; COEFFICIENTS];
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Neighbour {
     pub(crate) image: u32,
@@ -34,31 +38,46 @@ pub(crate) struct Neighbour {
 pub(crate) fn neighbours(images: &[&Signature]) -> Vec<Vec<Neighbour>> {
     let angle = |x: usize, frequency: usize| PI * (x as f32 + 0.5) * frequency as f32 / SIDE as f32;
     let basis = from_fn(|x| from_fn(|frequency| angle(x, frequency).cos()));
-    let spectra: Vec<Spectrum> = images.iter().map(|image| spectrum(image, &basis)).collect();
-    let keys: Vec<_> = spectra.iter().map(invariant).collect();
+    let spectra: Vec<_> = (images.par_iter().map(|image| spectrum(image, &basis))).collect();
+    let keys: Vec<_> = spectra.par_iter().map(key).collect();
+    let trees: Vec<_> = ((0..TREES).into_par_iter().map(|tree| leaves(tree, &keys))).collect();
+    drop(keys);
     let mut found = vec![Vec::new(); images.len()];
-    for tree in 0..TREES {
-        let mut random = SplitMix64::keyed(&[tree]);
-        let mut order: Vec<(f32, u32)> = (0..images.len() as u32).map(|at| (0.0, at)).collect();
-        let mut nodes = vec![&mut order[..]];
-        while let Some(node) = nodes.pop() {
-            if node.len() <= LEAF {
-                compare_all(node, &spectra, &mut found);
-                continue;
-            }
-            let mut pick = || &keys[node[random.below(node.len() as u64) as usize].1 as usize];
-            let (from, to) = (pick(), pick());
-            let direction: [f32; COEFFICIENTS] = from_fn(|at| to[at] - from[at]);
-            for (position, image) in node.iter_mut() {
-                let key = keys[*image as usize].iter();
-                *position = key.zip(direction).map(|(one, other)| one * other).sum();
-            }
-            node.sort_unstable_by(|one, other| one.0.total_cmp(&other.0).then(one.1.cmp(&other.1)));
-            let (left, right) = node.split_at_mut(node.len() / 2);
-            nodes.extend([left, right]);
-        }
+    // The first of equally near neighbours is kept, so the trees take turns. An image is in one leaf of each.
+    for leaves in trees {
+        let mut lists = Vec::from_iter(found.iter_mut().map(Some));
+        let mut take = |image: &u32| lists[*image as usize].take();
+        let of_leaf = |leaf: &Vec<u32>| Vec::from_iter(leaf.iter().filter_map(&mut take));
+        let of_leaves = Vec::from_iter(leaves.iter().map(of_leaf));
+        (leaves.par_iter().zip(of_leaves))
+            .for_each(|(leaf, mut lists)| compare_all(leaf, &spectra, &mut lists));
     }
     found
+}
+
+/// Returns the images in each leaf of the tree with this number, in ascending order.
+fn leaves(tree: u64, keys: &[Key]) -> Vec<Vec<u32>> {
+    let mut random = SplitMix64::keyed(&[tree]);
+    let mut order: Vec<(f32, u32)> = (0..keys.len() as u32).map(|at| (0.0, at)).collect();
+    let (mut nodes, mut leaves) = (vec![&mut order[..]], Vec::new());
+    while let Some(node) = nodes.pop() {
+        if node.len() <= LEAF {
+            node.sort_unstable_by_key(|(_, image)| *image);
+            leaves.push(node.iter().map(|(_, image)| *image).collect());
+            continue;
+        }
+        let mut pick = || &keys[node[random.below(node.len() as u64) as usize].1 as usize];
+        let (from, to) = (pick(), pick());
+        let direction: Key = from_fn(|at| to[at] - from[at]);
+        for (position, image) in node.iter_mut() {
+            let key = keys[*image as usize].iter();
+            *position = key.zip(&direction).map(|(one, other)| one * other).sum();
+        }
+        node.sort_unstable_by(|one, other| one.0.total_cmp(&other.0).then(one.1.cmp(&other.1)));
+        let (left, right) = node.split_at_mut(node.len() / 2);
+        nodes.extend([left, right]);
+    }
+    leaves
 }
 
 fn spectrum(image: &Signature, basis: &[[f32; FREQUENCIES]; SIDE]) -> Spectrum {
@@ -77,8 +96,7 @@ fn spectrum(image: &Signature, basis: &[[f32; FREQUENCIES]; SIDE]) -> Spectrum {
     weighted.map(|row| row.map(|value| value / length))
 }
 
-/// Returns a vector that is the same for all eight orientations of an image.
-fn invariant(spectrum: &Spectrum) -> [f32; COEFFICIENTS] {
+fn key(spectrum: &Spectrum) -> Key {
     from_fn(|at| {
         let (v, u) = (at / FREQUENCIES, at % FREQUENCIES);
         let (one, other) = (spectrum[v][u], spectrum[u][v]);
@@ -95,20 +113,20 @@ fn invariant(spectrum: &Spectrum) -> [f32; COEFFICIENTS] {
     })
 }
 
-fn compare_all(leaf: &mut [(f32, u32)], spectra: &[Spectrum], found: &mut [Vec<Neighbour>]) {
-    leaf.sort_unstable_by_key(|(_, image)| *image);
-    for (at, (_, later)) in leaf.iter().enumerate() {
-        let plain = &spectra[*later as usize];
+/// Offers the images of a `leaf` to each other as neighbours. `lists` has the neighbours of each.
+fn compare_all(leaf: &[u32], spectra: &[Spectrum], lists: &mut [&mut Vec<Neighbour>]) {
+    for (later, image) in leaf.iter().enumerate() {
+        let plain = &spectra[*image as usize];
         let both = [*plain, from_fn(|v| from_fn(|u| plain[u][v]))];
-        for (_, earlier) in &leaf[..at] {
-            let (distance, orientation) = closest(&spectra[*earlier as usize], &both);
-            for (owner, image) in [(*earlier, *later), (*later, *earlier)] {
+        for earlier in 0..later {
+            let (distance, orientation) = closest(&spectra[leaf[earlier] as usize], &both);
+            for (owner, other) in [(earlier, later), (later, earlier)] {
                 let neighbour = Neighbour {
-                    image,
+                    image: leaf[other],
                     distance,
                     orientation,
                 };
-                keep(&mut found[owner as usize], neighbour);
+                keep(lists[owner], neighbour);
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Finds exact and near duplicates among images by their [`Signature`]s, in about linear time and memory. It
 //! recognises copies that were re-encoded, resized, brightened, slightly cropped, mirrored, or rotated by a
-//! multiple of 90 degrees. The result depends only on the signatures, their labels and their order.
+//! multiple of 90 degrees. It runs on all of rayon's threads, but the result depends only on the signatures, their
+//! labels and their order.
 //!
 //! It also finds classes that are each other's mirror images: `flips` from the signatures, and `contrast` from the
 //! outputs of any model.
@@ -14,14 +15,15 @@ mod index;
 #[cfg(test)]
 mod tests;
 
-use std::cell::OnceCell;
 use std::collections::HashMap;
+use std::sync::OnceLock;
 
 use compare::{Orientation, Plane};
 pub use contrast::Outputs;
 pub use flips::flipped_classes;
 use index::Neighbour;
 use protocol::signature::Signature;
+use rayon::prelude::*;
 
 use protocol::groups::{Duplicates, Groups, Pair};
 
@@ -78,9 +80,10 @@ pub fn find(signatures: &[Option<Signature>], labels: &[u32]) -> Duplicates {
     }
     let agree = |(one, other): Pair| labels[one as usize] == labels[other as usize];
     let conflicts = minorities(&groups.numbers(), labels);
-    for (pair, distance) in copies {
-        let first = groups.of(pair.0);
-        let similar = graph.similar(graph.position(first));
+    let firsts = Vec::from_iter(copies.iter().map(|(pair, _)| groups.of(pair.0)));
+    let similar = |first: &u32| (*first, graph.similar(graph.position(*first)));
+    let firsts: Vec<_> = firsts.par_iter().map(similar).collect();
+    for ((pair, distance), (first, similar)) in copies.into_iter().zip(firsts) {
         if similar > LOOK_ALIKE && conflicts[first as usize] <= MAX_CONFLICTS {
             found.copies.push(pair);
         } else if agree(pair) && distance <= RATIO_IF_ALIKE * similar {
@@ -114,7 +117,7 @@ struct Graph<'a> {
     numbers: Vec<u32>,
     signatures: Vec<&'a Signature>,
     neighbours: Vec<Vec<Neighbour>>,
-    similar: Vec<OnceCell<f32>>,
+    similar: Vec<OnceLock<f32>>,
 }
 
 impl<'a> Graph<'a> {
@@ -122,7 +125,7 @@ impl<'a> Graph<'a> {
         let (numbers, signatures): (Vec<_>, Vec<_>) = images.into_iter().unzip();
         Self {
             neighbours: index::neighbours(&signatures),
-            similar: vec![OnceCell::new(); numbers.len()],
+            similar: vec![OnceLock::new(); numbers.len()],
             numbers,
             signatures,
         }
@@ -166,20 +169,29 @@ impl<'a> Graph<'a> {
         (self.numbers[image], self.numbers[neighbour.image as usize])
     }
 
+    /// Returns the neighbours of an image whose low frequencies are within `distance`.
+    fn within(&self, image: usize, distance: f32) -> impl Iterator<Item = &Neighbour> {
+        let nearest = self.neighbours[image].iter();
+        nearest.take_while(move |neighbour| neighbour.distance <= distance)
+    }
+
     /// Returns the pairs that are close without an alignment, with their distances.
     fn copies(&self) -> Vec<(Pair, f32)> {
+        let distances = |image: usize| {
+            Vec::from_iter(self.within(image, COARSE_COPY).map(|neighbour| {
+                let (one, other) = self.planes(image, neighbour);
+                one.distance(&other)
+            }))
+        };
+        let images = (0..self.numbers.len()).into_par_iter();
+        let distances: Vec<_> = images.map(distances).collect();
         let (mut pairs, mut groups) = (Vec::new(), Groups::separate(self.numbers.len()));
-        for (image, nearest) in self.neighbours.iter().enumerate() {
-            let close = nearest
-                .iter()
-                .take_while(|neighbour| neighbour.distance <= COARSE_COPY);
+        for (image, distances) in distances.into_iter().enumerate() {
             let mut misses = 0;
-            for neighbour in close {
+            for (neighbour, distance) in self.neighbours[image].iter().zip(distances) {
                 if misses == CANDIDATES || groups.of(image as u32) == groups.of(neighbour.image) {
                     continue;
                 }
-                let (one, other) = self.planes(image, neighbour);
-                let distance = one.distance(&other);
                 if distance <= COPY {
                     groups.join(&[(image as u32, neighbour.image)]);
                     pairs.push((self.pair(image, neighbour), distance));
@@ -191,36 +203,45 @@ impl<'a> Graph<'a> {
         pairs
     }
 
-    /// Returns the pairs that are close after an alignment, and whose labels `agree`. The same alteration may turn
-    /// one character into another.
-    fn altered(&self, agree: impl Fn(Pair) -> bool) -> Vec<Pair> {
+    /// Returns the neighbours of an image that are examined as its altered copies.
+    fn candidates(&self, image: usize) -> impl Iterator<Item = &Neighbour> {
+        let has_same_colours = move |neighbour: &&Neighbour| {
+            let other = self.signatures[neighbour.image as usize];
+            self.signatures[image].colour_distance(other) <= COLOUR
+        };
+        let close = self.within(image, COARSE_ALTERED);
+        close.filter(has_same_colours).take(CANDIDATES)
+    }
+
+    fn is_altered_copy(&self, image: usize, neighbour: &Neighbour) -> bool {
         let limit = |image: usize| {
             let similar = self.similar(image);
             similar * RATIO.max(RATIO_IF_DISTINCT * similar)
         };
+        let distance = self.aligned_distance(image, neighbour);
+        let ends = [image, neighbour.image as usize];
+        distance <= ALTERED && ends.into_iter().all(|end| distance <= limit(end))
+    }
+
+    /// Returns the pairs that are close after an alignment, and whose labels `agree`. The same alteration may turn
+    /// one character into another.
+    fn altered(&self, agree: impl Fn(Pair) -> bool + Sync) -> Vec<Pair> {
+        let is_match = |&(image, neighbour): &(usize, &Neighbour)| {
+            let other = neighbour.image as usize;
+            // Two images that are each other's candidates are examined once.
+            let is_repeated = || self.candidates(other).any(|it| it.image as usize == image);
+            agree(self.pair(image, neighbour))
+                && !(other < image && is_repeated())
+                && self.is_altered_copy(image, neighbour)
+        };
+        let candidates = |image| self.candidates(image).map(move |other| (image, other));
+        let images = (0..self.numbers.len()).into_par_iter();
+        let matches: Vec<_> = images.flat_map_iter(candidates).filter(is_match).collect();
         let (mut pairs, mut groups) = (Vec::new(), Groups::separate(self.numbers.len()));
-        for (image, nearest) in self.neighbours.iter().enumerate() {
-            let close = nearest
-                .iter()
-                .take_while(|neighbour| neighbour.distance <= COARSE_ALTERED);
-            let colours = |neighbour: &Neighbour| {
-                self.signatures[image].colour_distance(self.signatures[neighbour.image as usize])
-            };
-            for neighbour in close
-                .filter(|neighbour| colours(neighbour) <= COLOUR)
-                .take(CANDIDATES)
-            {
-                if !agree(self.pair(image, neighbour))
-                    || groups.of(image as u32) == groups.of(neighbour.image)
-                {
-                    continue;
-                }
-                let distance = self.aligned_distance(image, neighbour);
-                let ends = [image, neighbour.image as usize];
-                if distance <= ALTERED && ends.into_iter().all(|end| distance <= limit(end)) {
-                    groups.join(&[(image as u32, neighbour.image)]);
-                    pairs.push(self.pair(image, neighbour));
-                }
+        for (image, neighbour) in matches {
+            if groups.of(image as u32) != groups.of(neighbour.image) {
+                groups.join(&[(image as u32, neighbour.image)]);
+                pairs.push(self.pair(image, neighbour));
             }
         }
         pairs

@@ -60,6 +60,57 @@ fn each_kind_of_copy_joins_its_original_and_nothing_else_is_joined() {
     assert_eq!(groups(&images), Vec::from_iter((0..300).chain(0..12)));
 }
 
+/// Returns 800 images with their labels: scenes of rectangles, some of which recur shifted, mirrored or with noise.
+/// A quarter of them share their background, and so look alike.
+fn scenes() -> (Vec<Option<Signature>>, Vec<u32>) {
+    let mut random = SplitMix64::keyed(&[]);
+    let scene = |_| {
+        let [number, shift, mirrors, noise] = [600, 3, 2, 4].map(|bound| random.below(bound));
+        let mut of_scene = SplitMix64::keyed(&[number]);
+        let rectangles = [(); 8].map(|()| [(); 4].map(|()| 2 + of_scene.below(20)));
+        let signature = image(32, |at| {
+            let (x, y) = (
+                (at as u64 % 32) ^ (31 * mirrors),
+                at as u64 / 32 + shift / 2,
+            );
+            let covers = |[left, top, width, height]: &&[u64; 4]| {
+                (*left..left + width).contains(&x) && (*top..top + height).contains(&y)
+            };
+            let layers = rectangles.iter().filter(covers).count() as u64;
+            let level = match number % 4 {
+                0 => x / 6 % 2 * 150 + 8 * layers,
+                _ => 25 * layers,
+            };
+            [(level + random.below(1 + 2 * noise)) as u8; 3]
+        });
+        (signature, number as u32 % 5)
+    };
+    (0..800).map(scene).unzip()
+}
+
+/// The pairs decide the split of a new run, so a change of them changes the trained weights.
+#[test]
+fn the_pairs_are_the_recorded_ones_with_any_number_of_threads() {
+    let (images, labels) = scenes();
+    for threads in [1, 5] {
+        let pool = rayon::ThreadPoolBuilder::new().num_threads(threads);
+        let found = pool.build().unwrap().install(|| find(&images, &labels));
+        let kinds = [
+            &found.identical,
+            &found.copies,
+            &found.altered,
+            &found.look_alikes,
+        ];
+        let numbers = found.pairs().into_iter().flat_map(<[u32; 2]>::from);
+        let digest = SplitMix64::keyed(&Vec::from_iter(numbers.map(u64::from))).next_u64();
+        assert_eq!(
+            (kinds.map(Vec::len), digest),
+            ([9, 124, 136, 49], 0x28e3_0e33_3a0b_4405),
+            "{threads}"
+        );
+    }
+}
+
 #[test]
 fn many_copies_of_one_image_form_one_group_with_a_pair_for_each() {
     let brightened = |step: u16| photo(0, 24, 0.7 + f32::from(step) / 1000.0, |x, y| (x, y));

@@ -158,6 +158,9 @@ bool is_visible(int index) {
 
 // Blocks of at least this size are mapped, so that only the pages that are used cost time.
 constexpr size_t kMapped = 64 << 10;
+// Blocks of at least this size get huge pages. The page faults of a whole data set would take seconds, which
+// a real GPU does not cost the host.
+constexpr size_t kHuge = 256 << 20;
 
 void release(void* pointer, size_t size) {
   if (size >= kMapped) {
@@ -170,6 +173,9 @@ void release(void* pointer, size_t size) {
 cudaError_t allocate(void** out, size_t size, size_t alignment) {
   if (size >= kMapped) {
     *out = ::mmap(nullptr, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    if (*out != MAP_FAILED && size >= kHuge) {
+      ::madvise(*out, size, MADV_HUGEPAGE);
+    }
     return answer(*out == MAP_FAILED ? cudaErrorMemoryAllocation : cudaSuccess);
   }
   if (::posix_memalign(out, alignment, size == 0 ? alignment : size) != 0) {

@@ -47,8 +47,8 @@ pub(crate) async fn audit(bucket: &Bucket, lease: &Lease<'_, Bucket>) -> Result<
         let fault = match judge(name, entry, &objects) {
             ObjectState::Sound => continue,
             ObjectState::Faulty(fault) => fault,
-            ObjectState::Unknown(object) => match bucket.read(name, None, None).await {
-                Ok((bytes, _)) if Content::of(&bytes) == entry.content => {
+            ObjectState::Unknown(object) => match bucket.hash(name, object.bytes).await {
+                Ok((bytes, hash)) if Content::new(bytes, hash) == entry.content => {
                     verified.insert(name.clone(), object);
                     continue;
                 }

@@ -29,5 +29,6 @@ mod working_copy;
 
 pub use error::MirrorError;
 pub use session::{Ending, Intent, Session};
+pub use snapshot::MAX_FILE_BYTES;
 pub use watch::Watch;
 pub use working_copy::WorkingCopy;

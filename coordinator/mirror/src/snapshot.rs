@@ -14,7 +14,7 @@ use std::time::SystemTime;
 
 use atomic_file::is_partial;
 use bucket::cache::checksum_of;
-use bucket::{Error, Kind};
+use bucket::{Error, Kind, LocalFile};
 use rundir::checkpoints::MANIFEST;
 use rundir::journal::{EVENTS, is_tentative, is_well_formed, whole_lines};
 use rundir::{CONFIG, Checksums, LOCK, METRICS, Role};
@@ -22,12 +22,12 @@ use twox_hash::XxHash3_64;
 
 use crate::audit::Faults;
 use crate::plan::{Local, Plan};
-use crate::protocol::{Content, Files, INDEX, STAGED, Snapshot};
+use crate::protocol::{Body, Content, Files, INDEX, STAGED, Snapshot};
 
 /// The size up to which a file is read at once, so that a snapshot keeps few files open.
 const SMALL: u64 = 1 << 20;
-/// The size of the largest object that S3 and Azure accept in one request.
-const LARGEST: u64 = 5_000 << 20;
+/// The size of the largest object that S3 and Azure copy in one request.
+pub const MAX_FILE_BYTES: u64 = 5_000 << 20;
 const ATTEMPTS: usize = 100;
 
 /// Changes whenever a file's contents do.
@@ -42,9 +42,8 @@ struct Stamp {
 
 type Stamps = BTreeMap<String, Stamp>;
 
-#[derive(Clone)]
 enum Source {
-    Read(Arc<[u8]>),
+    Read(Vec<u8>),
     Open(Arc<File>),
 }
 
@@ -52,8 +51,8 @@ impl Source {
     fn open(path: &Path, bytes: u64) -> io::Result<Self> {
         let open = Self::Open(Arc::new(File::open(path)?));
         match bytes {
-            ..=SMALL => Ok(Self::Read(open.read(bytes)?.into())),
-            LARGEST.. => Err(io::Error::other(
+            ..=SMALL => Ok(Self::Read(open.read(bytes)?)),
+            MAX_FILE_BYTES.. => Err(io::Error::other(
                 "a file of 5,000 MiB or more cannot be uploaded",
             )),
             _ => Ok(open),
@@ -108,7 +107,7 @@ impl Snapshot for Captured {
         self.plan.uploads.contains(name)
     }
 
-    async fn read(&self, name: &str) -> Result<Vec<u8>, Error> {
+    fn body(&self, name: &str) -> Result<Body, Error> {
         let path = self.root.join(name);
         let (Some(source), Some(content)) = (self.sources.get(name), self.files().get(name)) else {
             return Err(Error::new(
@@ -116,11 +115,14 @@ impl Snapshot for Captured {
                 format!("{} has changed", path.display()),
             ));
         };
-        let (source, bytes) = (source.clone(), content.bytes);
-        let read = tokio::task::spawn_blocking(move || source.read(bytes)).await;
-        read.map_err(io::Error::other)
-            .flatten()
-            .map_err(Error::local(&path))
+        Ok(match source {
+            Source::Read(bytes) => Body::Bytes(bytes[..content.bytes as usize].to_vec()),
+            Source::Open(file) => Body::File(LocalFile {
+                file: Arc::clone(file),
+                bytes: content.bytes,
+                path,
+            }),
+        })
     }
 }
 
@@ -267,7 +269,15 @@ fn stamps(root: &Path) -> io::Result<Stamps> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::Entry;
+    use crate::protocol::{Entry, Store};
+
+    async fn uploaded(captured: &Captured, name: &str) -> Vec<u8> {
+        let bucket = bucket::Bucket::in_memory(bucket::Url::of("s3://b/run").unwrap().unwrap());
+        Store::write(&bucket, name, captured.body(name).unwrap())
+            .await
+            .unwrap();
+        bucket.read(name, None, None).await.unwrap().0.to_vec()
+    }
 
     fn committed(captured: &Captured) -> Files {
         let entry = |(name, content)| (name, Entry::new(content, None));
@@ -296,7 +306,7 @@ mod tests {
             .unwrap();
         io::Write::write_all(&mut events, b"8\nhalf a line").unwrap();
         for name in ["best", EVENTS] {
-            assert!(first.read(name).await.unwrap() == large, "{name}");
+            assert!(uploaded(&first, name).await == large, "{name}");
         }
 
         let files = committed(&first);
@@ -306,7 +316,7 @@ mod tests {
             Vec::from_iter(second.plan.changes(&files)),
             ["best", EVENTS]
         );
-        assert!(second.read(EVENTS).await.unwrap().ends_with(b"7\n8\n"));
+        assert!(uploaded(&second, EVENTS).await.ends_with(b"7\n8\n"));
         let files = committed(&second);
         assert_eq!(capture(&files).unwrap().plan.changes(&files).count(), 0);
     }

@@ -9,7 +9,9 @@ use rundir::{CHECKSUMS, CONFIG, LOCK, METRICS, Role, SPLIT, is_result};
 
 use crate::audit::{ObjectState, judge};
 use crate::plan::holds_a_run;
-use crate::protocol::{Content, Entry, Files, INDEX, Index, LEASE, Listed, Listing, STAGED, Store};
+use crate::protocol::{
+    Body, Content, Entry, Files, INDEX, Index, LEASE, Listed, Listing, STAGED, Store,
+};
 
 const WITHOUT_INDEX: &str = "while no coordinator runs, and the other objects are used as they are";
 
@@ -203,8 +205,11 @@ impl Store for Bucket {
         self.write_if(INDEX, bytes, expected).await
     }
 
-    async fn write(&self, name: &str, bytes: Vec<u8>) -> Result<(), Error> {
-        Bucket::write(self, name, bytes).await
+    async fn write(&self, name: &str, body: Body) -> Result<(), Error> {
+        match body {
+            Body::Bytes(bytes) => Bucket::write(self, name, bytes).await,
+            Body::File(file) => self.write_file(name, &file).await,
+        }
     }
 
     async fn copy(&self, from: &str, to: &str) -> Result<(), Error> {

@@ -7,6 +7,7 @@ use futures_util::TryStreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::list::{PaginatedListOptions, PaginatedListResult, PaginatedListStore};
 use object_store::memory::InMemory;
+use object_store::multipart::MultipartStore;
 use object_store::path::Path as Key;
 use object_store::{CredentialProvider, ObjectStore};
 
@@ -16,19 +17,21 @@ use crate::url::Service;
 use crate::variables::{Variables, is_on};
 use crate::{Error, Url, aws, azure, google};
 
-/// Two views of the same store.
+/// Three views of the same store.
 #[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) objects: Arc<dyn ObjectStore>,
     pub(crate) pages: Arc<dyn PaginatedListStore>,
+    pub(crate) parts: Arc<dyn MultipartStore>,
 }
 
 impl Client {
-    fn of(store: impl ObjectStore + PaginatedListStore) -> Self {
+    fn of(store: impl ObjectStore + PaginatedListStore + MultipartStore) -> Self {
         let store = Arc::new(store);
         Self {
             objects: store.clone(),
-            pages: store,
+            pages: store.clone(),
+            parts: store,
         }
     }
 }
@@ -99,13 +102,18 @@ impl Connection {
         let store = InMemory::new();
         let client = Mutex::new(Client {
             objects: Arc::new(store.clone()),
-            pages: Arc::new(OnePage(store)),
+            pages: Arc::new(OnePage(store.clone())),
+            parts: Arc::new(store),
         });
         let regions = None;
         Self { client, regions }
     }
 
-    fn client(&self) -> MutexGuard<'_, Client> {
+    pub(crate) fn client(&self) -> Client {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Client> {
         self.client.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -114,7 +122,7 @@ impl Connection {
     where
         F: Future<Output = object_store::Result<T>>,
     {
-        let client = self.client().clone();
+        let client = self.client();
         let error = match request(client.clone()).await {
             Ok(answer) => return Ok(answer),
             Err(error) => explain(error),
@@ -130,7 +138,7 @@ impl Connection {
             return Err(error);
         };
         let client = Client::of(regions.store_in(&region)?);
-        *self.client() = client.clone();
+        *self.lock() = client.clone();
         request(client).await.map_err(explain)
     }
 }

@@ -30,7 +30,7 @@ pub use cache_dir::writable_cache_dir;
 pub use error::{Error, Kind};
 pub use patience::print_outages;
 pub use runtime::block_on;
-pub use store::{Bucket, Object, Version};
+pub use store::{Bucket, LocalFile, Object, Version};
 pub use transport::requests_sent;
 pub use url::spelling::{check_local_path, check_path_or_url};
 pub use url::{Url, is_url};

@@ -52,7 +52,8 @@ impl Pace {
         turns.retain(|_, turn| {
             Arc::strong_count(turn) > 1 || turn.try_lock().is_ok_and(|free| *free > now)
         });
-        let turn = turns.entry(uri.path().to_owned());
+        // The parts of one upload differ in their queries, and are not limited.
+        let turn = turns.entry(uri.to_string());
         Arc::clone(turn.or_insert_with(|| Arc::new(now.into())))
     }
 }

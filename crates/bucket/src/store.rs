@@ -3,6 +3,8 @@
 //! Each is retried for a few seconds. Reads, listings and conditional writes also [wait](crate::patience) for a store
 //! that throttles them or has stopped answering. Other outages are left to the caller.
 
+mod files;
+
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+pub use files::LocalFile;
 use object_store::list::PaginatedListOptions;
 use object_store::path::Path as Key;
 use object_store::{

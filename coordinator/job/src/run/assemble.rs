@@ -48,6 +48,19 @@ pub(crate) struct Running {
     pub(crate) scope: Scope,
 }
 
+/// Refuses a model whose checkpoints could not be uploaded, however few classes it has.
+fn check_fits_bucket(footprint: Footprint) -> Result<(), Failure> {
+    let checkpoint = footprint.needs(0).checkpoint;
+    if checkpoint < mirror::MAX_FILE_BYTES {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "a checkpoint of this model takes {} MiB, and a bucket accepts less than {} MiB; choose a local --run-dir",
+        checkpoint >> 20,
+        mirror::MAX_FILE_BYTES >> 20
+    )))
+}
+
 /// Returns the run, the service for its workers, and what it publishes.
 pub(crate) fn assemble(
     job: &Job,
@@ -55,6 +68,10 @@ pub(crate) fn assemble(
     opened: OpenedRun,
     mut wiring: Wiring<'_>,
 ) -> Result<(Running, RunService, Dashboard), Failure> {
+    let footprint = Footprint::new(&config.training, config.preprocessing.input_shape());
+    if wiring.uploads.is_some() {
+        check_fits_bucket(footprint)?;
+    }
     if opened.history.is_some() {
         block_in_place(|| weights::replace_missing(config, &mut wiring.console));
     }
@@ -95,7 +112,6 @@ pub(crate) fn assemble(
     // A live page that reconnects must see the full state at once.
     observers.tick(0, 0);
 
-    let footprint = Footprint::new(&config.training, config.preprocessing.input_shape());
     let (recorder, recorded) =
         Recorder::start(opened.store, opened.journal, footprint).map_err(Failure::internal)?;
     let mut effects = Effects::new(launcher, recorder, observers);
@@ -160,4 +176,19 @@ fn setup(
             stopping: opened.run.early_stopping(),
         },
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_model_whose_checkpoints_no_bucket_accepts_is_refused() {
+        let model = ("model".to_owned(), "vit_small_patch14_dinov2".to_owned());
+        let training = settings::read([model]).unwrap();
+        assert!(check_fits_bucket(Footprint::new(&training, 224)).is_ok());
+        // At this image size, the position embeddings alone have 550 million weights.
+        let refused = check_fits_bucket(Footprint::new(&training, 16_800)).unwrap_err();
+        assert!(refused.message.ends_with("choose a local --run-dir"));
+    }
 }

@@ -24,10 +24,17 @@ mod writer;
 
 use std::time::Duration;
 
-use bucket::{Error, Version};
+use bucket::{Error, LocalFile, Version};
 pub(crate) use index::{Content, Entry, Files, INDEX, Index, Listed, Listing, STAGED};
 pub(crate) use lease::{Claim, LEASE, Lease, LeaseError};
 pub(crate) use writer::{Milestone, Snapshot, Writer};
+
+/// The contents of a file that is uploaded.
+pub(crate) enum Body {
+    Bytes(Vec<u8>),
+    /// A large file, which is read while it is uploaded.
+    File(LocalFile),
+}
 
 /// The objects of one run. A request that fails may nevertheless have taken effect.
 pub(crate) trait Store {
@@ -38,7 +45,7 @@ pub(crate) trait Store {
         index: &Index,
         expected: Option<&Version>,
     ) -> Result<Version, Error>;
-    async fn write(&self, name: &str, bytes: Vec<u8>) -> Result<(), Error>;
+    async fn write(&self, name: &str, body: Body) -> Result<(), Error>;
     async fn copy(&self, from: &str, to: &str) -> Result<(), Error>;
     async fn delete(&self, name: &str) -> Result<(), Error>;
     /// Lists the objects below `folder`, which is empty for all.

@@ -180,8 +180,8 @@ impl Snapshot for Directory {
         false
     }
 
-    async fn read(&self, name: &str) -> Result<Vec<u8>, Error> {
-        Ok(self[name].checksum.clone().into_bytes())
+    fn body(&self, name: &str) -> Result<Body, Error> {
+        Ok(Body::Bytes(self[name].checksum.clone().into_bytes()))
     }
 }
 
@@ -211,7 +211,10 @@ impl Store for Connection<'_> {
         .await
     }
 
-    async fn write(&self, name: &str, bytes: Vec<u8>) -> Result<(), Error> {
+    async fn write(&self, name: &str, body: Body) -> Result<(), Error> {
+        let Body::Bytes(bytes) = body else {
+            panic!("the simulation has no files");
+        };
         self.request(|world| {
             world.objects.insert(name.to_owned(), bytes.clone());
             Ok(())

@@ -8,7 +8,7 @@ use futures_util::{StreamExt, stream};
 use rundir::CONFIG;
 use rundir::checkpoints::{LATEST, MANIFEST};
 
-use super::{Content, Entry, Files, Index, Lease, LeaseError, Listing, STAGED, Store};
+use super::{Body, Content, Entry, Files, Index, Lease, LeaseError, Listing, STAGED, Store};
 
 const AT_ONCE: usize = 16;
 
@@ -17,7 +17,7 @@ pub(crate) trait Snapshot {
     fn files(&self) -> &BTreeMap<String, Content>;
     /// Returns whether the object of a file cannot be trusted, whatever the index says.
     fn must_upload(&self, name: &str) -> bool;
-    async fn read(&self, name: &str) -> Result<Vec<u8>, Error>;
+    fn body(&self, name: &str) -> Result<Body, Error>;
 }
 
 pub(crate) enum Milestone {
@@ -113,7 +113,7 @@ impl<'a, S: Store> Writer<'a, S> {
         all(missing
             .iter()
             .map(|&(name, content, ref staged)| async move {
-                store.write(staged, snapshot.read(name).await?).await?;
+                store.write(staged, snapshot.body(name)?).await?;
                 let entry = Entry::new(content.clone(), Some(staged.clone()));
                 uploaded.borrow_mut().insert(name.clone(), entry);
                 Ok(())

@@ -1,6 +1,7 @@
 //! Tests the client against servers on loopback that behave as the clouds document it. The clock is paused, so that
 //! minutes of retries take no time.
 
+mod files;
 mod server;
 
 use std::io::{Read, Write};

@@ -90,8 +90,12 @@ impl InjectionPoint {
                     // Use the first epoch's checkpoint, because the run may end before the second one is
                     // written.
                     poll(run, |run| run.epochs() >= 1);
-                    let folder = run.path().join("checkpoints");
-                    poll(run, |_| holds_partial(&folder));
+                    // A state arrives in the run directory itself, and its commit moves it to the checkpoints.
+                    let (root, folder) = (run.path(), run.path().join("checkpoints"));
+                    let has_weights = || root.join("best.safetensors").exists();
+                    poll(run, |_| {
+                        has_weights() && (holds_partial(&root) || holds_partial(&folder))
+                    });
                 } else {
                     poll(run, |run| run.epochs() >= epoch);
                     std::thread::sleep(Duration::from_millis(20 + draw % 130));

@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use bucket::{Bucket, Url};
 use coordinator_core::event::{FinishedEpoch, Position};
+use rundir::checkpoints::StagedState;
 use rundir::checkpoints::{CHECKPOINTS, MANIFEST, STATE};
 use rundir::journal::EVENTS;
 use rundir::record::JournalEntry;
-use rundir::{BEST_WEIGHTS, Blob, CONFIG, Journal, METRICS, MODEL_CARD, SPLIT};
+use rundir::{BEST_WEIGHTS, CONFIG, Journal, METRICS, MODEL_CARD, SPLIT};
 use rundir::{RunHistory, RunStore, Split, StoreError};
 use tempfile::TempDir;
 use tokio::sync::{mpsc, oneshot};
@@ -123,8 +124,9 @@ impl Coordinator {
         self.store.write(BEST_WEIGHTS, &weights)?;
         self.store.write(MODEL_CARD, text.as_bytes())?;
         let position = Position::start_of(epoch + 1);
-        let state = Blob::new(text.clone().into());
-        self.store.checkpoints().commit(position, &state)?;
+        let state =
+            StagedState::stage(self.store.root(), &mut std::iter::once(text.clone().into()));
+        self.store.checkpoints().commit(position, state)?;
         self.journal.append(JournalEntry::Checkpoint {
             position,
             bytes: 8,

@@ -1,18 +1,21 @@
 //! Copies files between the directory of a study and those of its candidates. The journal, the settings and the logs
 //! stay each run's own. Every file is replaced atomically, and a copy that a crash has cut short can be repeated.
 
+use std::fs::File;
+use std::io;
 use std::path::Path;
 
 use coordinator_core::event::{Position, StopReason};
 
+use crate::checkpoints::StagedState;
 use crate::checksums::declare;
 use crate::journal::EVENTS;
 use crate::tensorboard::TENSORBOARD;
 use crate::{
-    ANNOTATIONS, ARCHITECTURE, BAD_FILES, BEST_WEIGHTS, Blob, CONFIG, CURVES, Checkpoints,
-    Checksum, Checksums, DELIVERED, EPOCHS, FILES, HUB_CONFIG, INHERITED, INPUTS, LABELS, METRICS,
-    MISTAKES, MODEL_CARD, ORIGINAL_SIZE, PREDICTIONS, RunStore, SPLIT, StoreError, StoredRun,
-    VALIDATED_HEADS, WARNINGS, epochs, exports, file_names, read_if_there,
+    ANNOTATIONS, ARCHITECTURE, BAD_FILES, BEST_WEIGHTS, CONFIG, CURVES, Checkpoints, Checksum,
+    Checksums, DELIVERED, EPOCHS, FILES, HUB_CONFIG, INHERITED, INPUTS, LABELS, METRICS, MISTAKES,
+    MODEL_CARD, ORIGINAL_SIZE, PREDICTIONS, RunStore, SPLIT, StoreError, StoredRun,
+    VALIDATED_HEADS, WARNINGS, epochs, exports, file_names, if_there, read_if_there,
 };
 
 /// The files that describe the data set. The split is last, because it marks the others as written.
@@ -29,6 +32,17 @@ const DESCRIPTIONS: [&str; 8] = [
     INPUTS,
 ];
 
+/// Opens and hashes the best weights of the run in `root`, if it has any. The open file keeps its contents when the run
+/// replaces them.
+fn open_weights(root: &Path) -> Result<Option<(File, Checksum)>, StoreError> {
+    let path = root.join(BEST_WEIGHTS);
+    let hashed = File::open(&path).and_then(|mut file| {
+        let checksum = Checksum::read(&mut file)?;
+        Ok((file, checksum))
+    });
+    if_there(hashed).map_err(StoreError::read(&path))
+}
+
 impl RunStore {
     /// Copies the split and the list of files of the run in `source`.
     pub fn copy_data(&self, source: &Path) -> Result<(), StoreError> {
@@ -44,7 +58,7 @@ impl RunStore {
     /// This run's checkpoints would no longer fit, and are removed.
     pub fn copy_results(&mut self, source: &Path) -> Result<(), StoreError> {
         // A run writes its weights after their epoch, and an epoch after its details, so these reads fit each other.
-        let weights = read_if_there(&source.join(BEST_WEIGHTS))?;
+        let weights = open_weights(source)?;
         let metrics = read_if_there(&source.join(METRICS))?;
         self.checkpoints().discard_after(Position::start_of(0))?;
         self.copy_data(source)?;
@@ -57,7 +71,7 @@ impl RunStore {
         }
         self.replace(METRICS, metrics.as_deref())?;
         self.epochs = epochs::read(&self.root)?;
-        self.replace(BEST_WEIGHTS, weights.as_deref())?;
+        self.replace_weights(BEST_WEIGHTS, weights)?;
         self.link_event_files(source)
     }
 
@@ -79,12 +93,19 @@ impl RunStore {
             .map(String::as_str)
             .chain(DATA)
             .chain(DESCRIPTIONS);
-        // The settings are last, because they mark the copy as complete.
-        for name in names.chain([ANNOTATIONS, EVENTS, METRICS, BEST_WEIGHTS, CONFIG]) {
+        let copy = |name: &str| {
             let contents = read_if_there(&source.join(name))?;
-            self.replace(&format!("{DELIVERED}/{name}"), contents.as_deref())?;
-        }
-        Ok(())
+            self.replace(&format!("{DELIVERED}/{name}"), contents.as_deref())
+        };
+        names
+            .chain([ANNOTATIONS, EVENTS, METRICS])
+            .try_for_each(copy)?;
+        self.replace_weights(
+            &format!("{DELIVERED}/{BEST_WEIGHTS}"),
+            open_weights(source)?,
+        )?;
+        // The settings are last, because they mark the copy as complete.
+        copy(CONFIG)
     }
 
     /// Copies the newest checkpoint of the run in `source`, whose results this run has and which is not training.
@@ -106,20 +127,44 @@ impl RunStore {
         }
         if let Some(position) = newest {
             let path = checkpoints.state_path(position);
-            let state = std::fs::read(&path).map_err(StoreError::read(&path))?;
-            self.checkpoints().commit(position, &Blob::new(state))?;
+            let state = File::open(&path).and_then(|file| StagedState::copy(&self.root, file));
+            let state = state.map_err(StoreError::read(&path))?;
+            self.checkpoints().commit(position, state)?;
         }
         Ok(())
     }
 
     /// Gives a file these `contents` unless it has them, or removes it if there are none.
     fn replace(&self, name: &str, contents: Option<&[u8]>) -> Result<(), StoreError> {
-        let (root, path) = (&self.root, self.root.join(name));
         let Some(bytes) = contents else {
-            return declare::remove_files(root, &[name]);
+            return declare::remove_files(&self.root, &[name]);
         };
+        self.write_if_changed(name, Checksum::of(bytes), |path| {
+            atomic_file::write(path, bytes)
+        })
+    }
+
+    /// Is like [`replace`](Self::replace), for a file that is too large to be read into memory.
+    fn replace_weights(
+        &self,
+        name: &str,
+        weights: Option<(File, Checksum)>,
+    ) -> Result<(), StoreError> {
+        let Some((file, checksum)) = weights else {
+            return declare::remove_files(&self.root, &[name]);
+        };
+        self.write_if_changed(name, checksum, |path| atomic_file::copy(&file, path))
+    }
+
+    fn write_if_changed(
+        &self,
+        name: &str,
+        contents: Checksum,
+        write: impl FnOnce(&Path) -> io::Result<()>,
+    ) -> Result<(), StoreError> {
+        let (root, path) = (&self.root, self.root.join(name));
         let declared = Checksums::read(root).unwrap_or_default();
-        if path.exists() && declared.contents(name).eq([&Checksum::of(bytes)]) {
+        if path.exists() && declared.contents(name).eq([&contents]) {
             return Ok(());
         }
         if name == BEST_WEIGHTS {
@@ -127,7 +172,7 @@ impl RunStore {
         }
         let write = || {
             std::fs::create_dir_all(atomic_file::directory(&path))?;
-            declare::writing(root, &[(name, bytes)], || atomic_file::write(&path, bytes))
+            declare::writing_hashed(root, [(name, contents)], || write(&path))
         };
         write().map_err(StoreError::write(&path))
     }

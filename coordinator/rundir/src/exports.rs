@@ -1,11 +1,12 @@
 //! Keeps the exports in a run directory from going stale. timm prefers `model.safetensors` to
 //! `best.safetensors`, and the model card describes `model.onnx` with the figures of the best epoch.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use super::{
-    BEST_WEIGHTS, DELIVERED, Delivered, ENSEMBLE, StoreError, VALIDATED_HEADS, file_names, header,
-    if_there, read_if_there,
+    BEST_WEIGHTS, Checksum, DELIVERED, Delivered, ENSEMBLE, StoreError, VALIDATED_HEADS,
+    file_names, header, if_there,
 };
 use crate::checksums::declare;
 use crate::delivered::restore_test;
@@ -63,18 +64,21 @@ pub fn set_aside_onnx(root: &Path) -> Result<bool, StoreError> {
 
 /// Copies the best weights, if there are any, to a free name in [`PREVIOUS`], and returns the path of the copy.
 pub fn keep_best_weights(root: &Path) -> Result<Option<PathBuf>, StoreError> {
-    let Some(weights) = read_if_there(&root.join(BEST_WEIGHTS))? else {
+    let checksum =
+        |path: &Path| if_there(Checksum::of_file(path, u64::MAX)).map_err(StoreError::read(path));
+    let best = root.join(BEST_WEIGHTS);
+    let Some(weights) = checksum(&best)? else {
         return Ok(None);
     };
     let mut path = root.join(PREVIOUS).join(BEST_WEIGHTS);
     for number in 2.. {
-        if read_if_there(&path)?.is_none_or(|earlier| earlier == weights) {
+        if checksum(&path)?.is_none_or(|earlier| earlier == weights) {
             break;
         }
         path.set_file_name(format!("best-{number}.safetensors"));
     }
     let write = std::fs::create_dir_all(root.join(PREVIOUS))
-        .and_then(|()| atomic_file::write(&path, &weights));
+        .and_then(|()| atomic_file::copy(&File::open(&best)?, &path));
     write.map_err(StoreError::write(&path))?;
     Ok(Some(path))
 }

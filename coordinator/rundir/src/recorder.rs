@@ -21,9 +21,9 @@
 //! durable, the state is discarded, because the epoch's results are missing, and the newest checkpoint is
 //! used.
 //!
-//! **Slow disks.** At most [`QUEUE`] jobs are queued. Upload permits bound the memory of uploaded files: a
-//! permit is released only when its file is written, and workers need one to start an upload. All other jobs
-//! are small. A full queue means that the disk has hung for thousands of events. [`Recorder::hand_over`] then
+//! **Slow disks.** At most [`QUEUE`] jobs are queued. An uploaded file waits for its job under a temporary name, and
+//! upload permits bound the number of these: a permit is released only when its file is durable, and workers need one to
+//! start an upload. All jobs are small. A full queue means that the disk has hung for thousands of events. [`Recorder::hand_over`] then
 //! fails and ends the run, rather than using unbounded memory or dropping events.
 //!
 //! **Write errors.** The first error is reported as [`Recorded::Failed`]. After it, only journal lines are
@@ -46,6 +46,7 @@ use large_files::LargeFiles;
 use scoring::Breakdown;
 use tokio::sync::mpsc::UnboundedReceiver;
 
+use super::checkpoints::StagedState;
 use super::images::Render;
 use super::space::Footprint;
 use super::tensorboard::Entry;
@@ -85,7 +86,7 @@ pub enum LargeFile {
     },
     Checkpoint {
         position: Position,
-        state: Blob,
+        state: StagedState,
     },
     /// An image, given as its file name and the function that renders it.
     Image(&'static str, Render),
@@ -156,7 +157,7 @@ pub enum Recorded {
         position: Position,
         /// The size of the checkpoint's state file, in bytes.
         bytes: u64,
-        /// The time taken to write the checkpoint, excluding time in the queue.
+        /// The time from the arrival of the first byte until the checkpoint is durable, excluding time in the queue.
         seconds: f64,
     },
     /// A checkpoint with non-finite values was not saved, because it would displace a usable one.

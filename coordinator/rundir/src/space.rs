@@ -20,10 +20,10 @@ pub struct DiskUsage {
 }
 
 impl DiskUsage {
-    /// Returns the peak disk usage in bytes: the retained checkpoints, the best weights, and one more
-    /// checkpoint for the file being written. Only one file is written at a time.
+    /// Returns the peak disk usage in bytes: the retained checkpoints and the best weights, and the successor of
+    /// each, which may arrive while the other is committed.
     pub fn peak(self) -> u64 {
-        self.checkpoint * (self.kept + 1) + self.best
+        self.checkpoint * (self.kept + 1) + 2 * self.best
     }
 }
 
@@ -113,7 +113,7 @@ mod tests {
     use coordinator_core::event::Position;
 
     use super::*;
-    use crate::Blob;
+    use crate::tests::staged;
 
     fn default() -> Footprint {
         Footprint::new(&settings::read([]).unwrap(), 224)
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn a_run_of_101_classes_needs_some_hundred_mebibytes() {
-        assert_eq!(default().needs(101).peak() >> 20, 428);
+        assert_eq!(default().needs(101).peak() >> 20, 471);
     }
 
     #[test]
@@ -146,10 +146,10 @@ mod tests {
         assert!(line.starts_with(folder), "{line}");
         let mebibytes = default().needs(classes).peak().div_ceil(1 << 20);
         assert!(line.contains(&format!("need {mebibytes} MiB")), "{line}");
-        assert!(missing(2).is_none_or(|line| line.contains("need 427 MiB")));
+        assert!(missing(2).is_none_or(|line| line.contains("need 470 MiB")));
 
-        let state = Blob::new(vec![0; 3 << 20]);
-        checkpoints.commit(Position::start_of(2), &state).unwrap();
+        let state = staged(&vec![0; 3 << 20]);
+        checkpoints.commit(Position::start_of(2), state).unwrap();
         std::fs::write(directory.path().join(BEST_WEIGHTS), vec![0; 1 << 20]).unwrap();
         let (line, less) = (missing(classes).unwrap(), mebibytes - 4);
         assert!(line.contains(&format!("need {less} MiB")), "{line}");

@@ -2,12 +2,12 @@
 //! are those that POSIX requires for durability: write, fsync the file, rename, fsync the directory.
 
 use std::fs::{File, Permissions};
-use std::io::{self, Write};
+use std::io::{self, Seek, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, openat};
+use rustix::fs::{Advice, AtFlags, CWD, Mode, OFlags, fadvise, linkat, openat};
 use rustix::io::Errno;
 use tempfile::{Builder, NamedTempFile, TempDir};
 
@@ -39,12 +39,31 @@ impl AtomicFile {
         self.0.as_file()
     }
 
+    /// Starts writing the bytes from `offset` on to the disk, without waiting for them. A large file then reaches the
+    /// disk while it grows, which leaves little for its commit to wait for.
+    pub fn start_writeback(&self, offset: u64) {
+        // For this advice, Linux starts writing the dirty pages. Where it has no effect, the commit writes them.
+        let _ = fadvise(self.as_file(), offset, None, Advice::DontNeed);
+    }
+
     /// Syncs the file and renames it to `path`, replacing any file of that name. The new name survives a power failure
     /// only after a [`sync`] of its directory.
     pub fn commit(self, path: &Path) -> io::Result<()> {
         self.as_file().sync_all()?;
         self.0.persist(path)?;
         Ok(())
+    }
+
+    /// Like [`commit`](Self::commit), but syncs the directory too, and copies the file if `path` is on another file system.
+    pub fn move_to(self, path: &Path) -> io::Result<()> {
+        self.as_file().sync_all()?;
+        match self.0.persist(path) {
+            Ok(_) => sync(directory(path)),
+            Err(failed) if failed.error.kind() == io::ErrorKind::CrossesDevices => {
+                copy(failed.file.as_file(), path)
+            }
+            Err(failed) => Err(failed.error),
+        }
     }
 
     /// Like [`commit`](Self::commit), but fails with [`io::ErrorKind::AlreadyExists`] if `path` exists.
@@ -59,6 +78,15 @@ impl AtomicFile {
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let file = AtomicFile::new_in(directory(path))?;
     write_in_pieces(file.as_file(), bytes)?;
+    file.commit(path)?;
+    sync(directory(path))
+}
+
+/// Like [`write()`], for all the contents of the file `source`.
+pub fn copy(mut source: &File, path: &Path) -> io::Result<()> {
+    let file = AtomicFile::new_in(directory(path))?;
+    source.rewind()?;
+    io::copy(&mut source, &mut file.as_file())?;
     file.commit(path)?;
     sync(directory(path))
 }
@@ -184,6 +212,24 @@ mod tests {
         drop(file);
         assert_eq!(std::fs::read(&path).unwrap(), b"whole");
         assert_eq!(names(folder.path()), ["curves.png"]);
+    }
+
+    #[test]
+    fn a_file_moves_to_any_file_system() {
+        let here = tempfile::tempdir().unwrap();
+        for parent in [here.path(), Path::new("/dev/shm")] {
+            let file = AtomicFile::new_in(here.path()).unwrap();
+            file.as_file().write_all(b"state").unwrap();
+            file.start_writeback(0);
+            let target = tempfile::tempdir_in(parent).unwrap();
+            file.move_to(&target.path().join("moved")).unwrap();
+            assert_eq!(
+                std::fs::read(target.path().join("moved")).unwrap(),
+                b"state"
+            );
+            assert_eq!(names(target.path()), ["moved"]);
+            assert!(!names(here.path()).iter().any(|name| is_partial(name)));
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Reads the zip archive that `torch.save` writes: a pickle in `*/data.pkl`, and each tensor storage
 //! uncompressed in `*/data/<key>`. The layout is defined in PyTorch's `caffe2/serialize/inline_container.h`.
 
-use std::io::{Cursor, Read};
+use std::io::{self, Read, Seek, Write};
 
 use zip::{CompressionMethod, ZipArchive};
 
@@ -9,25 +9,25 @@ use super::file::Unusable;
 use super::pickle::{Keys, StateDict, state_dicts};
 
 /// The size limit of `data.pkl`. A ResNet's state dict takes about 20 KB of pickle, and ResNet152's 200 KB.
-const MAX_PICKLE: usize = 4 << 20;
+const MAX_PICKLE: u64 = 4 << 20;
 
 /// The maximum number of state dicts that an error message lists.
 const NAMED: usize = 8;
 
 /// An opened `.pth` archive.
-pub struct Archive<'a> {
-    zip: ZipArchive<Cursor<&'a [u8]>>,
+pub struct Archive<R> {
+    zip: ZipArchive<R>,
     prefix: String,
     /// The number of bytes that may still be extracted. Nothing is compressed, so the members of a valid
     /// archive add up to less than its size. This stops a zip bomb whose directory lists the same bytes
     /// repeatedly.
-    budget: usize,
+    budget: u64,
 }
 
-impl<'a> Archive<'a> {
-    pub fn open(bytes: &'a [u8]) -> Result<Self, Unusable> {
-        let zip = ZipArchive::new(Cursor::new(bytes))
-            .map_err(|error| Unusable::Zip(error.to_string()))?;
+impl<R: Read + Seek> Archive<R> {
+    /// Opens a `file` of so many `bytes`.
+    pub fn open(file: R, bytes: u64) -> Result<Self, Unusable> {
+        let zip = ZipArchive::new(file).map_err(|error| Unusable::Zip(error.to_string()))?;
         let is_pickle = |name: &&str| *name == "data.pkl" || name.ends_with("/data.pkl");
         let program = zip.file_names().find(is_pickle);
         let prefix = program
@@ -36,11 +36,11 @@ impl<'a> Archive<'a> {
         let mut archive = Self {
             prefix: prefix.to_owned(),
             zip,
-            budget: bytes.len(),
+            budget: bytes,
         };
         let byte_order = format!("{}byteorder", archive.prefix);
         if archive.zip.index_for_name(&byte_order).is_some()
-            && archive.member("byteorder", bytes.len())? == b"big"
+            && archive.member("byteorder", MAX_PICKLE)? == b"big"
         {
             return Err(Unusable::BigEndian);
         }
@@ -54,11 +54,26 @@ impl<'a> Archive<'a> {
     /// Returns the raw bytes of a tensor storage. Read each storage only once, since all reads together are
     /// limited to the size of the archive.
     pub fn storage(&mut self, key: &str) -> Result<Vec<u8>, Unusable> {
-        self.member(&format!("data/{key}"), usize::MAX)
+        self.member(&format!("data/{key}"), u64::MAX)
     }
 
-    /// Reads a member of the archive and verifies its CRC-32.
-    fn member(&mut self, name: &str, limit: usize) -> Result<Vec<u8>, Unusable> {
+    /// Is like [`storage`](Self::storage), but only verifies the bytes.
+    pub fn check_storage(&mut self, key: &str) -> Result<(), Unusable> {
+        let checked = self.extract(&format!("data/{key}"), u64::MAX, |_| io::sink());
+        checked.map(drop)
+    }
+
+    fn member(&mut self, name: &str, limit: u64) -> Result<Vec<u8>, Unusable> {
+        self.extract(name, limit, Vec::with_capacity)
+    }
+
+    /// Copies a member of the archive to the `target` for its size, and verifies its CRC-32.
+    fn extract<W: Write>(
+        &mut self,
+        name: &str,
+        limit: u64,
+        target: impl FnOnce(usize) -> W,
+    ) -> Result<W, Unusable> {
         let name = format!("{}{name}", self.prefix);
         let refuse = |reason: String| Unusable::Member {
             member: name.clone(),
@@ -73,26 +88,26 @@ impl<'a> Archive<'a> {
                 "it is compressed, which torch.save never does".to_owned(),
             ));
         }
-        let limit = limit.min(self.budget) as u64;
+        let limit = limit.min(self.budget);
         if file.size() > limit {
             return Err(refuse(format!(
                 "{} bytes, more than the limit of {limit}",
                 file.size()
             )));
         }
-        let mut bytes = Vec::with_capacity(file.size() as usize);
+        let mut target = target(file.size() as usize);
         // Asking for one extra byte makes the reader reach the end and verify the checksum.
-        file.take(limit + 1)
-            .read_to_end(&mut bytes)
-            // Reading an uncompressed member from memory can fail only on its checksum.
-            .map_err(|error| {
-                refuse(format!(
-                    "{error}: it is damaged, or torch.serialization.set_crc32_options(False) was in force \
-                     when it was saved; download it again, or save it with True"
-                ))
-            })?;
-        self.budget = self.budget.saturating_sub(bytes.len());
-        Ok(bytes)
+        let copied = io::copy(&mut file.take(limit + 1), &mut target).map_err(|error| {
+            if error.raw_os_error().is_some() {
+                return Unusable::Read(error);
+            }
+            refuse(format!(
+                "{error}: it is damaged, or torch.serialization.set_crc32_options(False) was in force \
+                 when it was saved; download it again, or save it with True"
+            ))
+        })?;
+        self.budget = self.budget.saturating_sub(copied);
+        Ok(target)
     }
 }
 

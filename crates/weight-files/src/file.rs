@@ -1,18 +1,19 @@
-//! Reads a weights file, detects its format from the first bytes, and checks its tensors for NaN and
-//! infinity.
+//! Opens a weights file, and detects its format from the first bytes.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{Read, Seek};
 use std::path::Path;
 
 use input::content;
-use safetensors::tensor::{Dtype, SafeTensors};
+use safetensors::SafeTensorError;
 
+use super::Header;
 use super::pickle::PickleError;
 
-/// The size limit of a weights file. The largest supported one, ConvNeXt-B with its ImageNet-22k head, takes
-/// 440 MB.
-const MAX_BYTES: u64 = 1 << 30;
+/// The size limit of a weights file, which a worker reads into memory. The largest model that may be exported takes 4 GiB.
+const MAX_BYTES: u64 = 5 << 30;
+/// The number of bytes from which the format is detected.
+const START_BYTES: u64 = 4096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
@@ -62,6 +63,12 @@ pub enum Unusable {
     NotFinite { tensor: String },
 }
 
+impl From<SafeTensorError> for Unusable {
+    fn from(error: SafeTensorError) -> Self {
+        Self::Safetensors(error.to_string())
+    }
+}
+
 /// Splits a `--pretrained` value of the form `FILE#KEY` into the file and the optional key of a state dict in
 /// it.
 pub fn named(pretrained: &str) -> (&Path, Option<&str>) {
@@ -71,17 +78,46 @@ pub fn named(pretrained: &str) -> (&Path, Option<&str>) {
     }
 }
 
-pub fn read(path: &Path) -> Result<Vec<u8>, Unusable> {
-    let file = File::open(path).map_err(Unusable::Read)?;
-    let length = file.metadata().map_err(Unusable::Read)?.len();
-    if length > MAX_BYTES {
-        return Err(Unusable::TooLarge(length));
+/// An open file that may hold weights, judging by its size and its start.
+#[derive(Debug)]
+pub struct WeightsFile {
+    /// The file, at its first byte.
+    pub file: File,
+    pub bytes: u64,
+    /// The header of a `.safetensors` file, or `None` for an [archive](Format::Archive).
+    pub header: Option<Header>,
+}
+
+impl WeightsFile {
+    pub fn open(path: &Path) -> Result<Self, Unusable> {
+        let mut file = File::open(path).map_err(Unusable::Read)?;
+        let bytes = file.metadata().map_err(Unusable::Read)?.len();
+        if bytes > MAX_BYTES {
+            return Err(Unusable::TooLarge(bytes));
+        }
+        let mut start = Vec::new();
+        let read = (&file).take(START_BYTES).read_to_end(&mut start);
+        read.map_err(Unusable::Read)?;
+        let header = match format(&start)? {
+            Format::Safetensors => Some(Header::read(start.chain(&file), bytes)?),
+            Format::Archive => None,
+        };
+        file.rewind().map_err(Unusable::Read)?;
+        Ok(Self {
+            file,
+            bytes,
+            header,
+        })
     }
-    let mut bytes = Vec::with_capacity(length as usize);
-    file.take(MAX_BYTES)
-        .read_to_end(&mut bytes)
-        .map_err(Unusable::Read)?;
-    Ok(bytes)
+}
+
+/// Reads a whole file, unless its size or its start shows that it holds no weights.
+pub fn read(path: &Path) -> Result<Vec<u8>, Unusable> {
+    let WeightsFile { file, bytes, .. } = WeightsFile::open(path)?;
+    let mut contents = Vec::with_capacity(bytes as usize);
+    let read = file.take(bytes).read_to_end(&mut contents);
+    read.map_err(Unusable::Read)?;
+    Ok(contents)
 }
 
 /// Detects the format of a weights file from its content, not its name.
@@ -95,29 +131,6 @@ pub fn format(bytes: &[u8]) -> Result<Format, Unusable> {
             Err(content::failed_download(bytes).map_or(Unusable::Unrecognised, Unusable::NoWeights))
         }
     }
-}
-
-/// Returns the name of the first tensor that contains NaN or infinity, among those whose name `judged`
-/// accepts.
-pub fn not_finite(tensors: &SafeTensors<'_>, judged: impl Fn(&str) -> bool) -> Option<String> {
-    let views = tensors.iter().filter(|(name, _)| judged(name));
-    let mut bad = views.filter(|(_, view)| !is_finite(view.dtype(), view.data()));
-    bad.next().map(|(name, _)| name.to_owned())
-}
-
-fn is_finite(kind: Dtype, bytes: &[u8]) -> bool {
-    match kind {
-        Dtype::F32 => all(bytes, |one| f32::from_le_bytes(one).is_finite()),
-        Dtype::F64 => all(bytes, |one| f64::from_le_bytes(one).is_finite()),
-        Dtype::F16 => all(bytes, |one| half::f16::from_le_bytes(one).is_finite()),
-        Dtype::BF16 => all(bytes, |one| half::bf16::from_le_bytes(one).is_finite()),
-        _ => true,
-    }
-}
-
-fn all<const N: usize>(bytes: &[u8], finite: impl Fn([u8; N]) -> bool) -> bool {
-    let (numbers, _) = bytes.as_chunks();
-    numbers.iter().all(|number| finite(*number))
 }
 
 #[cfg(test)]
@@ -161,13 +174,28 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_every_width_are_judged_and_integers_are_not() {
-        let nan = [0xff; 8];
-        for kind in [Dtype::F16, Dtype::BF16, Dtype::F32, Dtype::F64] {
-            assert!(!is_finite(kind, &nan), "{kind:?}");
-            assert!(is_finite(kind, &[0; 8]), "{kind:?}");
+    fn a_large_file_is_judged_by_its_size_and_its_start() {
+        let sparse = tempfile::NamedTempFile::new().unwrap();
+        let open = |start: &[u8], bytes: u64| {
+            std::fs::write(&sparse, start).unwrap();
+            sparse.as_file().set_len(bytes).unwrap();
+            let opened = WeightsFile::open(sparse.path());
+            opened.map_err(|error| error.to_string())
+        };
+        let json = br#"{"w":{"dtype":"U8","shape":[2147483648],"data_offsets":[0,2147483648]}}"#;
+        let header = [&(json.len() as u64).to_le_bytes()[..], json].concat();
+        let whole = header.len() as u64 + (2 << 30);
+        let tensors = open(&header, whole).unwrap().header.unwrap().tensors;
+        assert_eq!(tensors[0].0, "w");
+        for (start, bytes, words) in [
+            (&header[..], MAX_BYTES + 1, "too many for a file of weights"),
+            (&header, whole - 1, "damaged or incomplete"),
+            (&header, whole + 1, "damaged or incomplete"),
+            (&header, 20, "damaged or incomplete"),
+            (b"a film", whole, "neither a .pth of torch.save"),
+        ] {
+            let refused = open(start, bytes).unwrap_err();
+            assert!(refused.contains(words), "{refused}");
         }
-        assert!(is_finite(Dtype::I64, &nan));
-        assert!(!is_finite(Dtype::F32, &f32::INFINITY.to_le_bytes()));
     }
 }

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use serde_json::Value;
 
+use crate::header::MAX_HEADER;
+
 /// The key of the metadata in the header, which no tensor may have as its name.
 pub const METADATA: &str = "__metadata__";
-/// The longest header that the format allows, in bytes.
-const MAX_HEADER: u64 = 100_000_000;
 
 /// Returns the metadata entry `key` of the file at `path`, without reading its tensors. Returns `None` if there is
 /// no such entry, as in any file that is not a readable `.safetensors` file.

@@ -17,6 +17,17 @@ pub fn lay_out_safetensors<'a>(
     tensors: impl IntoIterator<Item = (&'a String, Dtype, Vec<usize>)>,
     metadata: &BTreeMap<String, String>,
 ) -> (Vec<u8>, Vec<Range<usize>>) {
+    let (mut file, ranges) = safetensors_header(tensors, metadata);
+    let end = ranges.iter().map(|range| range.end).max();
+    file.resize(end.unwrap_or(file.len()), 0);
+    (file, ranges)
+}
+
+/// Is like [`lay_out_safetensors`], but returns only the part of the file that precedes the data.
+pub fn safetensors_header<'a>(
+    tensors: impl IntoIterator<Item = (&'a String, Dtype, Vec<usize>)>,
+    metadata: &BTreeMap<String, String>,
+) -> (Vec<u8>, Vec<Range<usize>>) {
     let mut tensors = Vec::from_iter(tensors.into_iter().enumerate());
     // Wide dtypes come first, so that every tensor is aligned, as readers that memory-map the file expect.
     tensors.sort_by_key(|(_, (_, dtype, _))| Reverse(dtype.bitsize() / 8));
@@ -34,9 +45,7 @@ pub fn lay_out_safetensors<'a>(
     let mut header = header.to_string().into_bytes();
     header.resize(header.len().next_multiple_of(8), b' ');
     let start = 8 + header.len();
-    let mut file = vec![0; start + length];
-    file[..8].copy_from_slice(&(header.len() as u64).to_le_bytes());
-    file[8..start].copy_from_slice(&header);
+    let prefix = (header.len() as u64).to_le_bytes();
     let ranges = offsets.iter().map(|[from, to]| start + from..start + to);
-    (file, ranges.collect())
+    ([&prefix[..], &header].concat(), ranges.collect())
 }

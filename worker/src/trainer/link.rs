@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use worker_control::{Control, Inbox, State, Task, TrainError};
 
 use super::failure::collective;
+use crate::model::weights::SafetensorsFile;
 
 /// The inbox of orders and step grants, shared by the agent and the training thread.
 #[derive(Debug, Clone, Default)]
@@ -124,19 +125,20 @@ pub enum Upload {
     Predictions(Predictions),
 }
 
-/// A file that is serialized later by the upload task, so that training is not blocked.
-pub struct LazyFile(Box<Write>);
+/// A file that the upload task prepares and serializes, so that training is not blocked.
+pub struct LazyFile(Box<Prepare>);
 
-type Write = dyn FnOnce() -> Result<Vec<u8>, TrainError> + Send;
+type Prepare = dyn FnOnce() -> Result<SafetensorsFile, TrainError> + Send;
 
 impl LazyFile {
-    /// Creates a file whose content `write` will produce.
-    pub fn new(write: impl FnOnce() -> Result<Vec<u8>, TrainError> + Send + 'static) -> Self {
-        Self(Box::new(write))
+    pub fn new(
+        prepare: impl FnOnce() -> Result<SafetensorsFile, TrainError> + Send + 'static,
+    ) -> Self {
+        Self(Box::new(prepare))
     }
 
-    /// Serializes the file and returns its bytes. This is slow and blocks.
-    pub fn write(self) -> Result<Vec<u8>, TrainError> {
+    /// Blocks until the file's tensors have reached the host and its metadata is complete.
+    pub fn prepare(self) -> Result<SafetensorsFile, TrainError> {
         self.0()
     }
 }

@@ -419,16 +419,16 @@ impl Worker<'_> {
                 let probes = self.context.settings.training.head == settings::training::Head::Probe;
                 let state = state(&mut self.control)?;
                 let snapshot = state.snapshot()?;
-                let write = move || {
+                let prepare = move || {
                     let mut entries = snapshot.tensors()?;
                     if probes {
                         checkpoint::remove_unused_state(&mut entries);
                     }
-                    weights::to_safetensors(&entries, &BTreeMap::new()).map_err(internal)
+                    weights::SafetensorsFile::new(&entries, &BTreeMap::new()).map_err(internal)
                 };
                 Upload::Checkpoint {
                     position: state.position,
-                    file: LazyFile::new(write),
+                    file: LazyFile::new(prepare),
                 }
             }
             SaveState::Best(epoch) => {

@@ -3,7 +3,7 @@
 use super::parts::Member;
 use super::phase::{Assembling, CheckpointLookup, Phase};
 use super::{Run, Work};
-use crate::event::{Command, Position, SaveState, StopReason, WorkerId};
+use crate::event::{Command, Now, Position, SaveState, StopReason, WorkerId};
 
 /// The maximum number of epochs that have steps after the newest durable checkpoint. Further steps wait for the run
 /// directory. With fewer, a write that takes a little longer than an epoch would already delay training.
@@ -72,6 +72,13 @@ impl Run {
             member.uploading = Some(self.now);
         }
         self.send(worker, Command::SaveState(what));
+    }
+
+    pub(super) fn on_upload_delayed(&mut self, worker: WorkerId, by: Now) {
+        let member = self.members.get_mut(worker);
+        if let Some(since) = member.and_then(|member| member.uploading.as_mut()) {
+            *since = self.now.min(*since + by);
+        }
     }
 
     pub(super) fn on_uploaded(&mut self, worker: WorkerId) {

@@ -262,6 +262,7 @@ impl Run {
             Event::LaunchFailed { local_rank, error } => {
                 self.on_launch_failed(local_rank, error);
             }
+            Event::UploadDelayed { worker, by } => self.on_upload_delayed(worker, by),
             Event::Uploaded { worker } => self.on_uploaded(worker),
             Event::BestStored { epoch } => self.on_best_stored(epoch),
             Event::CheckpointStored { position } => self.on_checkpoint_stored(position),

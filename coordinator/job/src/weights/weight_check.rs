@@ -2,20 +2,24 @@
 //! but only names and shapes for a `.pth` file.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufReader};
 use std::path::Path;
 
 use coordinator_config::{AutoWeights, RunConfig};
 use coordinator_core::words::few;
 use models::Model;
 use models::state_dict::{Shapes, plan_load};
-use safetensors::tensor::TensorView;
-use safetensors::{SafeTensorError, SafeTensors};
+use safetensors::tensor::TensorInfo;
 use scoring::Objective;
 use serde::Serialize;
-use weight_files::{Archive, Format, TensorRef, Unusable, state_dict};
+use weight_files::{Archive, FiniteCheck, TensorRef, Unusable, WeightsFile, state_dict};
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
+
+/// The most bytes of a file that are in memory at a time.
+const BUFFER_BYTES: usize = 1 << 18;
 
 #[derive(Debug, Serialize)]
 pub struct Weights {
@@ -90,22 +94,19 @@ fn read(
         Failure::new(ExitCode::Weights, format!("{path}: {what}"))
     };
     let unusable = |error: Unusable| refuse(&file.display(), &error);
-    let bytes = weight_files::read(file).map_err(unusable)?;
-    let format = weight_files::format(&bytes).map_err(unusable)?;
     // Report errors in the same order as a worker: the file format, the match with the model, then the
     // values.
-    let tensors = (format == Format::Safetensors).then(|| SafeTensors::deserialize(&bytes));
-    let damaged = |error: SafeTensorError| unusable(Unusable::Safetensors(error.to_string()));
-    let tensors = tensors.transpose().map_err(damaged)?;
-    let shape = |(name, view): (&str, TensorView)| (name.to_owned(), view.shape().to_vec());
-    let (shapes, format, checked) = match &tensors {
+    let opened = WeightsFile::open(file).map_err(unusable)?;
+    let mut contents = BufReader::with_capacity(BUFFER_BYTES, opened.file);
+    let shape = |(name, tensor): &(String, TensorInfo)| (name.clone(), tensor.shape.clone());
+    let (shapes, format, checked) = match &opened.header {
         None => (
-            archive(&bytes, key).map_err(unusable)?,
+            archive(&mut contents, opened.bytes, key).map_err(unusable)?,
             ".pth of torch.save",
             "names and shapes of all tensors; not the values, which a worker reads",
         ),
-        Some(tensors) => (
-            tensors.iter().map(shape).collect(),
+        Some(header) => (
+            header.tensors.iter().map(shape).collect(),
             ".safetensors",
             "names, shapes and values of all tensors",
         ),
@@ -129,14 +130,16 @@ fn read(
                 .to_owned()
         }),
     });
-    let is_loaded = |name: &str| plan.names.contains_key(name);
-    if let Some(tensor) = tensors.and_then(|tensors| weight_files::not_finite(&tensors, is_loaded))
-    {
-        return Err(unusable(Unusable::NotFinite { tensor }));
+    if opened.header.is_some() {
+        let mut check = FiniteCheck::new(|name| plan.names.contains_key(name));
+        io::copy(&mut contents, &mut check).map_err(|error| unusable(Unusable::Read(error)))?;
+        if let Some(tensor) = check.finish() {
+            return Err(unusable(Unusable::NotFinite { tensor }));
+        }
     }
     Ok(Weights {
         file: Some(pretrained.into_owned()),
-        bytes: bytes.len() as u64,
+        bytes: opened.bytes,
         format,
         checked,
         notes: plan.notes,
@@ -161,13 +164,13 @@ fn head(model: Model, shapes: &Shapes, names: Option<Vec<String>>) -> Option<Fil
     Some(FileHead { rows, names })
 }
 
-fn archive(bytes: &[u8], key: Option<&str>) -> Result<Shapes, Unusable> {
-    let mut archive = Archive::open(bytes)?;
+fn archive(file: &mut BufReader<File>, bytes: u64, key: Option<&str>) -> Result<Shapes, Unusable> {
+    let mut archive = Archive::open(file, bytes)?;
     let pickle = archive.pickle()?;
     let tensors = state_dict(&pickle, key)?;
     let storages = tensors.iter().map(|(_, tensor)| tensor.storage.key);
     for key in storages.collect::<BTreeSet<_>>() {
-        archive.storage(key)?;
+        archive.check_storage(key)?;
     }
     let shape = |(name, tensor): (&str, TensorRef<'_>)| {
         let sizes = tensor.size.iter().map(|size| *size as usize);
@@ -181,6 +184,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use ::safetensors::Dtype;
+    use ::safetensors::tensor::TensorView;
 
     use super::*;
 

@@ -3,8 +3,8 @@
 //! Each of these stages is durable before the next one begins:
 //!
 //! ```text
-//! .partial-X/state.safetensors     written, synced, renamed within the directory
-//! .partial-X/manifest.json         likewise, with the checksum of the state
+//! .partial-X/state.safetensors     the staged state, synced and renamed
+//! .partial-X/manifest.json         written, synced and renamed, with the checksum of the state
 //! epoch-E-step-S → .replaced-…     only if that checkpoint already exists
 //! .partial-X → epoch-E-step-S      the checkpoint is now valid
 //! latest                           updated to name the new checkpoint
@@ -15,9 +15,9 @@ use std::io;
 
 use tempfile::TempDir;
 
-use super::{Checkpoints, KEEP, MANIFEST, Position, STATE, file_name, manifest};
+use super::{Checkpoints, KEEP, MANIFEST, Position, STATE, StagedState, file_name, manifest};
 use crate::checksums::declare;
-use crate::{Blob, StoreError};
+use crate::{Checksum, StoreError};
 
 /// The stages of a checkpoint commit, in the order of the table in the module documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(super) enum CommitStage {
 }
 
 impl Checkpoints {
-    /// Durably writes `state` as the checkpoint at `position`. An existing checkpoint at that position stays
+    /// Makes `state` durable as the checkpoint at `position`. An existing checkpoint at that position stays
     /// valid until it is replaced. Returns `Ok(Some(error))` if an older checkpoint could not be removed,
     /// which only wastes space.
     ///
@@ -41,7 +41,7 @@ impl Checkpoints {
     pub fn commit(
         &self,
         position: Position,
-        state: &Blob,
+        state: StagedState,
     ) -> Result<Option<StoreError>, StoreError> {
         self.commit_by_stages(position, state, |_, _| Ok(()))
     }
@@ -63,7 +63,7 @@ impl Checkpoints {
     pub(super) fn commit_by_stages(
         &self,
         position: Position,
-        state: &Blob,
+        state: StagedState,
         reached: impl Fn(CommitStage, &mut TempDir) -> io::Result<()>,
     ) -> Result<Option<StoreError>, StoreError> {
         let mut directory = std::fs::create_dir_all(&self.folder)
@@ -73,14 +73,17 @@ impl Checkpoints {
         let failed = &StoreError::write(&path);
         let mut reached = |stage| reached(stage, &mut directory);
 
-        atomic_file::write(&partial.join(STATE), state.bytes())
-            .map_err(StoreError::write(&self.state_path(position)))?;
+        let manifest = manifest::encode(position, &state).map_err(failed)?;
+        let [state_name, manifest_name] = [STATE, MANIFEST].map(|file| file_name(position, file));
+        let files = [
+            (&*state_name, state.blob.checksum()),
+            (&*manifest_name, Checksum::of(&manifest)),
+        ];
+        let moved = state.blob.move_to(&partial.join(STATE));
+        moved.map_err(StoreError::write(&self.state_path(position)))?;
         reached(CommitStage::State).map_err(failed)?;
-        let manifest = manifest::encode(position, state).map_err(failed)?;
         atomic_file::write(&partial.join(MANIFEST), &manifest).map_err(failed)?;
         reached(CommitStage::Manifest).map_err(failed)?;
-        let [state_name, manifest_name] = [STATE, MANIFEST].map(|file| file_name(position, file));
-        let files = [(&*state_name, state.bytes()), (&*manifest_name, &manifest)];
         let rename = || {
             if self.set_aside(position)? {
                 reached(CommitStage::SetAside)?;
@@ -90,7 +93,7 @@ impl Checkpoints {
             reached(CommitStage::Renamed)?;
             atomic_file::sync(&self.folder)
         };
-        declare::writing(&self.root, &files, rename).map_err(failed)?;
+        declare::writing_hashed(&self.root, files, rename).map_err(failed)?;
         reached(CommitStage::Durable).map_err(failed)?;
         self.point_to(Some(position))?;
         reached(CommitStage::Pointer).map_err(failed)?;

@@ -5,11 +5,12 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use data_encoding::HEXLOWER;
-use ring::digest::{Digest, SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use super::{MANIFEST, Position, STATE, sound};
-use crate::{Blob, if_there, json_lines};
+use super::sound::finite_check;
+use super::staged::{StagedState, in_pieces, sha256};
+use super::{MANIFEST, Position, STATE};
+use crate::{if_there, json_lines};
 
 const VERSION: u32 = 1;
 /// The maximum number of bytes read from a manifest. A valid manifest has about 150.
@@ -54,18 +55,13 @@ pub(super) enum CheckpointError {
     NotFinite { tensor: String },
 }
 
-/// On processors without SHA instructions, `ring` is faster than the `sha2` crate.
-fn sha256(state: &[u8]) -> Digest {
-    digest(&SHA256, state)
-}
-
-pub(super) fn encode(position: Position, state: &Blob) -> io::Result<Vec<u8>> {
+pub(super) fn encode(position: Position, state: &StagedState) -> io::Result<Vec<u8>> {
     let manifest = Manifest {
         version: VERSION,
         epoch: position.epoch,
         completed: position.completed,
-        bytes: state.bytes().len() as u64,
-        sha256: HEXLOWER.encode(sha256(state.bytes()).as_ref()),
+        bytes: state.blob.checksum().bytes,
+        sha256: HEXLOWER.encode(state.sha256.as_ref()),
     };
     json_lines([manifest])
 }
@@ -109,17 +105,19 @@ pub(super) fn open(
 /// Runs the checks of [`open`], then reads the whole state to verify its checksum and that the model is
 /// finite.
 pub(super) fn verify(directory: &Path, position: Position) -> Result<(), CheckpointError> {
-    let (mut state, expected) = open(directory, position)?;
-    let mut bytes = Vec::new();
-    state.read_to_end(&mut bytes).map_err(unreadable(STATE))?;
-    let actual = sha256(&bytes);
+    let (state, expected) = open(directory, position)?;
+    let mut finite = finite_check();
+    let actual = in_pieces(state, |pieces| {
+        sha256(pieces.inspect(|piece| finite.add(piece)))
+    });
+    let actual = actual.map_err(unreadable(STATE))?;
     if actual.as_ref() != expected {
         return Err(CheckpointError::Checksum {
             actual: HEXLOWER.encode(actual.as_ref()),
             expected: HEXLOWER.encode(&expected),
         });
     }
-    match sound::not_finite(&bytes) {
+    match finite.finish() {
         None => Ok(()),
         Some(tensor) => Err(CheckpointError::NotFinite { tensor }),
     }

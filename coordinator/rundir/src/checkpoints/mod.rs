@@ -12,13 +12,14 @@ mod manifest;
 mod newest;
 mod reclaim;
 mod sound;
+mod staged;
 
 use std::path::{Path, PathBuf};
 
 use coordinator_core::event::Position;
 use manifest::CheckpointError;
 pub use newest::Newest;
-pub(crate) use sound::not_finite;
+pub use staged::StagedState;
 
 use super::StoreError;
 

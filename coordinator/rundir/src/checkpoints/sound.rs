@@ -3,17 +3,14 @@
 //! An optimizer step can make the weights non-finite even though its own loss was finite, and a checkpoint
 //! may be due right after that step.
 
-use safetensors::SafeTensors;
+use weight_files::FiniteCheck;
 
 /// The name prefixes of the tensors to check: the model's parameters and buffers, and the running loss.
 const CHECKED: [&str; 2] = ["model.", "counters"];
 
-/// Returns the name of the first checked tensor with a non-finite element. Returns `None` if `state` is not a
-/// valid safetensors file, which the worker rejects on loading.
-pub(crate) fn not_finite(state: &[u8]) -> Option<String> {
-    let tensors = SafeTensors::deserialize(state).ok()?;
-    let checked = |name: &str| CHECKED.iter().any(|prefix| name.starts_with(prefix));
-    weight_files::not_finite(&tensors, checked)
+/// Returns the check of a state. It passes one that is not a valid safetensors file, which the worker rejects on loading.
+pub(super) fn finite_check() -> FiniteCheck<fn(&str) -> bool> {
+    FiniteCheck::new(|name| CHECKED.iter().any(|prefix| name.starts_with(prefix)))
 }
 
 #[cfg(test)]

@@ -5,6 +5,8 @@ use std::io;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
+use weight_files::WeightsFile;
+
 use super::{CHECKSUMS, Checksum, Checksums};
 use crate::checkpoints::CHECKPOINTS;
 use crate::journal::{EVENTS, whole_lines};
@@ -23,8 +25,20 @@ pub(crate) fn writing<T>(
     files: &[(&str, &[u8])],
     write: impl FnOnce() -> io::Result<T>,
 ) -> io::Result<T> {
-    let change = |(name, bytes): &(&str, &[u8])| ((*name).to_owned(), Some(Checksum::of(bytes)));
-    let changes = Vec::from_iter(files.iter().map(change));
+    let hashed = files
+        .iter()
+        .map(|(name, bytes)| (*name, Checksum::of(bytes)));
+    writing_hashed(root, hashed, write)
+}
+
+/// Is like [`writing`], for files whose checksums are known.
+pub(crate) fn writing_hashed<'a, T>(
+    root: &Path,
+    files: impl IntoIterator<Item = (&'a str, Checksum)>,
+    write: impl FnOnce() -> io::Result<T>,
+) -> io::Result<T> {
+    let change = |(name, contents): (&str, _)| (name.to_owned(), Some(contents));
+    let changes = Vec::from_iter(files.into_iter().map(change));
     begin(root, &changes)?;
     let written = write()?;
     complete(root, changes);
@@ -160,7 +174,9 @@ fn of_present_files(root: &Path) -> Checksums {
         let contents = || std::fs::read(root.join(name)).unwrap_or_default();
         match name {
             CHECKSUMS | EVENTS | CHECKPOINTS => false,
-            BEST_WEIGHTS => safetensors::SafeTensors::deserialize(&contents()).is_ok(),
+            BEST_WEIGHTS => {
+                WeightsFile::open(&root.join(name)).is_ok_and(|file| file.header.is_some())
+            }
             METRICS => epochs::read(root).is_ok(),
             SPLIT => serde_json::from_slice::<Split>(&contents()).is_ok(),
             _ => Role::of(name) != Role::Foreign,

@@ -32,23 +32,28 @@ pub struct Checksum {
 }
 
 impl Checksum {
+    pub(crate) fn new(bytes: u64, xxh3: u64) -> Self {
+        let xxh3 = format!("{xxh3:016x}");
+        Self { bytes, xxh3 }
+    }
+
     pub(crate) fn of(contents: &[u8]) -> Self {
-        Self {
-            bytes: contents.len() as u64,
-            xxh3: format!("{:016x}", XxHash3_64::oneshot(contents)),
-        }
+        Self::new(contents.len() as u64, XxHash3_64::oneshot(contents))
     }
 
     /// Returns the checksum of a file, or of its first `limit` bytes if it has more.
-    fn of_file(path: &Path, limit: u64) -> io::Result<Self> {
-        let mut file = File::open(path)?.take(limit);
+    pub(crate) fn of_file(path: &Path, limit: u64) -> io::Result<Self> {
+        Self::read(&mut File::open(path)?.take(limit))
+    }
+
+    /// Returns the checksum of the rest of `file`.
+    pub(crate) fn read(file: &mut dyn Read) -> io::Result<Self> {
         let (mut hasher, mut piece, mut bytes) = (XxHash3_64::new(), vec![0; 1 << 20], 0);
         while let count @ 1.. = file.read(&mut piece)? {
             hasher.write(&piece[..count]);
             bytes += count as u64;
         }
-        let xxh3 = format!("{:016x}", hasher.finish());
-        Ok(Self { bytes, xxh3 })
+        Ok(Self::new(bytes, hasher.finish()))
     }
 
     fn starts(&self, path: &Path) -> bool {

@@ -3,7 +3,7 @@ use std::fs;
 use super::*;
 use crate::journal::EVENTS;
 use crate::record::JournalEntry;
-use crate::tests::{at, blob, new_store, record, weights};
+use crate::tests::{at, new_store, record, staged, weights};
 use crate::{BEST_WEIGHTS, CONFIG, Journal, METRICS, MODEL_CARD, SPLIT, Split, StoreError};
 
 /// Returns a stopped run with one epoch.
@@ -16,7 +16,7 @@ fn stopped_run() -> (tempfile::TempDir, std::path::PathBuf) {
     store.append_epoch(record(1, 0.5)).unwrap();
     store.write(BEST_WEIGHTS, &weights(1)).unwrap();
     store.write(MODEL_CARD, b"# Model\n").unwrap();
-    store.checkpoints().commit(at(2, 0), &blob(b"a")).unwrap();
+    store.checkpoints().commit(at(2, 0), staged(b"a")).unwrap();
     (parent, store.root().to_owned())
 }
 
@@ -85,7 +85,7 @@ fn a_removal_by_the_run_is_told_from_any_other() {
     let state = |epoch| format!("checkpoints/epoch-{epoch:04}-step-00000/state.safetensors");
     for epoch in [3, 4] {
         let checkpoints = crate::Checkpoints::open(&root);
-        checkpoints.commit(at(epoch, 0), &blob(b"a")).unwrap();
+        checkpoints.commit(at(epoch, 0), staged(b"a")).unwrap();
     }
     fs::remove_dir_all(root.join(CHECKPOINTS)).unwrap();
     fs::remove_file(root.join(BEST_WEIGHTS)).unwrap();

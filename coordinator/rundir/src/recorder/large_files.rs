@@ -1,4 +1,4 @@
-//! The thread that writes the best weights, checkpoints, images and TensorBoard event files, one at a time.
+//! The thread that commits the best weights and checkpoints, and writes images and TensorBoard event files, one at a time.
 
 use std::panic::resume_unwind;
 use std::path::PathBuf;
@@ -9,10 +9,10 @@ use std::time::{Instant, SystemTime};
 use coordinator_core::event::Position;
 
 use super::{Answers, LargeFile, QUEUE, Recorded};
-use crate::checkpoints::not_finite;
+use crate::checkpoints::StagedState;
 use crate::images::{Render, drawn};
 use crate::tensorboard::{Entry, EventFiles};
-use crate::{BEST_WEIGHTS, Blob, Checkpoints, StoreError, exports, write_file};
+use crate::{BEST_WEIGHTS, Checkpoints, StoreError, exports, write_file};
 
 /// The `large-files` thread has exited, which only happens if it panicked.
 pub(super) struct Gone;
@@ -93,10 +93,10 @@ impl Writer {
         let answer = match file {
             LargeFile::Best { epoch, weights } => {
                 exports::set_aside(&self.root)?;
-                write_file(&self.root, BEST_WEIGHTS, weights.bytes())?;
+                weights.commit(&self.root, BEST_WEIGHTS)?;
                 Recorded::Best { epoch }
             }
-            LargeFile::Checkpoint { position, state } => self.checkpoint(position, &state)?,
+            LargeFile::Checkpoint { position, state } => self.checkpoint(position, state)?,
             LargeFile::Image(image, render) => self.image(image, render),
             LargeFile::Events(entries) => return Ok(self.events(entries)),
         };
@@ -112,18 +112,19 @@ impl Writer {
         Some(Recorded::Skipped(message))
     }
 
-    fn checkpoint(&self, position: Position, state: &Blob) -> Result<Recorded, StoreError> {
+    fn checkpoint(&self, position: Position, state: StagedState) -> Result<Recorded, StoreError> {
         let started = Instant::now();
-        if let Some(tensor) = not_finite(state.bytes()) {
+        if let Some(tensor) = state.not_finite {
             return Ok(Recorded::NonFinite { position, tensor });
         }
+        let (bytes, staging) = (state.blob.checksum().bytes, state.duration);
         if let Some(error) = Checkpoints::open(&self.root).commit(position, state)? {
             tracing::warn!(%error, "cannot remove an old checkpoint");
         }
         Ok(Recorded::Checkpoint {
             position,
-            bytes: state.bytes().len() as u64,
-            seconds: started.elapsed().as_secs_f64(),
+            bytes,
+            seconds: (staging + started.elapsed()).as_secs_f64(),
         })
     }
 

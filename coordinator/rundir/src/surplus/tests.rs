@@ -1,7 +1,7 @@
 use super::*;
 use crate::record::JournalEntry;
 use crate::study::CandidateRecord;
-use crate::tests::{at, blob, new_store, record, weights};
+use crate::tests::{at, new_store, record, staged, weights};
 use crate::{BEST_WEIGHTS, CONFIG, Checksums, Journal, RunHistory};
 
 const STATE_BYTES: u64 = 100_000;
@@ -69,8 +69,8 @@ fn train(root: &Path, losses: &[f64], positions: &[Position], reason: &str) {
     }
     store.write(BEST_WEIGHTS, &weights(1)).unwrap();
     for position in positions {
-        let state = blob(&vec![position.epoch as u8; STATE_BYTES as usize]);
-        store.checkpoints().commit(*position, &state).unwrap();
+        let state = staged(&vec![position.epoch as u8; STATE_BYTES as usize]);
+        store.checkpoints().commit(*position, state).unwrap();
     }
     journal.append(JournalEntry::an_end(reason, true)).unwrap();
 }
@@ -101,7 +101,7 @@ fn each_candidate_keeps_its_last_checkpoint_and_the_winner_shares_it() {
 
     // The job trains on, and even replaces the shared checkpoint.
     let own = job.store.checkpoints();
-    own.commit(at(3, 0), &blob(b"other")).unwrap();
+    own.commit(at(3, 0), staged(b"other")).unwrap();
     job.store.compact(0);
     assert_eq!(job.history(1).unwrap().checkpoint, Some(at(3, 0)));
     assert_eq!(job.checkpoints(1).bytes(), STATE_BYTES);

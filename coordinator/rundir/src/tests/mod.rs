@@ -32,8 +32,12 @@ pub(crate) fn at(epoch: u32, completed: u32) -> Position {
     Position { epoch, completed }
 }
 
-pub(crate) fn blob(bytes: &[u8]) -> Blob {
-    Blob::new(bytes.to_vec())
+/// Stages a state in several pieces.
+pub(crate) fn staged(bytes: &[u8]) -> checkpoints::StagedState {
+    let mut pieces = bytes
+        .chunks(bytes.len() / 3 + 1)
+        .map(|piece| piece.to_vec().into());
+    checkpoints::StagedState::stage(&std::env::temp_dir(), &mut pieces)
 }
 
 /// Builds a safetensors file that has only `header`.
@@ -206,8 +210,8 @@ fn others_may_read_a_file_as_far_as_the_umask_lets_them() {
 fn only_the_weights_of_a_sweep_are_removed() {
     let (_parent, store) = new_store();
     let checkpoints = Checkpoints::open(store.root());
-    let state = blob(b"state");
-    checkpoints.commit(Position::start_of(2), &state).unwrap();
+    let state = staged(b"state");
+    checkpoints.commit(Position::start_of(2), state).unwrap();
     for name in [BEST_WEIGHTS, LR_FINDER] {
         std::fs::write(store.root().join(name), "").unwrap();
     }

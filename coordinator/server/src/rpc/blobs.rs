@@ -1,33 +1,43 @@
-//! Chunked file transfers between workers and the run directory. An upload is verified once, on a blocking
-//! thread, and passed to the driver. A download is streamed from disk. This module does not authorize
-//! uploads: the driver drops those that the run did not request.
+//! Chunked file transfers between workers and the run directory, with a few chunks in memory at a time. An upload is
+//! written to a temporary file while it arrives, and is passed to the driver once it is complete and verified. This module
+//! does not authorize uploads: the driver drops those that the run did not request.
 
 use std::fs::File;
-use std::hash::Hasher;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use common::blob::{Assembly, BlobError};
-use coordinator_core::WorkerId;
+use common::blob::{self, Arrival, Assembly, BlobError};
+use coordinator_core::event::Position;
+use coordinator_core::{Event, WorkerId};
+use futures_util::{Stream, TryStreamExt};
+use prost::bytes::Bytes;
 use proto::{CHUNK_BYTES, v1};
-use rundir::{BEST_WEIGHTS, Checkpoints};
+use rundir::checkpoints::StagedState;
+use rundir::{BEST_WEIGHTS, Blob, Checkpoints};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
-use twox_hash::XxHash3_64;
+use tonic::Status;
 
-use super::admission::{Admission, Permit};
+use super::admission::Admission;
 use super::limits::within;
 use super::{convert, validate};
 use crate::runtime::Mailbox;
 use crate::runtime::channels::RunOver;
-use crate::runtime::input::DriverInput;
+use crate::runtime::input::{DriverInput, Upload};
 
-/// The number of chunks that a download reads ahead of the network.
-const READ_AHEAD: usize = 4;
+/// The number of chunks that may wait between the network and the disk.
+const QUEUED_CHUNKS: usize = 4;
+/// The time that an upload waits for the disk before the run is told.
+const REPORTED_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) type BlobStream = ReceiverStream<Result<v1::Chunk, Status>>;
+
+/// The chunks of an upload.
+pub(super) trait Chunks: Stream<Item = Result<v1::Chunk, Status>> + Unpin {}
+
+impl<S: Stream<Item = Result<v1::Chunk, Status>> + Unpin> Chunks for S {}
 
 /// The handler of file uploads and downloads. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -43,29 +53,100 @@ pub(super) struct Blobs {
 
 impl Blobs {
     /// Waits for an upload permit, receives a file and passes it to the driver. The permit is held until the
-    /// file is written.
-    pub(super) async fn receive(&self, mut chunks: Streaming<v1::Chunk>) -> Result<(), Status> {
+    /// file is durable.
+    pub(super) async fn receive(&self, mut chunks: impl Chunks) -> Result<(), Status> {
         let permit = self.admission.upload().await?;
-        let first = within(self.chunk_timeout, "the header", chunks.message()).await?;
-        let mut assembly = Assembly::begin(first).map_err(refused)?;
-        validate::header(assembly.header())?;
-        let worker = assembly.header().worker_id;
-        self.admission.known(worker)?;
-        while let Some(chunk) = within(self.chunk_timeout, "more data", chunks.message()).await? {
-            assembly.add(chunk).map_err(refused)?;
-        }
-        let verified = off_runtime(move || assembly.finish()).await?;
-        let (header, bytes) = verified.map_err(refused)?;
-        let size = bytes.len();
+        let first = within(self.chunk_timeout, "the header", chunks.try_next()).await?;
+        let mut arrival = Arrival::begin(first).map_err(refused)?;
+        let header = *arrival.header();
+        validate::header(&header)?;
+        self.admission.known(header.worker_id)?;
+        let (epoch, completed) = (header.epoch, header.completed);
         let (upload, credit) = match header.kind() {
+            v1::BlobKind::BestState => {
+                let mut weights = self.stage(&mut arrival, chunks, Blob::stage).await?;
+                arrival.finish(weights.xxh3()).map_err(refused)?;
+                weights.hold(permit);
+                (Upload::Best { epoch, weights }, 0)
+            }
+            v1::BlobKind::Checkpoint => {
+                let mut state = self.stage(&mut arrival, chunks, StagedState::stage).await?;
+                arrival.finish(state.blob.xxh3()).map_err(refused)?;
+                state.blob.hold(permit);
+                let position = Position { epoch, completed };
+                (Upload::Checkpoint { position, state }, 0)
+            }
             // Decoded predictions do not hold the upload permit, so they count towards the mailbox's byte
             // limit.
-            v1::BlobKind::Predictions => (convert::predictions(&bytes)?, size),
-            _ => (convert::upload(&header, bytes, permit)?, 0),
+            v1::BlobKind::Predictions => {
+                let bytes = self.assemble(arrival, chunks).await?;
+                (convert::predictions(&bytes)?, bytes.len())
+            }
+            kind => {
+                let message = format!("a blob of kind {kind:?} cannot be uploaded");
+                return Err(Status::invalid_argument(message));
+            }
         };
-        let worker = WorkerId(worker);
+        let worker = WorkerId(header.worker_id);
         let input = DriverInput::Upload { worker, upload };
         Ok(self.mailbox.send(input, credit).await?)
+    }
+
+    async fn next(&self, chunks: &mut impl Chunks) -> Result<Option<v1::Chunk>, Status> {
+        within(self.chunk_timeout, "more data", chunks.try_next()).await
+    }
+
+    async fn assemble(&self, arrival: Arrival, mut chunks: impl Chunks) -> Result<Vec<u8>, Status> {
+        let mut assembly = Assembly::from(arrival);
+        while let Some(chunk) = self.next(&mut chunks).await? {
+            assembly.add(chunk).map_err(refused)?;
+        }
+        Ok(assembly.finish().map_err(refused)?.1)
+    }
+
+    /// Feeds the data of the `chunks` to `write`, which gets the run directory and a thread of its own. It has ended when
+    /// this returns, also after an error, so that no temporary file remains.
+    async fn stage<T: Send + 'static>(
+        &self,
+        arrival: &mut Arrival,
+        chunks: impl Chunks,
+        write: fn(&Path, &mut dyn Iterator<Item = Bytes>) -> T,
+    ) -> Result<T, Status> {
+        let (disk, mut queue) = mpsc::channel(QUEUED_CHUNKS);
+        let root = self.run_dir.clone();
+        let staged =
+            off_runtime(move || write(&root, &mut std::iter::from_fn(|| queue.blocking_recv())));
+        let (staged, forwarded) = tokio::join!(staged, self.forward(arrival, chunks, disk));
+        forwarded.and(staged)
+    }
+
+    /// Passes the data of the `chunks` on to the `disk`, and tells the run how long they wait for it.
+    async fn forward(
+        &self,
+        arrival: &mut Arrival,
+        mut chunks: impl Chunks,
+        disk: mpsc::Sender<Bytes>,
+    ) -> Result<(), Status> {
+        let worker = WorkerId(arrival.header().worker_id);
+        let mut waited = Duration::ZERO;
+        while let Some(chunk) = self.next(&mut chunks).await? {
+            let data = arrival.add(chunk).map_err(refused)?;
+            let place = loop {
+                let since = Instant::now();
+                let place = timeout(REPORTED_DELAY, disk.reserve()).await;
+                waited += since.elapsed();
+                if waited >= REPORTED_DELAY {
+                    let by = std::mem::take(&mut waited);
+                    let delayed = DriverInput::Event(Event::UploadDelayed { worker, by });
+                    self.mailbox.send(delayed, 0).await?;
+                }
+                if let Ok(place) = place {
+                    break place.map_err(|error| Status::internal(error.to_string()))?;
+                }
+            };
+            place.send(data);
+        }
+        Ok(())
     }
 
     /// Streams weights or a checkpoint to a worker that is a member of the run.
@@ -94,55 +175,35 @@ impl Blobs {
         let failed = |path: &Path, error| Status::not_found(format!("{}: {error}", path.display()));
         let opened = off_runtime(move || open(&path).map_err(|error| failed(&path, error)));
         let (file, header) = opened.await??;
-        let (sender, chunks) = mpsc::channel(READ_AHEAD);
-        // The permit is held until the last chunk has been queued.
-        tokio::task::spawn_blocking(move || pass_on(file, header, &sender, permit));
+        let (sender, chunks) = mpsc::channel(QUEUED_CHUNKS);
+        tokio::task::spawn_blocking(move || {
+            // Sending fails if the worker has cancelled the download.
+            let _ = blob::streamed(header, pieces(file))
+                .try_for_each(|chunk| sender.blocking_send(chunk));
+            drop(permit);
+        });
         Ok(ReceiverStream::new(chunks))
     }
 }
 
-/// Opens a file and reads it once to compute the checksum for its blob header. The contents must not change.
 fn open(path: &Path) -> io::Result<(File, v1::BlobHeader)> {
-    let mut file = File::open(path)?;
-    let (mut sum, mut piece, mut bytes) = (XxHash3_64::new(), vec![0; CHUNK_BYTES], 0);
-    while let count @ 1.. = file.read(&mut piece)? {
-        sum.write(&piece[..count]);
-        bytes += count as u64;
-    }
-    io::Seek::rewind(&mut file)?;
+    let file = File::open(path)?;
     let header = v1::BlobHeader {
-        bytes,
-        xxh3: sum.finish(),
+        bytes: file.metadata()?.len(),
         ..Default::default()
     };
     Ok((file, header))
 }
 
-/// Sends `header` and then the file's chunks, until the file ends or the worker cancels the download.
-fn pass_on(
-    mut file: File,
-    header: v1::BlobHeader,
-    to: &mpsc::Sender<Result<v1::Chunk, Status>>,
-    _permit: Permit,
-) {
-    let mut part = v1::chunk::Part::Header(header);
-    loop {
-        let chunk = v1::Chunk { part: Some(part) };
-        if to.blocking_send(Ok(chunk)).is_err() {
-            return;
-        }
+fn pieces(file: File) -> impl Iterator<Item = Result<Vec<u8>, Status>> {
+    std::iter::from_fn(move || {
         let mut piece = Vec::with_capacity(CHUNK_BYTES);
-        let read = (&mut file).take(CHUNK_BYTES as u64).read_to_end(&mut piece);
-        part = match read {
-            Ok(0) => return,
-            Ok(_) => v1::chunk::Part::Data(piece.into()),
-            Err(error) => {
-                // Sending fails if the worker has disconnected.
-                let _ = to.blocking_send(Err(Status::data_loss(error.to_string())));
-                return;
-            }
-        };
-    }
+        match (&file).take(CHUNK_BYTES as u64).read_to_end(&mut piece) {
+            Ok(0) => None,
+            Ok(_) => Some(Ok(piece)),
+            Err(error) => Some(Err(Status::data_loss(error.to_string()))),
+        }
+    })
 }
 
 /// Runs `work` on the blocking thread pool, so that it does not delay other RPCs.
@@ -156,38 +217,12 @@ pub(super) async fn off_runtime<T: Send + 'static>(
 fn refused(error: BlobError) -> Status {
     match error {
         BlobError::TooLarge(_) => Status::resource_exhausted(error.to_string()),
-        BlobError::NoHeader | BlobError::NoData => Status::invalid_argument(error.to_string()),
-        BlobError::Length { .. } | BlobError::Checksum => Status::data_loss(error.to_string()),
+        BlobError::NoHeader | BlobError::Misplaced => Status::invalid_argument(error.to_string()),
+        BlobError::Length { .. } | BlobError::NoChecksum | BlobError::Checksum => {
+            Status::data_loss(error.to_string())
+        }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn only_offered_weights_can_be_requested() {
-        // Without a driver, a request that passes the check of its path fails as the run is over.
-        let (admission, (mailbox, _)) = (Admission::default(), crate::runtime::channels::mailbox());
-        let _session = admission.live(1);
-        let blobs = Blobs {
-            admission,
-            mailbox,
-            run_dir: "run".into(),
-            pretrained: vec!["offered".to_owned()],
-            chunk_timeout: Duration::ZERO,
-        };
-        for (path, code) in [
-            ("offered", Status::from(RunOver).code()),
-            ("Cargo.toml", tonic::Code::InvalidArgument),
-        ] {
-            let request = v1::DownloadRequest {
-                worker_id: 1,
-                kind: v1::BlobKind::Pretrained.into(),
-                position: None,
-                path: path.to_owned(),
-            };
-            assert_eq!(blobs.send(request).await.unwrap_err().code(), code);
-        }
-    }
-}
+mod tests;

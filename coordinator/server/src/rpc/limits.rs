@@ -24,13 +24,19 @@ pub const SESSION_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const MAX_SESSIONS_PENDING: usize = 64;
 pub(super) const MAX_SESSIONS: usize = 4096;
 
-/// The maximum number of concurrent uploads; others wait. Each may use as much memory as the largest blob.
+/// The maximum number of concurrent uploads; others wait. Each may use as much disk space as the largest blob.
 pub(super) const MAX_UPLOADS: usize = 4;
 /// The maximum number of concurrent downloads, enough for all ranks of a multi-GPU machine.
 pub(super) const MAX_DOWNLOADS: usize = 16;
 /// The timeout for each chunk of an upload, unless `--grace` is longer.
 pub const UPLOAD_STALL_LIMIT: Duration = Duration::from_secs(30);
 
+/// The number of bytes that a client may send ahead on one stream.
+const STREAM_WINDOW: u32 = 1 << 20;
+/// Likewise for a whole connection. It is larger, so that an upload that waits for the disk does not block the session.
+const CONNECTION_WINDOW: u32 = 4 * STREAM_WINDOW;
+/// The maximum size of an HTTP/2 frame. With the default of 16 KiB, an upload spends much of its time in system calls.
+const MAX_FRAME_BYTES: u32 = 256 << 10;
 /// The maximum number of concurrent RPCs per connection: the session, uploads and downloads.
 const MAX_STREAMS: u32 = 16;
 /// The maximum size of a request's headers in bytes, enough for the longest token.
@@ -64,6 +70,9 @@ pub fn server() -> Server {
         .http2_keepalive_interval(Some(PING_INTERVAL))
         .http2_keepalive_timeout(Some(NO_PING_TIMEOUT))
         .max_concurrent_streams(MAX_STREAMS)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_frame_size(MAX_FRAME_BYTES)
         .http2_max_header_list_size(MAX_HEADER_BYTES)
         .http2_max_pending_accept_reset_streams(Some(MAX_RESETS))
         .http2_max_local_error_reset_streams(Some(MAX_RESETS))

@@ -13,6 +13,8 @@ use tonic::Status;
 const MAX_LABEL: usize = 255;
 /// The maximum length of a failure message in bytes. libtorch errors include a stack trace.
 const MAX_MESSAGE: usize = 64 << 10;
+/// The maximum size of the sample predictions, which unlike other uploads are held in memory.
+const MAX_PREDICTION_BYTES: usize = 5 << 30;
 /// The maximum number of CPUs in a report, which is the most that Linux can be configured for.
 const MAX_PROCESSORS: usize = 8192;
 
@@ -167,12 +169,15 @@ fn predicted(field: &str, sums: &[v1::ValidationSum]) -> Result<(), Status> {
     }
 }
 
-/// Validates the header of an upload, except for its size.
+/// Validates the header of an upload.
 pub fn header(header: &v1::BlobHeader) -> Result<(), Status> {
     match header.kind() {
         v1::BlobKind::Unspecified => {
             let kind = header.kind;
             Err(invalid(format!("unknown blob kind {kind}")))
+        }
+        v1::BlobKind::Predictions => {
+            count("Predictions", header.bytes as usize, MAX_PREDICTION_BYTES)
         }
         v1::BlobKind::Checkpoint if header.epoch == 0 => {
             Err(invalid("a checkpoint of epoch 0; epochs count from 1"))

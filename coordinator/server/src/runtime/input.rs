@@ -3,6 +3,7 @@
 use coordinator_core::event::Position;
 use coordinator_core::{Event, WorkerId};
 use rundir::Blob;
+use rundir::checkpoints::StagedState;
 use tokio::sync::oneshot;
 
 use super::Outbox;
@@ -40,7 +41,13 @@ pub struct Registration {
 
 #[derive(Debug)]
 pub enum Upload {
-    Best { epoch: u32, weights: Blob },
-    Checkpoint { position: Position, state: Blob },
+    Best {
+        epoch: u32,
+        weights: Blob,
+    },
+    Checkpoint {
+        position: Position,
+        state: StagedState,
+    },
     Predictions(Predictions),
 }

@@ -86,7 +86,7 @@ mod tests {
         let best = (11_186_112 + 2 * 513) * 4;
         assert_eq!(room.best_weights, Some(best));
         assert_eq!(room.checkpoint, Some(3 * best));
-        assert_eq!((room.kept, room.disk), (2, Some(10 * best)));
+        assert_eq!((room.kept, room.disk), (2, Some(11 * best)));
         assert!(room.disk_free.is_some_and(|free| free > 0));
         let unknown = of(&config(root.path(), "no-spawn = true"), None).unwrap();
         assert_eq!((unknown.images, unknown.disk), (None, None));

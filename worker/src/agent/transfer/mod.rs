@@ -9,8 +9,9 @@ use common::blob::{self, Assembly};
 use prost::Message;
 use proto::v1;
 use proto::v1::worker_message::Message as Up;
-use tokio::sync::mpsc::UnboundedSender;
-use tokio::task::{AbortHandle, JoinHandle};
+use tokio::sync::mpsc::{self, UnboundedSender};
+use tokio::task::{AbortHandle, JoinHandle, spawn_blocking};
+use tokio_stream::wrappers::ReceiverStream;
 use worker_control::TrainError;
 
 use crate::agent::connect::Client;
@@ -18,6 +19,9 @@ use crate::agent::convert;
 use crate::agent::session::Outbox;
 use crate::trainer::activity::ActivityTracker;
 use crate::trainer::link::{Download, FetchError, LazyFile, MissingImage, Upload};
+
+/// The number of chunks that an upload prepares ahead of the network.
+const QUEUED_CHUNKS: usize = 4;
 
 /// The uploads and downloads of one session.
 pub(crate) struct Transfers {
@@ -65,8 +69,8 @@ impl Transfers {
 
     /// Starts uploading a blob after all earlier uploads have finished.
     pub(crate) fn upload(&mut self, upload: Upload) {
-        let (label, file) = labelled(upload);
-        let mut client = self.client.clone();
+        let (label, contents) = labelled(upload);
+        let client = self.client.clone();
         let worker_id = self.worker_id;
         let (outbox, failed_gpu) = (self.outbox.clone(), self.failed_gpu.clone());
         let previous = self.last.take();
@@ -76,21 +80,8 @@ impl Transfers {
             }
             let kind = label.kind();
             let label = v1::BlobHeader { worker_id, ..label };
-            let sent = async {
-                // Serializing the file and computing its checksum are slow, and would block the session's
-                // task.
-                let chunks = tokio::task::spawn_blocking(move || {
-                    let bytes = file.write()?;
-                    Ok(blob::chunks(label, bytes))
-                });
-                let chunks = chunks
-                    .await
-                    .map_err(|error| TrainError::Internal(error.to_string()))??;
-                let answer = client.upload(tokio_stream::iter(chunks)).await;
-                answer.map_err(|status| TrainError::Internal(status.message().to_owned()))
-            };
-            match sent.await {
-                Ok(_) => Ok(()),
+            match send(client, label, contents).await {
+                Ok(()) => Ok(()),
                 Err(error @ TrainError::Device(_)) => {
                     // Sending fails only if the session has ended.
                     let _ = failed_gpu.send(error.clone());
@@ -170,6 +161,58 @@ impl Transfers {
     }
 }
 
+enum Contents {
+    Tensors(LazyFile),
+    Bytes(Vec<u8>),
+}
+
+async fn send(
+    mut client: Client,
+    label: v1::BlobHeader,
+    contents: Contents,
+) -> Result<(), TrainError> {
+    let file = match contents {
+        Contents::Bytes(bytes) => {
+            let chunks = tokio_stream::iter(blob::chunks(label, bytes));
+            return client.upload(chunks).await.map(drop).map_err(refused);
+        }
+        Contents::Tensors(file) => spawn_blocking(|| file.prepare())
+            .await
+            .map_err(internal)??,
+    };
+    let header = v1::BlobHeader {
+        bytes: file.bytes(),
+        ..label
+    };
+    let (sender, chunks) = mpsc::channel(QUEUED_CHUNKS);
+    // Copying and hashing would block the session's task.
+    let serializing = spawn_blocking(move || {
+        for chunk in blob::streamed(header, file.into_pieces()) {
+            if sender.blocking_send(chunk.map_err(internal)?).is_err() {
+                // The call has ended, and its answer says why.
+                break;
+            }
+        }
+        Ok(())
+    });
+    let serialized = async { serializing.await.map_err(internal)? };
+    let answered = async {
+        client
+            .upload(ReceiverStream::new(chunks))
+            .await
+            .map_err(refused)
+    };
+    tokio::try_join!(serialized, answered).map(drop)
+}
+
+fn internal(error: impl ToString) -> TrainError {
+    TrainError::Internal(error.to_string())
+}
+
+fn refused(status: tonic::Status) -> TrainError {
+    internal(status.message())
+}
+
 async fn fetch(
     mut client: Client,
     request: v1::DownloadRequest,
@@ -196,16 +239,20 @@ async fn fetch(
     Ok(bytes)
 }
 
-fn labelled(upload: Upload) -> (v1::BlobHeader, LazyFile) {
-    let (kind, epoch, completed, file) = match upload {
-        Upload::Best { epoch, file } => (v1::BlobKind::BestState, epoch, 0, file),
-        Upload::Checkpoint { position: at, file } => {
-            (v1::BlobKind::Checkpoint, at.epoch, at.completed, file)
+fn labelled(upload: Upload) -> (v1::BlobHeader, Contents) {
+    let (kind, epoch, completed, contents) = match upload {
+        Upload::Best { epoch, file } => {
+            (v1::BlobKind::BestState, epoch, 0, Contents::Tensors(file))
         }
+        Upload::Checkpoint { position: at, file } => (
+            v1::BlobKind::Checkpoint,
+            at.epoch,
+            at.completed,
+            Contents::Tensors(file),
+        ),
         Upload::Predictions(predictions) => {
-            let predictions = convert::predictions(predictions);
-            let file = LazyFile::new(move || Ok(predictions.encode_to_vec()));
-            (v1::BlobKind::Predictions, 0, 0, file)
+            let bytes = convert::predictions(predictions).encode_to_vec();
+            (v1::BlobKind::Predictions, 0, 0, Contents::Bytes(bytes))
         }
     };
     let label = v1::BlobHeader {
@@ -214,5 +261,5 @@ fn labelled(upload: Upload) -> (v1::BlobHeader, LazyFile) {
         completed,
         ..Default::default()
     };
-    (label, file)
+    (label, contents)
 }

@@ -1,6 +1,7 @@
 //! Reads the tensors of a `torch.save` archive as views of its storages.
 
 use std::collections::HashMap;
+use std::io::Cursor;
 
 use tch::Tensor;
 use weight_files::{Archive, TensorRef, state_dict};
@@ -11,7 +12,7 @@ use super::safetensors::kind_of;
 /// Returns the entries of the state dict under `key`. Without a key, the state dict is detected
 /// automatically.
 pub(super) fn parse(bytes: &[u8], key: Option<&str>) -> Result<Vec<(String, Tensor)>, Cause> {
-    let mut archive = Archive::open(bytes)?;
+    let mut archive = Archive::open(Cursor::new(bytes), bytes.len() as u64)?;
     let pickle = archive.pickle()?;
     let mut storages = HashMap::new();
     state_dict(&pickle, key)?
@@ -30,7 +31,7 @@ pub(super) fn parse(bytes: &[u8], key: Option<&str>) -> Result<Vec<(String, Tens
 }
 
 fn storage<'a>(
-    archive: &mut Archive<'_>,
+    archive: &mut Archive<Cursor<&[u8]>>,
     storages: &mut HashMap<&'a str, Tensor>,
     name: &str,
     tensor: &TensorRef<'a>,

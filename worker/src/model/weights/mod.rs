@@ -14,7 +14,7 @@ use weight_files::Format;
 
 pub use self::error::{Cause, EncodeError, WeightsError};
 pub use self::head::match_head_by_name;
-pub use self::safetensors::to_safetensors;
+pub use self::safetensors::{SafetensorsFile, to_safetensors};
 
 /// The contents of a file of pretrained weights.
 #[derive(Debug)]

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashSet};
 
 use safetensors::tensor::{Dtype, SafeTensors};
-use tch::{Device, Kind, Tensor};
-use weight_files::{METADATA, Unusable, lay_out_safetensors};
+use tch::{Kind, TchError, Tensor};
+use weight_files::{METADATA, Unusable, safetensors_header};
 
 use super::error::{Cause, EncodeError};
 use crate::model::state::shape;
@@ -23,9 +23,11 @@ const KINDS: [(Kind, Dtype); 9] = [
     (Kind::Uint8, Dtype::U8),
 ];
 
+/// The most bytes of a tensor that are copied at a time. They stay in the cache while they are hashed and sent.
+const PIECE_BYTES: usize = 1 << 20;
+
 pub(super) fn parse(bytes: &[u8]) -> Result<Vec<(String, Tensor)>, Cause> {
-    let file = SafeTensors::deserialize(bytes)
-        .map_err(|error| Unusable::Safetensors(error.to_string()))?;
+    let file = SafeTensors::deserialize(bytes).map_err(Unusable::from)?;
     file.iter()
         .map(|(name, view)| {
             let kind = kind_of(name, view.dtype())?;
@@ -45,32 +47,84 @@ pub(super) fn kind_of(tensor: &str, dtype: Dtype) -> Result<Kind, Cause> {
     Ok(*kind)
 }
 
-/// Serializes `state` and `metadata` as a `.safetensors` file, deterministically. Tensors may be on any
-/// device and have any strides. They are written contiguously in row-major order.
+/// A `.safetensors` file whose data are still in its tensors. Those may be on any device and have any strides, and
+/// are written contiguously in row-major order. The same tensors and metadata always give the same file.
+#[derive(Debug)]
+pub struct SafetensorsFile {
+    header: Vec<u8>,
+    /// The tensors in the order of their data.
+    tensors: Vec<(String, Tensor)>,
+    bytes: usize,
+}
+
+impl SafetensorsFile {
+    pub fn new(
+        state: &[(String, Tensor)],
+        metadata: &BTreeMap<String, String>,
+    ) -> Result<Self, EncodeError> {
+        let (mut entries, mut names) = (Vec::new(), HashSet::from([METADATA]));
+        for (name, tensor) in state {
+            let kind = tensor.kind();
+            let Some((_, dtype)) = KINDS.iter().find(|(known, _)| *known == kind) else {
+                return Err(EncodeError::Kind(name.clone(), kind));
+            };
+            if !names.insert(name) {
+                return Err(EncodeError::Name(name.clone()));
+            }
+            entries.push((name, *dtype, shape(tensor)));
+        }
+        let (header, ranges) = safetensors_header(entries, metadata);
+        let bytes = header.len() + ranges.iter().map(|range| range.len()).sum::<usize>();
+        let mut placed = Vec::from_iter(ranges.into_iter().zip(state));
+        placed.sort_by_key(|(range, _)| range.start);
+        let tensors = placed
+            .into_iter()
+            .map(|(_, (name, tensor))| (name.clone(), tensor.detach()));
+        Ok(Self {
+            header,
+            tensors: tensors.collect(),
+            bytes,
+        })
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes as u64
+    }
+
+    /// Returns the file's contents in pieces, each of which is copied from its tensor when it is requested.
+    pub fn into_pieces(self) -> impl Iterator<Item = Result<Vec<u8>, EncodeError>> + Send {
+        let data = self.tensors.into_iter().flat_map(|(name, tensor)| {
+            let parts = match split(&tensor) {
+                Ok(parts) => parts.into_iter().map(Ok).collect(),
+                Err(error) => vec![Err(error)],
+            };
+            let failed = move |source| EncodeError::Tensor(name.clone(), source);
+            let pieces = parts.into_iter().map(|part| data_of(&part?));
+            pieces.map(move |piece| piece.map_err(&failed))
+        });
+        std::iter::once(Ok(self.header)).chain(data)
+    }
+}
+
+/// Splits the elements of a tensor, in row-major order, into parts of at most [`PIECE_BYTES`].
+fn split(tensor: &Tensor) -> Result<Vec<Tensor>, TchError> {
+    let elements = PIECE_BYTES / tensor.kind().elt_size_in_bytes();
+    tensor.f_reshape([-1])?.f_split(elements as i64, 0)
+}
+
+fn data_of(tensor: &Tensor) -> Result<Vec<u8>, TchError> {
+    let mut data = vec![0; tensor.numel() * tensor.kind().elt_size_in_bytes()];
+    tensor.f_copy_data_u8(&mut data, tensor.numel())?;
+    Ok(data)
+}
+
+/// Returns the whole [`SafetensorsFile`] of `state` and `metadata`.
 pub fn to_safetensors(
     state: &[(String, Tensor)],
     metadata: &BTreeMap<String, String>,
 ) -> Result<Vec<u8>, EncodeError> {
-    let (mut entries, mut names) = (Vec::new(), HashSet::from([METADATA]));
-    for (name, tensor) in state {
-        let kind = tensor.kind();
-        let Some((_, dtype)) = KINDS.iter().find(|(known, _)| *known == kind) else {
-            return Err(EncodeError::Kind(name.clone(), kind));
-        };
-        if !names.insert(name) {
-            return Err(EncodeError::Name(name.clone()));
-        }
-        entries.push((name, *dtype, shape(tensor)));
-    }
-    let (mut file, ranges) = lay_out_safetensors(entries, metadata);
-    for ((name, tensor), range) in state.iter().zip(ranges) {
-        tensor
-            .f_to_device(Device::Cpu)
-            .and_then(|tensor| tensor.f_contiguous())
-            .and_then(|tensor| tensor.f_copy_data_u8(&mut file[range], tensor.numel()))
-            .map_err(|source| EncodeError::Tensor(name.clone(), source))?;
-    }
-    Ok(file)
+    let pieces = SafetensorsFile::new(state, metadata)?.into_pieces();
+    Ok(pieces.collect::<Result<Vec<_>, _>>()?.concat())
 }
 
 #[cfg(test)]
@@ -99,6 +153,27 @@ mod tests {
             assert_eq!(read[name].kind(), tensor.kind());
             assert_eq!(&read[name], tensor);
         }
+    }
+
+    #[test]
+    fn a_large_tensor_is_copied_piece_by_piece() {
+        let elements = PIECE_BYTES as i64 / 2 + 3;
+        let mut large = Tensor::arange(elements, tch::kind::FLOAT_CPU);
+        let empty = Tensor::zeros([0, 2], tch::kind::FLOAT_CPU);
+        let state = [("large", large.shallow_clone()), ("empty", empty)];
+        let state = state.map(|(name, tensor)| (name.to_owned(), tensor));
+        let file = SafetensorsFile::new(&state, &BTreeMap::new()).unwrap();
+        let announced = file.bytes();
+        let mut pieces = file.into_pieces().map(Result::unwrap);
+        let mut bytes = [pieces.next().unwrap(), pieces.next().unwrap()].concat();
+        // Only the pieces that have not been requested yet see this change.
+        let _ = large.neg_();
+        let rest = Vec::from_iter(pieces);
+        assert!(rest.iter().all(|piece| piece.len() <= PIECE_BYTES));
+        bytes.extend(rest.concat());
+        assert_eq!(bytes.len() as u64, announced);
+        let _ = large.narrow(0, 0, PIECE_BYTES as i64 / 4).neg_();
+        assert!(BTreeMap::from_iter(parse(&bytes).unwrap())["large"].equal(&large));
     }
 
     #[test]

@@ -69,6 +69,6 @@ pub(super) fn to_file(
         .deferred(context.setup, context.link, &context.data.manifest);
     Ok(LazyFile::new(move || {
         metadata.extend(profile().map(|json| (Profile::METADATA_KEY.to_owned(), json)));
-        weights::to_safetensors(&weights, &metadata).map_err(internal)
+        weights::SafetensorsFile::new(&weights, &metadata).map_err(internal)
     }))
 }

@@ -54,6 +54,23 @@ fn the_fourth_epoch_waits_for_the_best_weights_and_then_for_a_checkpoint() {
 }
 
 #[test]
+fn the_time_that_an_upload_waits_for_the_disk_does_not_count_against_its_worker() {
+    let stalls_after = |bench: &mut Bench, seconds| {
+        bench.now += Now::from_secs(seconds);
+        bench.beat(0, Position::start_of(2), Activity::Forward, 0.0);
+        let is_stall = |action: &Action| matches!(action, Action::Notify(Fact::Stalled(_)));
+        bench.tell(Event::Tick).iter().any(is_stall)
+    };
+    let mut bench = Bench::training(spec(1, 0));
+    assert!(asks_for(&bench.epoch(0.5), SaveState::Best(1)));
+    assert!(!stalls_after(&mut bench, 99));
+    let (worker, by) = (WorkerId(0), Now::from_secs(60));
+    bench.tell(Event::UploadDelayed { worker, by });
+    assert!(!stalls_after(&mut bench, 60));
+    assert!(stalls_after(&mut bench, 1));
+}
+
+#[test]
 fn an_interrupt_ends_the_wait_without_a_step() {
     let mut bench = waiting();
     assert_eq!(granted(&bench.tell(Event::Interrupt)), None);

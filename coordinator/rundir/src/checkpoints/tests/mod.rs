@@ -8,7 +8,7 @@ use std::path::Path;
 use super::commit::CommitStage::{self, Durable, Manifest, Pointer, Renamed, SetAside, State};
 use super::sound::tests::state;
 use super::*;
-use crate::tests::{at, blob, names};
+use crate::tests::{at, names, staged};
 
 /// A number of recorded epochs so large that no test checkpoint is ahead of it.
 const EPOCHS: u32 = 20_000;
@@ -21,7 +21,7 @@ fn new_checkpoints() -> (tempfile::TempDir, Checkpoints) {
 }
 
 fn commit(checkpoints: &Checkpoints, position: Position, state: &[u8]) {
-    let not_pruned = checkpoints.commit(position, &blob(state)).unwrap();
+    let not_pruned = checkpoints.commit(position, staged(state)).unwrap();
     assert!(not_pruned.is_none(), "{not_pruned:?}");
 }
 
@@ -32,7 +32,7 @@ fn commit_until(
     killed: bool,
     (checkpoints, position, state): (&Checkpoints, Position, &[u8]),
 ) -> Option<CommitStage> {
-    let committed = checkpoints.commit_by_stages(position, &blob(state), |stage, directory| {
+    let committed = checkpoints.commit_by_stages(position, staged(state), |stage, directory| {
         directory.disable_cleanup(killed);
         let full = (stage == last).then(|| io::ErrorKind::StorageFull.into());
         full.map_or(Ok(()), Err)
@@ -242,7 +242,7 @@ fn a_place_that_takes_no_files_is_a_typed_error() {
     let file = run.path().join("file");
     std::fs::write(&file, "").unwrap();
     let below = Checkpoints::open(&file);
-    let refused = below.commit(at(1, 1), &blob(b"")).unwrap_err();
+    let refused = below.commit(at(1, 1), staged(b"")).unwrap_err();
     assert!(matches!(refused, StoreError::Write { .. }), "{refused}");
     let refused = below.newest(EPOCHS).unwrap_err();
     assert!(matches!(refused, StoreError::Read { .. }), "{refused}");
@@ -251,7 +251,7 @@ fn a_place_that_takes_no_files_is_a_typed_error() {
     let checkpoints = Checkpoints::open(run.path());
     std::fs::create_dir(&checkpoints.folder).unwrap();
     std::fs::write(checkpoints.path(at(1, 1)), "a file").unwrap();
-    let not_pruned = checkpoints.commit(at(1, 2), &blob(b"state")).unwrap();
+    let not_pruned = checkpoints.commit(at(1, 2), staged(b"state")).unwrap();
     let refused = not_pruned.unwrap().to_string();
     assert!(refused.contains("epoch-0001-step-00001: "), "{refused}");
     let whole = Some((at(1, 2), b"state".to_vec()));

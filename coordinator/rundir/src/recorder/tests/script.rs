@@ -8,7 +8,7 @@ use coordinator_core::event::{FinishedEpoch, Position};
 
 use crate::checkpoints::kept;
 use crate::record::{JournalEntry, JournalLine, RunRecord};
-use crate::tests::{at, blob, weights};
+use crate::tests::{at, staged, weights};
 use crate::{Job, LargeFile, Split};
 
 pub(super) const RULE: Rule = Rule {
@@ -30,12 +30,12 @@ pub(super) fn split() -> Split {
 }
 
 pub(super) fn best_job(epoch: u32) -> Job {
-    let weights = blob(&weights(epoch));
+    let weights = staged(&weights(epoch)).blob;
     Job::File(LargeFile::Best { epoch, weights })
 }
 
 pub(super) fn checkpoint_job(position: Position, state: &[u8]) -> Job {
-    let state = blob(state);
+    let state = staged(state);
     Job::File(LargeFile::Checkpoint { position, state })
 }
 

@@ -1,10 +1,9 @@
-//! Converts worker messages to core events, and uploaded files to driver inputs.
+//! Converts worker messages to core events, and uploaded predictions to driver inputs.
 
 use coordinator_core::Event;
 use coordinator_core::event::{Heartbeat, Position, Report, RetainedState, Scan, WorkerId};
 use prost::Message;
 use proto::v1;
-use rundir::Blob;
 use tonic::Status;
 use v1::worker_message::Message as Up;
 
@@ -83,29 +82,6 @@ pub fn registration(register: v1::Register) -> Registration {
         pid: register.pid,
         instance: register.instance,
         local_rank: register.local_rank,
-    }
-}
-
-/// Converts a verified file to an [`Upload`], which holds `permit` until the file is written.
-pub fn upload(
-    header: &v1::BlobHeader,
-    bytes: Vec<u8>,
-    permit: impl Send + Sync + 'static,
-) -> Result<Upload, Status> {
-    let blob = Blob::new(bytes).holding(permit);
-    let (epoch, completed) = (header.epoch, header.completed);
-    match header.kind() {
-        v1::BlobKind::BestState => Ok(Upload::Best {
-            epoch,
-            weights: blob,
-        }),
-        v1::BlobKind::Checkpoint => Ok(Upload::Checkpoint {
-            position: Position { epoch, completed },
-            state: blob,
-        }),
-        kind => Err(Status::invalid_argument(format!(
-            "a blob of kind {kind:?} cannot be uploaded"
-        ))),
     }
 }
 

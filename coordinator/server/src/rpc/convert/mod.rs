@@ -4,5 +4,5 @@
 mod incoming;
 mod outgoing;
 
-pub use incoming::{event, predictions, registration, upload};
+pub use incoming::{event, predictions, registration};
 pub use outgoing::{CacheRegion, MessageContext, WorkerSharing, message};

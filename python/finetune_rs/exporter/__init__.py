@@ -36,8 +36,8 @@ from .verify import Reference
 __all__ = ["Classifier", "load", "quiet", "read", "save"]
 
 File = str | os.PathLike[str]
-# The coordinator reads files of up to 1 GiB.
-MAX_WEIGHTS = 1 << 28
+# The coordinator refuses a larger model.
+MAX_WEIGHTS = 1 << 30
 
 
 def save(

@@ -16,7 +16,9 @@ const MAX_STAGES: usize = 32;
 /// The limit on the nodes of all stages in both modes.
 const MAX_NODES: usize = 100_000;
 const MAX_FEATURES: usize = 1 << 18;
-/// The limit on the elements of the state dict, and on those of any intermediate result for one image.
+/// The limit on the elements of the state dict.
+const MAX_WEIGHTS: usize = 1 << 30;
+/// The limit on the elements of one tensor, and on those of any intermediate result for one image.
 pub const MAX_ELEMENTS: usize = 1 << 28;
 
 /// The role and the stage of each tensor that has been declared so far.
@@ -84,7 +86,7 @@ pub(super) fn graph(graph: &Graph) -> Result<(), String> {
             })?;
             total += elements(&tensor.shape)?;
         }
-        within("weights", total, MAX_ELEMENTS)?;
+        within("weights", total, MAX_WEIGHTS)?;
         programs(stage, &declared, graph.constants.len())?;
     }
     Ok(())

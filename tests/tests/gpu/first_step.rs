@@ -1,4 +1,4 @@
-//! Tests what precedes a new group's first step on the fake GPU: freeing memory, a newcomer that takes long, and
+//! Tests what precedes a new group's first step on the fake GPU: the warm-up, freeing memory, a newcomer that takes long, and
 //! peer-to-peer transfers that hang.
 
 use std::process::Command;
@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{
-    Cause, ENDLESS, Ended, NO_TIMEOUTS, PATIENT, Run, SMALL, STEADY_EPOCHS, assert_contains,
-    assert_lacks, assert_succeeded, kill, unpause, words,
+    Cause, ENDLESS, Ended, NO_TIMEOUTS, PATIENT, Preload, Run, SMALL, STEADY_EPOCHS,
+    assert_contains, assert_lacks, assert_succeeded, kill, unpause, words,
 };
 use serde_json::Value;
 
@@ -38,6 +38,20 @@ fn assert_retried(ended: &Ended) {
     assert_eq!(story(ended), expected, "{}", ended.output);
     assert_eq!(ended.events("without_p2p")[0]["cause"], "hang");
     assert_eq!(ended.epochs().len(), STEADY_EPOCHS);
+}
+
+#[test]
+fn the_gpu_warms_up_while_the_images_are_decoded() {
+    let (Some(gpu), Some(hang)) = (FakeGpu::new(), Preload::hang_of(0)) else {
+        return;
+    };
+    let mut run = start_with(&gpu, 1, &[], |command| {
+        hang.prepare(command.env("FAKEGPU_TRACE", "1"));
+    });
+    // One image never opens, so the decoding does not end.
+    let has_computed = |_: &Run| gpu.traces().contains("train: launch");
+    run.until("the first kernel", has_computed);
+    assert_eq!(story(&run.kill_all()), ["joined"]);
 }
 
 #[test]

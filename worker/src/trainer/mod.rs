@@ -276,9 +276,14 @@ impl Worker<'_> {
     }
 
     fn prepare(&mut self, order: &Prepare) -> Result<Done<Replica>, TrainError> {
-        let mut prepared = prepare::prepare(&mut self.context, &mut self.feature_cache, order)?;
-        if self.control.state().is_none() {
-            self.warm_up.run(&self.context, order.has_peers);
+        let is_new = self.control.state().is_none();
+        let (context, cache) = (&mut self.context, &mut self.feature_cache);
+        let mut prepared = prepare::prepare(context, cache, order, |context| {
+            if is_new {
+                self.warm_up.run(context, order.has_peers);
+            }
+        })?;
+        if is_new {
             check_gpu(self.gpu())?;
         }
         prepared.step = self.warm_up.step;

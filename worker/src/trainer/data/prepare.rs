@@ -12,6 +12,7 @@ use crate::trainer::activity::ActivityTracker;
 use crate::trainer::context::Context;
 use crate::trainer::failure::loading;
 use crate::trainer::link::{Link, Outgoing};
+use crate::trainer::machine::threads::side_by_side;
 use crate::trainer::recovery::warm_up::check_exported;
 use crate::trainer::setup::Images;
 
@@ -21,12 +22,13 @@ const PROGRESS_EVERY: usize = 32;
 /// The number of images that are decoded a second time for their original size.
 const MEASURED: usize = 5;
 
-/// Decodes the assigned images. Returns the undecodable files, the checksums of
-/// all files, and the signatures if the order asks for them. The step time is left for the warm-up to measure.
+/// Decodes the assigned images, and runs `warm_up`. Returns the undecodable files, the checksums of all files, and the
+/// signatures if the order asks for them. The step time is left for the warm-up to measure.
 pub(crate) fn prepare(
     context: &mut Context<'_>,
     feature_cache: &mut FeatureCache,
     order: &Prepare,
+    warm_up: impl FnOnce(&Context<'_>),
 ) -> Result<Prepared, TrainError> {
     context.activity.enter(Activity::Preparing);
     context.compute.use_threads(order.threads);
@@ -38,7 +40,13 @@ pub(crate) fn prepare(
     // The demo set has no duplicates, although some of its shapes coincide.
     let signs = order.signatures && !matches!(setup.images, Images::Demo { .. });
     let cache = context.data.cache.share(context.compute.threads);
-    let prepared = decode(&cache, &order.samples, signs, activity, link).map_err(loading)?;
+    let decode = || decode(&cache, &order.samples, signs, activity, link).map_err(loading);
+    let prepared = match context.compute.gpu() {
+        // A GPU takes seconds to create its context and to load its kernels, which leaves the processors idle.
+        Some(_) => side_by_side("prepare", decode, || warm_up(context))?.0?,
+        // On a CPU, decoding would distort the time of the warm-up.
+        None => decode().inspect(|_| warm_up(context))?,
+    };
     context.data.reset_location(order.streams);
     if setup.settings.training.frozen_stages(1) > 0 {
         *feature_cache = FeatureCache::of_model(context, setup.settings.training.model)?;

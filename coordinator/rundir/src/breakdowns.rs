@@ -1,6 +1,6 @@
 //! `epochs/003.json`: an epoch's confusion matrix or metrics per output on the validation set, and its worst
 //! mistakes. That of a linear probe has the same for its out-of-fold predictions. An epoch that is a candidate's best
-//! so far also has the outputs for each validation image.
+//! so far also has the outputs for the validation images, or for a sample of them.
 //! The file is written before the epoch's record in `metrics.jsonl`.
 //!
 //! `mistakes.json`: the images of the best epoch's worst misclassifications, which a worker sends at the end
@@ -40,6 +40,10 @@ struct StoredOutputs {
     groups: Vec<Option<u32>>,
     /// The rows of outputs as little-endian float32, in Base64.
     values: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sampled_from: Option<usize>,
+    #[serde(default)]
+    are_unseen: bool,
 }
 
 impl From<&ValidationOutputs> for StoredOutputs {
@@ -51,6 +55,8 @@ impl From<&ValidationOutputs> for StoredOutputs {
             targets: all.targets.clone(),
             groups: all.groups.clone(),
             values: BASE64.encode(&Vec::from_iter(bytes)),
+            sampled_from: all.sampled_from,
+            are_unseen: all.are_unseen,
         }
     }
 }
@@ -72,6 +78,8 @@ impl StoredOutputs {
             targets: self.targets,
             groups: self.groups,
             outputs: floats.iter().copied().map(f32::from_le_bytes).collect(),
+            sampled_from: self.sampled_from,
+            are_unseen: self.are_unseen,
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Checks the workers' results for the chunks of a validation or test set, and reduces them to an evaluation. Chunks
 //! are taken in order and in `f64`, so the metrics do not depend on the world size.
 
+use std::collections::HashSet;
 use std::iter::zip;
 
 use protocol::{DataFile, Objective, OutOfFold, OutputStats, Targets, ValidationSum};
@@ -9,10 +10,11 @@ use crate::confusion::Evaluated;
 use crate::evaluation::Evaluation;
 use crate::moments::{moments, standardization};
 use crate::predictions::Predictions;
+use crate::sample::stratified_sample;
 use crate::truth::ValidationOutputs;
 
-/// The most images of a data set, times the model's outputs, for which a study stores its candidates' outputs.
-pub const MAX_STORED_CELLS: usize = 2_000_000;
+/// The most outputs that a candidate of a study stores, summed over the validation images.
+const MAX_STORED_CELLS: usize = 2_000_000;
 
 /// A chunk's samples, and a result that the [`Evaluator`] accepts for them.
 pub type ChunkResult<'a> = (&'a [u32], &'a ValidationSum);
@@ -132,15 +134,54 @@ impl Evaluator<'_> {
         (loss, breakdown)
     }
 
-    /// Returns the outputs of all `chunks`, unless the data set is too large or a worker has sent none.
+    /// Returns the images of the `validation` set whose outputs a candidate stores: all, or a sample if they are too many.
+    pub fn stored_samples(&self, validation: &[u32]) -> HashSet<u32> {
+        self.sample(validation, MAX_STORED_CELLS)
+    }
+
+    /// Returns the outputs of the [stored samples](Self::stored_samples) of all `chunks`, unless a worker has left some out.
     pub fn validation_outputs(&self, chunks: &[ChunkResult<'_>]) -> Option<ValidationOutputs> {
-        if self.files.len() * self.outputs > MAX_STORED_CELLS {
-            return None;
-        }
-        let mut all = ValidationOutputs::default();
+        self.outputs_within(chunks, MAX_STORED_CELLS)
+    }
+
+    fn sample(&self, validation: &[u32], cells: usize) -> HashSet<u32> {
+        let files = validation.iter().map(|at| &self.files[*at as usize]);
+        let images = files.map(|file| (file.label, file.group));
+        let sample = stratified_sample(images, cells / self.outputs.max(1), 0);
+        sample.into_iter().map(|at| validation[at]).collect()
+    }
+
+    fn outputs_within(
+        &self,
+        chunks: &[ChunkResult<'_>],
+        cells: usize,
+    ) -> Option<ValidationOutputs> {
+        let validation: Vec<u32> = chunks
+            .iter()
+            .flat_map(|(chunk, _)| *chunk)
+            .copied()
+            .collect();
+        let stored = self.sample(&validation, cells);
+        let is_unseen = |sample| self.fine_tuned.binary_search(sample).is_err();
+        let mut all = ValidationOutputs {
+            sampled_from: (stored.len() < validation.len()).then_some(validation.len()),
+            are_unseen: validation.iter().all(is_unseen),
+            ..ValidationOutputs::default()
+        };
         for (chunk, sum) in chunks {
-            all.samples.extend(sum.evaluated(chunk));
-            all.outputs.extend(&sum.outputs);
+            let mut reported = sum.evaluated(chunk);
+            if self.objective.has_classes() {
+                reported.retain(|sample| stored.contains(sample));
+            }
+            if sum.outputs.len() != reported.len() * self.outputs {
+                return None;
+            }
+            for (sample, row) in zip(reported, sum.outputs.chunks(self.outputs.max(1))) {
+                if stored.contains(&sample) {
+                    all.samples.push(sample);
+                    all.outputs.extend(row);
+                }
+            }
         }
         let files = all.samples.iter().map(|at| &self.files[*at as usize]);
         all.groups.extend(files.clone().map(|file| file.group));
@@ -148,8 +189,7 @@ impl Evaluator<'_> {
             true => all.labels.extend(files.map(|file| file.label)),
             false => all.targets.extend(files.map(|file| file.targets.clone())),
         }
-        let is_whole = all.outputs.len() == all.samples.len() * self.outputs;
-        (is_whole && !all.outputs.is_empty()).then_some(all)
+        (!all.outputs.is_empty()).then_some(all)
     }
 
     /// Evaluates all `predictions`, with the thresholds or prediction intervals of the images that are new to the
@@ -237,5 +277,68 @@ impl Evaluator<'_> {
 
     fn targets(&self, sample: u32) -> &Targets {
         &self.files[sample as usize].targets
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_validation_set_stores_a_sample_in_every_task() {
+        let file = |at: u32| DataFile {
+            label: at / 2 % 2,
+            group: Some(at / 2),
+            targets: Targets::from_iter([(0, 1.0)]),
+            ..DataFile::default()
+        };
+        let files: Vec<_> = (0..3000).map(file).collect();
+        let validation: Vec<u32> = (2000..3000).collect();
+        let row = |sample: &u32| [*sample as f32, -1.0];
+        for objective in Objective::ALL {
+            let evaluator = Evaluator {
+                objective,
+                files: &files,
+                outputs: 2,
+                train: &[],
+                fine_tuned: &[7],
+            };
+            let stored = |evaluator: &Evaluator<'_>, cells| {
+                let asked = evaluator.sample(&validation, cells);
+                let is_sent = |sample: &&u32| !objective.has_classes() || asked.contains(sample);
+                let sum = |chunk: &[u32]| ValidationSum {
+                    skipped: vec![0, 1],
+                    outputs: chunk[2..].iter().filter(is_sent).flat_map(row).collect(),
+                    ..ValidationSum::default()
+                };
+                let sums: Vec<_> = validation.chunks(500).map(sum).collect();
+                let chunks: Vec<_> = zip(validation.chunks(500), &sums).collect();
+                evaluator.outputs_within(&chunks, cells).unwrap()
+            };
+            // The training images do not count towards the limit.
+            let whole = stored(&evaluator, 2000);
+            assert_eq!((whole.samples.len(), whole.sampled_from), (996, None));
+
+            let part = stored(&evaluator, 400);
+            assert_eq!((part.sampled_from, part.are_unseen), (Some(1000), true));
+            assert!((196..=200).contains(&part.samples.len()), "{objective}");
+            assert_eq!(
+                part.outputs,
+                Vec::from_iter(part.samples.iter().flat_map(row))
+            );
+            assert!(part.groups.chunks(2).all(|pair| pair[0] == pair[1]));
+
+            let fine_tuned = &[2999];
+            assert!(
+                !stored(
+                    &Evaluator {
+                        fine_tuned,
+                        ..evaluator
+                    },
+                    400
+                )
+                .are_unseen
+            );
+        }
     }
 }

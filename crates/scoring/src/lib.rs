@@ -19,6 +19,7 @@ mod multi_label;
 pub mod paired;
 mod predictions;
 mod regression;
+mod sample;
 mod truth;
 
 pub use accuracy::{Accuracy, Balance};
@@ -27,13 +28,14 @@ pub use doubts::{Doubt, FEW_PER_LABEL};
 pub use evaluation::{
     Estimate, Estimates, Evaluation, Mistake, OutputEvaluation, PendingIntervals,
 };
-pub use evaluator::{Breakdown, ChunkResult, Evaluator, MAX_STORED_CELLS};
+pub use evaluator::{Breakdown, ChunkResult, Evaluator};
 pub use groups::ImageGroups;
 pub use metric::{Metric, Scores};
 pub use moments::{moments, positive_weights, standardization};
 pub use multi_label::sigmoid;
 pub use predictions::Predictions;
 pub use protocol::{Objective, OutputStats, Targets};
+pub use sample::stratified_sample;
 pub use truth::{Truth, ValidationOutputs};
 
 #[cfg(test)]

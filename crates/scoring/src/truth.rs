@@ -18,6 +18,10 @@ pub struct ValidationOutputs {
     pub groups: Vec<Option<u32>>,
     /// The logits or the regression outputs, `[samples, outputs]` in row-major order.
     pub outputs: Vec<f32>,
+    /// The number of images in the validation set, if these are only a sample of them.
+    pub sampled_from: Option<usize>,
+    /// Whether no earlier run has fine-tuned the backbone on any validation image. Older versions have not stored it.
+    pub are_unseen: bool,
 }
 
 /// The classes or the targets of some images. The methods take a row of outputs for each image.

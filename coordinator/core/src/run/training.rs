@@ -1,11 +1,11 @@
 //! The training steps of an epoch: plans the shards, grants steps ahead of the slowest rank, and verifies
 //! that all ranks have the same state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use super::parts::{Member, Share};
 use super::phase::{Pause, Phase, Training};
-use super::{Now, Run, Work};
+use super::{Now, Run, Scope, Work};
 use crate::class_weights::ClassWeights;
 use crate::event::{
     Action, Command, EpochPlan, Fact, LossCause, Position, StateChecksum, StepGrant, StepReport,
@@ -44,12 +44,17 @@ impl Run {
         let lr_factors: Vec<f64> = lr_factors.collect();
         let class_weights = self.class_weights(&split.train, left);
         let batch_norm_samples = self.batch_norm_samples(&split.train);
+        let stored = self.stored_samples(&split.validation);
         let (generation, shares) = (self.generation, self.balance.shares());
         let slices = shares.in_groups(self.spec.grouping);
         for (id, assignment) in self.members.assignments_mut() {
             let rank = assignment.rank as usize;
             let shard = shard(left, batch, rank, &slices);
-            let validation = validation_chunks(&split.validation, chunk, rank, shares);
+            let mut validation = validation_chunks(&split.validation, chunk, rank, shares);
+            for chunk in &mut validation {
+                let samples = chunk.samples.iter().copied();
+                chunk.with_logits = samples.filter(|sample| stored.contains(sample)).collect();
+            }
             let first = validation.first().map_or(0, |chunk| chunk.index);
             assignment.completed = completed;
             assignment.report = None;
@@ -130,6 +135,14 @@ impl Run {
                 samples
             }
             _ => Vec::new(),
+        }
+    }
+
+    /// Returns the `validation` samples whose outputs the run stores, so that its study can compare it with others.
+    fn stored_samples(&self, validation: &[u32]) -> HashSet<u32> {
+        match self.spec.scope {
+            Scope::Candidate => self.dataset.evaluator().stored_samples(validation),
+            _ => HashSet::new(),
         }
     }
 

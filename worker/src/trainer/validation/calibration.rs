@@ -27,8 +27,6 @@ pub(crate) struct OutputLayout {
     pub(crate) calibration_stride: u32,
     /// The features of every `n`-th image of a chunk are reported.
     pub(crate) feature_stride: i64,
-    /// Whether the logits are reported too.
-    pub(crate) has_logits: bool,
 }
 
 impl OutputLayout {
@@ -37,7 +35,6 @@ impl OutputLayout {
             classes,
             calibration_stride: stride(images, classes as usize),
             feature_stride: protocol::calibration::every(images) as i64,
-            has_logits: images * classes as usize <= scoring::MAX_STORED_CELLS,
         }
     }
 }

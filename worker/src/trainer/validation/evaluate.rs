@@ -34,9 +34,16 @@ struct PendingChunks {
     /// The classes or strata of the chunks' images, in host memory.
     labels: Tensor,
     chunks: Vec<ChunkHeader>,
+    details: Details,
+}
+
+/// What the validation of classes reports beyond losses and predictions.
+struct Details {
     layout: OutputLayout,
     /// Whether each image is new to the backbone, and so may choose the temperature.
     unseen: Vec<bool>,
+    /// Whether each image reports its logits.
+    with_logits: Vec<bool>,
 }
 
 /// The validation of one epoch on this rank.
@@ -86,8 +93,11 @@ impl Validation {
                 outputs: HostCopy::begin(&outputs).map_err(device)?,
                 labels,
                 chunks,
-                layout: OutputLayout::new(data.manifest.files.len(), replica.classes()),
-                unseen: data.unseen(&samples),
+                details: Details {
+                    layout: OutputLayout::new(data.manifest.files.len(), replica.classes()),
+                    unseen: data.unseen(&samples),
+                    with_logits: launched.iter().flat_map(with_logits).collect(),
+                },
             });
         }
         match compute.gpu() {
@@ -104,8 +114,8 @@ impl Validation {
         let mut all = Vec::new();
         for begun in self.pending.drain(..) {
             let outputs = begun.outputs.wait().map_err(device)?;
-            let layout = Some((begun.layout, &begun.unseen[..]));
-            let sums = results(supervision, outputs, &begun.labels, &begun.chunks, layout);
+            let details = Some(&begun.details);
+            let sums = results(supervision, outputs, &begun.labels, &begun.chunks, details);
             all.extend(sums.map_err(internal)?);
         }
         Ok(all)
@@ -114,6 +124,11 @@ impl Validation {
 
 fn header(chunk: &Chunk) -> ChunkHeader {
     (chunk.index, chunk.samples.len() as u32)
+}
+
+fn with_logits(chunk: &Chunk) -> impl Iterator<Item = bool> {
+    let samples = chunk.samples.iter();
+    samples.map(|sample| chunk.with_logits.contains(sample))
 }
 
 pub(crate) fn samples_of(chunks: &[Chunk]) -> Vec<u32> {
@@ -135,10 +150,10 @@ fn results(
     outputs: &Tensor,
     labels: &Tensor,
     chunks: &[ChunkHeader],
-    layout: Option<(OutputLayout, &[bool])>,
+    details: Option<&Details>,
 ) -> Result<Vec<ValidationSum>, TchError> {
     if let Labels::Classes(_) = supervision.labels {
-        return sums(outputs, labels, chunks, layout);
+        return sums(outputs, labels, chunks, details);
     }
     let width = supervision.stats.len();
     let outputs = supervision.unstandardize(&outputs.f_narrow(1, 0, width as i64)?);
@@ -159,9 +174,8 @@ fn results(
     Ok(chunks.iter().map(result).collect())
 }
 
-/// Returns each chunk's top-5 count, and the loss and predicted class of each sample. With a `layout`, it
-/// also returns some features, and the calibration sums of the samples that the flags beside it mark. The outputs
-/// are small, so this runs on the host.
+/// Returns each chunk's top-5 count, and the loss and predicted class of each sample. With `details`, it
+/// also returns some logits, features and calibration sums. The outputs are small, so this runs on the host.
 ///
 /// Classes are ranked by logit, and ties go to the lower index. A NaN counts as infinity. Samples that have the
 /// ignored label are skipped.
@@ -169,14 +183,14 @@ fn sums(
     outputs: &Tensor,
     labels: &Tensor,
     chunks: &[ChunkHeader],
-    layout: Option<(OutputLayout, &[bool])>,
+    details: Option<&Details>,
 ) -> Result<Vec<ValidationSum>, TchError> {
     let mut all_labels = Vec::<i64>::try_from(labels)?.into_iter();
     let rows = labels.f_ne(IGNORE_INDEX)?.f_nonzero()?.f_view([-1])?;
     let outputs = outputs.f_index_select(0, &rows)?;
     let labels = &labels.f_index_select(0, &rows)?;
     let width = outputs.size()[1];
-    let classes = layout.map_or(width, |(layout, _)| layout.classes);
+    let classes = details.map_or(width, |details| details.layout.classes);
     let logits = &outputs.f_narrow(1, 0, classes)?;
     let features = outputs.f_narrow(1, classes, width - classes)?;
     let loss = logits.f_cross_entropy_loss::<Tensor>(labels, None, Reduction::None, -100, 0.0)?;
@@ -204,14 +218,17 @@ fn sums(
         let found = own(&found)?;
         let (mut calibration, mut known) = (Vec::new(), Vec::new());
         let mut outputs = Vec::new();
-        if let Some((layout, unseen)) = layout {
-            if layout.has_logits {
-                outputs = own(logits)?.f_contiguous()?.f_view([-1])?.try_into()?;
-            }
+        if let Some(details) = details {
+            let layout = details.layout;
+            let flagged = |tensor, flags: &[bool]| {
+                let flags = Tensor::f_from_slice(flags)?.f_index_select(0, &own(&rows)?)?;
+                own(tensor)?.f_index_select(0, &flags.f_nonzero()?.f_view([-1])?)
+            };
+            outputs = flagged(logits, &details.with_logits)?
+                .f_view([-1])?
+                .try_into()?;
             if chunk.is_multiple_of(layout.calibration_stride) {
-                let unseen = Tensor::f_from_slice(unseen)?.f_index_select(0, &own(&rows)?)?;
-                let unseen = unseen.f_nonzero()?.f_view([-1])?;
-                let of_unseen = |tensor| own(tensor)?.f_index_select(0, &unseen);
+                let of_unseen = |tensor| flagged(tensor, &details.unseen);
                 calibration = calibration::sums(&of_unseen(logits)?, &of_unseen(labels)?)?;
             }
             let some = own(&features)?.f_slice(0, None, None, layout.feature_stride)?;
@@ -311,9 +328,31 @@ mod tests {
             classes: 7,
             calibration_stride: 2,
             feature_stride: 3,
-            has_logits: true,
         };
-        sums(logits, labels, chunks, Some((layout, unseen))).unwrap()
+        let details = Details {
+            layout,
+            unseen: unseen.to_vec(),
+            with_logits: vec![true; unseen.len()],
+        };
+        sums(logits, labels, chunks, Some(&details)).unwrap()
+    }
+
+    #[test]
+    fn only_the_samples_that_a_chunk_names_report_their_logits() {
+        let chunk = Chunk {
+            index: 0,
+            samples: vec![10, 11, 12, 13],
+            with_logits: vec![10, 11, 13],
+        };
+        let details = Details {
+            layout: OutputLayout::new(4, 2),
+            unseen: vec![true; 4],
+            with_logits: with_logits(&chunk).collect(),
+        };
+        let logits = Tensor::arange(8, FLOAT_CPU).view([4, 2]);
+        let labels = Tensor::from_slice(&[IGNORE_INDEX, 0, 1, 0]);
+        let sums = sums(&logits, &labels, &[header(&chunk)], Some(&details)).unwrap();
+        assert_eq!(sums[0].outputs, [2.0, 3.0, 6.0, 7.0]);
     }
 
     #[test]

@@ -23,8 +23,7 @@ pub(crate) struct BestOutputs {
 }
 
 impl BestOutputs {
-    /// Returns `None` if the run has not stored them, as on a large data set or in an older version, or if they
-    /// suit no paired test.
+    /// Returns `None` if the run has not stored them, as in an older version, or if they suit no paired test.
     pub(crate) fn read(run: &StoredRun, objective: Objective) -> Option<Self> {
         let best = run.record.best()?;
         let breakdown = run.breakdown(best.epoch).ok()??;
@@ -38,9 +37,10 @@ impl BestOutputs {
             temperature: best.calibration.map_or(1.0, |fitted| fitted.temperature),
         };
         // The loss that ranks a candidate leaves out the images on which an earlier run has trained its backbone.
+        // Without such images, the two losses differ only because a large data set takes samples for them.
         let ranked = ValidatedEpoch::from(best).scaled_loss;
         let loss = outputs.truth().loss(&outputs.validation.outputs);
-        let is_ranked = (loss - ranked).abs() <= ROUNDING * (1.0 + ranked);
+        let is_ranked = outputs.validation.are_unseen || is_same_loss(loss, ranked);
         (is_ranked && outputs.validation.samples.len() >= MIN_IMAGES).then_some(outputs)
     }
 
@@ -127,10 +127,26 @@ pub(crate) fn advise_ensemble(lineup: &Lineup, study: &StudyRecord) -> Option<En
     let (members, mean) = select_if_clearly_better(&outputs, truth, &best.groups)?;
     let members = members.iter().map(|member| indices[*member]);
     let work = |index: usize| lineup.candidates[index].config.forward_work();
+    let (mut loss, mut metric) = (truth.loss(&mean), truth.headline(&mean));
+    // The advice stands beside the leader's figures. If those are of other images, it adds its gain to them.
+    let figures = study.candidates[leader].figures()?;
+    let own = &best.validation.outputs;
+    let own_loss = truth.loss(own);
+    if !is_same_loss(own_loss, figures.loss) {
+        loss = (loss + figures.loss - own_loss).max(0.0);
+        metric += figures.metric - truth.headline(own);
+        if best.objective != Objective::Regression {
+            metric = metric.min(1.0);
+        }
+    }
     Some(EnsembleAdvice {
         latency_factor: members.clone().map(work).sum::<f64>() / work(leader),
         members: members.map(|index| index + 1).collect(),
-        loss: truth.loss(&mean),
-        metric: truth.headline(&mean),
+        loss,
+        metric,
     })
+}
+
+fn is_same_loss(loss: f64, ranked: f64) -> bool {
+    (loss - ranked).abs() <= ROUNDING * (1.0 + ranked)
 }

@@ -7,6 +7,7 @@ pub mod auth;
 mod blobs;
 pub mod convert;
 pub mod dataset;
+mod file_lists;
 pub mod limits;
 pub mod lobby;
 pub mod metrics_layer;

@@ -15,7 +15,7 @@ use crate::runtime::Mailbox;
 #[derive(Debug, Clone)]
 pub struct RunService {
     pub(super) admission: Admission,
-    pub(super) sessions: Sessions,
+    pub(super) sessions: Arc<Sessions>,
     pub(super) blobs: Blobs,
     pub(super) dataset: Arc<Dataset>,
 }
@@ -33,11 +33,12 @@ impl RunService {
         let pretrained = wire.offered_weights().to_vec();
         let chunk_timeout = UPLOAD_STALL_LIMIT.max(wire.grace);
         Self {
-            sessions: Sessions {
+            sessions: Arc::new(Sessions {
                 admission: admission.clone(),
                 mailbox: mailbox.clone(),
                 wire: Arc::new(wire),
-            },
+                lists: Arc::default(),
+            }),
             blobs: Blobs {
                 admission: admission.clone(),
                 mailbox,

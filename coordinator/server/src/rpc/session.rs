@@ -19,18 +19,20 @@ use tonic::{Request, Status, Streaming};
 
 use super::admission::{Admission, Permit};
 use super::convert::{self, MessageContext};
+use super::file_lists::{FileLists, Part};
 use super::limits::{REGISTER_TIMEOUT, SESSION_DRAIN_TIMEOUT, within};
 use super::validate;
 use crate::runtime::channels::{Commands, NotReading, RunOver};
 use crate::runtime::input::DriverInput;
 use crate::runtime::{Mailbox, Outbox};
 
-/// The handler that opens worker sessions. Cheap to clone.
-#[derive(Debug, Clone)]
+/// The handler that opens worker sessions.
+#[derive(Debug)]
 pub(super) struct Sessions {
     pub(super) admission: Admission,
     pub(super) mailbox: Mailbox,
     pub(super) wire: Arc<MessageContext>,
+    pub(super) lists: Arc<FileLists>,
 }
 
 impl From<RunOver> for Status {
@@ -88,6 +90,7 @@ impl Sessions {
         let (end, ended) = oneshot::channel();
         let (admission, mailbox) = (self.admission.clone(), self.mailbox.clone());
         let objective = self.wire.objective;
+        let lists = Arc::clone(&self.lists);
         // Continue in a separate task. This future is dropped when the client disconnects, but the loss of a
         // registered worker must still be reported.
         tokio::spawn(async move {
@@ -103,6 +106,7 @@ impl Sessions {
                 host: host.unwrap_or_else(|| "127.0.0.1".to_owned()),
                 inbound,
                 parts: Parts::default(),
+                lists,
                 objective,
                 mailbox: mailbox.clone(),
             };
@@ -139,6 +143,7 @@ struct Reader {
     host: String,
     inbound: Streaming<v1::WorkerMessage>,
     parts: Parts,
+    lists: Arc<FileLists>,
     objective: Objective,
     mailbox: Mailbox,
 }
@@ -146,7 +151,9 @@ struct Reader {
 /// What has arrived so far of a file list or an epoch's report that spans several messages.
 #[derive(Default)]
 struct Parts {
-    files: Vec<v1::FileEntry>,
+    files: Vec<Part>,
+    /// The number of entries in those parts.
+    entries: usize,
     validation: Vec<v1::ValidationSum>,
     /// The number of 4-byte values that both hold: targets and outputs.
     values: usize,
@@ -158,18 +165,26 @@ impl Parts {
     fn join(
         &mut self,
         mut message: v1::WorkerMessage,
+        lists: &FileLists,
     ) -> Result<Option<v1::WorkerMessage>, Status> {
         match &mut message.message {
             Some(Up::Scanned(scanned)) => {
-                validate::files(self.files.len(), &scanned.files)?;
+                validate::files(self.entries, &scanned.files)?;
                 let targets =
                     |file: &v1::FileEntry| file.target_outputs.len().max(file.target_values.len());
                 self.hold(scanned.files.iter().map(targets).sum())?;
-                self.files.append(&mut scanned.files);
+                self.entries += scanned.files.len();
+                let files = std::mem::take(&mut scanned.files);
+                if !files.is_empty() {
+                    self.files.push(lists.share(self.files.len(), files));
+                }
                 if scanned.continued {
                     return Ok(None);
                 }
-                scanned.files = std::mem::take(self).files;
+                scanned.files.reserve_exact(self.entries);
+                for part in std::mem::take(self).files {
+                    scanned.files.extend(Arc::unwrap_or_clone(part));
+                }
             }
             Some(Up::ValidationPart(part)) => {
                 self.hold((part.encoded_len() + size_of_val(part)) / 4)?;
@@ -210,7 +225,11 @@ impl Reader {
 
     async fn read_on(&mut self) -> Result<(), Status> {
         while let Some(message) = self.inbound.message().await? {
-            let Some(message) = self.parts.join(message)? else {
+            let _joining = match &message.message {
+                Some(Up::Scanned(last)) if !last.continued => Some(self.lists.joining.lock().await),
+                _ => None,
+            };
+            let Some(message) = self.parts.join(message, &self.lists)? else {
                 continue;
             };
             let wire = message.encoded_len();
@@ -299,13 +318,24 @@ mod tests {
                 message: Some(Up::Scanned(scanned)),
             }
         };
-        let mut files = Parts::default();
-        assert_eq!(files.join(part(&["a", "b"], true)).unwrap(), None);
-        assert_eq!(files.join(part(&["c"], true)).unwrap(), None);
-        let whole = files.join(part(&["d"], false)).unwrap();
+        let lists = FileLists::default();
+        let join = |parts: &mut Parts, paths: &[&str], continued| {
+            parts.join(part(paths, continued), &lists)
+        };
+        let (mut files, mut other) = (Parts::default(), Parts::default());
+        assert_eq!(join(&mut files, &["a", "b"], true).unwrap(), None);
+        assert_eq!(join(&mut files, &["c"], true).unwrap(), None);
+        // Another worker shares the part that is equal, and keeps the one that differs.
+        assert_eq!(join(&mut other, &["a", "b"], true).unwrap(), None);
+        assert_eq!(join(&mut other, &["x"], true).unwrap(), None);
+        assert!(Arc::ptr_eq(&files.files[0], &other.files[0]));
+
+        let whole = join(&mut files, &["d"], false).unwrap();
         assert_eq!(whole, Some(part(&["a", "b", "c", "d"], false)));
+        let whole = join(&mut other, &[], false).unwrap();
+        assert_eq!(whole, Some(part(&["a", "b", "x"], false)));
         let long = "x".repeat(4097);
-        assert!(files.join(part(&[&long], true)).is_err());
+        assert!(join(&mut files, &[&long], true).is_err());
     }
 
     #[test]

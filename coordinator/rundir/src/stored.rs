@@ -1,7 +1,7 @@
 //! Read-only access to a run directory. It holds no lock and changes nothing, so it also works while the run
 //! is in progress.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -143,11 +143,17 @@ impl StoredRun {
     pub fn labelled_split(&self) -> Result<Option<Split>, StoreError> {
         let mut split = self.split()?;
         if let Some((split, distillation)) = split.as_mut().zip(self.distillation()?) {
-            split
-                .train
-                .retain(|path| distillation.labelled.contains_key(path));
+            let unlabelled = distillation.unlabelled.iter();
+            let unlabelled: HashSet<String> = unlabelled.map(|image| image.path()).collect();
+            split.train.retain(|path| !unlabelled.contains(path));
         }
         Ok(split)
+    }
+
+    /// If the best epoch has stored the outputs of only a sample, returns its size and that of the validation set.
+    pub fn validation_sample(&self) -> Option<(usize, usize)> {
+        let outputs = self.breakdown(self.record.best_epoch()?).ok()??.outputs?;
+        Some((outputs.samples.len(), outputs.sampled_from?))
     }
 
     /// Returns what the run's teacher has handed to it, if the run is a student.

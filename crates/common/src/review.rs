@@ -31,11 +31,14 @@ pub enum Role {
     Validation,
     Test,
     Unlabelled,
+    /// A held-out image outside the sample of a large run. It is only decoded, so that its near duplicates and the members
+    /// of its group do not train. Such images come last, and no line of output names them.
+    Reference,
 }
 
 impl Role {
     pub fn is_held_out(self) -> bool {
-        matches!(self, Self::Validation | Self::Test)
+        matches!(self, Self::Validation | Self::Test | Self::Reference)
     }
 }
 

@@ -281,6 +281,47 @@ fn a_probe_fits_the_soft_targets_of_each_task_and_refits_to_the_validation_label
     }
 }
 
+/// The stored soft targets are cut down to a sample, as a teacher of many images would have stored them.
+#[test]
+fn the_images_outside_the_sample_of_soft_targets_train_on_their_labels() {
+    let project = Project::new();
+    for (data, list) in [
+        (CLASSES, "classes.csv"),
+        ("--task=multi-label --data=labels.csv", "labels.csv"),
+        (
+            "--task=regression --data=numbers.csv --label-column=mass,offset",
+            "numbers.csv",
+        ),
+    ] {
+        let teacher = project.train(data);
+        let student = start(&project, &teacher, &["--epochs=1"]).finish();
+        let mut stored = student.json("corrections.json");
+        let taught = &mut stored["distillation"];
+        let first = &teacher.images("train")[0];
+        taught["labelled"] = json!({ first: taught["labelled"][first] });
+        taught["unlabelled"] = json!([]);
+        taught["left_out"] = json!([]);
+        fs::write(student.path().join("corrections.json"), stored.to_string()).unwrap();
+        let sampled = project.start_again(&student, &["--epochs=8"]).finish();
+        for set in ["train", "validation", "test"] {
+            assert_eq!(sampled.images(set), teacher.images(set), "{list}");
+        }
+        let losses = sampled.column("validation_loss");
+        assert!(losses[7] < 0.45, "{list}: {losses:?}");
+
+        // An image that the teacher has not known could be a copy of a held-out one.
+        let rows = read(project.path(list));
+        let (_, label) = rows.lines().nth(1).unwrap().split_once(',').unwrap();
+        fs::write(
+            project.path(list),
+            format!("{rows}inbox/{IMAGES}.ppm,{label}\n"),
+        )
+        .unwrap();
+        let refused = project.start_again(&student, &[]).wait();
+        refused.assert_said(3, &["than the soft targets were made for"]);
+    }
+}
+
 #[test]
 fn a_student_reads_the_bands_of_its_teacher() {
     let project = Project::new();

@@ -70,12 +70,17 @@ mod tests {
         ];
         let unlabelled =
             [Some(0), Some(1), None, None, None, None].map(|group| (Role::Unlabelled, group));
-        let images = Vec::from_iter(labelled.into_iter().chain(unlabelled).map(image));
-        let found = Duplicates {
+        let mut images = Vec::from_iter(labelled.into_iter().chain(unlabelled).map(image));
+        let mut found = Duplicates {
             altered: vec![(2, 5)],
             copies: vec![(0, 6), (7, 8)],
             ..Duplicates::default()
         };
         assert_eq!(Relations::new(&images, &found).offered, [3, 7]);
+        // The held-out images outside a sample count too.
+        images.push(image((Role::Reference, Some(0))));
+        assert_eq!(Relations::new(&images, &found).offered, [7]);
+        found.altered.push((8, 9));
+        assert!(Relations::new(&images, &found).offered.is_empty());
     }
 }

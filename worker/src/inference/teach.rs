@@ -75,15 +75,19 @@ fn choose_images(pass: Pass<'_>, images: &[Image]) -> Result<Vec<usize>> {
     let mut unreadable = decoded.unreadable.into_iter().peekable();
     for (index, marks) in decoded.marks.into_iter().enumerate() {
         if let Some(image) = unreadable.next_if(|image| image.image == index) {
-            write_line(&TeacherLine::Unreadable(image))?;
+            if images[index].role != Role::Reference {
+                write_line(&TeacherLine::Unreadable(image))?;
+            }
         } else if images[index].role == Role::Unlabelled && !marks.is_empty() {
             write_line(&TeacherLine::Marked(index, marks))?;
         }
     }
-    let duplicates = duplicates::find(&decoded.signatures, &vec![0; images.len()]);
-    let training = (0..images.len()).filter(|index| images[*index].role == Role::Train);
-    let taught = training.chain(Relations::new(images, &duplicates).offered);
-    Ok(taught
-        .filter(|index| decoded.signatures[*index].is_some())
-        .collect())
+    let mut taught: Vec<usize> = (0..images.len()).collect();
+    taught.retain(|index| images[*index].role == Role::Train);
+    if images.iter().any(|image| image.role == Role::Unlabelled) {
+        let duplicates = duplicates::find(&decoded.signatures, &vec![0; images.len()]);
+        taught.extend(Relations::new(images, &duplicates).offered);
+    }
+    taught.retain(|index| decoded.signatures[*index].is_some());
+    Ok(taught)
 }

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use dataset::manifest::annotations::Distillation;
-use protocol::{Part, Targets};
 use scoring::{Metric, Objective, OutputStats, Predictions};
 use settings::training::{ClassWeights, Training};
 use tch::{Device, Kind, Tensor};
@@ -45,20 +44,8 @@ impl Supervision {
         };
         let is_weighted = weights == ClassWeights::Balanced;
         let soft_targets = distillation.map(|distillation| {
-            let rows = manifest.files.iter().zip(distillation.targets_of(
-                &manifest.files,
-                objective,
-                is_weighted,
-            ));
-            let rows =
-                rows.map(
-                    |(file, taught)| match (file.part, objective.class_of(file.label)) {
-                        (Part::Train, _) => taught,
-                        (_, Some(class)) => Targets::from_iter([(class, 1.0)]),
-                        (_, None) => file.targets.clone(),
-                    },
-                );
-            Labels::Soft(objective, rows.collect(), Arc::clone(&stats))
+            let rows = distillation.targets_of(&manifest.files, objective, is_weighted);
+            Labels::Soft(objective, rows.into(), Arc::clone(&stats))
         });
         Self {
             soft_targets,

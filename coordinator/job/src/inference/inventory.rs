@@ -9,10 +9,11 @@ use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
 use dataset::content_id::ContentId;
 use dataset::image_file::{ImageFile, ReadError};
-use dataset::manifest::{Companions, Part, exists, is_collection};
+use dataset::manifest::{Companions, Manifest, Part, exists, is_collection};
 use dataset::storage::{is_dir, read_each};
 use input::class_name::positions;
 use input::text::printable;
+use scoring::stratified_sample;
 
 use crate::error;
 use crate::exit::Failure;
@@ -28,13 +29,44 @@ pub struct Image {
     pub name: String,
 }
 
+/// The images that `--unlabelled` names.
+pub struct Collection {
+    path: PathBuf,
+    pub files: Vec<ImageFile>,
+}
+
+impl Collection {
+    pub fn list(path: &Path, companions: Companions) -> Result<Self, Failure> {
+        mount_data([path])?;
+        if !exists(path) || !(is_dir(path) || is_collection(path)) {
+            let name = printable_path(path);
+            return Err(error::data(format!(
+                "--unlabelled {name} is no folder, archive or list of images: check its path"
+            )));
+        }
+        let listing = ImageArgs {
+            paths: vec![path.to_owned()],
+            path_column: None,
+            allow_unreadable: true,
+        };
+        Ok(Self {
+            path: path.to_owned(),
+            files: listing.list(&[], companions)?.files,
+        })
+    }
+}
+
 #[derive(Default)]
 pub struct Inventory {
     pub images: Vec<Image>,
+    /// The run's held-out images that are not among the `images`.
+    references: Vec<ReviewImage<ImageFile>>,
     pub collection: Option<PathBuf>,
-    /// The number of images in that collection, and of those that repeat a file or were decided on before.
+    /// The number of images taken from that collection, and of those that repeat a file or were decided on before.
     pub unlabelled: usize,
     pub repeated: usize,
+    /// The number of all images in that collection.
+    pub listed: usize,
     /// The images that have a label or a decision.
     known: HashSet<ContentId>,
     /// The path and the error of each image that is skipped.
@@ -43,7 +75,8 @@ pub struct Inventory {
 }
 
 impl Inventory {
-    pub fn of_run(data: &RunData) -> Result<Self, Failure> {
+    /// Lists the images of a run that have these ascending indices in its manifest.
+    pub fn of_run(data: &RunData, sample: &[usize]) -> Result<Self, Failure> {
         let RunData {
             manifest,
             source,
@@ -62,12 +95,12 @@ impl Inventory {
         let classes = positions(&split.classes, &manifest.classes);
         let mut inventory = Self {
             known,
+            references: references(manifest, sample),
             ..Self::default()
         };
-        let files =
-            Vec::from_iter((0..manifest.files.len() as u32).filter_map(|at| manifest.image(at)));
+        let files = Vec::from_iter(sample.iter().filter_map(|at| manifest.image(*at as u32)));
         for (at, id, image) in inventory.identify(files)? {
-            let file = &manifest.files[at];
+            let file = &manifest.files[sample[at]];
             let label = match source.layout.objective().class_of(file.label) {
                 None => file.label,
                 Some(class) => classes[class as usize].ok_or_else(|| {
@@ -93,7 +126,7 @@ impl Inventory {
                     .collect(),
                 group: file.group,
                 is_confirmed: confirmed.contains(&id),
-                ..unlabelled(image, id)
+                ..unlabelled(image, id.checksum)
             };
             inventory.known.insert(id);
             inventory.images.push(Image {
@@ -105,29 +138,21 @@ impl Inventory {
         Ok(inventory)
     }
 
-    /// `check_count` may refuse the number of images before they are read.
+    /// Adds the images of `collection`, or a random sample with this `seed` if there are more than `most`.
     pub fn add_unlabelled(
         &mut self,
-        collection: &Path,
-        companions: Companions,
-        check_count: impl FnOnce(usize) -> Result<(), Failure>,
+        collection: Collection,
+        most: usize,
+        seed: u64,
     ) -> Result<(), Failure> {
-        mount_data([collection])?;
-        if !exists(collection) || !(is_dir(collection) || is_collection(collection)) {
-            let name = printable_path(collection);
-            return Err(error::data(format!(
-                "--unlabelled {name} is no folder, archive or list of images: check its path"
-            )));
-        }
-        let listing = ImageArgs {
-            paths: vec![collection.to_owned()],
-            path_column: None,
-            allow_unreadable: true,
-        };
-        let files = listing.list(&[], companions)?.files;
-        self.collection = Some(collection.to_owned());
-        self.unlabelled = files.len();
-        check_count(files.len())?;
+        let sample = stratified_sample(collection.files.iter().map(|_| ((), None)), most, seed);
+        let files = sample
+            .iter()
+            .map(|at| collection.files[*at].clone())
+            .collect();
+        self.collection = Some(collection.path.clone());
+        self.unlabelled = sample.len();
+        self.listed = collection.files.len();
         for (_, id, file) in self.identify(files)? {
             if !self.known.insert(id) {
                 self.repeated += 1;
@@ -136,16 +161,24 @@ impl Inventory {
             // The images of a list or of shards lie beside it.
             let path = Path::new(file.path());
             let below = collection
+                .path
                 .ancestors()
                 .find_map(|folder| path.strip_prefix(folder).ok());
             let name = below.unwrap_or(path).to_string_lossy().into_owned();
             self.images.push(Image {
-                request: unlabelled(file, id),
+                request: unlabelled(file, id.checksum),
                 id,
                 name,
             });
         }
         Ok(())
+    }
+
+    /// Returns the input of `worker review` and `worker teach`. It begins with the `images`.
+    pub fn requests(&self) -> Vec<&ReviewImage<ImageFile>> {
+        let images = self.images.iter().map(|image| &image.request);
+        let references = self.references.iter().filter(|_| self.collection.is_some());
+        images.chain(references).collect()
     }
 
     /// Gives the unlabelled images the groups that the run's pattern finds in their names.
@@ -230,6 +263,19 @@ impl Inventory {
         }
     }
 
+    /// Says how many images were taken, if they are only a sample of the unlabelled ones or of `all` labelled ones.
+    pub fn describe_sample(&self, labelled: usize, all: usize) -> Option<String> {
+        let kinds = [
+            (labelled, all, "labelled"),
+            (self.unlabelled, self.listed, "unlabelled"),
+        ];
+        let sampled = kinds.into_iter().filter(|(taken, all, _)| taken < all);
+        let parts: Vec<_> = sampled
+            .map(|(taken, all, kind)| format!("{taken} of {all} {kind} images"))
+            .collect();
+        (!parts.is_empty()).then(|| parts.join(" and "))
+    }
+
     pub fn warnings(&self, subject: &str) -> Vec<Warning> {
         let skipped = self.unreadable.first().map(|example| {
             let cause = format!(
@@ -246,10 +292,25 @@ impl Inventory {
     }
 }
 
-fn unlabelled(file: ImageFile, id: ContentId) -> ReviewImage<ImageFile> {
+fn references(manifest: &Manifest, sample: &[usize]) -> Vec<ReviewImage<ImageFile>> {
+    let files = manifest.files.iter().enumerate();
+    files
+        .filter(|(_, file)| matches!(file.part, Part::Validation | Part::Test))
+        .filter(|(at, _)| sample.binary_search(at).is_err())
+        .filter_map(|(at, file)| {
+            Some(ReviewImage {
+                role: Role::Reference,
+                group: file.group,
+                ..unlabelled(manifest.image(at as u32)?, 0)
+            })
+        })
+        .collect()
+}
+
+fn unlabelled(file: ImageFile, checksum: u64) -> ReviewImage<ImageFile> {
     ReviewImage {
         file,
-        checksum: id.checksum,
+        checksum,
         role: Role::Unlabelled,
         label: 0,
         targets: Vec::new(),

@@ -17,14 +17,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
-use crate::inference::inventory::Inventory;
+use crate::inference::inventory::{Collection, Inventory};
 use crate::inference::workers::WorkerArgs;
 use crate::output::Output;
 use crate::request::corrections::lasting;
 use crate::request::{JobRequest, RunArguments, lineage};
 use crate::stages::teaching::screening::screen;
 use crate::stages::teaching::teacher::is_inherited;
-use crate::stages::teaching::{Student, labelling, recipe};
+use crate::stages::teaching::{Student, recipe, selection};
 use crate::stored::location::{check_new, stored_run};
 use crate::weights::backbone;
 use crate::{error, limits};
@@ -116,8 +116,7 @@ pub(super) fn first_run(
     }
     // Even with remote workers, a worker on this machine applies the teacher.
     worker_program(config.worker_binary.as_deref())?;
-    let labelled = manifest.map_or(0, |manifest| manifest.files.len());
-    let settings = check_student(&asked, labelled, outputs, output)?;
+    let settings = check_student(&asked, outputs, output)?;
     let student = named.map_or_else(|| rundir::claim(&config.run_dir), Ok)?;
     let teacher = teacher_location(&student);
     check_new(&teacher)?;
@@ -166,7 +165,6 @@ fn needs_teacher(config: &RunConfig, outputs: usize, output: &Output) -> Result<
 /// Checks all that the student needs and that does not depend on its teacher.
 fn check_student(
     asked: &Given,
-    labelled: usize,
     outputs: usize,
     output: &Output,
 ) -> Result<StudentSettings, Failure> {
@@ -183,10 +181,6 @@ fn check_student(
     );
     let size = limits::largest_that_fits(&draft, outputs, &sizes, output)?;
 
-    let check = |further: usize| {
-        labelling::check_count(labelled + further, draft.layout.objective(), outputs)
-    };
-    check(0)?;
     let weights = backbone::weights(&draft, output)?;
     if let Some(collection) = &draft.unlabelled {
         let companions = if draft.preprocessing.reads_measurements() {
@@ -195,7 +189,8 @@ fn check_student(
             Companions::Detected
         };
         let mut inventory = Inventory::default();
-        inventory.add_unlabelled(collection, companions, check)?;
+        let most = selection::most_images(draft.layout.objective(), outputs);
+        inventory.add_unlabelled(Collection::list(collection, companions)?, most, 0)?;
         if let Some(weights) = weights {
             let mut model = vec!["embed".into(), "--weights".into(), weights.into()];
             let _architecture = backbone::add_arguments(&draft, &mut model)?;

@@ -1,4 +1,4 @@
-//! Refuses the runs and the numbers of images that a review cannot take.
+//! Refuses the runs that a review cannot take.
 
 use coordinator_core::words::count;
 use coordinator_job::error;
@@ -6,18 +6,8 @@ use coordinator_job::exit::Failure;
 use coordinator_job::output::printable_path;
 use coordinator_job::stored::run_data::RunData;
 
-use crate::survey::pass::most_images;
-
-/// The features of this many images take 1.5 to 4 GB.
-const MAX_UNLABELLED: usize = 500_000;
-
 pub(super) fn check_reviewable(data: &RunData) -> Result<(), Failure> {
-    let RunData {
-        manifest,
-        source,
-        gone,
-        ..
-    } = data;
+    let RunData { source, gone, .. } = data;
     if let Some(distillation) = source
         .annotations
         .as_ref()
@@ -40,22 +30,6 @@ pub(super) fn check_reviewable(data: &RunData) -> Result<(), Failure> {
                     .map(printable_path)
             )
             .join(" or ")
-        )));
-    }
-    if manifest.files.len() > most_images(manifest) {
-        return Err(error::data(format!(
-            "the run has {} labelled images, and a review takes at most {}: review a run with --limit-per-class",
-            manifest.files.len(),
-            most_images(manifest)
-        )));
-    }
-    Ok(())
-}
-
-pub(super) fn check_unlabelled(images: usize) -> Result<(), Failure> {
-    if images > MAX_UNLABELLED {
-        return Err(error::data(format!(
-            "--unlabelled has {images} images, and a review takes at most {MAX_UNLABELLED}: give a list of a random sample"
         )));
     }
     Ok(())

@@ -10,13 +10,13 @@ use std::ffi::OsString;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
-use checks::{check_reviewable, check_unlabelled};
+use checks::check_reviewable;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use common::review::{Queues, ReviewLine};
 use coordinator_config::{Device, RunConfig, key, resolve_path};
 use coordinator_job::error;
 use coordinator_job::exit::Failure;
-use coordinator_job::inference::inventory::Inventory;
+use coordinator_job::inference::inventory::{Collection, Inventory};
 use coordinator_job::inference::weights::{Weights, companions_of};
 use coordinator_job::inference::workers::{WorkerArgs, print_warnings, run_workers};
 use coordinator_job::output::{Output, output_folder, print};
@@ -30,13 +30,16 @@ use dataset::manifest::Companions;
 use input::text::quoted;
 use report::review::{Framing, Page};
 use rundir::{CONFIG, StoredRun, check_output, write_output};
-use scoring::Objective;
+use scoring::{Objective, stratified_sample};
 
 use crate::rows::file::check_extension;
+use crate::survey::pass::most_images;
 
 const PAGE: &str = "review.html";
 /// The first backbone of `--recipe auto`, so the next review probably finds its features cached.
 const DEFAULT_MODEL: &str = "convnext_tiny";
+/// The features of this many images take 1.5 to 4 GB.
+const MAX_UNLABELLED: usize = 500_000;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -140,11 +143,7 @@ impl ReviewArgs {
 
         let data = RunData::of(&run, self.unlabelled.as_deref())?;
         check_reviewable(&data)?;
-        let mut inventory = Inventory::of_run(&data)?;
-        if let Some(collection) = &self.unlabelled {
-            inventory.add_unlabelled(collection, companions_of(&weights.path), check_unlabelled)?;
-            inventory.add_groups(&data);
-        }
+        let inventory = self.list(&data, companions_of(&weights.path), output)?;
         let settings = report::facts::settings(&run)?;
         let mut arguments = vec!["--weights".into(), weights.path.into()];
         let initial = settings
@@ -174,6 +173,30 @@ impl ReviewArgs {
         self.write(page, inventory, arguments, &file, force, output)
     }
 
+    /// Lists the images of a run and the unlabelled ones, or samples of them.
+    fn list(
+        &self,
+        data: &RunData,
+        companions: Companions,
+        output: &Output,
+    ) -> Result<Inventory, Failure> {
+        let files = &data.manifest.files;
+        // Each round of corrections gets to see other images.
+        let annotations = data.source.annotations.as_ref();
+        let seed = annotations.map_or(0, |annotations| annotations.decisions.len() as u64);
+        let images = files
+            .iter()
+            .map(|file| ((file.part, file.label), file.group));
+        let sample = stratified_sample(images, most_images(&data.manifest), seed);
+        let mut inventory = Inventory::of_run(data, &sample)?;
+        if let Some(path) = &self.unlabelled {
+            inventory.add_unlabelled(Collection::list(path, companions)?, MAX_UNLABELLED, seed)?;
+            inventory.add_groups(data);
+        }
+        note_sample(inventory.describe_sample(sample.len(), files.len()), output);
+        Ok(inventory)
+    }
+
     fn first_batch(&self, collection: &Path, output: &Output) -> Result<(), Failure> {
         let file = self.output.clone().unwrap_or(PAGE.into());
         check_extension(&file, "html")?;
@@ -184,7 +207,8 @@ impl ReviewArgs {
             .bands
             .or(flags.intensity_range)
             .map_or(Companions::Detected, |_| Companions::Kept);
-        inventory.add_unlabelled(collection, companions, check_unlabelled)?;
+        inventory.add_unlabelled(Collection::list(collection, companions)?, MAX_UNLABELLED, 0)?;
+        note_sample(inventory.describe_sample(0, 0), output);
         flags.model.get_or_insert(DEFAULT_MODEL);
         flags.bands.get_or_insert("auto");
         let files = Vec::from_iter(
@@ -269,7 +293,7 @@ impl ReviewArgs {
             device: self.device,
             worker_binary: self.worker_binary.clone(),
         };
-        let requests = Vec::from_iter(inventory.images.iter().map(|image| &image.request));
+        let requests = inventory.requests();
         let mut counter = output.counter("images", requests.len())?;
         let mut queues = None;
         run_workers(&workers, &arguments, &requests, |line| {
@@ -285,6 +309,14 @@ impl ReviewArgs {
             Ok(())
         })?;
         queues.ok_or_else(|| error::data("no image can be read"))
+    }
+}
+
+fn note_sample(sample: Option<String>, output: &Output) {
+    if let Some(sample) = sample {
+        output.note(&format!(
+            "sample: the review and its figures cover {sample}"
+        ));
     }
 }
 

@@ -59,9 +59,15 @@ fn review(
     pass: Pass<'_>,
     network: &Network,
     trained: Option<&Trained>,
-    images: &[Image],
+    listed: &[Image],
     arguments: &ReviewArgs,
 ) -> Result<Queues> {
+    let (images, references) =
+        listed.split_at(listed.partition_point(|image| image.role != Role::Reference));
+    let files = references.iter().map(|image| &image.file);
+    let progress =
+        |batch: Range<usize>| write_line(&ReviewLine::Progress(batch.start, references.len()));
+    let references = Extracted::from_files(pass, None, files, progress)?.signatures;
     let all: Vec<_> = images.iter().collect();
     let extracted = extract(pass, network, &all, arguments)?;
     let with_roles = |roles: &[Role]| -> Vec<usize> {
@@ -70,8 +76,11 @@ fn review(
             .collect()
     };
     // With one label for all images, altered copies are found among the unlabelled ones too.
-    let duplicates = duplicates::find(&extracted.signatures, &vec![0; images.len()]);
-    let mut relations = Relations::new(images, &duplicates);
+    let duplicates = duplicates::find(
+        &[&extracted.signatures[..], &references].concat(),
+        &vec![0; listed.len()],
+    );
+    let mut relations = Relations::new(listed, &duplicates);
     relations.offered.retain(|at| extracted.is_readable(*at));
 
     let pooled = with_roles(&[Role::Train, Role::Validation]);

@@ -1,6 +1,6 @@
 //! Has the teacher compute the soft targets of its training images and of the unlabelled ones.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::Path;
 
 use common::inference::Unreadable;
@@ -9,56 +9,90 @@ use common::review::{Role, TeacherLine};
 use coordinator_config::RunConfig;
 use coordinator_core::warning::{Warning, one_per_kind};
 use coordinator_core::words::count;
+use dataset::content_id::ContentId;
+use dataset::manifest::Part;
 use dataset::manifest::annotations::{Annotations, Distillation, SoftTargets, UnlabelledImage};
 use input::text::printable;
 use scoring::{Objective, Targets};
 
 use super::screening::screen;
+use super::selection::{MAX_IMAGES, MAX_TARGETS, Selection, most_images};
 use super::soft_targets;
 use super::teacher::Teacher;
 use crate::error;
 use crate::exit::Failure;
-use crate::inference::inventory::{Image, Inventory};
+use crate::inference::inventory::{Collection, Image, Inventory};
 use crate::inference::weights::companions_of;
 use crate::inference::workers::{WorkerArgs, run_workers};
 use crate::output::{Output, printable_path};
 use crate::request::corrections::{lasting, reviewed};
 
-// Workers get the soft targets in one message of at most 64 MiB.
-const MAX_IMAGES: usize = 100_000;
-const MAX_TARGETS: usize = 1_500_000;
+/// The room for a student's annotations in a message of 64 MiB.
 const MAX_BYTES: usize = 56 << 20;
 
-/// Refuses a number of labelled and unlabelled `images` that is too large for a student.
-pub(crate) fn check_count(
-    images: usize,
-    objective: Objective,
-    outputs: usize,
-) -> Result<(), Failure> {
-    let most = match objective {
-        Objective::Regression => MAX_IMAGES.min(MAX_TARGETS / outputs.max(1)),
-        _ => MAX_IMAGES,
-    };
-    if images > most {
-        return Err(error::data(format!(
-            "a student takes at most {most} labelled and unlabelled images, and these are {images}: give a list of a random sample"
-        )));
-    }
-    Ok(())
+/// The images for which a teacher computes soft targets.
+pub(super) struct Lesson {
+    inventory: Inventory,
+    /// The number of the teacher's training images, and of those that get no soft targets.
+    train: usize,
+    untaught: usize,
+    /// See [`Distillation::left_out`].
+    left_out: Option<BTreeSet<String>>,
 }
 
-/// Lists the teacher's images and the `unlabelled` ones.
-pub(super) fn list(teacher: &Teacher, unlabelled: Option<&Path>) -> Result<Inventory, Failure> {
+impl Lesson {
+    /// Returns the number of the student's training images, before any turn out to be unusable.
+    pub(super) fn training_images(&self) -> usize {
+        let images = self.inventory.images.iter();
+        let taught = images.filter(|image| !image.request.role.is_held_out());
+        taught.count() + self.left_out.as_ref().map_or(0, |_| self.untaught)
+    }
+
+    /// Returns a line for the user if only a sample gets soft targets.
+    pub(super) fn sample_note(&self) -> Option<String> {
+        let sample = self
+            .inventory
+            .describe_sample(self.train - self.untaught, self.train)?;
+        let others = match self.left_out {
+            Some(_) => "the other labelled ones train on their labels",
+            None => "the student leaves out the others",
+        };
+        Some(format!("sample: {sample} get soft targets; {others}"))
+    }
+}
+
+/// Lists the teacher's images and the `unlabelled` ones, or samples of them.
+pub(super) fn list(teacher: &Teacher, unlabelled: Option<&Path>) -> Result<Lesson, Failure> {
     let Teacher { data, weights, .. } = teacher;
-    let check = |further: usize| {
-        check_count(
-            data.manifest.files.len() + further,
-            weights.objective,
-            weights.names.len(),
-        )
-    };
-    check(0)?;
-    let mut inventory = Inventory::of_run(data)?;
+    let collection = unlabelled
+        .map(|path| Collection::list(path, companions_of(&weights.path)))
+        .transpose()?;
+    let files = &data.manifest.files;
+    let selection = Selection::new(
+        files,
+        collection.as_ref().map_or(0, |listed| listed.files.len()),
+        most_images(weights.objective, weights.names.len()),
+    );
+    let mut inventory = Inventory::of_run(data, &selection.labelled)?;
+    check_unchanged(teacher, &inventory)?;
+    if let Some(collection) = collection {
+        inventory.add_unlabelled(collection, selection.unlabelled, 0)?;
+        inventory.add_groups(data);
+    }
+    let trains = |at: &usize| files[*at].part == Part::Train;
+    let train = (0..files.len()).filter(trains).count();
+    let untaught = train - selection.labelled.into_iter().filter(trains).count();
+    // The paths that the teacher has not used must fit into the message too.
+    let trains_on_all = untaught > 0 && data.unused.len() <= MAX_IMAGES;
+    Ok(Lesson {
+        inventory,
+        train,
+        untaught,
+        left_out: trains_on_all.then(|| data.unused.iter().cloned().collect()),
+    })
+}
+
+fn check_unchanged(teacher: &Teacher, inventory: &Inventory) -> Result<(), Failure> {
     let checksums: HashMap<_, _> = teacher
         .run
         .files()?
@@ -77,17 +111,17 @@ pub(super) fn list(teacher: &Teacher, unlabelled: Option<&Path>) -> Result<Inven
             image.request.file.path()
         ))));
     }
-    if let Some(collection) = unlabelled {
-        inventory.add_unlabelled(collection, companions_of(&weights.path), check)?;
-        inventory.add_groups(data);
-    }
-    Ok(inventory)
+    Ok(())
 }
 
 /// Returns the student's view of the data, and what casts doubt on it.
 pub(super) fn label(
     teacher: &Teacher,
-    mut inventory: Inventory,
+    Lesson {
+        mut inventory,
+        left_out,
+        ..
+    }: Lesson,
     workers: &WorkerArgs,
     output: &Output,
 ) -> Result<(Annotations, Vec<Warning>), Failure> {
@@ -111,19 +145,21 @@ pub(super) fn label(
             _ => drop(labelled.insert(name.clone(), targets)),
         }
     }
-    let distillation = Distillation {
+    let mut distillation = Distillation {
         teacher: reviewed(&teacher.run),
         outputs: teacher.weights.names.clone(),
-        labels: Distillation::digest(
-            &labelled,
-            &teacher.data.manifest.files,
-            teacher.weights.objective,
-        ),
-        teacher_weights: Some(teacher.class_weights(|path| labelled.contains_key(path))),
         labelled,
+        left_out,
+        labels: ContentId::of(&[]),
         collection: inventory.collection.as_deref().map(lasting),
         unlabelled,
+        teacher_weights: None,
     };
+    let files = &teacher.data.manifest.files;
+    distillation.labels = distillation.digest(files, teacher.weights.objective);
+    let trained = files.iter().filter(|file| distillation.trains_on(file));
+    let trained: HashSet<&str> = trained.map(|file| file.path.as_str()).collect();
+    distillation.teacher_weights = Some(teacher.class_weights(|path| trained.contains(path)));
     output.note(&summary(&distillation, &inventory)?);
     let split = &teacher.data.split;
     let annotations = Annotations {
@@ -204,7 +240,7 @@ fn ask(
         "--cache-dir".into(),
         RunConfig::cache_dir().into(),
     ];
-    let requests = Vec::from_iter(inventory.images.iter().map(|image| &image.request));
+    let requests = inventory.requests();
     let objective = teacher.weights.objective;
     let mut answers = Answers::default();
     let mut marked = HashMap::new();
@@ -222,7 +258,7 @@ fn ask(
             }
             TeacherLine::Outputs(image, row) if !marked.contains_key(&image) => {
                 let label = label_of(&inventory.images[image], objective);
-                let most = MAX_TARGETS / requests.len();
+                let most = MAX_TARGETS / inventory.images.len();
                 answers.targets.insert(
                     image,
                     soft_targets::of(

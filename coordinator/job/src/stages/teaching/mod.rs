@@ -7,9 +7,10 @@
 //!
 //! The student stores its soft targets, so it resumes and repeats without its teacher.
 
-pub(crate) mod labelling;
+mod labelling;
 pub(crate) mod recipe;
 pub(crate) mod screening;
+pub(crate) mod selection;
 mod soft_targets;
 pub(crate) mod teacher;
 
@@ -17,11 +18,11 @@ use std::path::Path;
 
 use coordinator_config::{Given, RunConfig, Sources, TrainArgs, key};
 use coordinator_core::words::count;
+use labelling::Lesson;
 use settings::training::Head;
 use teacher::Teacher;
 
 use crate::exit::Failure;
-use crate::inference::inventory::Inventory;
 use crate::inference::workers::WorkerArgs;
 use crate::limits;
 use crate::output::Output;
@@ -33,7 +34,7 @@ pub(crate) struct Student {
     pub(crate) config: RunConfig,
     arguments: TrainArgs,
     teacher: Teacher,
-    inventory: Inventory,
+    lesson: Lesson,
 }
 
 impl Student {
@@ -46,7 +47,7 @@ impl Student {
         output: &Output,
     ) -> Result<Self, Failure> {
         let teacher = Teacher::open(&asked)?;
-        let inventory = labelling::list(
+        let lesson = labelling::list(
             &teacher,
             asked.text(key::UNLABELLED).as_deref().map(Path::new),
         )?;
@@ -68,15 +69,10 @@ impl Student {
         }
         teacher.hand_down(&mut settings);
         recipe::choose_model(&mut settings);
-        let images = inventory
-            .images
-            .iter()
-            .filter(|image| !image.request.role.is_held_out())
-            .count();
         recipe::add_defaults(
             &mut settings,
             teacher.augmentation()?.as_ref(),
-            images,
+            lesson.training_images(),
             is_varied(key::EPOCHS),
         );
 
@@ -116,7 +112,7 @@ impl Student {
             config,
             arguments,
             teacher,
-            inventory,
+            lesson,
         })
     }
 
@@ -128,8 +124,11 @@ impl Student {
             self.config.preprocessing.image_size,
             self.teacher.describe()
         ));
+        if let Some(note) = self.lesson.sample_note() {
+            output.note(&note);
+        }
         let workers = WorkerArgs::of_job(&self.config);
-        let (taught, warnings) = labelling::label(&self.teacher, self.inventory, &workers, output)?;
+        let (taught, warnings) = labelling::label(&self.teacher, self.lesson, &workers, output)?;
         let images = taught
             .distillation
             .iter()

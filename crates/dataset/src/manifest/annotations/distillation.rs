@@ -3,7 +3,7 @@
 //! In the manifest, an unlabelled image is a training image with a hard pseudo-label, so sharding, caching and
 //! downloading need not know of it. Only the training loss reads the soft targets.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::PathBuf;
 
 use input::text::excerpt;
@@ -23,8 +23,12 @@ pub struct Distillation {
     pub teacher: ReviewedRun,
     /// The names of the teacher's classes, labels or targets.
     pub outputs: Vec<String>,
-    /// The teacher's training images, by their paths in the manifest.
+    /// The teacher's training images, or a sample of them, by their paths in the manifest.
     pub labelled: BTreeMap<String, SoftTargets>,
+    /// If the training images outside that sample train on their labels alone, the paths in the data that the teacher has
+    /// not used. Its own would be too many to list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub left_out: Option<BTreeSet<String>>,
     /// A hash of the ground-truth labels. The soft targets contain them, and are stale once they change.
     pub labels: ContentId,
     /// The folder, archive, shards or list that `--unlabelled` named when the soft targets were computed.
@@ -45,7 +49,8 @@ pub struct UnlabelledImage {
 }
 
 impl UnlabelledImage {
-    fn path(&self) -> String {
+    /// Returns its path in the manifest.
+    pub fn path(&self) -> String {
         format!("unlabelled/{}", self.id)
     }
 
@@ -124,17 +129,17 @@ impl Distillation {
         })
     }
 
-    /// Identifies the paths, the sizes and the labels of those `files` that are among the `labelled` ones.
-    pub fn digest(
-        labelled: &BTreeMap<String, SoftTargets>,
-        files: &[DataFile],
-        objective: Objective,
-    ) -> ContentId {
-        let mut files = Vec::from_iter(
-            files
-                .iter()
-                .filter(|file| labelled.contains_key(&file.path)),
-        );
+    /// Returns whether the student trains on this labelled `file`.
+    pub fn trains_on(&self, file: &DataFile) -> bool {
+        match &self.left_out {
+            Some(left_out) => file.part == Part::Train && !left_out.contains(&file.path),
+            None => self.labelled.contains_key(&file.path),
+        }
+    }
+
+    /// Identifies the paths, the sizes and the labels of those labelled `files` on which the student trains.
+    pub fn digest(&self, files: &[DataFile], objective: Objective) -> ContentId {
+        let mut files = Vec::from_iter(files.iter().filter(|file| self.trains_on(file)));
         files.sort_by_key(|file| &file.path);
         let mut bytes = Vec::new();
         for file in files {
@@ -147,7 +152,7 @@ impl Distillation {
         ContentId::of(&bytes)
     }
 
-    /// Returns the soft targets of each of `files`. The row of a held-out image is empty.
+    /// Returns the soft targets of each of `files`. The row of a labelled image that has none is its label.
     ///
     /// A student whose loss `is_weighted` gets them without the teacher's class weights, so that the classes are balanced
     /// once.
@@ -179,9 +184,13 @@ impl Distillation {
             let row = without_weights(row, objective, weights, label);
             Some(single_precision(&row))
         };
+        let label = |file: &DataFile| match objective.class_of(file.label) {
+            Some(class) => Targets::from_iter([(class, 1.0)]),
+            None => file.targets.clone(),
+        };
         files
             .iter()
-            .map(|file| targets(file).unwrap_or_default())
+            .map(|file| targets(file).unwrap_or_else(|| label(file)))
             .collect()
     }
 
@@ -196,7 +205,7 @@ impl Distillation {
             file.part = annotations.part_of(&file.path);
         }
         // An image that the teacher has not known could be a copy of a held-out one.
-        manifest.retain(|file| file.part != Part::Train || self.labelled.contains_key(&file.path));
+        manifest.retain(|file| file.part != Part::Train || self.trains_on(file));
         if request.purpose == Purpose::Training {
             self.check(annotations, manifest, request.objective())?;
         }
@@ -220,7 +229,7 @@ impl Distillation {
             None if manifest.classes != self.outputs => {
                 format!("has other {} than the teacher", objective.output_nouns()[1])
             }
-            None if Self::digest(&self.labelled, &manifest.files, objective) != self.labels => {
+            None if self.digest(&manifest.files, objective) != self.labels => {
                 "has other training images or labels than the soft targets were made for".to_owned()
             }
             None => return Ok(()),
@@ -292,6 +301,7 @@ mod tests {
             },
             outputs: Vec::new(),
             labelled: [(file.path.clone(), (0..).zip(labelled).collect())].into(),
+            left_out: None,
             labels: id,
             collection: None,
             unlabelled: vec![unlabelled],

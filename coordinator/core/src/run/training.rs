@@ -12,11 +12,20 @@ use crate::event::{
     StopReason, WorkerId,
 };
 use crate::schedule::Epoch;
-use crate::shard::{epoch_order, shard, validation_chunks};
+use crate::shard::{Chunk, epoch_order, shard, validation_chunks};
 
 /// How long validation may take while all ranks are draining. They exit 20 seconds after their signal, and need most
 /// of that time to upload a checkpoint.
 const DRAINING_VALIDATION: Now = Now::from_secs(3);
+
+/// Makes the `chunks` ask for the logits of the `stored` samples.
+fn with_logits(mut chunks: Vec<Chunk>, stored: &HashSet<u32>) -> Vec<Chunk> {
+    for chunk in &mut chunks {
+        let samples = chunk.samples.iter().copied();
+        chunk.with_logits = samples.filter(|sample| stored.contains(sample)).collect();
+    }
+    chunks
+}
 
 impl Run {
     /// Sends each rank its plan for the rest of the epoch, starting at the run's position.
@@ -50,11 +59,7 @@ impl Run {
         for (id, assignment) in self.members.assignments_mut() {
             let rank = assignment.rank as usize;
             let shard = shard(left, batch, rank, &slices);
-            let mut validation = validation_chunks(&split.validation, chunk, rank, shares);
-            for chunk in &mut validation {
-                let samples = chunk.samples.iter().copied();
-                chunk.with_logits = samples.filter(|sample| stored.contains(sample)).collect();
-            }
+            let validation = validation_chunks(&split.validation, chunk, rank, shares);
             let first = validation.first().map_or(0, |chunk| chunk.index);
             assignment.completed = completed;
             assignment.report = None;
@@ -75,7 +80,7 @@ impl Run {
                 class_weights: class_weights.of_classes.clone(),
                 batch_weights: class_weights.of_batches.clone(),
                 batch_norm_samples: batch_norm_samples.clone(),
-                validation,
+                validation: with_logits(validation, &stored),
                 granted,
             };
             self.out.push(Action::Send(id, Command::Plan(plan)));

@@ -64,7 +64,7 @@ def parse() -> argparse.Namespace:
     add("--weights", type=absolute, default="data/weights", metavar="DIR", help="has the files NAME.safetensors")
     add("--state", type=absolute, default=ROOT / "target/recipes", metavar="DIR", help="receives the sets and logs")
     add("--results", type=absolute, default=Path(__file__).with_suffix(".jsonl"), metavar="FILE")
-    add("--seeds", nargs="*", type=int, default=[42, 43], metavar="SEED", help="without a value, nothing is trained")
+    add("--seeds", nargs="*", type=int, default=[42], metavar="SEED", help="without a value, nothing is trained")
     add("--revision", help="the revision of --programs or of the stored results (default: that of this checkout)")
     parser.set_defaults(workers=1, threads=1)
     return parser.parse_args()

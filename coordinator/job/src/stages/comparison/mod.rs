@@ -155,7 +155,8 @@ impl Comparison {
         let name = record.candidates[winner].name.clone();
         let result = format!("candidate {}: {name}", winner + 1);
         publisher.journal.append(event(winner, "won", name))?;
-        let decision = StoredRun::read(publisher.store.root())?.record.decision();
+        let run = StoredRun::read(publisher.store.root())?;
+        let decision = run.record.decision();
         let decision = decision.filter(|decision| decision.reason == Reason::Provisional);
         let decision = decision.and_then(|decision| decision.conclude(winner));
         if let Some(decision) = &decision {
@@ -188,6 +189,11 @@ impl Comparison {
         self.lineup.job.stages.change(|plan| plan.finish(result));
         let observers = &mut self.driver.observers;
         observers.print_leaderboard(record);
+        if let Some((sample, all)) = run.validation_sample().filter(|_| record.folds == 1) {
+            observers.progress.say(&format!(
+                "sample: the paired test and the advice on ensembles use {sample} of {all} validation images"
+            ));
+        }
         if let Some(decision) = decision {
             let choice = report::trials::choice(&decision.choice);
             observers

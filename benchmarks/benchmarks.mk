@@ -121,6 +121,15 @@ bench-input: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare the input pipeline
 	cargo build $(TESTED) --example pipeline
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/input_pipeline.py --programs $(TARGET)/release $(ARGS) $(PHOTOS)
 
+# BASELINE= has the programs of another revision. RECORD=1 replaces the committed result.
+.PHONY: bench-host
+bench-host: build-tests $(if $(PYTHON),,$(BENCH_STAMP)) ## Measure the host's work on the fake GPU, beside DataLoader and torch.save (DATA= BASELINE= PYTHON= ARGS=)
+	$(TARGET)/release/coordinator fetch weights --model resnet18 --data-dir data
+	$(if $(DATA),,$(TARGET)/release/coordinator fetch caltech101 --data-dir data)
+	$(CACHING_TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/host.py --programs $(TARGET)/release \
+	    --data "$(or $(DATA),data/caltech101)" --weights data/weights/resnet18.tv_in1k.safetensors \
+	    --result $(if $(RECORD),benchmarks/speed,$(TARGET))/host.json $(if $(BASELINE),--baseline "$(BASELINE)") $(ARGS)
+
 .PHONY: bench-sweep
 bench-sweep: setup ## Time a sweep on one machine and on two, also across 100 Mbit/s (root; DATA= ARGS=)
 	$(BUILD)

@@ -282,6 +282,8 @@ LINTED := benchmarks/speed/inference.py benchmarks/speed/input_pipeline.py bench
     benchmarks/speed/network.py benchmarks/speed/sweep.py benchmarks/speed/scaling.py benchmarks/speed/scaling_ddp.py \
     benchmarks/speed/step.py deploy/wheel/backend.py deploy/dist/package/own_wheel.py benchmarks/accuracy tests/tools \
     tests/deploy/engine tests/deploy/k8s worker/tests/fixtures/record_families.py \
+    benchmarks/speed/host.py benchmarks/speed/host_peers.py benchmarks/speed/large_job.py \
+    worker/data/tests/fixtures/record_warp.py \
     tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py tests/aarch64.py
 # Their module `machine` is that of tests/bucket, and not that of tests/deploy/engine, so mypy checks them separately.
 LINTED_WITH_BUCKET := benchmarks/bucket tests/compat

@@ -143,10 +143,7 @@ pub fn reason(decision: &Decision) -> String {
     };
     match decision.reason {
         Reason::Settings => format!("Your settings rule out {other}."),
-        Reason::Time => match decision.choice.fine_tuning {
-            Some(_) => "--max-time is too short to compare it with a linear probe.".to_owned(),
-            None => "--max-time is too short for fine-tuning.".to_owned(),
-        },
+        Reason::Time => "--max-time is too short for fine-tuning.".to_owned(),
         Reason::Trials => {
             format!("The trials favour {chosen}, so {other} is not among the candidates.")
         }

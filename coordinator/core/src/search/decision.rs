@@ -20,7 +20,7 @@ pub struct Decision {
 pub enum Reason {
     /// The user's settings rule out the other.
     Settings,
-    /// The time limit is too short for the other.
+    /// The time limit is too short for fine-tuning.
     Time,
     /// The trials favour the choice.
     Trials,

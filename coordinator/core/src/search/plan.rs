@@ -295,30 +295,9 @@ impl<'a> Plan<'a> {
         if !constraints.may_fine_tune || constraints.may_probe && is_too_slow {
             return None;
         }
-        let epochs = self.epochs(backbone, image_size, work, MAX_EPOCHS);
-        Some(self.usual_fine_tuning(backbone, image_size, epochs))
-    }
-
-    /// Returns the fine-tuning for a time limit that is too short for a comparison. It has the smallest images, and the first
-    /// of the `backbones` whose epoch fits into the time that is left, or takes no longer than any probe of the first.
-    pub(super) fn only_fine_tuning(&self, backbones: &[Backbone]) -> Option<Choice> {
-        let (job, constraints) = (self.job, self.constraints);
-        let probe = backbones[0].pass(job, self.smallest_size(&backbones[0]));
-        let work = (self.lineup.share(1) * self.budget.left?).max(probe);
-        backbones.iter().find_map(|backbone| {
-            let size = self.smallest_size(backbone);
-            let affordable = backbone.epochs(work, job, size).min(MAX_EPOCHS);
-            let epochs = constraints.epochs.unwrap_or(affordable);
-            (constraints.min_epochs..=affordable)
-                .contains(&epochs)
-                .then(|| self.usual_fine_tuning(backbone, size, epochs))
-        })
-    }
-
-    fn usual_fine_tuning(&self, backbone: &Backbone, image_size: u32, epochs: u32) -> Choice {
-        Choice {
+        Some(Choice {
             fine_tuning: Some(FineTuning {
-                epochs,
+                epochs: self.epochs(backbone, image_size, work, MAX_EPOCHS),
                 lr: backbone.lr(),
                 augmentations: Augmentations::default(),
                 has_random_head: false,
@@ -331,7 +310,7 @@ impl<'a> Plan<'a> {
                 follows_paper: false,
             }),
             ..self.probe(backbone, image_size)
-        }
+        })
     }
 
     /// Returns the batch size of `backbone`, if the search has chosen it.

@@ -115,16 +115,6 @@ impl Search<'_> {
         }
         let (probe, tuning) = usual(&self.plan);
         let Some(tuning) = tuning else {
-            let must_fine_tune = self.constraints.may_fine_tune && self.job.is_large();
-            if must_fine_tune
-                && let Some(mut only) = self.plan.only_fine_tuning(&self.space.backbones)
-            {
-                let augmentations = self.augmentations(&only)?;
-                if let Some(tuning) = &mut only.fine_tuning {
-                    tuning.augmentations = augmentations;
-                }
-                return Ok(self.decide(only, Vec::new(), Reason::Time));
-            }
             let reason = if self.constraints.may_fine_tune {
                 Reason::Time
             } else {

@@ -271,30 +271,3 @@ fn one_epoch_within_a_time_limit_is_enough_for_large_data_only() {
     };
     assert_eq!([LARGE_DATA - 1, LARGE_DATA].map(epochs), [None, Some(1)]);
 }
-
-#[test]
-fn a_short_time_limit_fine_tunes_a_cheaper_backbone_on_large_data() {
-    for (seconds, model, epochs) in [
-        (1, "efficientnet_b0", 1),
-        (900, "efficientnet_b0", 3),
-        (1500, CONVNEXT_T, 1),
-    ] {
-        let job = limited(
-            Job {
-                on_gpu: false,
-                ..job(20_000, 1)
-            },
-            seconds,
-        );
-        let decision = CLOSE.search_in(real_space(OPEN), &job);
-        let found = (
-            fine_tuned(&decision),
-            decision.choice.fine_tuning.unwrap().epochs,
-        );
-        assert_eq!(
-            (found, decision.reason),
-            ((vec![model], epochs), Reason::Time),
-            "{seconds}"
-        );
-    }
-}

@@ -146,7 +146,8 @@ impl Evaluator<'_> {
 
     fn sample(&self, validation: &[u32], cells: usize) -> HashSet<u32> {
         let files = validation.iter().map(|at| &self.files[*at as usize]);
-        let images = files.map(|file| (file.label, file.group));
+        // Strata would each get an image, which overweights rare classes where there is room for only a few per class.
+        let images = files.map(|file| ((), file.group));
         let sample = stratified_sample(images, cells / self.outputs.max(1), 0);
         sample.into_iter().map(|at| validation[at]).collect()
     }

@@ -7,7 +7,7 @@ use coordinator_core::scaling::{BATCH_PER_GPU, favours_one_cpu_worker};
 use coordinator_core::search::Effort;
 use coordinator_core::words::count;
 
-use super::{BrokenRule, ConfigError, Given, RunConfig, Sources, key};
+use super::{BrokenRule, ConfigError, Given, RunConfig, Sources, batch, key};
 
 /// The most workers on a CPU. Two can train candidates side by side, and a default batch has two ghost groups.
 const ON_A_CPU: usize = 2;
@@ -135,18 +135,22 @@ impl RunConfig {
 /// Returns the number of workers that the batch of `config` keeps busy, with a note, if it is lower than the number
 /// that `auto` has derived from the `gpus`.
 fn busy(config: &RunConfig, gpus: usize) -> Option<(usize, String)> {
-    let busy = (config.global_batch / BATCH_PER_GPU).max(config.min_workers);
     let constraints = config
         .selection
         .as_ref()
         .and_then(|selection| selection.constraints);
+    // Where the data set has raised the default batch, the auto recipe doubles it once it knows of the GPUs.
+    let doubles =
+        constraints.is_some_and(|open| open.tunes_batch) && config.global_batch > batch::SMALLEST;
+    let batch = config.global_batch * if doubles { 2 } else { 1 };
+    let busy = (batch / BATCH_PER_GPU).max(config.min_workers);
     let has_candidates = constraints.is_some_and(|open| open.candidates != Some(1));
     (busy < config.workers && !has_candidates).then(|| {
         let note = format!(
             "workers: {busy} of {}, because a batch of {} keeps no more busy (--workers {} uses all, and a larger \
              --batch-size gives them work)",
             count(gpus, "GPU"),
-            count(config.global_batch, "image"),
+            count(batch, "image"),
             config.workers
         );
         (busy, note)

@@ -61,6 +61,8 @@ pub struct Inventory {
     pub images: Vec<Image>,
     /// The run's held-out images that are not among the `images`.
     references: Vec<ReviewImage<ImageFile>>,
+    /// The run's training images that are not among the `images`, with their sizes in bytes.
+    unsampled: Vec<(u64, ImageFile)>,
     pub collection: Option<PathBuf>,
     /// The number of images taken from that collection, and of those that repeat a file or were decided on before.
     pub unlabelled: usize,
@@ -96,6 +98,7 @@ impl Inventory {
         let mut inventory = Self {
             known,
             references: references(manifest, sample),
+            unsampled: unsampled(manifest, sample),
             ..Self::default()
         };
         let files = Vec::from_iter(sample.iter().filter_map(|at| manifest.image(*at as u32)));
@@ -153,7 +156,9 @@ impl Inventory {
         self.collection = Some(collection.path.clone());
         self.unlabelled = sample.len();
         self.listed = collection.files.len();
-        for (_, id, file) in self.identify(files)? {
+        let identified = self.identify(files)?;
+        self.know_unsampled(&identified.iter().map(|(_, id, _)| id.size).collect())?;
+        for (_, id, file) in identified {
             if !self.known.insert(id) {
                 self.repeated += 1;
                 continue;
@@ -171,6 +176,16 @@ impl Inventory {
                 name,
             });
         }
+        Ok(())
+    }
+
+    /// Adds those training images outside the sample to the known ones that have one of these `sizes`.
+    fn know_unsampled(&mut self, sizes: &HashSet<u64>) -> Result<(), Failure> {
+        let unsampled = std::mem::take(&mut self.unsampled).into_iter();
+        let alike = unsampled.filter_map(|(size, file)| sizes.contains(&size).then_some(file));
+        let identified = self.identify(alike.collect())?;
+        self.known
+            .extend(identified.into_iter().map(|(_, id, _)| id));
         Ok(())
     }
 
@@ -304,6 +319,14 @@ fn references(manifest: &Manifest, sample: &[usize]) -> Vec<ReviewImage<ImageFil
                 ..unlabelled(manifest.image(at as u32)?, 0)
             })
         })
+        .collect()
+}
+
+fn unsampled(manifest: &Manifest, sample: &[usize]) -> Vec<(u64, ImageFile)> {
+    let files = manifest.files.iter().enumerate();
+    files
+        .filter(|(at, file)| file.part == Part::Train && sample.binary_search(at).is_err())
+        .filter_map(|(at, file)| Some((file.size, manifest.image(at as u32)?)))
         .collect()
 }
 

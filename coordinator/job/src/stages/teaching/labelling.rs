@@ -82,8 +82,10 @@ pub(super) fn list(teacher: &Teacher, unlabelled: Option<&Path>) -> Result<Lesso
     let trains = |at: &usize| files[*at].part == Part::Train;
     let train = (0..files.len()).filter(trains).count();
     let untaught = train - selection.labelled.into_iter().filter(trains).count();
-    // The paths that the teacher has not used must fit into the message too.
-    let trains_on_all = untaught > 0 && data.unused.len() <= MAX_IMAGES;
+    // The paths that the teacher has not used must fit into the message too. Those of a student are not known.
+    let annotations = data.source.annotations.as_ref();
+    let is_student = annotations.is_some_and(|annotations| annotations.distillation.is_some());
+    let trains_on_all = untaught > 0 && !is_student && data.unused.len() <= MAX_IMAGES;
     Ok(Lesson {
         inventory,
         train,

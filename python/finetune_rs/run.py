@@ -98,7 +98,12 @@ class Run:
         file = self.path / "cross-validation.json"
         if not file.is_file():
             return None
-        return {**json.loads(file.read_text(encoding="utf-8")), "predictions": file.with_name("out-of-fold.csv")}
+        pooled = json.loads(file.read_text(encoding="utf-8"))
+        # A sweep that has got further candidates keeps the file of its former winner until they end.
+        study = json.loads((self.path / "study.json").read_text(encoding="utf-8"))
+        if pooled["folds"][0]["candidate"] != study["winner"]:
+            return None
+        return {**pooled, "predictions": file.with_name("out-of-fold.csv")}
 
     @property
     def stages(self) -> list[Stage]:

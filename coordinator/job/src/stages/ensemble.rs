@@ -139,7 +139,9 @@ impl Builder<'_> {
         };
         let pooled = members.iter().flat_map(|fold| &fold.outputs);
         let (temperature, stats) = truth.calibrate(&pooled.copied().collect::<Vec<_>>());
-        self.store_average(&Vec::from_iter(&members), temperature, &stats)?;
+        // Refitted heads have all seen the same images, so they would be copies of one model.
+        let ensemble = average(members.iter().map(Scored::model), temperature, &stats)?;
+        store(&self.location, Some(&ensemble), None, self.output)?;
         drop(counter);
 
         let joined = match (members.len(), self.study.folds) {
@@ -208,19 +210,15 @@ impl Builder<'_> {
         temperature: f64,
         stats: &[OutputStats],
     ) -> Result<bool, Failure> {
-        let average = |read: &dyn Fn(&Scored) -> Result<Trained, Failure>| {
-            let mut models = members
-                .iter()
-                .map(|member| read(member))
-                .collect::<Result<Vec<_>, _>>()?;
-            Ensemble::average(models.remove(0), models, temperature, stats)
-                .map_err(Failure::internal)
-        };
-        let ensemble = average(&|member| {
+        let best = |member: &&Scored| {
             Ok(best_model(&find::trained(&self.location_of(member.number))?.path)?.1)
-        })?;
+        };
+        let ensemble = average(members.iter().map(best), temperature, stats)?;
         let is_refitted = ensemble.members().any(Trained::is_refitted);
-        let validated = is_refitted.then(|| average(&Scored::model)).transpose()?;
+        let validated = members.iter().map(|member| member.model());
+        let validated = is_refitted
+            .then(|| average(validated, temperature, stats))
+            .transpose()?;
         store(
             &self.location,
             Some(&ensemble),
@@ -229,6 +227,16 @@ impl Builder<'_> {
         )?;
         Ok(is_refitted)
     }
+}
+
+/// Returns the ensemble that averages the `models`, with this calibration.
+fn average(
+    models: impl Iterator<Item = Result<Trained, Failure>>,
+    temperature: f64,
+    stats: &[OutputStats],
+) -> Result<Ensemble, Failure> {
+    let mut models = models.collect::<Result<Vec<_>, _>>()?;
+    Ensemble::average(models.remove(0), models, temperature, stats).map_err(Failure::internal)
 }
 
 /// Describes an ensemble of so many `members`, whose outputs have this `mean`.

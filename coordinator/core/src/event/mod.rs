@@ -69,7 +69,7 @@ pub enum Event {
     },
     /// The best weights, from this epoch, have been durably written to the run directory.
     BestStored { epoch: u32 },
-    /// An upload has waited for the disk of the run directory for so long, which does not count against its worker.
+    /// An upload has made progress, or has waited for the disk, for so long, which does not count against its worker.
     UploadDelayed { worker: WorkerId, by: Now },
     /// A state that was requested from a worker has been uploaded, and is about to be made durable.
     Uploaded { worker: WorkerId },

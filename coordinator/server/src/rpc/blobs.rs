@@ -29,7 +29,7 @@ use crate::runtime::input::{DriverInput, Upload};
 
 /// The number of chunks that may wait between the network and the disk.
 const QUEUED_CHUNKS: usize = 4;
-/// The time that an upload waits for the disk before the run is told.
+/// The interval at which the run is told that an upload is still alive.
 const REPORTED_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) type BlobStream = ReceiverStream<Result<v1::Chunk, Status>>;
@@ -120,7 +120,8 @@ impl Blobs {
         forwarded.and(staged)
     }
 
-    /// Passes the data of the `chunks` on to the `disk`, and tells the run how long they wait for it.
+    /// Passes the data of the `chunks` on to the `disk`, and tells the run for how long they have been flowing or
+    /// waiting for the disk. A large state may take any time as long as it moves.
     async fn forward(
         &self,
         arrival: &mut Arrival,
@@ -128,15 +129,13 @@ impl Blobs {
         disk: mpsc::Sender<Bytes>,
     ) -> Result<(), Status> {
         let worker = WorkerId(arrival.header().worker_id);
-        let mut waited = Duration::ZERO;
+        let mut reported = Instant::now();
         while let Some(chunk) = self.next(&mut chunks).await? {
             let data = arrival.add(chunk).map_err(refused)?;
             let place = loop {
-                let since = Instant::now();
                 let place = timeout(REPORTED_DELAY, disk.reserve()).await;
-                waited += since.elapsed();
-                if waited >= REPORTED_DELAY {
-                    let by = std::mem::take(&mut waited);
+                if reported.elapsed() >= REPORTED_DELAY {
+                    let by = std::mem::replace(&mut reported, Instant::now()).elapsed();
                     let delayed = DriverInput::Event(Event::UploadDelayed { worker, by });
                     self.mailbox.send(delayed, 0).await?;
                 }

@@ -336,12 +336,7 @@ pub(super) fn why_idle(config: &RunConfig, key: &str) -> Option<String> {
         key::AUGMENT if never_flips && training.augment <= Augment::Flip => {
             "without --hflip or --vflip"
         }
-        key::AUGMENT_ON
-            if training.augment == Augment::None
-                && training.image_size_schedule.smaller(1).is_none() =>
-        {
-            "without --augment or --image-size-schedule"
-        }
+        key::AUGMENT_ON if training.augment == Augment::None => "without --augment",
         key::FILTER_BIAS_AND_NORM if training.weight_decay == 0.0 => "without --weight-decay",
         key::FREEZE_BATCH_NORM if training.freeze.is_empty() => "without --freeze",
         _ => return None,

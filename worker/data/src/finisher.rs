@@ -59,7 +59,7 @@ impl Finisher {
     pub(crate) fn apply(&mut self, raw: RawBatch) -> Result<Batch, DataError> {
         let mut images = self.normaliser.apply(&raw.pixels)?;
         if let (Some(resampler), Some(warps)) = (&self.resampler, &raw.warps) {
-            images = resampler.apply(images, warps)?;
+            images = resampler.apply(&images, warps)?;
         }
         self.images
             .finish(&raw.samples, Batch::new(images, raw.labels))

@@ -169,6 +169,11 @@ mod tests {
         assert!(!larger.serves(&images(Augment::Standard)));
         assert!(!larger.serves(&images(Augment::Flip).on_device()));
         assert!(!larger.serves(&images(Augment::Randaugment).on_device()));
+        let smaller = Augmentation {
+            smaller: Some(4.into()),
+            ..CROPS
+        };
+        assert!(!larger.serves(&Augmented::new(cache, smaller, 0, 6).on_device()));
     }
 
     #[test]

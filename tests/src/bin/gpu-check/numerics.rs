@@ -51,7 +51,8 @@ pub(crate) fn fp16(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
 }
 
 pub(crate) fn uploads(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
-    let flags = "--streaming=on --augment=standard --augment-on=device --affine-degrees=15 --mixup=0.2";
+    let flags =
+        "--streaming=on --augment=standard --augment-on=device --affine-degrees=15 --mixup=0.2";
     compare(setting, seen, flags, "", 1e-3).map(drop)
 }
 

@@ -39,13 +39,13 @@ impl Augmented {
         Self::new(cache, Augmentation::NONE, 0, 0)
     }
 
-    /// Leaves the crops, the flips, the affine transforms and resizing to the device. RandAugment's operations follow
-    /// them and work on bytes, so with RandAugment all stay on the host.
+    /// Leaves the crops, the flips and the affine transforms to the device. They stay on the host with RandAugment, whose
+    /// operations follow them and work on bytes, and at a smaller size, for which `grid_sample` lacks antialiasing.
     #[must_use]
     pub fn on_device(self) -> Self {
+        let Augmentation { kind, smaller, .. } = self.augmentation;
         Self {
-            warps_on_device: self.augmentation.warps()
-                && self.augmentation.kind != Augment::Randaugment,
+            warps_on_device: matches!(kind, Augment::Flip | Augment::Standard) && smaller.is_none(),
             ..self
         }
     }
@@ -110,15 +110,9 @@ impl Augmented {
         device: Device,
         kind: Kind,
     ) -> Result<Option<Resampler>, DataError> {
-        let Augmentation {
-            kind: level,
-            smaller,
-            ..
-        } = self.augmentation;
-        let shrunk = smaller.map(|size| level.larger(size).unwrap_or(size));
         let resampler = self
             .warps_on_device
-            .then(|| Resampler::new(self.size(), shrunk, device, kind));
+            .then(|| Resampler::new(self.size(), device, kind));
         Ok(resampler.transpose()?)
     }
 

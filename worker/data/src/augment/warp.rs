@@ -94,19 +94,12 @@ pub(crate) struct Resampler {
     /// The offsets of the output's columns from its centre, `[W, 1]`, and those of its rows, `[H, 1, 1]`.
     columns: Tensor,
     rows: Tensor,
-    /// The size to which sources are first shrunk with antialiasing, which `grid_sample` lacks.
-    shrunk: Option<ImageSize>,
     kind: Kind,
 }
 
 impl Resampler {
     /// Creates a resampler whose results have this `size` and `kind`.
-    pub(super) fn new(
-        size: ImageSize,
-        shrunk: Option<ImageSize>,
-        device: Device,
-        kind: Kind,
-    ) -> Result<Self, TchError> {
+    pub(super) fn new(size: ImageSize, device: Device, kind: Kind) -> Result<Self, TchError> {
         let offsets = |side: u32| {
             let offsets = (0..side).map(|at| at as f32 - (side - 1) as f32 / 2.0);
             Tensor::f_from_slice(&Vec::from_iter(offsets))?.f_to_device(device)
@@ -114,17 +107,12 @@ impl Resampler {
         Ok(Self {
             columns: offsets(size.width)?.f_view([-1, 1])?,
             rows: offsets(size.height)?.f_view([-1, 1, 1])?,
-            shrunk,
             kind,
         })
     }
 
     /// Resamples float32 `images` `[B, channels, H, W]` by their stacked `warps`. The result is in channels-last format.
-    pub(crate) fn apply(&self, mut images: Tensor, warps: &Tensor) -> Result<Tensor, TchError> {
-        if let Some(size) = self.shrunk {
-            let sides = size.sides().map(i64::from);
-            images = images.f_internal_upsample_bilinear2d_aa(sides, false, None, None)?;
-        }
+    pub(crate) fn apply(&self, images: &Tensor, warps: &Tensor) -> Result<Tensor, TchError> {
         let sampled = images.f_grid_sampler(&self.grid(warps)?, BILINEAR, BORDER, false)?;
         let (count, channels, height, width) = sampled.size4()?;
         let by_pixel = Tensor::f_empty(

@@ -167,7 +167,7 @@ impl Data {
     }
 
     /// Copies the decoded images to the GPU as far as they fit. It runs before the first epoch, when all workers
-    /// that share the cache have decoded their parts. `training` are the images of that epoch.
+    /// that share the cache have decoded their parts. `training` are the images of an epoch.
     pub(super) fn choose_location(
         &mut self,
         compute: &Compute,

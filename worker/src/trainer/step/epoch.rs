@@ -62,8 +62,18 @@ impl EpochRun {
             context.settings.seed,
             plan.epoch,
         );
-        let augmented = augmented(context, augmentation, plan);
-        context.data.choose_location(&context.compute, &augmented)?;
+        // The copies on the GPU must suit the last epochs of progressive resizing, even if this is an earlier one.
+        let at_full_size = augmented(
+            context,
+            Augmentation {
+                smaller: None,
+                ..augmentation
+            },
+            plan,
+        );
+        context
+            .data
+            .choose_location(&context.compute, &at_full_size)?;
         let (settings, data, compute) = (context.settings, &context.data, &context.compute);
         // Each of several GPUs has its own cache and gets other images in every epoch, so nearly every step would miss.
         if (rank.is_alone() || compute.gpu().is_none()) && replica.frozen_stages() > 0 {
@@ -82,7 +92,13 @@ impl EpochRun {
             let all = &data.supervision;
             let labels = all.soft_targets.as_ref().unwrap_or(&all.labels);
             let lists = batches(plan, augmentation.mixes());
-            data.batches_of(augmented, labels, lists, compute, replica.image_kind())?
+            data.batches_of(
+                augmented(context, augmentation, plan),
+                labels,
+                lists,
+                compute,
+                replica.image_kind(),
+            )?
         };
         // The keys of all steps are copied to the device at once, because each copy waits for a GPU.
         let keys = settings.sample_keys(plan.epoch, &steps.concat(), compute.device);

@@ -51,8 +51,8 @@ fn the_device_is_within_a_few_levels_of_torchvision_and_the_host_within_one() {
         assert!(differences(&on_host, &expected)[1] <= 1.0, "{geometry:?}");
 
         let warps = Warp::stack([Warp::new(&geometry, from, to)].into_iter()).unwrap();
-        let resampler = Resampler::new(to, None, Device::Cpu, Kind::Float).unwrap();
-        let on_device = resampler.apply(levels(picture, SOURCE), &warps).unwrap();
+        let resampler = Resampler::new(to, Device::Cpu, Kind::Float).unwrap();
+        let on_device = resampler.apply(&levels(picture, SOURCE), &warps).unwrap();
         let [mean, largest] = differences(&on_device, &expected);
         assert!(
             mean < 1.5 && largest < 6.0,
@@ -75,17 +75,15 @@ fn waves(transform: Transform, size: ImageSize) -> Vec<u8> {
 }
 
 #[test]
-fn the_device_applies_the_draws_of_the_host_to_rectangles_layers_and_smaller_sizes() {
+fn the_device_applies_the_draws_of_the_host_to_rectangles_and_layers() {
     let size = ImageSize {
         width: 70,
         height: 42,
     };
-    for (kind, smaller, bands) in [
-        (Augment::Flip, None, "rgb"),
-        (Augment::Standard, None, "rgb"),
-        (Augment::Standard, None, "1,2,3,4,5"),
-        (Augment::Standard, Some(28), "rgb"),
-        (Augment::None, Some(28), "rgb"),
+    for (kind, bands) in [
+        (Augment::Flip, "rgb"),
+        (Augment::Standard, "rgb"),
+        (Augment::Standard, "1,2,3,4,5"),
     ] {
         let mut transform = Transform {
             larger: kind.larger(size),
@@ -95,7 +93,6 @@ fn the_device_applies_the_draws_of_the_host_to_rectangles_layers_and_smaller_siz
         transform.preprocessing.bands = bands.parse::<Bands>().unwrap();
         let augmentation = Augmentation {
             kind,
-            smaller: smaller.map(ImageSize::square),
             crop_scale: 0.3,
             affine_degrees: 20.0,
             vflip: 0.5,
@@ -135,28 +132,7 @@ fn the_device_applies_the_draws_of_the_host_to_rectangles_layers_and_smaller_siz
         let [mean, largest] = differences(&on_device, &on_host).map(|apart| 57.0 * apart);
         assert!(
             mean < 1.0 && largest < 6.0,
-            "{mean} and {largest} levels for {kind:?}, {smaller:?}, {bands}"
+            "{mean} and {largest} levels for {kind:?}, {bands}"
         );
     }
-}
-
-#[test]
-fn progressive_resizing_does_not_alias() {
-    let stripes = Tensor::arange(64, (Kind::Float, Device::Cpu))
-        .fmod(4)
-        .eq(0)
-        .to_kind(Kind::Float);
-    let (from, to) = (ImageSize::square(64), ImageSize::square(16));
-    let whole = Geometry {
-        crop: Region::whole(from),
-        flips: [false; 2],
-        affine: None,
-    };
-    let warps = Warp::stack([Warp::new(&whole, from, to)].into_iter()).unwrap();
-    let resampler = Resampler::new(to, Some(to), Device::Cpu, Kind::Float).unwrap();
-    let shrunk = resampler
-        .apply(stripes.repeat([1, 3, 64, 1]), &warps)
-        .unwrap();
-    // Bilinear sampling alone would miss every stripe.
-    assert!((shrunk.mean(None).double_value(&[]) - 0.25).abs() < 0.01);
 }

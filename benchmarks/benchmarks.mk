@@ -74,6 +74,14 @@ bench-batch-norm: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare precise BN a
 	$(WITH_PACKAGE) benchmarks/accuracy/batch_norm.py --programs $(TARGET)/release \
 	    --sources "$(or $(SOURCES),data)" --state $(TARGET)/recipes $(ARGS)
 
+# What is in benchmarks/accuracy/folds.jsonl is not measured again. `ARGS=--help` lists the options.
+.PHONY: bench-folds
+bench-folds: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare five folds as an ensemble with one run (SOURCES= PYTHON= ARGS=)
+	$(BUILD)
+	$(TARGET)/release/coordinator fetch weights --model mobilenetv3_large_100 --data-dir data
+	$(WITH_PACKAGE) benchmarks/accuracy/folds.py --programs $(TARGET)/release \
+	    --sources "$(or $(SOURCES),data)" --state $(TARGET)/recipes $(ARGS)
+
 # CI does not run this.
 .PHONY: model-sweep
 model-sweep: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Export and train a model of each timm architecture (PYTHON= ARGS=)
@@ -129,6 +137,10 @@ bench-host: build-tests $(if $(PYTHON),,$(BENCH_STAMP)) ## Measure the host's wo
 	$(CACHING_TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/host.py --programs $(TARGET)/release \
 	    --data "$(or $(DATA),data/caltech101)" --weights data/weights/resnet18.tv_in1k.safetensors \
 	    --result $(if $(RECORD),benchmarks/speed,$(TARGET))/host.json $(if $(BASELINE),--baseline "$(BASELINE)") $(ARGS)
+
+.PHONY: bench-large-job
+bench-large-job: build-tests ## Run jobs of 100,000 and a million images on eight fake GPUs, and kill a worker (ARGS=)
+	$(TOOLS) python3 benchmarks/speed/large_job.py --programs $(TARGET)/release $(ARGS)
 
 .PHONY: bench-sweep
 bench-sweep: setup ## Time a sweep on one machine and on two, also across 100 Mbit/s (root; DATA= ARGS=)

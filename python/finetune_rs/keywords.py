@@ -156,6 +156,8 @@ class Settings(TypedDict, total=False):
     refit does in scikit-learn's searches. Command-line default: `false`."""
     augment: Literal["none", "flip", "standard", "randaugment"] | None
     """Data augmentation of the training images; each level includes the previous ones. Command-line default: `none`."""
+    augment_on: Literal["host", "device", "auto"] | None
+    """Where images are cropped, flipped and rotated. Command-line default: `host`."""
     crop_scale: float | None
     """Smallest area of a random crop as a fraction of the image, as the lower end of RandomResizedCrop's scale.
     Command-line default: `0.08`."""
@@ -174,6 +176,8 @@ class Settings(TypedDict, total=False):
     """Mixup alpha, such as 0.2, as timm's --mixup; 0 disables it. Command-line default: `0`."""
     cutmix: float | None
     """CutMix alpha, usually 1, as timm's --cutmix; 0 disables it. Command-line default: `0`."""
+    drop_path: str | float | None
+    """Stochastic depth, such as 0.1, as timm's --drop-path; 0 disables it. Command-line default: `0`."""
     optimizer: Literal["adam", "adamw", "sgd"] | None
     """The optimizer, as in torch.optim with fused=True. Command-line default: `adam`."""
     weight_decay: float | None
@@ -326,8 +330,8 @@ class EvaluateOptions(TypedDict, total=False):
     """The keywords of `Run.evaluate`."""
 
     part: Literal["train", "validation", "test", "all"] | None
-    """Split to evaluate, for the run's own data or data with predefined splits. Command-line default: validation; with
-    --data, all images except the training images and copies of them."""
+    """Split to evaluate, for the run's own data or data with predefined splits. Command-line default: validation; test
+    for an ensemble of folds; with --data, all images except the training images and copies of them."""
     report: StrPath | None
     """Also write an HTML report with per-class metrics, the confusion matrix and the worst mistakes."""
     presence_column: str | int | None

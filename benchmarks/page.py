@@ -27,6 +27,22 @@ SPEED_RESULTS = {
     "Zen 5, bf16": "amd-epyc-2-cores",
 }
 MODELS = {"resnet18": "ResNet18", "convnext_tiny": "ConvNeXt-T", "mobilenetv3_large_100": "MobileNetV3"}
+PIPELINES = {
+    "plain": "without augmentation",
+    "host": "augmented on the host",
+    "device": "augmented on the device",
+    "uploaded": "uploaded, and augmented on the device",
+}
+# The title of each row, the measurement and its figure, and the peer's measurement and title.
+HOST_ROWS = [
+    (f"an epoch {PIPELINES['plain']}", "plain", "epoch", "baseline plain", "e2ac17a3"),
+    (f"an epoch {PIPELINES['host']}", "host", "epoch", "baseline host", "e2ac17a3"),
+    (f"an epoch {PIPELINES['device']}", "device", "epoch", "DataLoader", "DataLoader"),
+    (f"an epoch {PIPELINES['uploaded']}", "uploaded", "epoch", "DataLoader", "DataLoader"),
+    ("everything but the epochs", "plain", "rest", "baseline plain", "e2ac17a3"),
+    ("a checkpoint of 335 MB", "checkpoint", "seconds", "baseline checkpoint", "e2ac17a3"),
+    ("the same checkpoint", "checkpoint", "seconds", "torch.save", "`torch.save`"),
+]
 DATA_SETS = {
     "aerial": "aerial scenes",
     "beetles": "tiger beetles",
@@ -159,6 +175,46 @@ def recovery() -> str:
     return markdown(["The run continues", "Median", "Maximum"], rows)
 
 
+def host_result() -> Any:
+    return json.loads((BENCHMARKS / "speed/host.json").read_text())
+
+
+def median_and_range(values: Sequence[float]) -> str:
+    return f"{median(values):.2f} ({min(values):.2f} to {max(values):.2f})"
+
+
+def host() -> str:
+    rounds = host_result()["rounds"]
+    rows = []
+    for title, ours, figure, peer, peer_title in HOST_ROWS:
+        seconds, theirs = ([each[name][figure] for each in rounds] for name in (ours, peer))
+        ratios = [one / other for one, other in zip(seconds, theirs, strict=True)]
+        rows.append([title, f"{median(seconds):.2f}", peer_title, f"{median(theirs):.2f}", median_and_range(ratios)])
+    return markdown(["Seconds", "finetune", "Peer", "The peer's", "Ratio"], rows)
+
+
+def share_of_the_loader() -> float:
+    return float(median(each["device"]["epoch"] / each["DataLoader"]["epoch"] for each in host_result()["rounds"]))
+
+
+def host_steps() -> str:
+    steps = host_result()["steps"]
+    rows = [
+        [title, f"{steps[name]['launches']:.0f}", f"{steps[name]['bytes'] / 1e6:.1f} MB"]
+        for name, title in PIPELINES.items()
+    ]
+    return markdown(["A step of 128 images", "Launches", "Uploaded"], rows)
+
+
+def large_job() -> str:
+    rows = [
+        [f"{row['images']:,}", *(f"{row[key]} s" for key in ("first_step", "end"))]
+        + [f"{row[key]:,} MB" for key in ("coordinator", "worker")]
+        for row in summary("large_job")["rows"]
+    ]
+    return markdown(["Images", "CPU time to the first step", "To the end", "Coordinator", "Largest worker"], rows)
+
+
 def distance_to_teacher() -> list[float]:
     return [row["int8"] - row["teacher"] for row in summary("students")["sets"].values()]
 
@@ -178,7 +234,8 @@ def students() -> str:
 
 
 TABLES: dict[str, Callable[[], str]] = {
-    table.__name__: table for table in (recovery, scaling, accuracy, label_errors, training, inference, students)
+    table.__name__: table
+    for table in (recovery, scaling, host, host_steps, large_job, accuracy, label_errors, training, inference, students)
 }
 
 
@@ -190,6 +247,7 @@ def headlines() -> list[str]:
     return [
         f"after {summary('recovery')['seconds']['a new worker'][0]:.1f} seconds",
         f"ResNet18 {summary('scaling')['rows'][0]['speed_up'][0]:.1f} times as fast",
+        f"{100 * share_of_the_loader():.0f} % of the CPU time of PyTorch's DataLoader",
         f"{errors_at_the_front()} of the {planted} wrong training labels into the first {planted} places",
         f"lead of {mean_and_error(leads).removeprefix('+')} points",
         f"{speed_ratio('Xeon, fp32'):.1f} to {speed_ratio('Zen 3, fp32'):.1f} times as fast",

@@ -229,4 +229,19 @@ mod tests {
         assert_eq!(busy("global-batch = 32\nmin-workers = 4").unwrap().0, 4);
         assert_eq!(busy("global-batch = 256"), None);
     }
+
+    #[test]
+    fn a_batch_that_the_auto_recipe_will_double_keeps_twice_the_gpus_busy() {
+        let busy = |further: &str, grown| {
+            let auto = "workers = 8\ndata = 'images'\nrecipe = 'auto'\ncandidates = 1";
+            let mut config = crate::tests::config(&format!("{auto}\n{further}"));
+            config.global_batch = grown;
+            busy(&config, 8).map(|(workers, _)| workers)
+        };
+        assert_eq!(
+            [32, 64, 128].map(|batch| busy("", batch)),
+            [Some(1), Some(4), None]
+        );
+        assert_eq!(busy("global-batch = 64", 64), Some(2));
+    }
 }

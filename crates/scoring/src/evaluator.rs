@@ -342,4 +342,27 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn many_rare_classes_get_no_extra_share_of_the_stored_outputs() {
+        // Half of the images have one class, and each other image has a class of its own.
+        let file = |at: u32| DataFile {
+            label: at.saturating_sub(999),
+            ..DataFile::default()
+        };
+        let files: Vec<_> = (0..2000).map(file).collect();
+        let evaluator = Evaluator {
+            objective: Objective::SingleLabel,
+            files: &files,
+            outputs: 1001,
+            train: &[],
+            fine_tuned: &[],
+        };
+        let sample = evaluator.sample(&Vec::from_iter(0..2000), 400 * 1001);
+        let common = sample.iter().filter(|at| **at < 1000).count();
+        assert!(
+            sample.len() == 400 && (160..240).contains(&common),
+            "{common}"
+        );
+    }
 }

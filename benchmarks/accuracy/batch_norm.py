@@ -85,13 +85,13 @@ def table(results: list[Result], revision: str) -> str:
     return "\n".join(lines)
 
 
-def parse() -> argparse.Namespace:
-    parser = arguments(__doc__)
+def parse(description: str | None, results: Path) -> argparse.Namespace:
+    parser = arguments(description)
     add = parser.add_argument
     add("--sources", type=absolute, default="data", metavar="DIR", help="has the repositories of sets.py")
     add("--weights", type=absolute, default="data/weights", metavar="DIR", help="has the files NAME.safetensors")
     add("--state", type=absolute, default=ROOT / "target/recipes", metavar="DIR", help="receives the sets and logs")
-    add("--results", type=absolute, default=Path(__file__).with_suffix(".jsonl"), metavar="FILE")
+    add("--results", type=absolute, default=results, metavar="FILE")
     add("--seeds", nargs="*", type=int, default=[42], metavar="SEED", help="without a value, nothing is trained")
     add("--revision", help="the revision of --programs or of the stored results (default: that of this checkout)")
     parser.set_defaults(workers=1, threads=1)
@@ -99,7 +99,7 @@ def parse() -> argparse.Namespace:
 
 
 def main() -> None:
-    given = parse()
+    given = parse(__doc__, Path(__file__).with_suffix(".jsonl"))
     stop_once()
     revision = given.revision or checkout_revision()
     (given.state / "logs").mkdir(parents=True, exist_ok=True)

@@ -3,19 +3,17 @@ split, and the folds' pooled out-of-fold accuracy with their test accuracy. A me
 is not repeated.
 """
 
-import argparse
 import statistics
 import sys
 from itertools import product
 from pathlib import Path
 
-from batch_norm import AUTO, MODELS, mean_and_error
-from recipes import absolute, measure
+from batch_norm import AUTO, MODELS, mean_and_error, parse
+from recipes import measure
 from results import Job, Result, load
 from runs import checkout_revision
 from sets import SELECTIONS
-from tools import ROOT, Failed, stop_once
-from tools.coordinator import arguments
+from tools import Failed, stop_once
 
 SETS = ("clothing", "solar", "spoken", "signs")
 MODEL = "mobilenetv3_large_100"
@@ -57,21 +55,8 @@ def table(results: list[Result], revision: str) -> str:
     return "\n".join([*lines, line("mean", means)] if means else lines)
 
 
-def parse() -> argparse.Namespace:
-    parser = arguments(__doc__)
-    add = parser.add_argument
-    add("--sources", type=absolute, default="data", metavar="DIR", help="has the repositories of sets.py")
-    add("--weights", type=absolute, default="data/weights", metavar="DIR", help="has the files NAME.safetensors")
-    add("--state", type=absolute, default=ROOT / "target/recipes", metavar="DIR", help="receives the sets and logs")
-    add("--results", type=absolute, default=Path(__file__).with_suffix(".jsonl"), metavar="FILE")
-    add("--seeds", nargs="*", type=int, default=[42], metavar="SEED", help="without a value, nothing is trained")
-    add("--revision", help="the revision of --programs or of the stored results (default: that of this checkout)")
-    parser.set_defaults(workers=1, threads=1)
-    return parser.parse_args()
-
-
 def main() -> None:
-    given = parse()
+    given = parse(__doc__, Path(__file__).with_suffix(".jsonl"))
     stop_once()
     revision = given.revision or checkout_revision()
     (given.state / "logs").mkdir(parents=True, exist_ok=True)

@@ -10,8 +10,8 @@ use crate::ImageGroups;
 const MIN_GROUPS: usize = 100;
 const MIN_GROUPS_PER_STRATUM: usize = 2;
 
-/// Returns the ascending indices of at `most` so many `images`, each of which is given as its stratum and its group.
-/// If there are no more than that, it returns all.
+/// Draws a stratified sample of `images`, which are pairs of a stratum and a group, and returns its sorted indices.
+/// `most` is the largest size of the sample. A smaller data set is returned whole.
 ///
 /// The strata keep their proportions, and each is represented if there is room for all. A group is in the sample whole
 /// or not at all, unless it would crowd out the others. The result depends only on the arguments.

@@ -20,7 +20,7 @@ pub struct Resident {
 }
 
 impl Resident {
-    /// Copies the cached images of this `size` to `device`. It is one of the sizes of the cache's transform.
+    /// Copies all cached images to `device`. `size` selects the copy: the model's input size, or the larger one for crops.
     pub fn new(cache: &Cache, size: ImageSize, device: Device) -> Result<Self, DataError> {
         let shape = batch_shape(cache.images(), &cache.transform().preprocessing, size);
         let pixels = Tensor::f_empty(shape, (Kind::Uint8, device))?;

@@ -1,7 +1,7 @@
 //! How `--recipe auto` grows with the data set on GPUs: to larger batches, and to the larger backbones.
 //!
 //! A larger backbone gets the work and the image size of the usual one, and so about a third of its epochs. The job then
-//! takes no longer, and fits the same time limit. No threshold in this file has been measured.
+//! should take no longer, and fit the same time limit. No threshold in this file has been measured.
 
 use super::plan::{MAX_EPOCHS, Plan, scaled};
 use super::{

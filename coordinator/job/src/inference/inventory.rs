@@ -77,7 +77,7 @@ pub struct Inventory {
 }
 
 impl Inventory {
-    /// Lists the images of a run that have these ascending indices in its manifest.
+    /// Lists a run's images. `sample` selects them by their indices in the run's manifest, and must be sorted.
     pub fn of_run(data: &RunData, sample: &[usize]) -> Result<Self, Failure> {
         let RunData {
             manifest,

@@ -26,7 +26,7 @@ const MEMORY_BYTES: u64 = 256 << 20;
 const PART_BYTES: u64 = 16 << 20;
 const PARTS_AT_ONCE: usize = 4;
 
-/// Has a permit for each byte.
+/// Limits the memory of all uploads: each holds one permit for every byte that it has read and not yet sent.
 static MEMORY: Semaphore = Semaphore::const_new(MEMORY_BYTES as usize);
 
 /// The first `bytes` of an open file.

@@ -47,6 +47,8 @@ class Runner:
         """Trains in a working directory of its own, so that no run profits from another, and keeps only the log."""
         parallelism = f"--workers={self.workers}" + (f" --threads-per-worker={self.threads}" if self.threads else "")
         common = [f"--data={data.path(self.state)}", f"--seed={seed}", "--precision=fp32", *parallelism.split()]
+        if data.group_pattern:
+            common.append(f"--group-pattern={data.group_pattern}")
         if data.task != "single-label":
             columns = read_targets(data.path(self.state), "test")
             common += [f"--task={data.task}", f"--label-column={','.join(columns)}"]

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from confirmation_sets import kana, steel, toys, ultrasound, waste, weather
 from further_held_out_sets import aerial, birds, fruit, magnets, numerals, sperm
 from grouped_sets import groceries, skin, traffic
 from held_out_sets import beetles, cracks, faces, scans, screws
@@ -47,6 +48,8 @@ class DataSet:
     held_out: bool = False
     # Whether the images are DICOM files, which Pillow does not read.
     is_dicom: bool = False
+    # The coordinator's --group-pattern, if the file names identify a subject that several images show.
+    group_pattern: str | None = None
 
     @property
     def task(self) -> str:
@@ -146,6 +149,12 @@ SETS = [
     DataSet("sketches", "MachineLearning2020/Homework3-PACS", sketches, held_out=True),
     DataSet("sounds", "karolpiczak/ESC-10", sounds, flips=False, held_out=True),
     DataSet("erythrocytes", "Chula-PIC-Lab/Chula-RBC-12-Dataset", erythrocytes, held_out=True),
+    DataSet("waste", "congduytran12/Trash-Classification-", waste, held_out=True),
+    DataSet("weather", "PerceptiLabs/Weather-Analysis", weather, held_out=True),
+    DataSet("toys", "chenchkx/ETH-80", toys, held_out=True, group_pattern=r"^(\w+)-"),
+    DataSet("steel", "PerceptiLabs/Metal-Defects", steel, held_out=True),
+    DataSet("ultrasound", "TongxinWang0405/BMI702_project", ultrasound, held_out=True),
+    DataSet("kana", "inoueMashuu/hiragana-dataset", kana, flips=False, held_out=True),
 ]
 # The names that select sets. A held-out set is measured only if it is asked for.
 SELECTIONS = {

@@ -149,11 +149,11 @@ class Settings(TypedDict, total=False):
     """Decay factor of --lr-schedule step, as StepLR's gamma; above 0 and at most 1. Command-line default: `0.1`."""
     warmup_epochs: int | None
     """Linear learning rate warmup over the first N epochs. Command-line default: `0`."""
-    head: Literal["random", "fitted", "soft", "probe"] | None
+    head: Literal["random", "fitted", "soft", "probe", "multilayer"] | None
     """How the classification head is initialized. Command-line default: `random`; `soft` with `transfer`."""
     refit: bool | None
-    """Fit the linear probe of --head probe once more on the training and the validation images, and save that one, as
-    refit does in scikit-learn's searches. Command-line default: `false`."""
+    """Fit the head of --head probe or multilayer once more on the training and the validation images, and save that
+    one, as refit does in scikit-learn's searches. Command-line default: `false`."""
     augment: Literal["none", "flip", "standard", "randaugment"] | None
     """Data augmentation of the training images; each level includes the previous ones. Command-line default: `none`."""
     augment_on: Literal["host", "device", "auto"] | None

@@ -61,6 +61,9 @@ def load(weights: Path, module: Module | None) -> Module:
         from .exporter import restore
 
         return restore.load(weights, module)
+    if metadata(weights).get("head") == "multilayer":
+        card = weights.with_name("model-card.md")
+        raise ExportError(f"timm's models have no multilayer head; {card} has the lines that load it beside timm")
     if module is not None:
         raise ExportError(f"the run in {weights.parent} trained a built-in model; call torch_model() without a module")
     file = weights.with_name("config.json")

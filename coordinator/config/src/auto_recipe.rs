@@ -13,6 +13,7 @@ use models::Model;
 use settings::augment::Augment;
 use settings::training::{BatchNorm, GradientCompression, Head, Training};
 
+use super::multilayer::MULTILAYER;
 use super::selection::{RECIPE_AUTO, load_candidates, refuse_without_model};
 use super::sources::{Origin, Origins};
 use super::{
@@ -126,6 +127,12 @@ pub(super) fn load(
         true => vec![given.read()?.training.model],
         false => refuse_without_model(&given, RECIPE_AUTO).map(|()| backbones(&given, root))?,
     };
+    // The multilayer head is one candidate among others, which get the recipe's heads.
+    let tries_multilayer = given.has_multilayer_head();
+    if tries_multilayer {
+        load(as_probe(&given, models[0]))?;
+        given.remove(key::HEAD);
+    }
     let longest = |mut given: Given| {
         given.or(key::EPOCHS, &MAX_EPOCHS.to_string());
         if given
@@ -139,17 +146,29 @@ pub(super) fn load(
     };
     let mut loaded = load_candidates(given.clone(), &models, RECIPE_AUTO, longest)?;
     let model = loaded.config.training.model;
-    let mut probe = given.clone();
-    probe.set(key::MODEL, model.name());
-    probe.or(key::FREEZE, &backbone_groups(model));
-    let constraints = constraints(&given, &loaded.config, load(probe).is_ok());
+    let suits_probe = load(as_probe(&given, model)).is_ok();
+    let constraints = constraints(&given, &loaded.config, suits_probe);
     if let Some(selection) = &mut loaded.config.selection {
-        selection.constraints = Some(constraints);
+        selection.constraints = Some(Constraints {
+            tries_multilayer,
+            ..constraints
+        });
+        if tries_multilayer {
+            selection.given.set(key::HEAD, MULTILAYER);
+        }
         // A stored run that lacks this setting is older than it, so it is stored before the choice already.
         let (key, images) = PRECISE_BATCH_NORM;
         selection.given.or(key, images);
     }
     Ok(loaded)
+}
+
+/// Returns the settings that train only the head of `model`, as far as `given` leaves that open.
+fn as_probe(given: &Given, model: Model) -> Given {
+    let mut probe = given.clone();
+    probe.set(key::MODEL, model.name());
+    probe.or(key::FREEZE, &backbone_groups(model));
+    probe
 }
 
 /// Returns the backbones that the search may choose from, in order of preference.
@@ -211,6 +230,7 @@ fn constraints(given: &Given, config: &RunConfig, suits_probe: bool) -> Constrai
         min_epochs: (1..config.epochs).find(is_enough).unwrap_or(config.epochs),
         may_probe: may_probe || only_probes,
         may_fine_tune: !only_probes,
+        tries_multilayer: false,
         candidates: config.candidates,
         // `--ensemble` is not among the stored settings, so `JobRequest::run_spec` sets this.
         wants_ensemble: false,
@@ -261,8 +281,12 @@ pub(super) fn freezes_backbone(given: &Given, model: Model) -> bool {
     stays_frozen && backbone_groups(model).split(',').all(is_frozen)
 }
 
-/// Adds the settings that `choice` stands for, except those that the user set.
+/// Adds the settings that `choice` stands for, except those that the user set. Only `--head multilayer` yields, as
+/// it asks for a comparison.
 pub(super) fn apply(choice: &Choice, given: &mut Given, origins: &mut Origins) {
+    if given.has_multilayer_head() && !choice.is_multilayer {
+        given.remove(key::HEAD);
+    }
     let mut chosen = vec![
         (key::MODEL, choice.model.clone()),
         (key::IMAGE_SIZE, choice.image_size.to_string()),

@@ -6,7 +6,7 @@ use clap::Command;
 use input::text::quoted;
 use settings::layout::Layout;
 use settings::preprocessing::Preprocessing;
-use settings::training::{Head, Training as Hyperparameters};
+use settings::training::Training as Hyperparameters;
 
 use super::{BrokenRule, ConfigError, RunConfig, given, key, layer_lr};
 
@@ -225,7 +225,7 @@ impl RunConfig {
 
     /// Returns the changes of the settings that affect results.
     fn changes(&self, saved: &Self) -> impl Iterator<Item = Change> {
-        let probes = [self.training.head, saved.training.head].contains(&Head::Probe);
+        let probes = self.training.head.is_probe() || saved.training.head.is_probe();
         let changes = given::keys().map(move |key| Change {
             key,
             on_resume: match key {

@@ -26,7 +26,7 @@ fn number(settings: &Given, key: &str) -> u32 {
 /// Returns the phases that the resolved `settings` of a run schedule, each with its first epoch.
 pub fn scheduled_phases(settings: &Given) -> Vec<(Phase, u32)> {
     let epochs = number(settings, key::EPOCHS);
-    let probes_first = settings.is(key::HEAD, "probe");
+    let probes_first = settings.probes_first();
     if settings.is(key::LR_FINDER, "true") || probes_first && epochs == 1 {
         return Vec::new();
     }

@@ -14,7 +14,7 @@ use super::notes::{FEATURE_CACHE, LEARNING_RATES};
 use super::{
     AutoWeights, Balance, BrokenRule, ConfigError, DEFAULT_DATA, DEFAULT_RUNS, Given, Origins,
     Preset, RunConfig, Sources, auto_recipe, auto_weights, batch, key, layer_lr, model_file,
-    normalization, preset, validation_size,
+    multilayer, normalization, preset, validation_size,
 };
 
 /// The defaults for the demo set, with which it exceeds 98 % accuracy within 20 seconds on two CPUs.
@@ -38,6 +38,7 @@ pub(super) fn resolve(
     sources: &Sources,
 ) -> Result<(RunConfig, Vec<String>), ConfigError> {
     let mut notes = Vec::new();
+    multilayer::fill(&mut given);
     let (root, asked) = (&sources.root, given.clone());
     preset::fill(&mut given, origins)?;
     if !given.has(key::DATA) {
@@ -277,13 +278,13 @@ fn learning_rates(
             layer_lr::SOFT.of(model),
             "at most 1.5e-4, as the head is fitted before the first step".to_owned(),
         ),
-        Head::Probe => {
+        Head::Probe | Head::Multilayer => {
             let lr = model.fine_tuning().lr;
             let said = format!("at most {lr:e} from epoch 2 on; epoch 1 is a linear probe");
             (uniform(lr), said)
         }
     };
-    let only_probes = draft.training.head == Head::Probe && draft.epochs == 1;
+    let only_probes = draft.training.head.is_probe() && draft.epochs == 1;
     if is_pretrained && text == "auto" && !only_probes {
         let scaled = (factor > 1.0).then(|| format!("; times {factor} for the larger batch"));
         let scaled = scaled.unwrap_or_default();

@@ -10,7 +10,7 @@ use settings::training::{BatchNorm, ClassWeights, Head, Optimizer};
 
 use super::exposure::Policy;
 use super::sources::{Origin, Origins};
-use super::{BrokenRule, ConfigError, DataSource, RunConfig, batch, key, layer_lr};
+use super::{BrokenRule, ConfigError, DataSource, Precision, RunConfig, batch, key, layer_lr};
 
 /// Adds a message about the listed settings to the broken rules, unless the condition holds.
 macro_rules! rule {
@@ -27,6 +27,7 @@ impl RunConfig {
         let mut broken = Vec::new();
         self.check_membership(&mut broken);
         self.check_training(&mut broken);
+        self.check_multilayer_head(&mut broken);
         self.check_task(&mut broken);
         self.check_image_sizes(&mut broken);
         self.check_bands(&mut broken);
@@ -89,6 +90,25 @@ impl RunConfig {
         rule!(broken, [key::UNFREEZE_EPOCH, key::FREEZE],
             training.unfreeze_epoch == 0 || !training.freeze.is_empty() =>
             "unfreeze-epoch needs freeze, which names the groups to unfreeze");
+    }
+
+    fn check_multilayer_head(&self, broken: &mut Vec<BrokenRule>) {
+        let training = &self.training;
+        if training.head != Head::Multilayer {
+            return;
+        }
+        let stages = training.model.groups().len() - 1;
+        let is_frozen = training.frozen_stages(1) == stages && training.unfreeze_epoch == 0;
+        rule!(broken, [key::HEAD, key::MODEL], training.model.graph().is_none() =>
+            "head multilayer needs the blocks of a built-in model: name one with --model, or use --head probe");
+        rule!(broken, [key::HEAD, key::FREEZE, key::EPOCHS], is_frozen && self.epochs == 1 =>
+            "head multilayer is fitted to a frozen backbone in one epoch, and cannot be trained further: use \
+             --recipe probe without --freeze and --epochs, or fine-tune with another --head");
+        rule!(broken, [key::HEAD, key::LR_FINDER], !self.lr_finder =>
+            "head multilayer has no learning rate: leave out lr-finder");
+        rule!(broken, [key::HEAD, key::PRECISION], self.precision == Precision::Fp32 =>
+            "head multilayer computes only in fp32, because its sums have tens of thousands of terms: leave out \
+             precision");
     }
 
     fn check_task(&self, broken: &mut Vec<BrokenRule>) {
@@ -207,7 +227,7 @@ impl RunConfig {
         }
         rule!(broken, [key::LAYER_LR], self.layer_lr.values().any(|lr| lr != 0.0) =>
             "layer-lr is 0 for every group, so nothing would be trained");
-        rule!(broken, [key::EPOCHS, key::WARMUP_EPOCHS], warmup < epochs || self.training.head == Head::Probe =>
+        rule!(broken, [key::EPOCHS, key::WARMUP_EPOCHS], warmup < epochs || self.training.head.is_probe() =>
             "warmup-epochs {warmup} leaves no epoch of {epochs} at full learning rate");
     }
 
@@ -250,7 +270,7 @@ impl RunConfig {
 const NEEDS: [(&str, (&str, &[&str])); 14] = [
     (key::CANDIDATES, (key::RECIPE, &["auto"])),
     (key::EFFORT, (key::RECIPE, &["auto"])),
-    (key::REFIT, (key::HEAD, &["probe"])),
+    (key::REFIT, (key::HEAD, &["probe", "multilayer"])),
     (key::LR_GAMMA, (key::LR_SCHEDULE, &["step"])),
     (key::LR_STEP_EPOCHS, (key::LR_SCHEDULE, &["step"])),
     (key::MOMENTUM, (key::OPTIMIZER, &["sgd"])),
@@ -316,7 +336,7 @@ pub(super) fn why_idle(config: &RunConfig, key: &str) -> Option<String> {
     let need = NEEDS.iter().find(|(setting, _)| *setting == key);
     let needs_steps =
         OF_STEPS.contains(&key) || need.is_some_and(|(_, (other, _))| OF_STEPS.contains(other));
-    if needs_steps && training.head == Head::Probe && config.epochs == 1 {
+    if needs_steps && training.head.is_probe() && config.epochs == 1 {
         return Some("on a linear probe; use --recipe finetune with several epochs".to_owned());
     }
     let of_batch_norm = [

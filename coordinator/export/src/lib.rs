@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 pub use ensemble::Ensemble;
 use models::preprocessing::Preprocessing;
-use models::{Architecture, Model};
+use models::{Architecture, Model, Readout};
 use protocol::{Objective, OutputStats};
 use weights::Weights;
 
@@ -91,7 +91,9 @@ impl Trained {
         let weights = Weights::parse(file)?;
         let classes: Vec<String> = weights.metadata_value("classes")?;
         let (model, preprocessing) = (weights.model()?, weights.preprocessing()?);
-        let architecture = model.architecture(preprocessing.input_shape());
+        let input = preprocessing.input_shape();
+        let readout = Readout::from_metadata(|key| weights.metadata.get(key));
+        let architecture = model.architecture(input).with_readout(readout, input);
         weights.check(&architecture, classes.len())?;
         let (objective, outputs) = weights.objective(classes.len())?;
         Ok(Self {
@@ -152,9 +154,11 @@ impl Trained {
         self.outputs.iter().map(logit).collect()
     }
 
-    /// A regression head stays in float32, because float16 would overflow or round values in the user's units.
+    /// A regression head stays in float32, because float16 would overflow or round values in the user's units. So
+    /// does a multilayer head, whose many weights are too small for float16.
     fn head_dtype(&self, dtype: Dtype) -> Dtype {
         match self.objective {
+            _ if self.architecture.readout() == Readout::Multilayer => Dtype::F32,
             Objective::SingleLabel | Objective::MultiLabel => dtype,
             Objective::Regression => Dtype::F32,
         }

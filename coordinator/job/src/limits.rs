@@ -28,7 +28,6 @@ pub(crate) fn has_limits(settings: &Given) -> bool {
 fn megabytes(config: &RunConfig, outputs: usize, bytes_per_parameter: f64) -> f64 {
     let architecture = config
         .training
-        .model
         .architecture(config.preprocessing.input_shape());
     let [backbone, all] = [0, outputs].map(|outputs| architecture.parameters(outputs) as f64);
     (bytes_per_parameter * backbone + 4.0 * (all - backbone)) / 1e6

@@ -1,7 +1,7 @@
 //! Notices that BatchNorm may have kept a model from validating as well as it trains, and names the flags that help.
 //! benchmarks/accuracy/batch_norm.jsonl has the measurements behind the limits.
 
-use coordinator_config::key;
+use coordinator_config::{key, names_probe};
 use models::Model;
 
 use crate::assessment::{Assessment, SetKind, Training};
@@ -67,7 +67,7 @@ impl Training {
         let keeps_statistics = freezes_backbone
             && self.settings.get(key::FREEZE_BATCH_NORM) == Some(&true.into())
             && !(1..=epoch).contains(&self.whole(key::UNFREEZE_EPOCH));
-        let is_probe = self.setting(key::HEAD) == Some("probe") && epoch == 1;
+        let is_probe = self.setting(key::HEAD).is_some_and(names_probe) && epoch == 1;
         // A model without BatchNorm stores `frozen` too.
         self.setting(key::BATCH_NORM)
             .is_some_and(|mode| mode != "frozen")

@@ -1,6 +1,6 @@
 //! Notices that a model confuses classes which are each other's mirror images, and says what to do about it.
 
-use coordinator_config::key;
+use coordinator_config::{key, names_probe};
 use coordinator_core::split::{Flip, FlippedClasses};
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
@@ -56,7 +56,7 @@ impl Training {
     }
 
     fn is_probe(&self) -> bool {
-        self.setting(key::HEAD) == Some("probe") && self.number(key::EPOCHS) == Some(1.0)
+        self.setting(key::HEAD).is_some_and(names_probe) && self.number(key::EPOCHS) == Some(1.0)
     }
 
     fn flips(&self, flip: Flip) -> bool {

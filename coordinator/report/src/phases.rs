@@ -1,6 +1,6 @@
 //! Notices that a run has ended before a phase that its settings schedule, and names the flags that help.
 
-use coordinator_config::{Given, Phase, key, scheduled_phases};
+use coordinator_config::{Given, Phase, scheduled_phases};
 use coordinator_core::event::StopReason;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
@@ -20,7 +20,7 @@ fn warning(settings: &Given, epochs: usize, reason: StopReason) -> Option<Warnin
         _ => return None,
     };
     // After a linear probe, a warmup shrinks to fit into the time limit.
-    let shrinks = reason == StopReason::MaxTime && settings.is(key::HEAD, "probe");
+    let shrinks = reason == StopReason::MaxTime && settings.probes_first();
     let (missed, flags): (Vec<_>, Vec<_>) = scheduled_phases(settings)
         .into_iter()
         .filter(|(phase, _)| !(shrinks && *phase == Phase::FullRates))

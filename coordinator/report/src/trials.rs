@@ -34,6 +34,9 @@ pub fn trial(trial: &Trial) -> String {
             format!("trial: probing all stages of {model} at {size} on {images}")
         }
         TrialKind::Symmetries => format!("trial: testing flips and rotations on {images}"),
+        _ if trial.choice.is_multilayer => {
+            format!("trial: fitting a multilayer head to {model} at {size} on {images}")
+        }
         _ => format!("trial: probing {model} at {size} on {images}"),
     }
 }
@@ -67,6 +70,14 @@ pub fn overview(overview: &Overview) -> String {
         only => only.concat(),
     };
     format!("plan: {task}; about {}", duration(overview.seconds.round()))
+}
+
+/// Names `--head multilayer`, if it would save minutes.
+pub fn multilayer_hint(overview: &Overview) -> Option<String> {
+    let time = duration(overview.multilayer_seconds?.round());
+    Some(format!(
+        "hint: --head multilayer would take about {time}, but timm cannot load that head"
+    ))
 }
 
 /// Describes a choice, such as `a linear probe of convnext_tiny at 224 px`.
@@ -109,7 +120,7 @@ pub fn choice(choice: &Choice) -> String {
 pub fn candidate(choice: &Choice) -> String {
     let mut parts = vec![name(choice).to_owned(), input(choice)];
     match choice.fine_tuning {
-        None => parts.push("linear probe".to_owned()),
+        None => parts.push(probe_kind(choice).to_owned()),
         Some(tuning) => {
             parts.push(format!(
                 "{}, lr {:e}",
@@ -129,6 +140,7 @@ pub fn scored_model(trial: &Trial) -> Option<String> {
     let stages = match trial.kind {
         TrialKind::Pilot | TrialKind::Symmetries => return None,
         TrialKind::AllStages => ", all stages",
+        _ if trial.choice.is_multilayer => ", multilayer head",
         _ => "",
     };
     let choice = &trial.choice;
@@ -139,6 +151,7 @@ pub fn scored_model(trial: &Trial) -> Option<String> {
 pub fn reason(decision: &Decision) -> String {
     let (chosen, other) = match decision.choice.fine_tuning {
         Some(_) => ("fine-tuning", "a linear probe"),
+        None if decision.choice.is_multilayer => ("a multilayer head", "fine-tuning"),
         None => ("a linear probe", "fine-tuning"),
     };
     match decision.reason {
@@ -184,7 +197,7 @@ pub fn rows(decision: &Decision, metric: Metric) -> Vec<Row> {
                 format!("{}, lr {lr:e}", count(epochs as usize, "epoch"))
             }
             (TrialKind::AllStages, None) => "probe on all stages".to_owned(),
-            (_, None) => "linear probe".to_owned(),
+            (_, None) => probe_kind(&trial.choice).to_owned(),
         };
         let (model, size) = (
             name(&trial.choice).to_owned(),
@@ -208,6 +221,12 @@ pub fn rows(decision: &Decision, metric: Metric) -> Vec<Row> {
                 ("after affine", losses.affine),
             ]
         });
+        // The trial of a multilayer head has only the variant of the last stage, which the search may prefer.
+        let last_stage = Choice {
+            is_multilayer: false,
+            ..trial.choice.clone()
+        };
+        let is_chosen = trial.choice.is_multilayer && decision.choice == last_stage;
         for (variant, value) in variants.filter(|(_, value)| !value.is_nan()) {
             rows.push(
                 [
@@ -217,7 +236,7 @@ pub fn rows(decision: &Decision, metric: Metric) -> Vec<Row> {
                     "",
                     DASH,
                     &loss(value),
-                    "",
+                    if is_chosen { "chosen" } else { "" },
                 ]
                 .map(str::to_owned),
             );
@@ -232,6 +251,7 @@ fn is_trial_of(trial: &Trial, choice: &Choice) -> bool {
         (
             choice.image_size,
             choice.is_letterboxed,
+            choice.is_multilayer,
             choice.fine_tuning.map(|tuning| tuning.lr),
         )
     };
@@ -241,10 +261,19 @@ fn is_trial_of(trial: &Trial, choice: &Choice) -> bool {
 }
 
 fn method(choice: &Choice) -> String {
-    let method = choice
-        .fine_tuning
-        .map_or("a linear probe of", |_| "fine-tuning");
+    let method = match choice.fine_tuning {
+        Some(_) => "fine-tuning",
+        None if choice.is_multilayer => "a multilayer head on",
+        None => "a linear probe of",
+    };
     format!("{method} {} at {}", name(choice), input(choice))
+}
+
+fn probe_kind(choice: &Choice) -> &'static str {
+    match choice.is_multilayer {
+        true => "multilayer head",
+        false => "linear probe",
+    }
 }
 
 /// Describes the input of a choice, such as `64x768 px` or `64 px letterboxed`.
@@ -274,6 +303,7 @@ mod tests {
             model: "net".to_owned(),
             image_size: 64.into(),
             is_letterboxed: false,
+            is_multilayer: false,
             fine_tuning,
         };
         let score = |loss| TrialScore {

@@ -39,7 +39,7 @@ pub struct Footprint {
 
 impl Footprint {
     pub fn new(training: &Training, input: impl Into<models::InputShape>) -> Self {
-        let architecture = training.model.architecture(input);
+        let architecture = training.architecture(input.into());
         let tensors = architecture.backbone_tensors().into_iter();
         let tensors = tensors.filter(|tensor| tensor.role != Role::BatchCounter);
         let backbone: usize = tensors.map(|tensor| tensor.numel()).sum();
@@ -49,7 +49,7 @@ impl Footprint {
         };
         Self {
             backbone: backbone as u64,
-            head_per_class: architecture.features as u64 + 1,
+            head_per_class: architecture.classifier_inputs() as u64 + 1,
             copies: 1 + moments + u64::from(training.ema > 0.0),
         }
     }

@@ -8,6 +8,7 @@ use protocol::ImageSize;
 
 use crate::graph::Graph;
 use crate::layer::{Branch, Conv, ConvBn, Layer};
+use crate::readout::Tap;
 
 /// The shape of a network's input, without the batch dimension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,8 +47,10 @@ pub struct Architecture {
     pub pool: Pool,
     /// The layers between pooling and the classifier. Their parameters belong to the last stage.
     pub pre_logits: Vec<Layer>,
-    /// The number of inputs of the classifier.
+    /// The number of pooled features. They are the inputs of the classifier, unless there are taps.
     pub features: usize,
+    /// The blocks that a multilayer head reads besides those features.
+    pub taps: Vec<Tap>,
     /// The name of the classifier, a linear layer, such as `fc` or `head.fc`.
     pub classifier: &'static str,
 }
@@ -89,6 +92,7 @@ impl Architecture {
             pool: Pool::Mean,
             pre_logits: Vec::new(),
             features: graph.features,
+            taps: Vec::new(),
             classifier: &graph.classifier,
         }
     }
@@ -123,10 +127,14 @@ impl Architecture {
             })
     }
 
+    /// The layers of all stages, from the input on.
+    pub fn backbone_layers(&self) -> impl Iterator<Item = &Layer> {
+        self.stages.iter().flat_map(|stage| &stage.layers)
+    }
+
     /// The residual branches of a built-in model, from the input on.
     pub fn branches(&self) -> impl Iterator<Item = &Branch> {
-        let layers = self.stages.iter().flat_map(|stage| &stage.layers);
-        layers.filter_map(|layer| match layer {
+        self.backbone_layers().filter_map(|layer| match layer {
             Layer::Residual(_, branch) => Some(branch),
             Layer::ResNetBlock(block) => Some(&block.branch),
             _ => None,

@@ -19,11 +19,19 @@ impl Architecture {
 
     /// The size of a built-in model's last feature map.
     pub(crate) fn last_size(&self, input: InputShape) -> ImageSize {
+        self.output_shapes(input).last().unwrap_or(input).size
+    }
+
+    /// The shape of the output of each layer of a built-in model's backbone. Tokens count as their grid of patches.
+    pub(crate) fn output_shapes(&self, input: InputShape) -> impl Iterator<Item = InputShape> {
         let mut map = FeatureMap::image(input);
-        for stage in &self.stages {
-            map.layers(&stage.layers);
-        }
-        map.size
+        self.backbone_layers().map(move |layer| {
+            map.layer(layer);
+            InputShape {
+                channels: map.channels,
+                size: map.size,
+            }
+        })
     }
 }
 

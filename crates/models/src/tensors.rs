@@ -53,9 +53,10 @@ impl Architecture {
             tensors: self.backbone_tensors(),
             group: self.stages.len(),
         };
-        let init = Init::Uniform(1.0 / (self.features as f64).sqrt());
+        let inputs = self.classifier_inputs();
+        let init = Init::Uniform(1.0 / (inputs as f64).sqrt());
         let [weight, bias] = self.classifier_names();
-        list.add(weight, &[classes, self.features], Role::Weight, init);
+        list.add(weight, &[classes, inputs], Role::Weight, init);
         list.add(bias, &[classes], Role::Affine, init);
         list.tensors
     }

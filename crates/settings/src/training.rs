@@ -14,7 +14,7 @@ use std::convert::Infallible;
 
 use clap::builder::TypedValueParser;
 use clap::{ArgAction, Args, ValueEnum};
-use models::Model;
+use models::{Architecture, InputShape, Model, Readout};
 
 use crate::augment::{Augment, AugmentOn};
 use crate::image_sizes::ImageSizes;
@@ -31,11 +31,11 @@ pub struct Training {
     pub model: Model,
 
     /// How the classification head is initialized. Every kind except random costs one forward pass over the
-    /// training set. Only probe replaces the rows of a pretrained head that match the classes
+    /// training set. Only probe and multilayer replace the rows of a pretrained head that match the classes
     #[arg(long, value_name = "KIND", default_value = "random")]
     pub head: Head,
 
-    /// Fit the linear probe of --head probe once more on the training and the validation images, and save that one,
+    /// Fit the head of --head probe or multilayer once more on the training and the validation images, and save that one,
     /// as refit does in scikit-learn's searches. The validation metrics are those of the probe before the refit
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, action = ArgAction::Set,
         default_value = "false", default_missing_value = "true")]
@@ -201,9 +201,15 @@ fn model_help() -> String {
 }
 
 impl Training {
+    /// The network for inputs of this shape, with the head that these settings ask for.
+    pub fn architecture(&self, input: InputShape) -> Architecture {
+        let architecture = self.model.architecture(input);
+        architecture.with_readout(self.head.readout(), input)
+    }
+
     /// Whether the weights of epoch 1 are a linear probe that is fitted to the validation images too.
     pub fn refits(&self) -> bool {
-        self.refit && self.head == Head::Probe
+        self.refit && self.head.is_probe()
     }
 
     /// The number of leading stages whose weights are frozen in this epoch. The classifier is never one of them.
@@ -235,7 +241,7 @@ impl Training {
         self.model.has_batch_norm()
             && self.batch_norm != BatchNorm::Frozen
             && self.frozen_stages(epoch) < stages
-            && (self.head != Head::Probe || epoch > 1)
+            && (!self.head.is_probe() || epoch > 1)
     }
 
     /// The first epoch whose steps update running statistics, if there is one. All later epochs do so too.
@@ -258,6 +264,23 @@ pub enum Head {
     /// A linear probe with a cross-validated L2 penalty. It counts as epoch 1 and is validated like any
     /// epoch, so fine-tuning is kept only if it lowers the validation loss
     Probe,
+    /// A ridge regression on six blocks of a frozen backbone, for --recipe probe and --recipe auto. On CPUs, it
+    /// often replaces fine-tuning, in far less time. timm cannot load this head
+    Multilayer,
+}
+
+impl Head {
+    /// Whether the head is a linear probe, whose fit is the first epoch.
+    pub fn is_probe(self) -> bool {
+        matches!(self, Self::Probe | Self::Multilayer)
+    }
+
+    pub fn readout(self) -> Readout {
+        match self {
+            Self::Multilayer => Readout::Multilayer,
+            Self::Random | Self::Fitted | Self::Soft | Self::Probe => Readout::LastLayer,
+        }
+    }
 }
 
 /// The optimizer that updates the weights.

@@ -15,6 +15,8 @@ Images = NDArray[np.float32]
 
 # The operators that ONNX Runtime can compute on integers between two layers with weights.
 BETWEEN_LAYERS = {"Add", "Concat", "GlobalAveragePool", "MaxPool", "Mul", "Relu", "Clip"}
+# The prefix of the nodes that pool the features of a multilayer head. Their ranges differ too much for one scale.
+MULTILAYER = "multilayer."
 
 
 class CalibrationReader:
@@ -26,7 +28,7 @@ class CalibrationReader:
 
 
 def quantize(model: onnx.ModelProto, mode: str, images: Images, file: Path) -> None:
-    backbone = ancestors(model.graph, FEATURES)
+    backbone = [node for node in ancestors(model.graph, FEATURES) if not node.name.startswith(MULTILAYER)]
     weights = {tensor.name: tensor.dims for tensor in model.graph.initializer if len(tensor.dims) > 1}
     layers = [node for node in backbone if node.op_type in ("Conv", "Gemm", "MatMul") and node.input[1] in weights]
     if not layers:

@@ -225,6 +225,10 @@ impl Job {
         if has_fake_gpus && may_synchronize {
             settings.push("--batch-norm=per-rank");
         }
+        if (recipe == Some("probe") || kind == AutoWithTrials) && one_in(random, 3) {
+            settings.retain(|flags| !flags.starts_with("--epochs"));
+            settings.push("--head=multilayer");
+        }
         Self {
             task,
             kind,

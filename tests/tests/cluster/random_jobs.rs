@@ -31,3 +31,11 @@ fn jobs_on_spawned_workers_pass() {
         (31, &["AutoWithTrials", "--unfreeze-epoch"]),
     ]);
 }
+
+#[test]
+fn jobs_with_a_multilayer_head_pass() {
+    assert_pass(&[
+        (34, &["AutoWithTrials", "fake GPUs", "--head=multilayer"]),
+        (41, &["--folds=2", "--head=multilayer"]),
+    ]);
+}

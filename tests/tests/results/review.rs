@@ -63,7 +63,7 @@ impl Project {
     }
 
     /// Returns the summary and the content of the page.
-    fn review(&self, run: Option<&Ended>, flags: &str) -> (String, Value) {
+    pub(crate) fn review(&self, run: Option<&Ended>, flags: &str) -> (String, Value) {
         let mut command = coordinator();
         command
             .current_dir(&self.0)

@@ -7,6 +7,7 @@ mod determinism;
 mod flips;
 mod folds;
 mod frozen;
+mod multilayer;
 pub(crate) mod own_models;
 mod phases;
 mod precise_batch_norm;

@@ -11,7 +11,7 @@ const SIDE: usize = 64;
 
 /// Writes noisy images of four classes, each from two patients. A patient has a colour, and the two of a class have
 /// opposite ones, so one patient's images tell nothing about the class of the other's.
-fn patients() -> TempDir {
+pub(crate) fn patients() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     let mut random = fastrand::Rng::with_seed(1);
     for patient in 0..8_u8 {

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use common::cache_dirs::FEATURES;
 use dataset::content_id::ContentId;
+use models::Readout;
 pub(crate) use records::{Record, RecordFile};
 use tch::kind::FLOAT_CPU;
 use tch::{Device, Kind, Tensor};
@@ -37,7 +38,7 @@ impl Backbone {
             .permute([0, 3, 1, 2])
             .to_device(weight.device());
         no_grad(|| {
-            let features = network.features(0, &input, Statistics::Running)?;
+            let features = record_values(network, &input)?;
             Ok(Self {
                 hash: hash(&features),
                 width: features.numel(),
@@ -50,6 +51,15 @@ impl Backbone {
         cache_dir
             .join(FEATURES)
             .join(format!("{:016x}.{FEATURES}", self.hash))
+    }
+}
+
+/// Returns the values that a record holds for each of `images`: the pooled features of the last layer. They do not
+/// determine the outputs of a multilayer head, so those come before them.
+pub(crate) fn record_values(network: &Network, images: &Tensor) -> Result<Tensor, kernels::Error> {
+    match network.readout() {
+        Readout::LastLayer => network.features(0, images, Statistics::Running),
+        Readout::Multilayer => network.evaluate(0, images),
     }
 }
 
@@ -73,9 +83,11 @@ fn hash(tensor: &Tensor) -> u64 {
 pub(crate) struct StoredFeatures(RecordFile);
 
 impl StoredFeatures {
-    /// Returns `None` if nothing is cached for `network`, or if its features depend on the batch.
+    /// Returns `None` if nothing is cached for `network`, if its features depend on the batch, or if its head
+    /// reads further layers.
     pub(crate) fn open(cache_dir: &Path, network: &Network) -> Option<Self> {
-        cache_dir.join(FEATURES).is_dir().then_some(())?;
+        (network.readout() == Readout::LastLayer && cache_dir.join(FEATURES).is_dir())
+            .then_some(())?;
         let backbone = Backbone::of(network)
             .ok()
             .filter(|backbone| backbone.is_exact)?;

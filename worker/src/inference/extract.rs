@@ -8,6 +8,7 @@ use common::inference::Unreadable;
 use common::marks::{Mark, Tally};
 use common::review::{ReviewImage, Role};
 use dataset::content_id::ContentId;
+use models::Readout;
 use protocol::signature::Signature;
 use protocol::warning::Warning;
 use tch::kind::FLOAT_CPU;
@@ -16,8 +17,8 @@ use worker_data::ImageFile;
 
 use super::Result;
 use super::pass::{Input, Numbered, Pass, readable};
-use crate::features::{Backbone, Record, RecordFile, input_key};
-use crate::model::{Network, Statistics};
+use crate::features::{Backbone, Record, RecordFile, input_key, record_values};
+use crate::model::Network;
 
 /// A line of the input of `worker review` and `worker teach`.
 pub(super) type Image = ReviewImage<ImageFile>;
@@ -25,6 +26,10 @@ pub(super) type Image = ReviewImage<ImageFile>;
 pub(super) struct Extracted {
     /// The pooled features `[images, width]`, on the CPU. The row of an unreadable image is all zeros.
     pub(super) features: Tensor,
+    /// The outputs of a multilayer head, `[images, outputs]`. Those of another head follow from the features.
+    multilayer_outputs: Option<Tensor>,
+    /// The values of the images' records, of which those two are views.
+    records: Tensor,
     /// `None` for an unreadable image.
     pub(super) signatures: Vec<Option<Signature>>,
     /// How each image differs from those of the training. A cached image has no marks.
@@ -45,7 +50,8 @@ impl Extracted {
     ) -> Result<Self> {
         let files: Vec<_> = files.enumerate().collect();
         let backbone = network.map(Backbone::of).transpose()?;
-        let mut extracted = Self::new(files.len(), backbone.map_or(0, |backbone| backbone.width))?;
+        let width = backbone.map_or(0, |backbone| backbone.width);
+        let mut extracted = Self::new(files.len(), width, network)?;
         extracted.compute(pass, network, &files, progress, |_, _, _, _| {})?;
         Ok(extracted)
     }
@@ -63,7 +69,7 @@ impl Extracted {
         let reading = ContentId::of(format!("{:?}", pass.readers[0].transform).as_bytes()).checksum;
         // The cache only saves time, so a read-only or full disk is no error.
         let mut cache = RecordFile::append(&backbone.path(cache_dir), backbone.width).ok();
-        let mut extracted = Self::new(images.len(), backbone.width)?;
+        let mut extracted = Self::new(images.len(), backbone.width, Some(network))?;
         let mut missing = Vec::new();
         for (index, image) in images.iter().enumerate() {
             match cache
@@ -102,9 +108,29 @@ impl Extracted {
         self.signatures[index].is_some()
     }
 
-    fn new(images: usize, width: usize) -> Result<Self> {
+    /// Returns the outputs of the `network` that has read the images, for those that `select` takes from a matrix with a
+    /// row for each. They are on the device of that selection.
+    pub(super) fn outputs(
+        &self,
+        network: &Network,
+        select: impl FnOnce(&Tensor) -> Tensor,
+    ) -> Tensor {
+        if let Some(outputs) = &self.multilayer_outputs {
+            return select(outputs);
+        }
+        let features = select(&self.features);
+        let [weight, bias] = network.head().map(|part| part.to_device(features.device()));
+        features.linear(&weight, Some(bias))
+    }
+
+    fn new(images: usize, width: usize, network: Option<&Network>) -> Result<Self> {
+        let records = Tensor::f_zeros([images as i64, width as i64], FLOAT_CPU)?;
+        let multilayer = network.filter(|network| network.readout() == Readout::Multilayer);
+        let outputs = multilayer.map(|network| network.head()[1].size()[0]);
         Ok(Self {
-            features: Tensor::f_zeros([images as i64, width as i64], FLOAT_CPU)?,
+            features: records.slice(1, outputs, None, 1),
+            multilayer_outputs: outputs.map(|outputs| records.narrow(1, 0, outputs)),
+            records,
             signatures: vec![None; images],
             marks: vec![Vec::new(); images],
             unreadable: Vec::new(),
@@ -128,7 +154,7 @@ impl Extracted {
             if let Some(network) = network
                 && let Some(images) = pass.tensors(&batch)?.first()
             {
-                let features = network.features(0, images, Statistics::Running)?;
+                let features = record_values(network, images)?;
                 let features = features.f_to_device(Device::Cpu)?;
                 for ((index, input), row) in readable(&batch).zip(0..) {
                     let record = Record {
@@ -158,7 +184,7 @@ impl Extracted {
     }
 
     fn set(&mut self, index: usize, record: Record) {
-        self.features
+        self.records
             .get(index as i64)
             .copy_(&Tensor::from_slice(&record.features));
         self.signatures[index] = Some(record.signature);

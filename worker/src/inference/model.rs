@@ -6,7 +6,7 @@ use std::path::Path;
 
 use data_encoding::BASE64;
 use models::preprocessing::{Preprocessing, UnknownValue};
-use models::{InputShape, Model};
+use models::{InputShape, Model, Readout};
 use raster::profile::Profile;
 use safetensors::SafeTensors;
 use scoring::{Objective, OutputStats};
@@ -100,8 +100,9 @@ impl Trained {
         let parsed = |key| metadata.get(key)?.parse::<f64>().ok();
         let number = |key| parsed(key).filter(|value| value.is_finite());
         let temperature = number("temperature").filter(|value| *value > 0.0);
-        let mut model = Network::new(
+        let mut model = Network::with_readout(
             network,
+            Readout::from_metadata(|key| metadata.get(key)),
             transform.preprocessing.input_shape(),
             classes.len(),
             device,

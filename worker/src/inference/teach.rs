@@ -57,9 +57,7 @@ pub fn run(arguments: &TeachArgs) -> Result<()> {
             let reason = format!("{path} has changed while the teacher read it: {error}");
             return Err(InferenceError::Other(reason.into()));
         }
-        let own = member
-            .model
-            .classify(&extracted.features.f_to_device(device)?);
+        let own = extracted.outputs(&member.model, |all| all.to_device(device));
         outputs += own.f_to_device(Device::Cpu)? * (member.weight / teacher.temperature);
     }
     for (index, row) in taught.into_iter().zip(values(&outputs).chunks(width)) {

@@ -9,6 +9,7 @@ mod exported;
 mod fused;
 mod init;
 mod layers;
+mod multilayer;
 mod network;
 mod no_grad;
 mod norm;

@@ -6,7 +6,10 @@ use std::ops::Range;
 
 use kernels::Error;
 use models::state_dict::LoadPlan;
-use models::{Architecture, ImageSize, InputShape, Layer, Model, Pool, Role, TensorSpec};
+use models::{
+    Architecture, FeatureGroup, ImageSize, InputShape, Layer, Model, Pool, Readout, Role,
+    TensorSpec,
+};
 use settings::training::Convolution;
 use tch::{Device, Kind, Tensor};
 
@@ -17,7 +20,7 @@ use super::parameter::Parameter;
 use super::pass::Forward;
 use super::random::Generator;
 use super::state::{LoadError, overwrite};
-use super::{exported, init, no_grad, pretrained};
+use super::{exported, init, multilayer, no_grad, pretrained};
 
 /// The most stages that [`Network::stage_features`] reads.
 const POOLED_STAGES: usize = 4;
@@ -27,10 +30,11 @@ const POOLED_STAGES: usize = 4;
 pub struct Explained {
     /// The logits, `[B, classes]`.
     pub logits: Tensor,
-    /// The classifier's input, `[B, features]`.
+    /// The pooled features of the last layer, `[B, features]`.
     pub features: Tensor,
     /// The class activation maps, `[B, h, w]`: the predicted class's logit at each position of the last
-    /// feature map (Zhou et al.: "Learning deep features for discriminative localization", 2016).
+    /// feature map (Zhou et al.: "Learning deep features for discriminative localization", 2016). A multilayer
+    /// head has none, because its logits are no sums over one feature map: its maps are a single zero.
     pub cam: Tensor,
 }
 
@@ -61,8 +65,26 @@ impl Network {
         device: Device,
         seed: u64,
     ) -> Self {
-        let input = input.into();
-        let architecture = model.architecture(input);
+        Self::with_readout(
+            model,
+            Readout::LastLayer,
+            input.into(),
+            classes,
+            device,
+            seed,
+        )
+    }
+
+    /// Like [`new`](Self::new), for a classifier that reads these layers.
+    pub fn with_readout(
+        model: Model,
+        readout: Readout,
+        input: InputShape,
+        classes: usize,
+        device: Device,
+        seed: u64,
+    ) -> Self {
+        let architecture = model.architecture(input).with_readout(readout, input);
         let (mut state, mut tensors, mut parameters) = (Vec::new(), HashMap::new(), Vec::new());
         let mut draws = Generator::new(seed);
         for spec in architecture.tensors(classes) {
@@ -116,6 +138,20 @@ impl Network {
         self.input
     }
 
+    pub fn readout(&self) -> Readout {
+        self.architecture.readout()
+    }
+
+    /// Returns the groups of the classifier's inputs.
+    pub fn feature_groups(&self) -> Vec<FeatureGroup> {
+        self.architecture.feature_groups()
+    }
+
+    /// Returns the pooled features of the last layer among the classifier's `inputs`, `[B, inputs]`.
+    pub fn last_layer(&self, inputs: &Tensor) -> Tensor {
+        inputs.narrow(1, 0, self.architecture.features as i64)
+    }
+
     /// Returns the number of stages, all of which a linear probe freezes.
     pub fn stage_count(&self) -> usize {
         self.architecture.stages.len()
@@ -137,7 +173,8 @@ impl Network {
     /// Creates a network with the same architecture, classes and device, and random weights. It has no stochastic depth.
     pub fn new_like(&self) -> Self {
         let [_, bias] = self.head();
-        Self::new(self.model, self.input, bias.numel(), bias.device(), 0)
+        let (classes, device) = (bias.numel(), bias.device());
+        Self::with_readout(self.model, self.readout(), self.input, classes, device, 0)
             .with_convolution(self.convolution)
     }
 
@@ -224,12 +261,13 @@ impl Network {
         features.linear(weight, Some(bias)).to_kind(Kind::Float)
     }
 
-    /// Returns logits and features concatenated to `[B, classes + features]`, with BatchNorm in evaluation
-    /// mode.
+    /// Returns the logits and the features of the last layer concatenated to `[B, classes + features]`, with BatchNorm
+    /// in evaluation mode.
     pub fn evaluate(&self, frozen: usize, inputs: &Tensor) -> Result<Tensor, Error> {
         let features = self.features(frozen, inputs, Statistics::Running)?;
         let logits = self.classify(&features);
-        Ok(Tensor::cat(&[logits, features.to_kind(Kind::Float)], 1))
+        let features = self.last_layer(&features).to_kind(Kind::Float);
+        Ok(Tensor::cat(&[logits, features], 1))
     }
 
     /// Returns logits, features and class activation maps, with BatchNorm in evaluation mode.
@@ -244,6 +282,14 @@ impl Network {
         choose: impl FnOnce(&Tensor) -> Tensor,
     ) -> Result<Explained, Error> {
         let pass = self.pass(Statistics::Running);
+        if self.readout() == Readout::Multilayer {
+            let inputs = self.multilayer_inputs(images, pass)?;
+            return Ok(Explained {
+                logits: self.classify(&inputs).to_device(Device::Cpu),
+                features: self.last_layer(&inputs).to_device(Device::Cpu),
+                cam: Tensor::zeros([images.size()[0], 1, 1], (Kind::Float, Device::Cpu)),
+            });
+        }
         let maps = self.stages(0..self.architecture.stages.len(), images, pass)?;
         let features = self.pre_logits(&self.pool(&maps)?, pass)?.flatten(1, -1);
         let logits = self.classify(&features);
@@ -261,7 +307,8 @@ impl Network {
         })
     }
 
-    /// Runs a range of stages. Pooling and the pre-logits layers count as part of the last stage.
+    /// Runs a range of stages. Pooling and the pre-logits layers count as part of the last stage. Under a multilayer
+    /// head all stages are frozen, so the range has all of them or none.
     fn backbone(
         &self,
         stages: Range<usize>,
@@ -269,12 +316,48 @@ impl Network {
         pass: Forward<'_>,
     ) -> Result<Tensor, Error> {
         let pools = stages.contains(&(self.architecture.stages.len() - 1));
+        if pools && self.readout() == Readout::Multilayer {
+            return Ok(self.multilayer_inputs(x, pass)?.unsqueeze(2).unsqueeze(3));
+        }
         let maps = self.stages(stages, x, pass)?;
         if pools {
             self.pre_logits(&self.pool(&maps)?, pass)
         } else {
             Ok(maps)
         }
+    }
+
+    /// Returns the float32 inputs of a multilayer head, `[B, inputs]`. The backbone runs from tap to tap.
+    fn multilayer_inputs(&self, images: &Tensor, pass: Forward<'_>) -> Result<Tensor, Error> {
+        let layers = Vec::from_iter(self.architecture.backbone_layers().cloned());
+        let fuses = self.fuses(images);
+        let version = (0..self.stage_count())
+            .map(|stage| self.version(stage))
+            .sum();
+        let run = |part: Range<usize>, x: &Tensor| match fuses {
+            true => {
+                // The keys up to the number of stages belong to the stages.
+                let key = self.stage_count() + 1 + part.start;
+                fused::run(
+                    &[self.fused.get(key, version, &layers[part], pass)?],
+                    pass,
+                    x,
+                )
+            }
+            false => pass.layers(&layers[part], x),
+        };
+        let (mut maps, mut depth, mut pooled) = (images.shallow_clone(), 0, Vec::new());
+        for tap in &self.architecture.taps {
+            (maps, depth) = (run(depth..tap.depth, &maps)?, tap.depth);
+            // libtorch selects kernels by batch size, and the fused pass promises the same bits in any batch.
+            let parts = maps.split(if fuses { 1 } else { images.size()[0].max(1) }, 0);
+            let parts = parts.iter().map(|part| multilayer::pool(tap, part));
+            pooled.push(Tensor::cat(&Vec::from_iter(parts), 0));
+        }
+        let maps = run(depth..layers.len(), &maps)?;
+        let last_layer = self.pre_logits(&self.pool(&maps)?, pass)?;
+        pooled.insert(0, last_layer.flatten(1, -1).to_kind(Kind::Float));
+        Ok(Tensor::cat(&pooled, 1))
     }
 
     fn stages(&self, stages: Range<usize>, x: &Tensor, pass: Forward<'_>) -> Result<Tensor, Error> {
@@ -410,7 +493,8 @@ impl Network {
         trained_at: Option<ImageSize>,
     ) -> Result<LoadPlan, LoadError> {
         let [_, bias] = self.head();
-        let (plan, mut loaded) = pretrained::select(self.model, bias.numel(), entries)?;
+        let classes = (self.readout() == Readout::LastLayer).then(|| bias.numel());
+        let (plan, mut loaded) = pretrained::select(self.model, classes, entries)?;
         pretrained::adapt(&mut loaded, self.model, &self.architecture, trained_at)?;
         // The plan has checked which entries may be missing.
         overwrite(&self.state(), &loaded, |_| true)?;

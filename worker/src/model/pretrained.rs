@@ -15,10 +15,10 @@ type Tensors = BTreeMap<String, Tensor>;
 /// Returns those of a weight file's `entries` that a `model` with `classes` outputs loads, under the model's names.
 pub(super) fn select(
     model: Model,
-    classes: usize,
+    classes: Option<usize>,
     entries: Vec<(String, Tensor)>,
 ) -> Result<(LoadPlan, Tensors), LoadError> {
-    let plan = plan_load(model, Some(classes), &shapes(&entries)).map_err(LoadError::Plan)?;
+    let plan = plan_load(model, classes, &shapes(&entries)).map_err(LoadError::Plan)?;
     let mut loaded = BTreeMap::new();
     for (in_file, tensor) in entries {
         let Some(name) = plan.names.get(&in_file) else {

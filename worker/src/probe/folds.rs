@@ -21,6 +21,12 @@ pub(crate) fn trial_folds(objective: Objective, labels: &[u32], groups: &[u32]) 
     assign(objective, labels, groups, MIN_TRIAL_FOLDS)
 }
 
+/// Divides `folds` so that each group has a fold of its own, or one for each of its parts.
+pub(crate) fn leave_one_group_out(groups: &[u32], folds: &[i64]) -> Vec<i64> {
+    let own = |(group, fold): (&u32, &i64)| i64::from(*group) * FOLDS + fold;
+    groups.iter().zip(folds).map(own).collect()
+}
+
 /// Returns for each sample whether a trial scores it. It must be `unseen` by the backbone, and its group must lie in one
 /// fold, because the classifier has otherwise trained on that group. The second rule yields if it leaves too few.
 pub(crate) fn scored_in_trial(unseen: Vec<bool>, groups: &[u32], folds: &[i64]) -> Vec<bool> {

@@ -4,3 +4,4 @@ pub(crate) mod fixed_penalty;
 pub(crate) mod folds;
 mod lbfgs;
 pub(crate) mod logistic;
+pub(crate) mod multilayer;

@@ -421,7 +421,7 @@ impl Worker<'_> {
     fn upload(&mut self, what: SaveState) -> Result<(), TrainError> {
         let upload = match what {
             SaveState::Checkpoint => {
-                let probes = self.context.settings.training.head == settings::training::Head::Probe;
+                let probes = self.context.settings.training.head.is_probe();
                 let state = state(&mut self.control)?;
                 let snapshot = state.snapshot()?;
                 let prepare = move || {

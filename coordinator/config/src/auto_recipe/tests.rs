@@ -47,6 +47,7 @@ fn choice(epochs: Option<u32>) -> Option<Choice> {
         model: "resnet18".to_owned(),
         image_size: 96.into(),
         is_letterboxed: false,
+        is_multilayer: false,
         fine_tuning: epochs.map(tuning),
     })
 }
@@ -316,4 +317,44 @@ fn precise_batch_norm_is_stored_from_the_start_and_an_older_run_goes_without() {
     assert_eq!(candidate.training.precise_batch_norm, 0);
     let off = config("precise-batch-norm = 0", choice(Some(7)));
     assert_eq!(off.changed(&chosen), ["precise-batch-norm 256 -> 0"]);
+}
+
+#[test]
+fn a_multilayer_head_is_one_candidate_among_others() {
+    let settings = "head = 'multilayer'";
+    let expected = Constraints {
+        tries_multilayer: true,
+        ..constraints("")
+    };
+    assert_eq!(constraints(settings), expected);
+    assert!(config(settings, None).to_toml().contains("multilayer"));
+    let multilayer = choice(None).map(|probe| Choice {
+        is_multilayer: true,
+        ..probe
+    });
+    let heads = [multilayer, choice(None), choice(Some(7))].map(|choice| {
+        let config = config(settings, choice);
+        (
+            config.training.head,
+            config.precision == crate::Precision::Fp32,
+        )
+    });
+    let expected = [
+        (Head::Multilayer, true),
+        (Head::Probe, false),
+        (Head::Random, false),
+    ];
+    assert_eq!(heads, expected);
+}
+
+#[test]
+fn settings_that_rule_out_a_multilayer_head_are_refused_before_any_trial() {
+    for (settings, cause) in [
+        ("epochs = 5", "cannot be trained further"),
+        ("model = 'resnet18'\nfreeze = 'stem'", "frozen backbone"),
+        ("precision = 'bf16'", "only in fp32"),
+    ] {
+        let error = load(&format!("head = 'multilayer'\n{settings}"), None).unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
+    }
 }

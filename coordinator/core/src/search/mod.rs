@@ -5,8 +5,8 @@
 //!
 //! `recipe` and `model` are the two strategies. `budget` says how much work the recipe may plan, and `plan` fits
 //! image sizes and epochs to that. `framing` has the shapes of the input, `portfolio` lists the ways to fine-tune, `growth`
-//! adds larger batches and backbones for large data sets, and `lineup` says how many ways a job trains. `sample` draws the
-//! images of the trials, and `trial` turns a trial into a plan for the workers.
+//! adds larger batches and backbones for large data sets, and `lineup` says how many ways a job trains. `multilayer` has the
+//! rules of that head. `sample` draws the images of the trials, and `trial` turns a trial into a plan for the workers.
 
 mod budget;
 mod decision;
@@ -14,6 +14,7 @@ mod framing;
 mod growth;
 mod lineup;
 mod model;
+mod multilayer;
 mod overview;
 mod plan;
 mod portfolio;
@@ -77,6 +78,8 @@ pub struct Constraints {
     pub min_epochs: u32,
     pub may_probe: bool,
     pub may_fine_tune: bool,
+    /// Whether `--head multilayer` asks to try that head before anything else.
+    pub tries_multilayer: bool,
     /// The number of candidates, if the settings fix it.
     pub candidates: Option<usize>,
     /// Whether the job ends with an ensemble, which has a use for candidates that lose.
@@ -158,6 +161,8 @@ pub struct Choice {
     pub model: String,
     pub image_size: ImageSize,
     pub is_letterboxed: bool,
+    /// Whether a linear probe is a multilayer head.
+    pub is_multilayer: bool,
     /// `None` stands for a linear probe.
     pub fine_tuning: Option<FineTuning>,
 }
@@ -297,6 +302,7 @@ impl Backbone {
             model: self.model.clone(),
             image_size,
             is_letterboxed: false,
+            is_multilayer: false,
             fine_tuning: None,
         }
     }

@@ -16,7 +16,7 @@ use crate::scaling::NetworkChoice;
 /// The image sizes to choose from, in pixels.
 const SIZES: [u32; 8] = [64, 96, 128, 160, 192, 224, 320, 448];
 /// The size at which the backbones were pretrained. Only `--effort thorough` goes beyond it.
-const USUAL_SIZE: u32 = 224;
+pub(super) const USUAL_SIZE: u32 = 224;
 
 /// The share of the budget by which fine-tuning gets its image size. It gets its epochs from what the trials leave.
 const FINE_TUNING_SHARE: f64 = 0.55;
@@ -349,7 +349,7 @@ impl<'a> Plan<'a> {
 }
 
 /// Returns the image size nearest to `size` that `backbone` takes.
-fn nearest_size(backbone: &Backbone, size: u32) -> u32 {
+pub(super) fn nearest_size(backbone: &Backbone, size: u32) -> u32 {
     let multiple = backbone.size_multiple;
     (size + multiple / 2) / multiple * multiple
 }

@@ -11,15 +11,16 @@
 //! By default, the search also *prunes*: it probes only two backbones, leaves out a probe that is behind in step 2, and
 //! trains a second way to fine-tune only if the pretrained features are of little use.
 //!
+//! With `--head multilayer`, one trial of that head replaces steps 2 and 3, and step 4 follows only if it is weak.
+//!
 //! docs/development/design-decisions.md describes how the constants were chosen.
 
 use super::decision::ordered;
 use super::framing::Framing;
 use super::plan::{self, MIN_TRIAL_IMAGES, Plan};
-use super::portfolio;
 use super::{
     AspectRatios, Augmentations, Choice, Constraints, Decision, Effort, Job, Reason, Space, Step,
-    Trial, TrialKind, TrialResult, TrialScore,
+    Trial, TrialKind, TrialResult, TrialScore, multilayer, portfolio,
 };
 
 /// The share of the baseline's loss that is added to two losses before their ratio is taken, so that losses near zero
@@ -77,7 +78,7 @@ pub(super) fn next(
         used: vec![measured.clone()],
     };
     search
-        .choose(measured.score.aspect_ratios)
+        .choose(&measured.score)
         .map_or_else(Step::Run, Step::Choose)
 }
 
@@ -99,7 +100,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    fn choose(&mut self, ratios: Option<AspectRatios>) -> Found<Decision> {
+    fn choose(&mut self, pilot: &TrialScore) -> Found<Decision> {
         let preferred = &self.space.backbones[0];
         let total = self.plan.budget.total;
         let usual = |plan: &Plan<'_>| {
@@ -110,23 +111,56 @@ impl Search<'_> {
         };
         let (probe, tuning) = usual(&self.plan);
         self.fit_sample_into_time(&probe, tuning.as_ref());
-        if let Some(ratios) = ratios.filter(|_| self.constraints.tunes_resize) {
+        if let Some(ratios) = pilot
+            .aspect_ratios
+            .filter(|_| self.constraints.tunes_resize)
+        {
             self.plan.framing = self.best_framing(ratios)?;
         }
         let (probe, tuning) = usual(&self.plan);
+        if self.constraints.tries_multilayer {
+            let head = multilayer::head(self.space, &self.plan, pilot.file_side);
+            return self.compare_heads(head, tuning);
+        }
         let Some(tuning) = tuning else {
-            let reason = if self.constraints.may_fine_tune {
-                Reason::Time
-            } else {
-                Reason::Settings
-            };
             let probe = self.only_probe(probe)?;
-            return Ok(self.decide(probe, Vec::new(), reason));
+            return Ok(self.decide(probe, Vec::new(), self.why_no_fine_tuning()));
         };
         if !self.constraints.may_probe {
             return self.line_up(tuning, None, self.spent(), Reason::Settings);
         }
         self.compare(probe, tuning)
+    }
+
+    /// Returns the reason for which the plan has no way to fine-tune.
+    fn why_no_fine_tuning(&self) -> Reason {
+        match self.constraints.may_fine_tune {
+            true => Reason::Time,
+            false => Reason::Settings,
+        }
+    }
+
+    /// Decides between the `multilayer` head and the probe on the last layer of its backbone. `tuning` becomes their rival
+    /// if their features are of little use, or if the job has room for it.
+    fn compare_heads(&mut self, multilayer: Choice, tuning: Option<Choice>) -> Found<Decision> {
+        let score = self.score(&multilayer, TrialKind::CrossValidated)?;
+        let last_layer_loss = score.ablation.map_or(f64::NAN, |losses| losses.last_stage);
+        let head = Choice {
+            is_multilayer: !self.is_lower_by(last_layer_loss, score.loss, 1.0),
+            ..multilayer
+        };
+        let best_loss = score.loss.min(last_layer_loss);
+        let is_useful = self.is_lower_by(best_loss, score.baseline_loss, CLEAR_MARGIN);
+        let suffices = multilayer::may_suffice(self.constraints, &self.plan)
+            && (is_useful || self.constraints.candidates == Some(1));
+        match tuning {
+            None => Ok(self.decide(head, Vec::new(), self.why_no_fine_tuning())),
+            Some(_) if suffices => Ok(self.decide(head, Vec::new(), Reason::Trials)),
+            Some(tuning) => {
+                let spent = self.spent() + self.rest_of(&head);
+                self.line_up(tuning, Some(head), spent, Reason::Trials)
+            }
+        }
     }
 
     /// Decides whether to train linear probes, to fine-tune, or both. `probe` and `tuning` have the preferred backbone.

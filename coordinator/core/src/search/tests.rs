@@ -2,6 +2,7 @@
 
 mod framing;
 mod growth;
+mod multilayer;
 mod portfolio;
 mod pruning;
 mod symmetries;
@@ -40,6 +41,7 @@ pub(crate) const OPEN: Constraints = Constraints {
     min_epochs: 1,
     may_probe: true,
     may_fine_tune: true,
+    tries_multilayer: false,
     candidates: None,
     wants_ensemble: true,
     tunes_model: true,
@@ -154,7 +156,7 @@ impl Data {
                 },
             metric: 0.5,
             baseline_loss: self.baseline,
-            ablation: has_stages.then_some(Ablation {
+            ablation: (has_stages || choice.is_multilayer).then_some(Ablation {
                 last_stage,
                 hflip,
                 vflip,
@@ -246,9 +248,9 @@ fn a_probe_that_is_clearly_ahead_spends_the_work_of_fine_tuning_on_other_backbon
     let decision = data.search(OPEN, &SMALL);
     let Choice {
         model,
-        is_letterboxed: _,
         image_size,
         fine_tuning,
+        ..
     } = &decision.choice;
     assert_eq!(
         (model.as_str(), image_size.side(), *fine_tuning),

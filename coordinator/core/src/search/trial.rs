@@ -56,10 +56,15 @@ impl Space {
             true => balanced[..train].to_vec(),
             false => [&sample.train[..train], &sample.validation[..validation]].concat(),
         };
+        let mut training = backbone.training.clone();
+        if trial.choice.is_multilayer {
+            training.retain(|(key, _)| key != "head");
+            training.push(("head".to_owned(), "multilayer".to_owned()));
+        }
         ProbePlan {
             generation,
             setup: TrialSetup {
-                training: backbone.training.clone(),
+                training,
                 weights: backbone.weights.clone(),
                 image_size: trial.choice.image_size,
                 is_letterboxed: trial.choice.is_letterboxed,

@@ -2,7 +2,7 @@
 //! that it refers to by byte offset.
 
 use models::layer::{Activation, Conv, ConvBn, LayerNorm, Linear, ResNetBlock};
-use models::{Architecture, Layer, Pool};
+use models::{Architecture, Layer, Pool, Readout};
 use serde_json::{Value, json};
 
 use crate::ExportError;
@@ -19,6 +19,10 @@ pub(super) fn lower(
     architecture: &Architecture,
     weights: &Weights,
 ) -> Result<(Value, Vec<u8>), ExportError> {
+    if architecture.readout() == Readout::Multilayer {
+        let layer = "a multilayer head".to_owned();
+        return Err(ExportError::UnsupportedInHtml { layer });
+    }
     let buffer = Buffer::default();
     let mut lowering = Lowering { weights, buffer };
     let stages = architecture.stages.iter();

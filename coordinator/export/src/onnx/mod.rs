@@ -7,6 +7,7 @@
 
 mod graph;
 mod images;
+mod multilayer;
 mod network;
 mod proto;
 mod resize;

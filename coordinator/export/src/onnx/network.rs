@@ -8,9 +8,10 @@ use models::layer::{
 use models::{Layer, Pool};
 
 use super::graph::{Attribute, Graph};
+use super::multilayer;
 use crate::inference::{Parameters, token_embeddings};
 use crate::weights::Weights;
-use crate::{Dtype, ExportError, Trained};
+use crate::{ExportError, Trained};
 
 /// The order of a feature map's axes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,18 +41,29 @@ pub(super) fn add(
         layout: Layout::ChannelsFirst,
     };
     let mut builder = Builder { graph, weights };
-    for stage in &architecture.stages {
-        x = builder.layers(&stage.layers, x)?;
+    let mut tapped = Vec::new();
+    for (layer, depth) in architecture.backbone_layers().zip(1..) {
+        x = builder.layer(layer, x)?;
+        if let Some(tap) = architecture.taps.iter().find(|tap| tap.depth == depth) {
+            let output = builder.in_layout(Layout::ChannelsLast, x.clone());
+            tapped.push(multilayer::pool(builder.graph, tap, &output));
+        }
     }
     let x = builder.pool(architecture.pool, x);
     let x = builder.layers(&architecture.pre_logits, x)?;
     // Only one position is left, so both layouts flatten to `[N, C]`.
     let axis = [("axis", Attribute::Int(1))];
-    let mut x = builder.graph.node("flatten", "Flatten", &[&x.name], &axis);
-    if trained.head_dtype(builder.graph.dtype) != builder.graph.dtype {
-        x = builder.graph.cast_output("flatten.float", &x);
-        builder.graph.dtype = Dtype::F32;
-    }
+    let head_dtype = trained.head_dtype(builder.graph.dtype);
+    let x = if tapped.is_empty() {
+        let x = builder.graph.node("flatten", "Flatten", &[&x.name], &axis);
+        match head_dtype == builder.graph.dtype {
+            true => x,
+            false => builder.graph.cast_output("flatten.float", &x),
+        }
+    } else {
+        multilayer::concatenate(builder.graph, &x.name, &tapped)
+    };
+    builder.graph.dtype = head_dtype;
     let name = architecture.classifier;
     let [weight, bias] = builder.parameters(name, &Parameters::read(weights, name))?;
     let transposed = [("transB", Attribute::Int(1))];

@@ -14,6 +14,7 @@ use coordinator_server::launcher::worker_program;
 use dataset::manifest::Companions;
 use rundir::{Lineage, STUDENT};
 use serde::{Deserialize, Serialize};
+use settings::training::Head;
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
@@ -114,6 +115,11 @@ pub(super) fn first_run(
                     the limit, and then its student with --teacher RUN and the limit";
         return Err(Failure::usage(line.to_owned()));
     }
+    if asked.has_multilayer_head() {
+        let line = "this limit takes a teacher and its student, and --head multilayer could mean either: train that head \
+                    without the limit, and then its student with --teacher RUN and the limit";
+        return Err(Failure::usage(line.to_owned()));
+    }
     // Even with remote workers, a worker on this machine applies the teacher.
     worker_program(config.worker_binary.as_deref())?;
     let settings = check_student(&asked, outputs, output)?;
@@ -154,8 +160,19 @@ fn needs_teacher(config: &RunConfig, outputs: usize, output: &Output) -> Result<
         }
         return Ok(false);
     }
+    let mut candidates = candidates.to_vec();
+    let constraints = config
+        .selection
+        .as_ref()
+        .and_then(|selection| selection.constraints);
+    if constraints.is_some_and(|constraints| constraints.tries_multilayer) {
+        // That head is the largest that the search may choose.
+        for candidate in &mut candidates {
+            candidate.training.head = Head::Multilayer;
+        }
+    }
     let is_named = candidates.len() == 1;
-    let is_needed = is_named && has_unlabelled(config) || !limits::all_fit(candidates, outputs)?;
+    let is_needed = is_named && has_unlabelled(config) || !limits::all_fit(&candidates, outputs)?;
     if !is_needed {
         output.note("limits: every model that this run may choose fits, so it trains no student");
     }

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use coordinator_config::{Given, RunConfig, key};
+use coordinator_config::{Given, RunConfig, key, names_probe};
 use coordinator_core::event::Checksum;
 use coordinator_core::split::{Set, Usage, UsedImages};
 use dataset::manifest::Manifest;
+use models::Readout;
 use report::duplicates::checksum_for;
 use rundir::{BEST_WEIGHTS, Lineage, StoredRun};
 use settings::preprocessing::Preprocessing;
@@ -76,7 +77,7 @@ fn add_run(lineage: &mut Lineage, weights: &Path) -> Option<StoredRun> {
 fn is_linear_probe(run: &StoredRun) -> bool {
     let settings: toml::Table = run.settings.parse().unwrap_or_default();
     let head = settings.get(key::HEAD).and_then(toml::Value::as_str);
-    head == Some("probe") && run.record.best_epoch() == Some(1)
+    head.is_some_and(names_probe) && run.record.best_epoch() == Some(1)
 }
 
 /// Returns the path of the initial weights of `run`. A relative path may have been written in another working
@@ -120,6 +121,12 @@ pub(crate) fn notes(weights: &Path, config: &RunConfig, asked: &Given) -> Vec<St
              settings, add {}",
             earlier.join(" ")
         ));
+    }
+    if Readout::from_metadata(|key| metadata(weights, key)) == Readout::Multilayer {
+        notes.push(
+            "weights: the earlier run's multilayer head cannot be trained further, so this run takes only its backbone"
+                .to_owned(),
+        );
     }
     if metadata(weights, "refit").is_some() {
         notes.push(

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use coordinator_config::{Given, Loaded, Preset, RunConfig, Sources, key};
 use models::bands::Declarations;
 use raster::survey::Choice;
+use rundir::StoredRun;
 
 use crate::exit::Failure;
 use crate::request::{corrections, lineage, measurements};
@@ -119,6 +120,7 @@ fn with_earlier_model(mut sources: Sources, asked: &Given) -> Result<Loaded, Fai
 
 /// Loads the settings for a resume. Also returns the original settings, as saved in the run's `file`.
 pub(crate) fn resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConfig), Failure> {
+    let run_dir = file.with_file_name("");
     let mut now = Sources::of_process(Some(file.clone()), settings);
     let mut saved = Sources {
         file: Some(file),
@@ -153,8 +155,22 @@ pub(crate) fn resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConf
         // The same holds for the learning rate that the recipe has chosen.
         now.flags.set(key::LAYER_LR, &lrs);
     }
+    if asked.has_multilayer_head() && has_tried_multilayer(&run_dir) {
+        // The recipe may have preferred another head.
+        now.flags
+            .set(key::HEAD, &settings::word(&saved.training.head));
+    }
     now.shared_weights = None;
     Ok((load(&now)?, saved))
+}
+
+/// Returns whether the auto recipe has chosen among heads in this run.
+fn has_tried_multilayer(run_dir: &Path) -> bool {
+    let decision = StoredRun::read(run_dir)
+        .ok()
+        .and_then(|run| run.record.decision());
+    let mut trials = decision.into_iter().flat_map(|decision| decision.trials);
+    trials.any(|result| result.trial.choice.is_multilayer)
 }
 
 /// Loads the settings. If `--pretrained` names a run, resolves it to that run's best weights.

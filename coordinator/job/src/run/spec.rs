@@ -55,6 +55,7 @@ pub fn about(config: &RunConfig) -> About {
         name: name(&config.run_dir),
         objective: config.layout.objective(),
         model,
+        readout: config.training.head.readout(),
         data: match &config.data {
             DataSource::Demo => "demo".to_owned(),
             DataSource::Directory(path) => name(path),
@@ -82,7 +83,7 @@ pub fn schedule(config: &RunConfig) -> Schedule {
         },
         layer_decay: config.layer_decay,
         per_step: config.lr_interval == config::LrInterval::Step,
-        probes_first: config.training.head == Head::Probe,
+        probes_first: config.training.head.is_probe(),
         warmup_epochs: config.warmup_epochs,
         frozen: config.training.freeze.clone(),
         unfreeze_epoch: config.training.unfreeze_epoch,

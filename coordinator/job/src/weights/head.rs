@@ -16,7 +16,7 @@ pub(crate) fn describe(
     noun: &str,
 ) -> Option<String> {
     let text = match (&file.names, kind) {
-        (None, Head::Probe) => return None,
+        (None, Head::Probe | Head::Multilayer) => return None,
         (None, _) if file.rows != classes.len() => return None,
         (None, _) => format!(
             "the file has no class names, so its head is kept and its {} outputs are matched with the classes by \
@@ -24,7 +24,9 @@ pub(crate) fn describe(
             file.rows,
             few(classes)
         ),
-        (Some(_), Head::Probe) => "the linear probe replaces the file's head".to_owned(),
+        (Some(_), Head::Probe | Head::Multilayer) => {
+            "the linear probe replaces the file's head".to_owned()
+        }
         (Some(names), _) => by_name(names, kind, classes, noun),
     };
     Some(printable(&format!("weights: {text}")))

@@ -119,7 +119,7 @@ pub(super) fn predictions(report: &Report) -> Option<Section> {
     } = Wording::of(report.objective);
     let drawn = Base64(report.predictions.as_ref()?);
     let body = Html::of(
-        r#"<p class="note">{}. {} A heat map needs images of more than 64 pixels.</p>
+        r#"<p class="note">{}. {} A heat map needs images of more than 64 pixels, and a multilayer head has none.</p>
 <div class="scroll drawing" tabindex="0" role="region" aria-label="Predictions"><img alt="{}" src="data:image/png;base64,{}"></div>
 "#,
         &[predictions, heat_map, predictions, &drawn],

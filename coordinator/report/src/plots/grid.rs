@@ -67,7 +67,7 @@ const HEADER: u32 = 62;
 /// The legend's lines after the first, which depends on the task.
 const LEGEND: [&str; 2] = [
     "An unshaded image has no activation map:",
-    "most models need more than 64 pixels for one.",
+    "it is too small, or the head is multilayer.",
 ];
 const LEGEND_LINE: u32 = 18;
 const LEGEND_HEIGHT: u32 = (1 + LEGEND.len() as u32) * LEGEND_LINE;

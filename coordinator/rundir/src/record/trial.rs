@@ -40,6 +40,8 @@ struct ChoiceRecord {
     image_size: ImageSize,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     letterboxed: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    multilayer: bool,
     /// `null` stands for a linear probe.
     fine_tuning: Option<FineTuningRecord>,
 }
@@ -170,6 +172,7 @@ impl From<&Choice> for ChoiceRecord {
             model: choice.model.clone(),
             image_size: choice.image_size,
             letterboxed: choice.is_letterboxed,
+            multilayer: choice.is_multilayer,
             fine_tuning: choice.fine_tuning.map(record),
         }
     }
@@ -198,6 +201,7 @@ impl From<&ChoiceRecord> for Choice {
             model: record.model.clone(),
             image_size: record.image_size,
             is_letterboxed: record.letterboxed,
+            is_multilayer: record.multilayer,
             fine_tuning: record.fine_tuning.map(tuning),
         }
     }

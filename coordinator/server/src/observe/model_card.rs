@@ -2,8 +2,8 @@
 //! (<https://huggingface.co/docs/hub/model-cards>). It performs no I/O.
 
 use coordinator_config::key;
-use models::Model;
 use models::preprocessing::{Preprocessing, Resize};
+use models::{Model, Readout};
 use report::assessment::{Assessment, EvaluatedSet};
 use report::scores::{DASH, capitalized, format_value, heading, output_rows};
 use report::wording::Wording;
@@ -25,12 +25,15 @@ const MEASUREMENTS: &str = include_str!("model_card/measurements.md");
 const EXPORTED: &str = include_str!("model_card/exported.md");
 /// The usage example for architectures that timm implements and torchvision does not.
 const TIMM: &str = include_str!("model_card/timm.md");
+/// The usage example for a multilayer head, which runs beside timm's backbone.
+const MULTILAYER: &str = include_str!("model_card/multilayer.md");
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct About {
     pub name: String,
     pub objective: Objective,
     pub model: Model,
+    pub readout: Readout,
     pub data: String,
     pub is_demo: bool,
     /// The file name of the pretrained weights, or `None` if the model was randomly initialised.
@@ -110,6 +113,7 @@ impl About {
         );
         let (library, tag) = match self.model.pretrained() {
             None => ("", ""),
+            Some(_) if self.readout == Readout::Multilayer => ("", ""),
             Some(_) if self.is_in_torchvision() => {
                 ("library_name: torchvision\n", "  - torchvision\n")
             }
@@ -185,6 +189,7 @@ impl About {
         let library = match self.model.pretrained() {
             None if self.model.graph().is_some() => EXPORTED,
             None => "",
+            Some(_) if self.readout == Readout::Multilayer => &self.multilayer_example(),
             Some(_) if self.is_in_torchvision() && preprocessing.channels() == 3 => TORCHVISION,
             Some(_) => TIMM,
         };
@@ -231,6 +236,29 @@ impl About {
             .replace("{browser_limits}", &self.browser_limits())
     }
 
+    fn multilayer_example(&self) -> String {
+        let input = self.preprocessing.input_shape();
+        let architecture = self
+            .model
+            .architecture(input)
+            .with_readout(self.readout, input);
+        let taps = Vec::from_iter(architecture.taps.iter().map(|tap| &tap.module));
+        let mut arguments = format!("in_chans={}", input.channels);
+        let mut tokens = String::new();
+        if let Some(grid) = architecture.patch_grid() {
+            arguments += &format!(", img_size={:?}", input.size.sides());
+            tokens = format!(
+                "        parts.append(x[:, 0])\n        x = x[:, 1:].mT.unflatten(2, {:?})\n",
+                grid.sides()
+            );
+        }
+        MULTILAYER
+            .replace("{arguments}", &arguments)
+            .replace("{classifier}", architecture.classifier)
+            .replace("{taps}", &format!("{taps:?}"))
+            .replace("{tokens}", &tokens)
+    }
+
     fn setting(&self, name: &str) -> &str {
         let found = self.settings.iter().find(|(key, _)| key == name);
         found.map_or("", |(_, value)| value)
@@ -250,7 +278,7 @@ impl About {
             }
             _ => "",
         };
-        if self.model.graph().is_some() {
+        if self.model.graph().is_some() || self.readout == Readout::Multilayer {
             return format!("{orientation}{transparency}");
         }
         format!(

@@ -8,6 +8,7 @@ use std::path::Path;
 use coordinator_config::key;
 use coordinator_core::budget::ValidatedEpoch;
 use coordinator_core::event::{FinishedEpoch, Outcome, Precision, StopReason};
+use models::Readout;
 use report::assessment::Assessment;
 use report::leaderboard::ensemble_advice;
 use report::plots::{curves, grid};
@@ -275,7 +276,9 @@ fn stored_results(run_dir: &Path) -> Option<Assessment> {
 fn describe_model(about: &About, best_epoch: Option<u32>) -> String {
     let is_probe = |(name, value): &(String, String)| name == key::HEAD && value == "probe";
     // Later epochs fine-tune the model of a probe.
-    let method = if about.settings.iter().any(is_probe) && best_epoch == Some(1) {
+    let method = if about.readout == Readout::Multilayer {
+        "multilayer head"
+    } else if about.settings.iter().any(is_probe) && best_epoch == Some(1) {
         "linear probe"
     } else if about.pretrained.is_some() {
         "fine-tuned"

@@ -78,6 +78,7 @@ fn convnext(depths: [usize; 4], width: usize) -> Architecture {
         pool: Pool::Mean,
         pre_logits: vec![Layer::norm("head.norm".into(), features)],
         features,
+        taps: Vec::new(),
         classifier: "head.fc",
     }
 }

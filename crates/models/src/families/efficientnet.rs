@@ -99,6 +99,7 @@ fn mobilenet_v3() -> Architecture {
             Layer::Activation(Hardswish),
         ],
         features: FEATURES,
+        taps: Vec::new(),
         classifier: "classifier",
     }
 }
@@ -141,6 +142,7 @@ fn efficientnet_b0() -> Architecture {
         pool: Pool::Mean,
         pre_logits: Vec::new(),
         features: FEATURES,
+        taps: Vec::new(),
         classifier: "classifier",
     }
 }

@@ -109,6 +109,7 @@ fn resnet(depths: [usize; 4], width: usize, kind: Block) -> Architecture {
         pool: Pool::Mean,
         pre_logits: Vec::new(),
         features: channels,
+        taps: Vec::new(),
         classifier: "fc",
     }
 }

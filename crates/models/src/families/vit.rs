@@ -61,6 +61,7 @@ fn vit(channels: usize, image_size: ImageSize) -> Architecture {
         pool: Pool::ClassToken,
         pre_logits: vec![Layer::norm("norm".into(), channels)],
         features: channels,
+        taps: Vec::new(),
         classifier: "head",
     }
 }

@@ -119,7 +119,7 @@ pub fn embed(arguments: &EmbedArgs) -> Result<()> {
         let readers = [reader];
         let pass = arguments.compute.pass(&readers, BatchSize::Predict, device);
         serve(pass, |_, batches| {
-            rows(&network.features(0, &batches[0], Statistics::Running)?)
+            rows(&network.last_layer(&network.features(0, &batches[0], Statistics::Running)?))
         })
     })
 }

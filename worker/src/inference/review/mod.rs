@@ -19,6 +19,7 @@ use std::ops::Range;
 
 pub use cli::ReviewArgs;
 use common::review::{Entry, Queues, ReviewLine, Role};
+use models::Readout;
 use queues::{Evidence, PretrainedFeatures};
 use tch::Tensor;
 
@@ -92,7 +93,7 @@ fn review(
                 trained,
                 images,
                 relations: &relations,
-                features: &extracted.features,
+                extracted: &extracted,
                 pooled,
                 test: with_roles(&[Role::Test]),
                 pretrained: pretrained_features(pass, network, &labelled, arguments)?,
@@ -121,6 +122,9 @@ fn pretrained_features(
     images: &[&Image],
     arguments: &ReviewArgs,
 ) -> Result<PretrainedFeatures> {
+    if own.readout() == Readout::Multilayer {
+        return Ok(PretrainedFeatures::Own);
+    }
     // The file may have been removed or replaced since the run.
     let load = |path| pretrained(own.model(), own.input_shape(), path, pass.device).ok();
     let Some(network) = &arguments.initial_weights.as_deref().and_then(load) else {

@@ -5,12 +5,12 @@ use std::collections::{HashMap, HashSet};
 
 use common::review::{Entry, Queues, Role};
 use protocol::{Objective, SplitMix64};
-use tch::{Device, Kind, Tensor};
+use tch::{Kind, Tensor};
 
 use super::audit::{Labelled, by_decreasing};
 use super::selection::{choose, uncertainty};
 use super::unknown::Neighbours;
-use crate::inference::extract::Image;
+use crate::inference::extract::{Extracted, Image};
 use crate::inference::model::Trained;
 use crate::inference::relations::Relations;
 use crate::inference::{Result, rows_of, values};
@@ -32,8 +32,8 @@ pub(super) struct Evidence<'a> {
     pub(super) trained: &'a Trained,
     pub(super) images: &'a [Image],
     pub(super) relations: &'a Relations,
-    /// The features of the run's model, with a row for each image.
-    pub(super) features: &'a Tensor,
+    /// What the run's model has computed, with a row for each image.
+    pub(super) extracted: &'a Extracted,
     /// The readable training and validation images, and the readable test images.
     pub(super) pooled: Vec<usize>,
     pub(super) test: Vec<usize>,
@@ -52,7 +52,7 @@ impl Evidence<'_> {
     /// Returns queues of at most `count` images, still without their pictures.
     pub(super) fn queues(&self, count: usize) -> Result<Queues> {
         let labelled = self.labelled(&self.pooled);
-        let own = rows_of(self.features, &self.pooled);
+        let own = rows_of(&self.extracted.features, &self.pooled);
         let mut outputs = labelled.second_opinion(&own)?;
         let curve = match &self.pretrained {
             PretrainedFeatures::Own => labelled.learning_curve(&own)?,
@@ -121,11 +121,18 @@ impl Evidence<'_> {
             .pooled
             .iter()
             .partition(|at| self.images[**at].role == Role::Train);
-        let chosen = choose(self.features, pool, doubts.as_deref(), &train, count);
-        let neighbours = LazyCell::new(|| Neighbours::new(self.features, &train, &validation));
+        let chosen = choose(
+            &self.extracted.features,
+            pool,
+            doubts.as_deref(),
+            &train,
+            count,
+        );
+        let neighbours =
+            LazyCell::new(|| Neighbours::new(&self.extracted.features, &train, &validation));
         let entry = |at: usize| {
             let entry = self.entry(at, &self.outputs(&[at]).get(0));
-            let features = rows_of(self.features, &[at]);
+            let features = rows_of(&self.extracted.features, &[at]);
             let by_centroids = match entry.predictions.first() {
                 Some((class, _)) => self.trained.is_unknown(&features, (*class).into())?,
                 None => None,
@@ -178,12 +185,8 @@ impl Evidence<'_> {
 
     /// Returns the calibrated outputs of the run's model for some images.
     fn outputs(&self, images: &[usize]) -> Tensor {
-        let [weight, bias] = self
-            .trained
-            .model
-            .head()
-            .map(|part| part.to_device(Device::Cpu));
-        rows_of(self.features, images).linear(&weight, Some(bias)) / self.trained.temperature
+        let outputs = (self.extracted).outputs(&self.trained.model, |all| rows_of(all, images));
+        outputs / self.trained.temperature
     }
 
     fn entry(&self, image: usize, outputs: &Tensor) -> Entry {

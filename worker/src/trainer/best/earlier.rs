@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 
+use models::Readout;
 use models::preprocessing::Preprocessing;
 use protocol::{Activity, EarlierScore, Objective};
 use safetensors::SafeTensors;
@@ -66,8 +67,9 @@ impl EarlierModel {
         let unusable = |key: &str| internal(format!("{path} has no valid {key}"));
         let preprocessing = Preprocessing::from_metadata(|key| metadata.get(key));
         let preprocessing = preprocessing.map_err(|unknown| unusable(unknown.key))?;
-        let mut network = Network::new(
+        let mut network = Network::with_readout(
             model,
+            Readout::from_metadata(|key| metadata.get(key)),
             preprocessing.input_shape(),
             names.len(),
             context.compute.device,

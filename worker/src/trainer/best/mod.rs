@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use data_encoding::BASE64;
+use models::Readout;
 use models::graph::METADATA_KEY;
 use protocol::{Objective, OutputStats};
 use raster::profile::Profile;
@@ -40,6 +41,9 @@ pub(super) fn to_file(
 
     if let Some(graph) = model.graph() {
         set(METADATA_KEY, &graph.json);
+    }
+    if settings.training.head.readout() == Readout::Multilayer {
+        set(Readout::METADATA.0, &Readout::METADATA.1);
     }
     if let Some(temperature) = best.result.temperature {
         set("temperature", &temperature);

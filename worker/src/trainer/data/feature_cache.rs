@@ -7,13 +7,14 @@ use std::error::Error;
 use models::Model;
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
-use worker_data::Records;
+use worker_data::{Records, Transform};
 
 use crate::features::StoredFeatures;
 use crate::trainer::context::Context;
 use crate::trainer::failure::environment;
 
-/// An upper bound on the bytes of the classifier's input for one image, among the backbones of `--recipe auto`.
+/// An upper bound on the bytes of the classifier's input for one image, among the backbones of `--recipe auto`. A
+/// multilayer head has more, and its records replace those of the later backbones.
 const POOLED_BYTES: usize = 8 << 10;
 /// The distance between the regions of a study's candidates. The file is sparse, and ext4 allows 512 of them.
 const REGION_BYTES: u64 = 32 << 30;
@@ -49,13 +50,17 @@ impl FeatureCache {
         }
     }
 
-    /// Opens the worker's feature cache for `model`. Each backbone of `--recipe auto` has its own part of the file, so
-    /// that the features of its trial are still there if it is chosen.
-    pub(crate) fn of_model(context: &Context<'_>, model: Model) -> Result<Self, TrainError> {
+    /// Opens the worker's feature cache for `model` and images of this `transform`. Each backbone of `--recipe auto` has
+    /// its own part of the file, so that the features of its trial are still there if it is chosen.
+    pub(crate) fn of_model(
+        context: &Context<'_>,
+        model: Model,
+        transform: Transform,
+    ) -> Result<Self, TrainError> {
         let setup = context.setup;
         let file = setup.cache.features.try_clone().map_err(environment)?;
         let region = &setup.cache_region;
-        let owner = format!("{} {:?}", region.owner, setup.settings.transform);
+        let owner = format!("{} {transform:?}", region.owner);
         let earlier = Model::BACKBONES.iter().position(|other| *other == model);
         let skipped = earlier.unwrap_or(0) * context.data.cache.images() * POOLED_BYTES;
         let start = u64::from(region.features) * REGION_BYTES + skipped as u64;

@@ -28,8 +28,11 @@ use super::link::Link;
 use super::machine::device::Compute;
 use super::setup::{Images, Setup};
 use crate::objective::{Subset, Supervision};
-use crate::probe::folds::{in_whole_groups, scored_in_trial, stratified_folds, trial_folds};
+use crate::probe::folds::{
+    in_whole_groups, leave_one_group_out, scored_in_trial, stratified_folds, trial_folds,
+};
 use crate::probe::logistic::Samples;
+use crate::probe::multilayer::HeldOut;
 
 pub(super) struct Data {
     pub(super) manifest: Arc<Manifest>,
@@ -275,6 +278,20 @@ impl Data {
         in_whole_groups(samples, &groups, &folds)
     }
 
+    /// Returns how a multilayer head cross-validates `samples`: it holds out one group at a time. A group that the linear
+    /// probe's folds divide is divided in the same way.
+    pub(super) fn multilayer_folds(&self, samples: &[u32]) -> Vec<HeldOut> {
+        let (all, groups) = (&self.supervision, self.groups());
+        let folds = stratified_folds(all.objective, &all.strata, &groups);
+        let folds = select(&leave_one_group_out(&groups, &folds), samples);
+        let held_out = |(fold, is_scored)| HeldOut { fold, is_scored };
+        folds
+            .into_iter()
+            .zip(self.unseen(samples))
+            .map(held_out)
+            .collect()
+    }
+
     /// Returns the linear probe's inputs for those of this rank's `samples` that could be decoded.
     pub(super) fn probe_samples(
         &self,
@@ -316,6 +333,19 @@ impl Data {
         let inputs = Samples::new(objective, features, &labels, &folds, weights);
         Ok(inputs.with_unseen(&scored))
     }
+}
+
+/// Returns the `labels` of `samples` as float32 `[n, outputs]`, with a class as a one-hot row.
+pub(super) fn multilayer_targets(
+    labels: &Labels,
+    samples: &[u32],
+    outputs: i64,
+) -> Result<Tensor, TrainError> {
+    let targets = labels.batch(samples, |_| false).map_err(internal)?;
+    Ok(match labels {
+        Labels::Classes(_) => targets.one_hot(outputs).to_kind(Kind::Float),
+        Labels::Targets(..) | Labels::Soft(..) => targets,
+    })
 }
 
 /// Returns the next batch, which must exist.

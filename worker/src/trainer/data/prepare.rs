@@ -49,7 +49,11 @@ pub(crate) fn prepare(
     };
     context.data.reset_location(order.streams);
     if setup.settings.training.frozen_stages(1) > 0 {
-        *feature_cache = FeatureCache::of_model(context, setup.settings.training.model)?;
+        *feature_cache = FeatureCache::of_model(
+            context,
+            setup.settings.training.model,
+            setup.settings.transform,
+        )?;
     }
     context.activity.renew();
     Ok(prepared)

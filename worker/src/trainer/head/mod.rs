@@ -2,8 +2,9 @@
 //! pass replaces the epochs in which a random classifier would disturb the backbone.
 //!
 //! `--head fitted` and `soft` use a fixed L2 penalty. The objectives without classes cross-validate it instead, as does
-//! the linear [`probe`] of `--head probe`.
+//! the linear [`probe`] of `--head probe`. The [`multilayer`] head is a ridge regression.
 
+mod multilayer;
 pub(super) mod out_of_fold;
 mod probe;
 

@@ -5,7 +5,6 @@
 
 use duplicates::MAX_SEARCHED;
 use protocol::OutOfFold;
-use settings::training::Head;
 use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 
@@ -28,7 +27,7 @@ pub(crate) fn empty_table(context: &Context<'_>) -> Option<Tensor> {
     let fits = images <= MAX_SEARCHED && images * outputs <= MAX_CELLS;
     let shape = [images as i64, outputs as i64 + 1];
     let is_student = context.data.supervision.soft_targets.is_some();
-    (context.settings.training.head == Head::Probe && fits && !is_student)
+    (context.settings.training.head.is_probe() && fits && !is_student)
         .then(|| Tensor::zeros(shape, (Kind::Float, Device::Cpu)))
 }
 

@@ -64,7 +64,8 @@ impl Replica {
             settings.training.model,
             settings.transform.preprocessing.input_shape(),
         );
-        let model = Network::new(model, input, classes, device, settings.seed);
+        let readout = settings.training.head.readout();
+        let model = Network::with_readout(model, readout, input, classes, device, settings.seed);
         let model = model
             .with_convolution(settings.training.convolution)
             .with_drop_path(settings.training.drop_path);
@@ -185,7 +186,7 @@ impl Replica {
             let empty = |mut part: Tensor| drop(part.zero_());
             self.model.head().into_iter().for_each(empty);
         }
-        if let Some(names) = class_names {
+        if let Some(names) = class_names.filter(|_| training.head != Head::Multilayer) {
             let head = self.model.head();
             weights::match_head_by_name(head, training.model, &mut entries, &names, classes);
         }

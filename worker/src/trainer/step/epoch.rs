@@ -21,6 +21,9 @@ use crate::trainer::replica::Replica;
 use crate::trainer::validation::evaluate::Validation;
 use crate::trainer::validation::precise_batch_norm::PreciseBatchNorm;
 
+/// The most images for which a multilayer head uses the feature cache. Each takes about 200 kB, and few are read again.
+const MAX_MULTILAYER_CACHED: usize = 4096;
+
 /// A training step that was launched and may still be running on the device.
 pub(crate) struct PendingStep {
     pub(crate) mean_loss: HostCopy,
@@ -42,6 +45,8 @@ pub(crate) struct EpochRun {
     pub(crate) keys: Vec<Tensor>,
     /// In a linear probe's epoch, the features that the probe was fitted to, by step.
     pub(crate) features: Vec<Tensor>,
+    /// In a multilayer head's epoch, its outputs by step. Its features would take too much memory.
+    pub(crate) outputs: Vec<Tensor>,
     pub(crate) precise_batch_norm: Option<PreciseBatchNorm>,
     pub(crate) validation: Validation,
     begun: Vec<PendingStep>,
@@ -76,13 +81,16 @@ impl EpochRun {
             .choose_location(&context.compute, &at_full_size)?;
         let (settings, data, compute) = (context.settings, &context.data, &context.compute);
         // Each of several GPUs has its own cache and gets other images in every epoch, so nearly every step would miss.
-        if (rank.is_alone() || compute.gpu().is_none()) && replica.frozen_stages() > 0 {
+        let would_hit = rank.is_alone() || compute.gpu().is_none();
+        let is_too_large = settings.training.head == Head::Multilayer
+            && data.cache.images() > MAX_MULTILAYER_CACHED;
+        if would_hit && replica.frozen_stages() > 0 && !is_too_large {
             cache.select(replica.cache_key()?);
         } else {
             cache.close();
         }
         cache.stored = context.stored_features(replica);
-        let is_probe = plan.epoch == 1 && settings.training.head == Head::Probe;
+        let is_probe = plan.epoch == 1 && settings.training.head.is_probe();
         let is_changed = augmentation.is_some() && !is_probe;
         let steps = batches(plan, false);
         // A probe has been fitted before its steps, which only report its loss, and must get unchanged images.
@@ -110,6 +118,7 @@ impl EpochRun {
             unchanged: (!is_changed).then_some(steps),
             keys: keys.map_or_else(Vec::new, |keys| keys.split_with_sizes(sizes, 0)),
             features: Vec::new(),
+            outputs: Vec::new(),
             precise_batch_norm: None,
             validation: Validation::default(),
             begun: Vec::new(),

@@ -59,7 +59,9 @@ impl Step<'_> {
             self.head_fit().fit_empty_rows(head)?;
         }
         set_class_weights(&mut stepper.loss, plan, index, context.compute.device)?;
-        if is_first && self.epoch.is_probe {
+        if is_first && head == Head::Multilayer {
+            self.epoch.outputs = no_grad(|| self.head_fit().fit_multilayer())?;
+        } else if is_first && self.epoch.is_probe {
             self.epoch.features = no_grad(|| self.head_fit().fit_probe())?;
         }
         let results = match self.epoch.is_probe {
@@ -89,17 +91,22 @@ impl Step<'_> {
         let started = Instant::now();
         context.activity.enter(Activity::Forward);
         let batch = next_batch(&mut self.epoch.training)?;
-        let features = match (self.epoch.features.get(index), &self.epoch.unchanged) {
-            (Some(features), _) => features.shallow_clone(),
-            (None, Some(steps)) => {
-                frozen::features(self.cache, replica, &steps[index], &batch.images)?
-            }
+        let classify = |features: &Tensor| no_grad(|| replica.model.classify(features));
+        let known = (self.epoch.outputs.get(index).map(Tensor::shallow_clone))
+            .or_else(|| self.epoch.features.get(index).map(classify));
+        let logits = match (known, &self.epoch.unchanged) {
+            (Some(logits), _) => logits,
+            (None, Some(steps)) => classify(&frozen::features(
+                self.cache,
+                replica,
+                &steps[index],
+                &batch.images,
+            )?),
             (None, None) => return Err(internal("a linear probe of augmented images")),
         };
         let (local, global) = (plan.local_counts[index], plan.global_counts[index]);
         // A rank without samples has a placeholder image, which must not count.
         let share = f64::from(local.min(1)) / f64::from(global);
-        let logits = no_grad(|| replica.model.classify(&features));
         let mut loss = criterion.part(&logits, &batch.labels, share).view([1]);
         context.activity.enter(Activity::Backward);
         self.rank.all_reduce()(&mut loss)?;

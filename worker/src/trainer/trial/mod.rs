@@ -1,16 +1,18 @@
 //! Runs the trials of `--recipe auto` and `--model auto`. A trial has a replica of its own, and its score does not
 //! depend on the number of workers.
 //!
-//! All ranks share the forward pass of a linear `probe`, and `ablation` scores variants of one. `symmetry` tests
-//! flips and rotations on each class.
+//! All ranks share the forward pass of a linear `probe`, and `ablation` scores variants of one. `multilayer` scores
+//! that head in its place. `symmetry` tests flips and rotations on each class.
 
 mod ablation;
+mod multilayer;
 mod probe;
 mod symmetry;
 mod throughput;
 
 use models::preprocessing::{Preprocessing, Resize};
 use protocol::{Activity, Precision, TrialSetup};
+use settings::training::Head;
 use tch::Tensor;
 use worker_control::TrainError;
 use worker_data::{Augmentation, Augmented, Cache, Loader, Transform};
@@ -55,7 +57,10 @@ impl<'a> Trial<'a> {
         if setup.is_letterboxed {
             own.resize = Resize::Letterbox;
         }
-        let images = match can_use_cache(context, *own, &setup.train)? {
+        // A multilayer head gets the very images of its run, which then needs no second forward pass over them.
+        let is_multilayer = settings.training.head == Head::Multilayer;
+        let may_scale = !is_multilayer || *own == context.settings.transform.preprocessing;
+        let images = match may_scale && can_use_cache(context, *own, &setup.train)? {
             true => context.data.cache.clone(),
             false => context
                 .data
@@ -71,7 +76,11 @@ impl<'a> Trial<'a> {
         let weights = settings.pretrained.as_ref().unwrap_or(&setup.weights);
         let weights = context.pretrained(settings.training.model, weights)?;
         replica.load_pretrained(weights, &settings, &[])?;
-        replica.compute_in(precision);
+        replica.compute_in(if is_multilayer {
+            Precision::Fp32
+        } else {
+            precision
+        });
         Ok(Self {
             context,
             inbox,

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use models::Readout;
 use protocol::{Activity, AspectRatios, ProbePlan, TrialScore};
 use tch::{Device, Tensor};
 use worker_control::TrainError;
@@ -42,7 +43,7 @@ impl Trial<'_> {
         }
         let score = match plan.all_stages {
             true => self.probe_all_stages(rank)?,
-            false => self.probe_last_stage(rank, plan.caches)?,
+            false => self.probe_head(rank, plan.caches)?,
         };
         let Some(score) = score else {
             return Ok(None);
@@ -73,18 +74,21 @@ impl Trial<'_> {
         }))
     }
 
-    fn probe_last_stage(
+    /// Scores a head that the run could train.
+    fn probe_head(
         &self,
         rank: &RankHandle,
         caches: bool,
     ) -> Result<Option<TrialScore>, TrainError> {
         let (context, setup) = (self.context, self.setup);
-        // The feature cache is for the run's own image size and resizing. A GPU's feature cache ends with the trial.
-        let is_reusable = self.settings.transform == context.settings.transform
+        let (transform, readout) = (self.settings.transform, self.replica.model.readout());
+        // A run can use only the features of images that were decoded at its size. A GPU's cache ends with the trial.
+        let is_reusable = (transform == context.settings.transform
+            || readout == Readout::Multilayer)
             && context.compute.gpu().is_none();
         let mut cache = FeatureCache::default();
         if caches && is_reusable {
-            cache = FeatureCache::of_model(context, self.settings.training.model)?;
+            cache = FeatureCache::of_model(context, self.settings.training.model, transform)?;
             cache.select(self.replica.cache_key()?);
         }
         // The other trials are timed.
@@ -98,7 +102,10 @@ impl Trial<'_> {
         if rank.rank > 0 {
             return Ok(None);
         }
-        let (score, _) = self.cross_validate(gathered.features, Vec::new())?;
+        let score = match readout {
+            Readout::LastLayer => self.cross_validate(gathered.features, Vec::new())?.0,
+            Readout::Multilayer => self.cross_validate_multilayer(gathered.features)?,
+        };
         Ok(Some(TrialScore {
             images_per_second: gathered.images_per_second,
             ..score
@@ -113,27 +120,11 @@ impl Trial<'_> {
         variants: Vec<Tensor>,
     ) -> Result<(TrialScore, Vec<f64>), TrainError> {
         let (sound, samples) = self.labelled(&self.setup.train, features)?;
-        let has_accuracy = samples.elementwise.is_none();
         let alone = |_: &mut Tensor| self.proceed();
         let mut probe = LinearProbe::new(samples, self.replica.classes(), &alone)?;
         let search = probe.cross_validate()?;
-        let supervision = &self.context.data.supervision;
-        let metric = match has_accuracy {
-            true => search.accuracy,
-            false => {
-                let rows = probe.scored_rows();
-                let outputs = probe.out_of_fold(&search).index_select(0, &rows);
-                let rows = Vec::<i64>::try_from(rows.to_device(Device::Cpu)).map_err(internal)?;
-                let scored = Vec::from_iter(rows.into_iter().map(|row| sound[row as usize]));
-                supervision.headline(&scored, &outputs)
-            }
-        };
-        let score = TrialScore {
-            loss: rounded(search.loss),
-            metric: rounded(metric),
-            baseline_loss: rounded(probe.baseline_loss()?),
-            ..TrialScore::default()
-        };
+        let means = (search.loss, search.accuracy);
+        let score = self.score(&probe, &sound, means, || probe.out_of_fold(&search))?;
         let mut losses = Vec::new();
         for variant in variants {
             let (_, variant) = self
@@ -143,6 +134,34 @@ impl Trial<'_> {
             losses.push(probe.held_out_loss(&search, &variant)?);
         }
         Ok((score, losses))
+    }
+
+    /// Returns the score of a model with this mean loss and accuracy on the `samples` of `probe`. An objective without
+    /// classes takes its metric from the model's out-of-fold `outputs`.
+    pub(super) fn score(
+        &self,
+        probe: &LinearProbe<'_>,
+        samples: &[u32],
+        (loss, accuracy): (f64, f64),
+        outputs: impl FnOnce() -> Tensor,
+    ) -> Result<TrialScore, TrainError> {
+        let supervision = &self.context.data.supervision;
+        let metric = match supervision.objective.has_classes() {
+            true => accuracy,
+            false => {
+                let rows = probe.scored_rows();
+                let outputs = outputs().index_select(0, &rows);
+                let rows = Vec::<i64>::try_from(rows.to_device(Device::Cpu)).map_err(internal)?;
+                let scored = Vec::from_iter(rows.into_iter().map(|row| samples[row as usize]));
+                supervision.headline(&scored, &outputs)
+            }
+        };
+        Ok(TrialScore {
+            loss: rounded(loss),
+            metric: rounded(metric),
+            baseline_loss: rounded(probe.baseline_loss()?),
+            ..TrialScore::default()
+        })
     }
 
     /// Returns the features of all `samples` on every rank. In each round, every rank computes one batch into a tensor

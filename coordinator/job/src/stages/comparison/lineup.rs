@@ -13,7 +13,6 @@ use coordinator_server::rpc::convert::CacheRegion;
 use rundir::study::StudyRecord;
 use rundir::{CANDIDATES, Split};
 use settings::preprocessing::Preprocessing;
-use settings::training::Head;
 
 use crate::exit::Failure;
 use crate::resources::job::Job;
@@ -151,7 +150,7 @@ impl Lineup {
 }
 
 fn is_linear_probe(config: &RunConfig) -> bool {
-    config.epochs == 1 && config.training.head == Head::Probe
+    config.epochs == 1 && config.training.head.is_probe()
 }
 
 /// Divides the workers' caches. Candidates that decode the images in the same way share a region, and so do those that

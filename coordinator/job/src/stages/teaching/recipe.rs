@@ -30,7 +30,12 @@ const AUGMENTATION: [&str; 5] = [
 ];
 
 pub(crate) fn choose_model(settings: &mut Given) {
-    settings.or(key::RECIPE, "auto");
+    let recipe = if settings.has_multilayer_head() {
+        "probe"
+    } else {
+        "auto"
+    };
+    settings.or(key::RECIPE, recipe);
     if settings.is(key::MODEL, Model::AUTO)
         || !settings.has(key::MODEL) && !settings.names_weights()
     {
@@ -117,7 +122,7 @@ pub(crate) fn image_sizes(
     }
     let seen = match draft.training.head {
         // As in the auto recipe, a linear probe gets 224 px even for small files.
-        Head::Probe => SIDES[0],
+        Head::Probe | Head::Multilayer => SIDES[0],
         _ => teacher.side().min(file_side),
     };
     let most = seen

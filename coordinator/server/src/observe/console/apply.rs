@@ -119,6 +119,9 @@ impl Progress {
                 self.brief(&format!(
                     "plan: run trials, then train the best models; about {time}"
                 ));
+                if let Some(hint) = trials::multilayer_hint(overview) {
+                    self.say(&hint);
+                }
             }
             Fact::Testing { samples } => {
                 let images = count(*samples as usize, "test image");

@@ -293,6 +293,7 @@ fn each_trial_with_a_score_gets_its_numbered_row_as_it_ends() {
                 model: "net".to_owned(),
                 image_size: 64.into(),
                 is_letterboxed: false,
+                is_multilayer: false,
                 fine_tuning: None,
             };
             let fact = Fact::TrialEnded(TrialResult {

@@ -1,8 +1,8 @@
 //! Generates `config.json` in the format of timm's `save_config_for_hf`, so that timm can load the trained
 //! weights from the run directory or the Hugging Face Hub.
 
-use models::Model;
 use models::preprocessing::Resize;
+use models::{Model, Readout};
 use scoring::{Objective, OutputStats};
 use serde_json::json;
 
@@ -14,7 +14,10 @@ pub(super) fn config(
     classes: &[String],
     outputs: Option<Vec<OutputStats>>,
 ) -> Option<String> {
-    if about.model == Model::TINY || about.model.graph().is_some() {
+    if about.model == Model::TINY
+        || about.model.graph().is_some()
+        || about.readout == Readout::Multilayer
+    {
         return None;
     }
     let input = about.preprocessing.input_shape();

@@ -139,7 +139,15 @@ impl RunConfig {
     ) -> Result<Loaded, ConfigError> {
         let load = |given| Self::resolve(given, origins.clone(), sources);
         if sources.choice.is_none() && auto_recipe::is_open(&given) {
-            auto_recipe::load(given, &sources.root, load)
+            let asked_head = origins
+                .of(key::HEAD)
+                .filter(|_| given.has_multilayer_head());
+            let mut loaded = auto_recipe::load(given, &sources.root, load)?;
+            if let Some(origin) = asked_head {
+                // The recipe has set the head of the candidates that would fine-tune.
+                loaded.origins.add(key::HEAD, origin.clone());
+            }
+            Ok(loaded)
         } else if given.is(key::MODEL, Model::AUTO) {
             selection::refuse_without_model(&given, selection::MODEL_AUTO)?;
             selection::load_candidates(given, Model::CANDIDATES, selection::MODEL_AUTO, load)

@@ -4,6 +4,7 @@ use serde::Serialize;
 use settings::word;
 
 use super::given::FLAGS;
+use super::multilayer::MULTILAYER;
 use super::sources::Origin;
 use super::{Loaded, RunConfig, key};
 
@@ -42,6 +43,11 @@ fn value(config: &RunConfig, key: &str) -> Option<String> {
     match key {
         key::RUN_DIR if config.run_dir_asked => Some(config.run_dir.display().to_string()),
         key::MODEL => Some(config.model_name().to_owned()),
+        key::HEAD
+            if (config.selection.as_ref()).is_some_and(|open| open.given.has_multilayer_head()) =>
+        {
+            Some(MULTILAYER.to_owned())
+        }
         key::MAX_WORKERS => Some(config.max_workers.to_string()),
         key => config.saved.text(key),
     }

@@ -226,7 +226,8 @@ impl Job {
             settings.push("--batch-norm=per-rank");
         }
         if (recipe == Some("probe") || kind == AutoWithTrials) && one_in(random, 3) {
-            settings.retain(|flags| !flags.starts_with("--epochs"));
+            // This head has a single epoch.
+            settings.retain(|flags| !flags.starts_with("--epochs") && !PHASES.contains(flags));
             settings.push("--head=multilayer");
         }
         Self {

@@ -3,7 +3,7 @@
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::tasks::{IMAGES, LISTS, coloured};
-use integration_tests::{Ended, METRICS, Run, assert_contains, flag, words};
+use integration_tests::{Ended, METRICS, Run, assert_contains, assert_lacks, flag, words};
 use models::Model;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -140,8 +140,17 @@ fn further_training_takes_only_the_backbone_and_a_page_is_refused() {
     let further = further.finish();
     further.assert_said(0, &["multilayer head cannot be trained further"]);
     assert!(further.path().join("earlier-model.json").exists());
+    assert_lacks(
+        &first.text("report.html"),
+        &["Show heat maps", "The heat maps are"],
+    );
     let [_, said] = first.ask("export", &["--format=html"], 4);
     assert_contains(&said, &["does not implement a multilayer head"]);
+    let resumed = first.resume(&[]).wait();
+    assert_contains(
+        &resumed.said(),
+        &["its multilayer head cannot be trained further"],
+    );
 }
 
 #[test]

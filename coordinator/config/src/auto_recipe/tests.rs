@@ -327,7 +327,14 @@ fn a_multilayer_head_is_one_candidate_among_others() {
         ..constraints("")
     };
     assert_eq!(constraints(settings), expected);
-    assert!(config(settings, None).to_toml().contains("multilayer"));
+    let open = load(settings, None).unwrap();
+    assert!(open.config.to_toml().contains("multilayer"));
+    let listed = open
+        .listed()
+        .into_iter()
+        .find(|setting| setting.key == "head")
+        .unwrap();
+    assert_eq!([listed.value, listed.from], ["multilayer", "flag"]);
     let multilayer = choice(None).map(|probe| Choice {
         is_multilayer: true,
         ..probe

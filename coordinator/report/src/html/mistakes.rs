@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use coordinator_config::key;
 use scoring::Mistake;
 
 use super::markup::{Base64, Html};
@@ -48,7 +49,12 @@ pub(super) fn section(results: &Assessment, run: &Path) -> Option<Section> {
         .examples
         .iter()
         .filter_map(|example| example.thumbnail.as_ref());
+    let head = results
+        .training
+        .as_ref()
+        .and_then(|training| training.setting(key::HEAD));
     match thumbnails.any(|thumbnail| thumbnail.plain.is_some()) {
+        _ if head == Some("multilayer") => body.note("A multilayer head has no heat maps."),
         true => body.add(
             "<input type=\"checkbox\" id=\"heat-maps\"> <label class=\"note\" for=\"heat-maps\">Show heat maps. {}</label>\n",
             &[&heat_map],

@@ -149,8 +149,12 @@ impl About {
             }
             false => "",
         };
+        let method = match self.readout {
+            Readout::LastLayer => "fine-tuned",
+            Readout::Multilayer => "with a multilayer head, trained",
+        };
         let text = format!(
-            "# {}\n\n{} fine-tuned on {}: {}, {} training images.{taught}\n\n{}",
+            "# {}\n\n{} {method} on {}: {}, {} training images.{taught}\n\n{}",
             escaped(&self.name),
             self.model.title(),
             escaped(&self.data),

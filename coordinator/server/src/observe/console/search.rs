@@ -41,7 +41,15 @@ pub(super) fn last_trial(objective: Objective, ended: &[TrialResult]) -> Option<
     let number = scored.count().to_string();
     let metric = format_value(Metric::headline(objective), score.metric);
     let images = trial.images.iter().sum::<usize>().to_string();
-    Some(row([&number, &metric, &loss(score.loss), &images], &model))
+    let mut rows = row([&number, &metric, &loss(score.loss), &images], &model);
+    if let Some(losses) = score.ablation.filter(|_| trial.choice.is_multilayer) {
+        rows.push('\n');
+        rows += &row(
+            ["", DASH, &loss(losses.last_stage), &images],
+            "its last layer alone",
+        );
+    }
+    Some(rows)
 }
 
 pub(super) fn candidates_heading(objective: Objective, study: &StudyRecord) -> String {

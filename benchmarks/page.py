@@ -21,6 +21,9 @@ TABLE = re.compile(r"^(<!-- table: (?P<name>\w+) -->\n\n)(?:\|.*\n)*", re.MULTIL
 
 # The revision whose accuracy the page shows.
 REVISION = "771fd154"
+# The multilayer head is compared with the auto recipe of this release.
+RELEASE = "e2ac17a3"
+MULTILAYER = "--recipe auto --head multilayer"
 SPEED_RESULTS = {
     "Zen 3, fp32": "amd-epyc-2-cores-fp32",
     "Xeon, fp32": "intel-xeon-processor-2-00ghz-2-cores-fp32",
@@ -51,6 +54,7 @@ DATA_SETS = {
     "faces": "facial expressions",
     "fruit": "fruit in shops",
     "groceries": "packaged groceries",
+    "kana": "handwritten hiragana",
     "magnets": "defects of magnetic tiles",
     "numerals": "handwritten Thai digits",
     "scans": "brain tumours in MRI",
@@ -58,6 +62,11 @@ DATA_SETS = {
     "skin": "skin lesions",
     "sperm": "sperm heads",
     "spoken": "spectrograms of spoken digits",
+    "steel": "defects of steel sheets",
+    "toys": "toys and fruit, with groups",
+    "ultrasound": "breast ultrasound",
+    "waste": "kinds of waste",
+    "weather": "weather",
 }
 
 
@@ -77,8 +86,8 @@ def summary(name: str) -> Any:
     return tomllib.loads((BENCHMARKS / "summaries.toml").read_text())[name]
 
 
-def accuracy_results() -> dict[str, dict[str, Any]]:
-    """Returns the results of the auto recipe and of both peers, by set and method.
+def stored_results(revision: str, method: str) -> dict[str, dict[str, Any]]:
+    """Returns the results of a revision and of both peers by set and method, for the sets on which `method` has run.
 
     A peer's result is taken from the file of experiments only if the main file has none.
     """
@@ -87,13 +96,21 @@ def accuracy_results() -> dict[str, dict[str, Any]]:
     for line in (line for file in files for line in file.read_text().splitlines()):
         result = json.loads(line)
         job = result["job"]
-        if job["revision"] in (None, REVISION):
+        if job["revision"] in (None, revision):
             by_set.setdefault(job["set"], {})[job["method"]] = result
-    return {name: methods for name, methods in sorted(by_set.items()) if "--recipe auto" in methods}
+    return {name: methods for name, methods in sorted(by_set.items()) if method in methods}
+
+
+def accuracy_results() -> dict[str, dict[str, Any]]:
+    return stored_results(REVISION, "--recipe auto")
+
+
+def better_peer(methods: dict[str, Any]) -> float:
+    return float(max(methods["probe"]["points"], methods["script"]["points"]))
 
 
 def lead(methods: dict[str, Any]) -> float:
-    return float(methods["--recipe auto"]["points"] - max(methods["probe"]["points"], methods["script"]["points"]))
+    return float(methods["--recipe auto"]["points"] - better_peer(methods))
 
 
 def accuracy() -> str:
@@ -105,6 +122,49 @@ def accuracy() -> str:
         rows.append([DATA_SETS[name], *points, signed(lead(methods)), f"{seconds:.0f}"])
     rows.append(["mean", "", "", "", mean_and_error([lead(methods) for methods in results.values()]), ""])
     return markdown(["Test accuracy in %", "Probe", "Script", "`--recipe auto`", "Lead", "CPU seconds"], rows)
+
+
+def multilayer_results() -> dict[str, tuple[float, Any, Any]]:
+    """Returns for each set the points of the better peer, and the results of the release's recipe and of the head."""
+    released = stored_results(RELEASE, "--recipe auto")
+    return {
+        name: (better_peer(methods), released[name]["--recipe auto"], methods[MULTILAYER])
+        for name, methods in stored_results("440bf694", MULTILAYER).items()
+    }
+
+
+def multilayer_gains() -> list[float]:
+    return [head["points"] - recipe["points"] for _, recipe, head in multilayer_results().values()]
+
+
+def multilayer_costs() -> list[float]:
+    results = multilayer_results().values()
+    return [head["outcome"]["cpu_seconds"] / recipe["outcome"]["cpu_seconds"] for _, recipe, head in results]
+
+
+def multilayer() -> str:
+    results, gains, costs = multilayer_results(), multilayer_gains(), multilayer_costs()
+    leads = [head["points"] - peer for peer, _, head in results.values()]
+    rows = []
+    for (name, (peer, recipe, head)), over_peer, gain, cost in zip(results.items(), leads, gains, costs, strict=True):
+        points = [f"{value:.1f}" for value in (peer, recipe["points"], head["points"])]
+        seconds = f"{head['outcome']['cpu_seconds']:.0f}"
+        rows.append([DATA_SETS[name], *points, signed(over_peer), signed(gain), seconds, f"{cost:.2f}"])
+    cost_with_error = f"{mean(costs):.2f} ± {stdev(costs) / len(costs) ** 0.5:.2f}"
+    rows.append(["mean", "", "", "", mean_and_error(leads), mean_and_error(gains), "", cost_with_error])
+    header = ["Test accuracy in %", "Baseline", "Recipe", "Head", "Against baseline", "Against recipe"]
+    return markdown([*header, "CPU seconds", "Share of the recipe's"], rows)
+
+
+def multilayer_scale() -> str:
+    def cell(run: dict[str, float]) -> str:
+        return f"{run['accuracy']:.1f} %, {run['seconds']} s, {run['mb']:,} MB"
+
+    rows = [
+        [f"{row['images']:,}", cell(row["probe"]), cell(row["multilayer"])]
+        for row in summary("multilayer_scale")["rows"]
+    ]
+    return markdown(["Images", "`--head probe`", "`--head multilayer`"], rows)
 
 
 def review_result() -> Any:
@@ -235,7 +295,10 @@ def students() -> str:
 
 TABLES: dict[str, Callable[[], str]] = {
     table.__name__: table
-    for table in (recovery, scaling, host, host_steps, large_job, accuracy, label_errors, training, inference, students)
+    for table in (
+        *(recovery, scaling, host, host_steps, large_job, accuracy, multilayer, multilayer_scale, label_errors),
+        *(training, inference, students),
+    )
 }
 
 
@@ -250,6 +313,8 @@ def headlines() -> list[str]:
         f"{100 * share_of_the_loader():.0f} % of the CPU time of PyTorch's DataLoader",
         f"{errors_at_the_front()} of the {planted} wrong training labels into the first {planted} places",
         f"lead of {mean_and_error(leads).removeprefix('+')} points",
+        f"{100 * mean(multilayer_costs()):.0f} % of the CPU time",
+        f"{mean_and_error(multilayer_gains())} points",
         f"{speed_ratio('Xeon, fp32'):.1f} to {speed_ratio('Zen 3, fp32'):.1f} times as fast",
         f"lead was only {speed_ratio('Zen 5, bf16'):.1f}",
         f"{-mean(distances):.1f} points on average, and {-min(distances):.1f} at worst",

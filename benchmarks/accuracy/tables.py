@@ -96,7 +96,8 @@ def choice(result: Result) -> str:
     decision = result.outcome.decisions[-1]
     if not (chosen := decision.get("choice")):
         return str(decision["model"])
-    return f"{'fine-tuning' if chosen.get('fine_tuning') else 'probe'} of {chosen['model']}, {chosen['image_size']} px"
+    method = "fine-tuning" if chosen.get("fine_tuning") else "multilayer head" if chosen.get("multilayer") else "probe"
+    return f"{method} of {chosen['model']}, {chosen['image_size']} px"
 
 
 def seeds_cell(results: list[Result]) -> str:

@@ -1,6 +1,7 @@
 """`head="multilayer"`: the exports and the model card's lines must agree with `predict`."""
 
 import re
+import runpy
 
 import numpy as np
 import onnxruntime
@@ -43,7 +44,7 @@ def exported(run, pixels, name, **options):
 
 
 @pytest.mark.parametrize("model", ["resnet18", "vit_small_patch14_dinov2"])
-def test_the_onnx_file_and_the_model_card_agree_with_predict(photos, model, monkeypatch):
+def test_the_onnx_file_and_the_model_card_agree_with_predict(photos, model, monkeypatch, tmp_path):
     pixels = images()
     with train(photos, model) as run:
         expected = predicted(run, pixels)
@@ -53,8 +54,9 @@ def test_the_onnx_file_and_the_model_card_agree_with_predict(photos, model, monk
         with pytest.raises(ft.ExportError, match="model-card.md has the lines"):
             run.torch_model()
         monkeypatch.chdir(run.path)
-        lines = {}
-        exec(re.search(r"```python\n(.*?)```", (run.path / "model-card.md").read_text(), re.DOTALL)[1], lines)
+        script = tmp_path / "load.py"
+        script.write_text(re.search(r"```python\n(.*?)```", (run.path / "model-card.md").read_text(), re.DOTALL)[1])
+        lines = runpy.run_path(str(script))
         batch = torch.from_numpy((np.float32(pixels) / 255 - MEAN) / STD).permute(0, 3, 1, 2)
         temperature = float(ft.models.metadata(run.path / "best.safetensors").get("temperature", 1))
         with torch.no_grad():

@@ -8,7 +8,6 @@ use protocol::ImageSize;
 
 use crate::graph::Graph;
 use crate::layer::{Branch, Conv, ConvBn, Layer};
-use crate::readout::Tap;
 
 /// The shape of a network's input, without the batch dimension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +69,19 @@ impl BackboneStage {
             layers,
         }
     }
+}
+
+/// A block whose output a multilayer head reads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Tap {
+    /// The name of the block's module in timm.
+    pub module: String,
+    /// The number of the backbone's layers up to and including the block.
+    pub depth: usize,
+    pub channels: usize,
+    /// The rows and columns of its feature map, or of its patches.
+    pub size: ImageSize,
+    pub has_class_token: bool,
 }
 
 /// How the last feature map becomes one vector.

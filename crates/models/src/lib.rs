@@ -22,10 +22,10 @@ mod role;
 pub mod state_dict;
 mod tensors;
 
-pub use architecture::{Architecture, BackboneStage, InputShape, Pool};
+pub use architecture::{Architecture, BackboneStage, InputShape, Pool, Tap};
 pub use layer::Layer;
 pub use model::{FineTuning, Model, Pretrained};
 pub use protocol::ImageSize;
-pub use readout::{FeatureGroup, Readout, Tap};
+pub use readout::{FeatureGroup, Readout};
 pub use role::Role;
 pub use tensors::{Init, TensorSpec};

@@ -7,9 +7,7 @@
 //! class token (only in a Vision Transformer), mean, maximum, standard deviation, 16 means on a grid of 4 × 4
 //! ```
 
-use protocol::ImageSize;
-
-use crate::architecture::{Architecture, InputShape};
+use crate::architecture::{Architecture, InputShape, Tap};
 use crate::layer::Layer;
 
 /// The number of blocks that a multilayer head taps.
@@ -35,19 +33,6 @@ impl Readout {
             _ => Self::LastLayer,
         }
     }
-}
-
-/// A block whose output a multilayer head reads.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tap {
-    /// The name of the block's module in timm.
-    pub module: String,
-    /// The number of the backbone's layers up to and including the block.
-    pub depth: usize,
-    pub channels: usize,
-    /// The rows and columns of its feature map, or of its patches.
-    pub size: ImageSize,
-    pub has_class_token: bool,
 }
 
 impl Tap {

@@ -53,13 +53,7 @@ pub(super) fn resolve(
     let mut draft = read(&given)?;
     notes.extend(model_file::note(draft.training.model, &given));
     let auto_weights = initial_weights(&mut given, &draft, is_demo, sources, &mut notes);
-    if draft.recipe.needs_pretrained() && !given.is_pretrained() && !asked.has(key::FREEZE) {
-        let sentence = format!(
-            "recipe {} needs pretrained weights, as it freezes the first layers: give --pretrained, or another --recipe",
-            settings::word(&draft.recipe)
-        );
-        return Err(BrokenRule::new(&[key::RECIPE, key::PRETRAINED], sentence).into());
-    }
+    require_weights(draft.recipe, &given, &asked)?;
     let mut adapts_batch = draft.recipe == Preset::Auto;
     if !given.has(key::RECIPE)
         && given.is_pretrained()
@@ -112,6 +106,18 @@ pub(super) fn resolve(
     notes.extend(unbalanced(&config));
     notes.extend(batch::uneven_groups(&config));
     Ok((config, notes))
+}
+
+/// Refuses a recipe that would freeze layers with random weights.
+fn require_weights(recipe: Preset, given: &Given, asked: &Given) -> Result<(), ConfigError> {
+    if recipe.needs_pretrained() && !given.is_pretrained() && !asked.has(key::FREEZE) {
+        let sentence = format!(
+            "recipe {} needs pretrained weights, as it freezes the first layers: give --pretrained, or another --recipe",
+            settings::word(&recipe)
+        );
+        return Err(BrokenRule::new(&[key::RECIPE, key::PRETRAINED], sentence).into());
+    }
+    Ok(())
 }
 
 /// Returns a parser of settings that adds the corrected labels and soft targets, which can add or remove images.

@@ -150,7 +150,7 @@ class Settings(TypedDict, total=False):
     warmup_epochs: int | None
     """Linear learning rate warmup over the first N epochs. Command-line default: `0`."""
     head: Literal["random", "fitted", "soft", "probe", "multilayer"] | None
-    """How the classification head is initialized. Command-line default: `random`; `soft` with `transfer`."""
+    """How the head is initialized. Command-line default: `random`; `soft` with `transfer`."""
     refit: bool | None
     """Fit the head of --head probe or multilayer once more on the training and the validation images, and save that
     one, as refit does in scikit-learn's searches. Command-line default: `false`."""

@@ -30,7 +30,7 @@ pub struct Training {
         value_parser = ModelParser { accepts_sources: false }.map(|name| Model::named(&name).unwrap_or_default()))]
     pub model: Model,
 
-    /// How the classification head is initialized. Every kind except random costs one forward pass over the
+    /// How the head is initialized. Every kind except random costs one forward pass over the
     /// training set. Only probe and multilayer replace the rows of a pretrained head that match the classes
     #[arg(long, value_name = "KIND", default_value = "random")]
     pub head: Head,

@@ -127,7 +127,11 @@ impl Progress {
                 let images = count(*samples as usize, "test image");
                 self.announce(format!("evaluating the best weights on {images}"));
             }
-            Fact::Lost { .. } => self.begin("recovering".to_owned()),
+            Fact::Lost { .. } => {
+                // The worker may have joined since the last count, and its loss is a new shortage all the same.
+                self.count_workers(None);
+                self.begin("recovering".to_owned());
+            }
             Fact::Stopping(StopReason::Interrupted) => {
                 self.say(format::stopping(self.sentences));
                 self.stopping = true;

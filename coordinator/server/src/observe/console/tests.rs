@@ -1,8 +1,9 @@
 //! Tests of the console's messages, and of its output to a pipe.
 
 use coordinator_core::Fact;
-use coordinator_core::event::{StopReason, TestFigures};
+use coordinator_core::event::{Location, LossCause, StopReason, TestFigures};
 use coordinator_core::search::{Choice, Trial, TrialKind, TrialResult, TrialScore};
+use coordinator_core::study::RETURN_TIME;
 use report::assessment::Assessment;
 use report::timing::{SpeedUp, StepTime};
 use rundir::record::{JournalEntry, JournalLine};
@@ -11,7 +12,7 @@ use scoring::{Breakdown, Confusion, Evaluation, Metric};
 
 use super::*;
 use crate::assert_contains;
-use crate::observe::fixture::run_without_classes;
+use crate::observe::fixture::{member, run_without_classes};
 use crate::observe::view::RunView;
 
 fn display(out: impl Write + Send + 'static) -> Progress {
@@ -532,4 +533,21 @@ fn a_multi_label_summary_has_a_row_for_each_label() {
     }
     assert!(!text.contains("accura"), "{text}");
     assert!(!text.contains("class"), "{text}");
+}
+
+#[test]
+fn a_worker_that_joins_and_is_lost_between_two_counts_is_asked_for_again() {
+    let mut progress = display(io::sink());
+    progress.ask_for_workers(1, String::new());
+    let lost = Fact::Lost {
+        member: member(0, Some(0)),
+        location: Location::Ending,
+        cause: LossCause::SessionBroke,
+    };
+    progress.update(&lost, &RunView::new(1, 1, Default::default()));
+    progress.count_workers(Some(0));
+    let shortage = progress.shortage.as_mut().unwrap();
+    let later = Instant::now() + RETURN_TIME;
+    let (reason, _) = shortage.observe(Some(0), later).unwrap();
+    assert_eq!(reason.to_string(), "1 more worker");
 }

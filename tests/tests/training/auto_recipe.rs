@@ -389,7 +389,8 @@ fn an_ensemble_takes_a_regression_probe_as_it_was_validated() {
         .map(String::as_str)
         .skip_while(|flag| !flag.starts_with("--task"));
     let sweep = words(
-        "sweep --recipe=probe --model=tiny --device=cpu --workers=2 --refit --vary=image-size=33,36,39 --ensemble=2",
+        "sweep --recipe=probe --model=tiny --device=cpu --precision=fp32 --workers=2 --refit \
+         --vary=image-size=33,36,39 --ensemble=2",
     );
     let arguments = [
         &sweep,

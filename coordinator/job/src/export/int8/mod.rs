@@ -1,7 +1,7 @@
 //! `coordinator export --int8`: quantises the backbone, and measures what that costs on the validation set.
 //!
 //! A worker preprocesses the images, the Python package quantises and runs the model with ONNX Runtime, and
-//! [`verdict`] judges the outputs. The head stays in float32, so a probe that has been refitted to the validation images
+//! `verdict` judges the outputs. The head stays in float32, so a probe that has been refitted to the validation images
 //! is measured with its earlier head, and is written with its final one.
 
 mod agreement;

@@ -28,7 +28,7 @@ EXCERPTS = {
     "findings": r"^image analysis.*?\n(?=\n)",
     "review": r"^review: .*",
     "corrections": r"^since the review.*",
-    "student": r"^finished .*",
+    "student": r"^(finished|stopped) after .*",
 }
 
 

@@ -20,8 +20,8 @@ README = BENCHMARKS.parent / "README.md"
 TABLE = re.compile(r"^(<!-- table: (?P<name>\w+) -->\n\n)(?:\|.*\n)*", re.MULTILINE)
 
 # The revision whose accuracy the page shows.
-REVISION = "771fd154"
-# The multilayer head is compared with the auto recipe of this release.
+REVISION = "440bf694"
+# On held-out sets, the multilayer head is compared with the auto recipe of this release.
 RELEASE = "e2ac17a3"
 MULTILAYER = "--recipe auto --head multilayer"
 SPEED_RESULTS = {
@@ -124,26 +124,27 @@ def accuracy() -> str:
     return markdown(["Test accuracy in %", "Probe", "Script", "`--recipe auto`", "Lead", "CPU seconds"], rows)
 
 
-def multilayer_results() -> dict[str, tuple[float, Any, Any]]:
-    """Returns for each set the points of the better peer, and the results of the release's recipe and of the head."""
-    released = stored_results(RELEASE, "--recipe auto")
+def multilayer_results(revision: str) -> dict[str, tuple[float, Any, Any]]:
+    """Returns the points of the better peer and the results of the recipe and of the head, for each set on which the
+    auto recipe of `revision` has run."""
+    heads = stored_results(REVISION, MULTILAYER)
     return {
-        name: (better_peer(methods), released[name]["--recipe auto"], methods[MULTILAYER])
-        for name, methods in stored_results("440bf694", MULTILAYER).items()
+        name: (better_peer(methods), methods["--recipe auto"], heads[name][MULTILAYER])
+        for name, methods in stored_results(revision, "--recipe auto").items()
     }
 
 
-def multilayer_gains() -> list[float]:
-    return [head["points"] - recipe["points"] for _, recipe, head in multilayer_results().values()]
+def multilayer_gains(revision: str) -> list[float]:
+    return [head["points"] - recipe["points"] for _, recipe, head in multilayer_results(revision).values()]
 
 
-def multilayer_costs() -> list[float]:
-    results = multilayer_results().values()
+def multilayer_costs(revision: str) -> list[float]:
+    results = multilayer_results(revision).values()
     return [head["outcome"]["cpu_seconds"] / recipe["outcome"]["cpu_seconds"] for _, recipe, head in results]
 
 
-def multilayer() -> str:
-    results, gains, costs = multilayer_results(), multilayer_gains(), multilayer_costs()
+def multilayer_against(revision: str) -> str:
+    results, gains, costs = multilayer_results(revision), multilayer_gains(revision), multilayer_costs(revision)
     leads = [head["points"] - peer for peer, _, head in results.values()]
     rows = []
     for (name, (peer, recipe, head)), over_peer, gain, cost in zip(results.items(), leads, gains, costs, strict=True):
@@ -154,6 +155,14 @@ def multilayer() -> str:
     rows.append(["mean", "", "", "", mean_and_error(leads), mean_and_error(gains), "", cost_with_error])
     header = ["Test accuracy in %", "Baseline", "Recipe", "Head", "Against baseline", "Against recipe"]
     return markdown([*header, "CPU seconds", "Share of the recipe's"], rows)
+
+
+def multilayer() -> str:
+    return multilayer_against(RELEASE)
+
+
+def multilayer_development() -> str:
+    return multilayer_against(REVISION)
 
 
 def multilayer_scale() -> str:
@@ -296,8 +305,8 @@ def students() -> str:
 TABLES: dict[str, Callable[[], str]] = {
     table.__name__: table
     for table in (
-        *(recovery, scaling, host, host_steps, large_job, accuracy, multilayer, multilayer_scale, label_errors),
-        *(training, inference, students),
+        *(recovery, scaling, host, host_steps, large_job, accuracy),
+        *(multilayer, multilayer_development, multilayer_scale, label_errors, training, inference, students),
     )
 }
 
@@ -313,8 +322,9 @@ def headlines() -> list[str]:
         f"{100 * share_of_the_loader():.0f} % of the CPU time of PyTorch's DataLoader",
         f"{errors_at_the_front()} of the {planted} wrong training labels into the first {planted} places",
         f"lead of {mean_and_error(leads).removeprefix('+')} points",
-        f"{100 * mean(multilayer_costs()):.0f} % of the CPU time",
-        f"{mean_and_error(multilayer_gains())} points",
+        f"{100 * mean(multilayer_costs(RELEASE)):.0f} % of the CPU time",
+        f"{mean_and_error(multilayer_gains(RELEASE))} points",
+        f"lost {-min(multilayer_gains(REVISION)):.1f} points",
         f"{speed_ratio('Xeon, fp32'):.1f} to {speed_ratio('Zen 3, fp32'):.1f} times as fast",
         f"lead was only {speed_ratio('Zen 5, bf16'):.1f}",
         f"{-mean(distances):.1f} points on average, and {-min(distances):.1f} at worst",

@@ -40,7 +40,8 @@ class Students(Scenario):
     def test_the_test_figures_follow_an_ensemble(self) -> None:
         flags = ("--model=tiny", "--pretrained=none", "--epochs=2", "--test-fraction=0.2", "--validation-fraction=0.4")
         machine = self.machine()
-        machine.run("sweep", *DEMO, *flags, "--vary=seed=1,2,3", f"--run-dir={self.url}")
+        # Whether an ensemble of such weak models lowers the loss depends on the rounding.
+        machine.run("sweep", *DEMO, *flags, "--precision=fp32", "--vary=seed=1,2,3", f"--run-dir={self.url}")
         own = store().request("GET", f"{self.key}/test.json")
         self.assertIn("ensemble: test accuracy", machine.run("ensemble", self.url))
         self.assertIn("validation figures are its winner's", self.machine().run("compare", self.url))

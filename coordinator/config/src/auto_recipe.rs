@@ -163,7 +163,7 @@ pub(super) fn load(
     Ok(loaded)
 }
 
-/// Returns the settings that train only the head of `model`, as far as `given` leaves that open.
+/// Returns the settings of a linear probe on `model`. Apart from the model, values in `given` take precedence.
 fn as_probe(given: &Given, model: Model) -> Given {
     let mut probe = given.clone();
     probe.set(key::MODEL, model.name());

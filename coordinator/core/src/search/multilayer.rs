@@ -8,7 +8,7 @@ use super::{Choice, Constraints, Effort, Space};
 
 /// The side up to which files are small, and the image size of their head.
 const SMALL_SIZE: u32 = 128;
-/// The backbone for larger files, if the search has it.
+/// The backbone for image files above 128 px, if it is among the models of the search.
 const TRANSFORMER: &str = "vit_small_patch14_dinov2";
 /// The image size of a Vision Transformer for larger files. A convolutional network needs the usual size.
 const TRANSFORMER_SIZE: u32 = 168;

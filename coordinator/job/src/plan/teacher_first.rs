@@ -166,7 +166,7 @@ fn needs_teacher(config: &RunConfig, outputs: usize, output: &Output) -> Result<
         .as_ref()
         .and_then(|selection| selection.constraints);
     if constraints.is_some_and(|constraints| constraints.tries_multilayer) {
-        // That head is the largest that the search may choose.
+        // The search may choose a multilayer head, which is larger than the ordinary one, so assume its size.
         for candidate in &mut candidates {
             candidate.training.head = Head::Multilayer;
         }

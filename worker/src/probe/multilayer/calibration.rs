@@ -4,7 +4,7 @@
 use protocol::Objective;
 use tch::{Kind, Reduction, Tensor};
 
-/// The bounds of the scale's natural logarithm.
+/// The bounds of the natural logarithm of the inverse temperature, which multiplies the outputs.
 const LOG_SCALES: [f64; 2] = [-1.0, 4.5];
 /// The bound of a label's offset, which has to cancel the largest scale.
 const MAX_OFFSET: f64 = 128.0;

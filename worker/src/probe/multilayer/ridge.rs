@@ -9,7 +9,7 @@ use worker_control::TrainError;
 
 use super::Proceed;
 
-/// The square of the constant input whose weight is the bias. A large one leaves the bias almost without a penalty.
+/// The square of scikit-learn's `intercept_scaling`. A large value leaves the bias almost without an L2 penalty.
 const SQUARED_INTERCEPT: f64 = 10.0;
 /// The number of samples in one step of the work.
 const STEP_SAMPLES: i64 = 2048;

@@ -219,12 +219,14 @@ groups:
           runbook: No action needed. metrics.jsonl in the run directory has all epochs, curves.png shows them.
 
       - alert: FinetuneGpuXid
-        # DCGM's gauge keeps the last error: one that was there 15 minutes ago is not new.
+        # DCGM's gauge keeps the last error: one that was there 15 minutes ago is not new. On Kubernetes,
+        # the series has further labels while a pod holds the GPU, so only the UUID identifies it.
         expr: >
           finetune_worker_info{gpu_uuid!=""}
           * on (gpu_uuid) group_left ()
           max by (gpu_uuid) (label_replace(
-            DCGM_FI_DEV_XID_ERRORS > 0 unless DCGM_FI_DEV_XID_ERRORS == DCGM_FI_DEV_XID_ERRORS offset 15m,
+            max by (UUID) (DCGM_FI_DEV_XID_ERRORS) > 0
+            unless max by (UUID) (DCGM_FI_DEV_XID_ERRORS) == max by (UUID) (DCGM_FI_DEV_XID_ERRORS offset 15m),
             "gpu_uuid", "$1", "UUID", "(.+)"
           ))
         labels:

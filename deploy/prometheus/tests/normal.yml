@@ -31,9 +31,10 @@ tests:
       # A step of 5 s with 1 s of data wait, more at first.
       - { series: 'finetune_step_duration_seconds_sum{job="finetune", instance="c:9095", rank="0"}', values: '0x19 60+60x39 2400x19 2460+60x22 stale' }
       - { series: 'finetune_phase_duration_seconds_sum{job="finetune", instance="c:9095", rank="0", phase="data_wait"}', values: '0x19 30+30x4 180+12x34 588x19 600+12x22 stale' }
-      # A GPU with an old error, whose worker joins at minute 18.
+      # A GPU with an old error, whose worker joins at minute 18. From minute 17 on, the exporter names its pod.
       - { series: 'finetune_worker_info{job="finetune", instance="c:9095", rank="0", host="a", device="cuda:0", gpu_uuid="GPU-1"}', values: '_x17 1x85 stale' }
-      - { series: 'DCGM_FI_DEV_XID_ERRORS{job="dcgm", instance="a:9400", gpu="0", UUID="GPU-1"}', values: '13x160' }
+      - { series: 'DCGM_FI_DEV_XID_ERRORS{job="dcgm", instance="a:9400", gpu="0", UUID="GPU-1"}', values: '13x16 stale' }
+      - { series: 'DCGM_FI_DEV_XID_ERRORS{job="dcgm", instance="a:9400", gpu="0", UUID="GPU-1", namespace="n", pod="worker-0", container="worker"}', values: '_x17 13x143' }
     promql_expr_test:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 18m, exp_samples: [] }
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 21m, exp_samples: [] }

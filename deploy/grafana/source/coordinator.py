@@ -3,7 +3,6 @@
 from source.panels import COUNT, DASHED, fixed, graph, limits, named, number, row
 from source.queries import Q, counted
 
-OWN = '{job="finetune"}'
 FAILED = 'grpc_server_handled_total{grpc_code!="OK"}'
 BUSY = "rate(finetune_driver_busy_seconds_total[1m])"
 
@@ -60,15 +59,15 @@ CALLS = row(
 PROCESS = row(
     "Process",
     graph("Memory", "bytes", "Resident memory of the coordinator.",
-          Q(f"process_resident_memory_bytes{OWN}", "resident"), min=0, width=8),
+          Q("process_resident_memory_bytes", "resident"), min=0, width=8),
     graph("CPU cores", "none", "Processor time per second, of all threads.",
-          Q(f"rate(process_cpu_seconds_total{OWN}[1m])", "in use"), min=0, decimals=2, width=8),
+          Q("rate(process_cpu_seconds_total[1m])", "in use"), min=0, decimals=2, width=8),
     graph("Open files", "none", "Files and connections; each worker has one connection.",
-          Q(f"process_open_fds{OWN}", "open"), min=0, width=8),
+          Q("process_open_fds", "open"), min=0, width=8),
     graph("Time of a scrape", "s", "How long Prometheus waits for /metrics.",
-          Q(f"scrape_duration_seconds{OWN}", "scrape"), min=0),
+          Q("scrape_duration_seconds", "scrape"), min=0),
     graph("Series in a scrape", "none", "Grows with the number of ranks.",
-          Q(f"scrape_samples_scraped{OWN}", "series"), min=0),
+          Q("scrape_samples_scraped", "series"), min=0),
 )
 
 ROWS = (NOW, DRIVER, CALLS, PROCESS)

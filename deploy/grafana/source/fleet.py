@@ -170,7 +170,7 @@ GPUS = row(
         "rank {{rank}}"), legend=False, min=0, **more)
       for title, unit, about, metric, more in (
           ("Utilisation", "percent", "Part of the time in which the GPU computes.", "DCGM_FI_DEV_GPU_UTIL", {"max": 100}),
-          ("Memory used", "decmbytes", "Memory in use.", "DCGM_FI_DEV_FB_USED", {}),
+          ("Memory used", "mbytes", "Memory in use.", "DCGM_FI_DEV_FB_USED", {}),
           ("Temperature", "celsius", "A GPU that is too hot lowers its clock.", "DCGM_FI_DEV_GPU_TEMP", {}),
           ("Power", "watt", "Power draw.", "DCGM_FI_DEV_POWER_USAGE", {}))),
     graph("Last XID error", "none",

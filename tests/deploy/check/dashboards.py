@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
 
 from common import DEPLOY, TARGET, Skipped, check, complaints, known_flags, output
@@ -43,3 +44,17 @@ def panels_are_explained():
                     yield f"{place} names --{flag}, which coordinator does not have"
                 if not panel["targets"]:
                     yield f"{place} has no query"
+
+
+@check
+def panels_fit_their_sources() -> Iterator[str]:
+    """Dashboards: no query depends on the name of the scrape job, and DCGM's memory has its unit."""
+    for path in DASHBOARDS:
+        for each in json.loads(path.read_text())["panels"]:
+            for panel in [each] if each["type"] != "row" else each["panels"]:
+                place = f"{path.name}: {panel['title']}"
+                queries = " ".join(target["expr"] for target in panel["targets"])
+                if re.search(r'\bjob=~?"', queries):
+                    yield f"{place} selects a job, which the Prometheus Operator names after the Service"
+                if "DCGM_FI_DEV_FB_" in queries and panel["fieldConfig"]["defaults"]["unit"] != "mbytes":
+                    yield f"{place} shows MiB, whose unit in Grafana is mbytes"

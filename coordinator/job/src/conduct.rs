@@ -9,30 +9,32 @@
 //! a limit          the stages of --recipe auto in RUN-teacher ─▶ those of --teacher in RUN
 //! ```
 //!
-//! One process runs all stages, so the addresses, the live page and the remote workers last through them.
+//! One process runs all stages, so the addresses, the live page and the remote workers last through them. So do the
+//! locks of its run directories.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::sync::Arc;
 
 use coordinator_config::{RunConfig, TrainArgs};
 use coordinator_core::event::StopReason;
 use coordinator_core::plan::{Plan, Subject, Task};
 use coordinator_server::observe::stages::Stages;
 use mirror::Session;
-use rundir::{ENSEMBLE, StoredRun};
+use rundir::journal::Revision;
+use rundir::{ENSEMBLE, Lock, RunStore, StoreError, StoredRun};
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
 use crate::inference::workers::WorkerArgs;
 use crate::output::{Output, print};
 use crate::plan::{self, Start, teacher_first};
-use crate::request::{JobRequest, RunArguments};
+use crate::request::{JobRequest, RunArguments, directory_to_resume};
 use crate::resources::Resources;
 use crate::run::active::{ActiveRun, Next};
 use crate::stages::teaching::Student;
 use crate::stages::{ensemble, export, paired, test};
 use crate::stored::remote;
-use crate::stored::run_change::change_run;
+use crate::stored::run_change::OwnedRun;
 
 /// Starts or resumes the job that `arguments` describe. The job prints its own error, in the log format of its settings.
 pub fn run(arguments: TrainArgs, output: &Output) -> Result<ExitCode, Failure> {
@@ -44,6 +46,8 @@ pub fn run(arguments: TrainArgs, output: &Output) -> Result<ExitCode, Failure> {
         resources: None,
         lease: None,
         work: Work::Nothing,
+        training: None,
+        teacher: None,
     };
     let runtime = tokio::runtime::Runtime::new().map_err(Failure::internal)?;
     Ok(runtime.block_on(async {
@@ -65,6 +69,10 @@ struct Conductor {
     /// The lease of the current run, if that is in a bucket and has not ended.
     lease: Option<Session>,
     work: Work,
+    /// The lock of the current run, until its training has ended.
+    training: Option<Arc<Lock>>,
+    /// The teacher that this job has trained, whose candidates the export of its student reads.
+    teacher: Option<OwnedRun>,
 }
 
 /// What the next stage works on.
@@ -74,8 +82,8 @@ enum Work {
     Student(Box<Student>),
     /// A run whose directory is open and locked.
     Active(Box<ActiveRun>),
-    /// A run that has ended, with its settings. Its directory is free.
-    Trained(Box<RunConfig>),
+    /// A run that has ended, with its settings.
+    Trained(Box<RunConfig>, OwnedRun),
 }
 
 impl Conductor {
@@ -96,8 +104,9 @@ impl Conductor {
                 (Task::Teaching, Work::Student(student)) => {
                     self.teach(|output| student.teach(output)).await?
                 }
-                (Task::Teaching, Work::Trained(teacher)) => {
-                    self.work = Work::Trained(teacher.clone());
+                (Task::Teaching, Work::Trained(teacher, run)) => {
+                    self.teacher = Some(run.clone());
+                    self.work = Work::Trained(teacher.clone(), run);
                     let arguments = self.arguments.clone();
                     self.teach(move |output| teacher_first::teach(&teacher, arguments, output))
                         .await?
@@ -105,7 +114,7 @@ impl Conductor {
                 (Task::Trials | Task::Comparison | Task::Training, Work::Active(run)) => {
                     self.train(*run).await?
                 }
-                (task, Work::Trained(config)) => self.apply_model(task, config).await?,
+                (task, Work::Trained(config, run)) => self.apply_model(task, config, run).await?,
                 _ => {
                     return Err(Failure::internal(format!(
                         "the stage {} has no run",
@@ -124,6 +133,8 @@ impl Conductor {
     /// Creates or resumes a run, and brings the plan up to date with it.
     async fn open(&mut self, mut run: RunArguments) -> Result<(), Failure> {
         self.lease = remote::open(&mut run.arguments, &self.output).await?;
+        let resumed = directory_to_resume(&run.arguments)?;
+        let revision = resumed.as_deref().map(Revision::of).transpose()?;
         let (plan, subject) = plan::stored(&run, self.stages.plan())?;
         if subject == Subject::Teacher || plan.trains_teacher() {
             teacher_first::halve_time(&mut run.arguments)?;
@@ -131,14 +142,17 @@ impl Conductor {
         self.arguments = run.arguments.clone();
         let mut request = JobRequest::of(run.arguments.clone())?;
         request.ensemble = request.ensemble.or(plan.ensemble_size);
+        let former = request.former_address()?;
         if request.ended.is_some() {
-            return self.open_trained(request, plan, subject).await;
+            return self
+                .open_trained(request, revision, former, plan, subject)
+                .await;
         }
+        let store = reopen(&request, revision)?;
         let uploads = self.lease.as_ref().map(Session::watch);
-        let resources = self
-            .acquire(&request.config, request.former_address()?)
-            .await?;
-        let active = ActiveRun::open(request, run, plan, subject, uploads, resources)?;
+        let resources = self.acquire(&request.config, former).await?;
+        let active = ActiveRun::open(request, store, run, plan, subject, uploads, resources)?;
+        self.training = Some(active.store().lock());
         self.work = Work::Active(Box::new(active));
         Ok(())
     }
@@ -147,9 +161,14 @@ impl Conductor {
     async fn open_trained(
         &mut self,
         request: JobRequest,
+        revision: Option<Revision>,
+        former: Option<SocketAddr>,
         mut plan: Plan,
         subject: Subject,
     ) -> Result<(), Failure> {
+        let store = reopen(&request, revision)?;
+        let run = store.map(|store| OwnedRun::keep(store.lock()));
+        let run = run.ok_or_else(|| Failure::internal("a new run has ended"))??;
         plan::complete(&mut plan, subject, &request)?;
         let end = StoredRun::read(&request.config.run_dir)?.record.end();
         let has_diverged = end == Some(StopReason::NonFiniteLoss);
@@ -161,7 +180,6 @@ impl Conductor {
             // The user expects more training, and is told which setting would allow it.
             request.resumed()?;
         }
-        let former = request.former_address()?;
         if let Some(lease) = self.lease.take() {
             let patience = self.arguments.upload_timeout;
             remote::close(lease, Ok(ExitCode::Success), patience, &self.output).await?;
@@ -172,7 +190,7 @@ impl Conductor {
         } else {
             self.stages.change(|current| *current = plan);
             self.acquire(&request.config, former).await?;
-            self.work = Work::Trained(Box::new(request.config));
+            self.work = Work::Trained(Box::new(request.config), run);
         }
         // The first line says how to continue training, which does not concern a job with stages left.
         let lines = request.ended.iter().flatten().skip(usize::from(!is_over));
@@ -207,11 +225,13 @@ impl Conductor {
         &mut self,
         teach: impl FnOnce(&Output) -> Result<(RunArguments, String), Failure> + Send + 'static,
     ) -> Result<ExitCode, Failure> {
-        let Some((student, result)) = self.in_background(teach).await? else {
+        let Some((mut student, result)) = self.in_background(teach).await? else {
             return Ok(ExitCode::Interrupted);
         };
         self.stages.change(|plan| plan.finish(result));
         self.work = Work::Nothing;
+        // A run that has appeared under the name of a new student belongs to another job.
+        student.arguments.resume_if_exists &= student.taught.is_none();
         self.open(student).await?;
         Ok(ExitCode::Success)
     }
@@ -222,7 +242,11 @@ impl Conductor {
         let resources = resources.ok_or_else(|| Failure::internal("the job has no servers"))?;
         match run.advance(resources, &mut self.lease).await? {
             Next::Active(run) => self.work = Work::Active(run),
-            Next::Trained(config) => self.work = Work::Trained(config),
+            Next::Trained(config) => {
+                let lock = self.training.take();
+                let lock = lock.ok_or_else(|| Failure::internal("the run has no lock"))?;
+                self.work = Work::Trained(config, OwnedRun::keep(lock)?);
+            }
             Next::Stopped(code) => return Ok(code),
         }
         Ok(ExitCode::Success)
@@ -233,12 +257,12 @@ impl Conductor {
         &mut self,
         task: Task,
         config: Box<RunConfig>,
+        run: OwnedRun,
     ) -> Result<ExitCode, Failure> {
-        self.work = Work::Trained(config.clone());
+        self.work = Work::Trained(config.clone(), run.clone());
         let plan = self.stages.plan();
         let ensemble_file = config.run_dir.join(ENSEMBLE);
         let work = move |output: &Output| {
-            let run = location(&config);
             let workers = WorkerArgs::of_job(&config);
             let result = match (task, plan.ensemble_size) {
                 (Task::Ensemble, size @ Some(_)) => {
@@ -246,7 +270,7 @@ impl Conductor {
                 }
                 (Task::Test, _) => match test::run(&run, &workers, output)? {
                     // No ensemble has replaced the best weights, whose test the summary has shown.
-                    None => return test::of_best_weights(&run),
+                    None => return test::of_best_weights(&run.location()),
                     scored => scored,
                 },
                 (Task::Export, _) => {
@@ -299,23 +323,37 @@ impl Conductor {
         match &self.work {
             Work::Active(run) => Ok(run.store().write_plan(&plan)?),
             // A run in a bucket takes its lease only for a change.
-            Work::Trained(config)
+            Work::Trained(config, run)
                 if rundir::plan::read(&config.run_dir)?.as_ref() != Some(&plan) =>
             {
-                let run = location(config);
-                let write = move || change_run(&run, |store| Ok(store.write_plan(&plan)?));
+                let run = run.clone();
+                let write = move || run.change(|store| Ok(store.write_plan(&plan)?));
                 tokio::task::spawn_blocking(write)
                     .await
                     .map_err(Failure::internal)?
             }
+            Work::Trained(_, run) => run.check(),
             _ => Ok(()),
         }
     }
 
-    /// Releases the lease and stops the servers of a job that has `ended`.
+    /// Fails if the directory of the current run has been removed or renamed.
+    fn check_directory(&self) -> Result<(), Failure> {
+        match (&self.work, &self.training) {
+            (Work::Trained(_, run), _) => run.check(),
+            (_, Some(lock)) => Ok(lock.directory().checked().map(drop)?),
+            _ => Ok(()),
+        }
+    }
+
+    /// Releases the locks and the lease, and stops the servers of a job that has `ended`.
     async fn close(&mut self, mut ended: Result<ExitCode, Failure>) -> Result<ExitCode, Failure> {
         self.stages.change(Plan::stop);
-        if let Work::Trained(config) = &self.work {
+        if !matches!(ended, Ok(ExitCode::Success)) {
+            // Any other error is only a consequence.
+            ended = self.check_directory().and(ended);
+        }
+        if let Work::Trained(config, run) = &self.work {
             let is_interrupted = matches!(ended, Ok(ExitCode::Interrupted));
             if is_interrupted {
                 self.output.note(&format!(
@@ -324,11 +362,12 @@ impl Conductor {
                 ));
             }
             // In a bucket, an interrupted stage may still hold the lease.
-            if ended.is_err() || is_interrupted && !bucket::is_url(location(config)) {
+            if ended.is_err() || is_interrupted && !bucket::is_url(run.location()) {
                 // How the job has ended matters more than an error here.
                 let _ = self.store_plan().await;
             }
         }
+        (self.work, self.training, self.teacher) = (Work::Nothing, None, None);
         if let Some(lease) = self.lease.take() {
             ended = remote::close(lease, ended, self.arguments.upload_timeout, &self.output).await;
         }
@@ -341,7 +380,17 @@ impl Conductor {
     }
 }
 
-/// Returns the directory or the URL of a run.
-fn location(config: &RunConfig) -> PathBuf {
-    bucket::cache::origin(&config.run_dir)
+/// Locks the run that the `request` resumes, if it does. The request has been resolved without the lock, from the files
+/// of this `revision`.
+fn reopen(request: &JobRequest, revision: Option<Revision>) -> Result<Option<RunStore>, Failure> {
+    if request.resume.is_none() {
+        return Ok(None);
+    }
+    let store = RunStore::open(&request.config.run_dir)?;
+    let name = bucket::cache::origin(store.root());
+    match revision {
+        Some(revision) => revision.check(store.root(), &name)?,
+        None => return Err(StoreError::NotEmpty { path: name }.into()),
+    }
+    Ok(Some(store))
 }

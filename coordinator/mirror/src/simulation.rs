@@ -82,7 +82,7 @@ impl Coordinator {
             true => RunStore::create(root)?,
             false => rundir::verify(root).and_then(|()| RunStore::open(root))?,
         };
-        let (mut journal, version) = (Journal::open(root)?, String::new());
+        let (mut journal, version) = (Journal::open(store.directory())?, String::new());
         if is_new {
             let run_id = "run".to_owned();
             journal.append(JournalEntry::Started {

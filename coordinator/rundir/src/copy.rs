@@ -60,6 +60,7 @@ impl RunStore {
         // A run writes its weights after their epoch, and an epoch after its details, so these reads fit each other.
         let weights = open_weights(source)?;
         let metrics = read_if_there(&source.join(METRICS))?;
+        self.directory().checked()?;
         self.checkpoints().discard_after(Position::start_of(0))?;
         self.copy_data(source)?;
         let mut names = [source, &self.root]
@@ -110,7 +111,7 @@ impl RunStore {
 
     /// Copies the newest checkpoint of the run in `source`, whose results this run has and which is not training.
     pub fn copy_checkpoint(&self, source: &Path) -> Result<(), StoreError> {
-        let checkpoints = Checkpoints::open(source);
+        let checkpoints = Checkpoints::open(&self.directory().resolve(source)?);
         let epochs = self.epochs.len() as u32;
         let mut newest = checkpoints.newest(epochs)?.checkpoint;
         if StoredRun::read(source)?.record.end() == Some(StopReason::NonFiniteLoss) {
@@ -136,6 +137,7 @@ impl RunStore {
 
     /// Gives a file these `contents` unless it has them, or removes it if there are none.
     fn replace(&self, name: &str, contents: Option<&[u8]>) -> Result<(), StoreError> {
+        self.directory().checked()?;
         let Some(bytes) = contents else {
             return declare::remove_files(&self.root, &[name]);
         };

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::directory::link_in;
 use crate::journal::EVENTS;
 use crate::{CONFIG, METRICS};
 
@@ -23,6 +24,14 @@ pub enum StoreError {
         "the run in {path} is still active: another coordinator is using it; stop that coordinator first"
     )]
     Active { path: PathBuf },
+    #[error(
+        "the run directory {path} has been removed, renamed or replaced while this job was using it; if it has another name now, resume it under that name"
+    )]
+    Lost { path: PathBuf },
+    #[error(
+        "another coordinator has continued or replaced the run in {path} meanwhile, so nothing was stored; repeat the command"
+    )]
+    Overtaken { path: PathBuf },
     #[error(
         "the file system of {path} cannot {operation}, which a run needs; if it is a mounted bucket, name the bucket itself, as in --run-dir s3://BUCKET/PATH"
     )]
@@ -72,7 +81,7 @@ pub enum StoreError {
 impl StoreError {
     /// Returns the error for a directory without [`CONFIG`].
     pub fn not_a_run(root: &Path) -> Self {
-        let path = root.to_owned();
+        let path = shown(root);
         Self::lost_settings(root).unwrap_or(Self::NotARun { path })
     }
 
@@ -85,27 +94,27 @@ impl StoreError {
 
     pub fn damaged(path: &Path, what: impl ToString) -> Self {
         Self::Damaged {
-            path: path.to_owned(),
+            path: shown(path),
             what: what.to_string(),
         }
     }
 
     pub(super) fn damaged_line(path: &Path, line: usize, what: impl ToString) -> Self {
-        let (path, what) = (path.to_owned(), what.to_string());
+        let (path, what) = (shown(path), what.to_string());
         Self::DamagedLine { path, line, what }
     }
 
     pub(super) fn read(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| Self::Read {
-            path: path.to_owned(),
+            path: shown(path),
             source,
         }
     }
 
     pub(super) fn write(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| Self::Write {
-            path: path.to_owned(),
-            source,
+            path: shown(path),
+            source: with_shown_path(source, path),
         }
     }
 
@@ -115,4 +124,23 @@ impl StoreError {
             source,
         }
     }
+}
+
+/// Returns the path by which the user knows a file in an open [`Directory`](crate::Directory).
+pub(crate) fn shown(path: &Path) -> PathBuf {
+    let Some((link, target)) = link_in(path) else {
+        return path.to_owned();
+    };
+    let below = path.components().skip(link.components().count());
+    target.components().chain(below).collect()
+}
+
+/// Does the same for the temporary file beside `path` that an `error` may name.
+fn with_shown_path(error: io::Error, path: &Path) -> io::Error {
+    let Some((link, target)) = link_in(path).filter(|_| error.get_ref().is_some()) else {
+        return error;
+    };
+    let text = error.to_string();
+    let text = text.replace(&*link.to_string_lossy(), &target.to_string_lossy());
+    io::Error::new(error.kind(), text)
 }

@@ -5,11 +5,12 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use super::{
-    BEST_WEIGHTS, Checksum, DELIVERED, Delivered, ENSEMBLE, StoreError, VALIDATED_HEADS,
-    file_names, header, if_there,
+    BEST_WEIGHTS, Checksum, DELIVERED, Delivered, Directory, ENSEMBLE, RunStore, StoreError,
+    VALIDATED_HEADS, file_names, header, if_there,
 };
 use crate::checksums::declare;
 use crate::delivered::restore_test;
+use crate::error::shown;
 
 /// The folder of the exports of weights that are no longer the best.
 pub const PREVIOUS: &str = "previous-exports";
@@ -63,7 +64,8 @@ pub fn set_aside_onnx(root: &Path) -> Result<bool, StoreError> {
 }
 
 /// Copies the best weights, if there are any, to a free name in [`PREVIOUS`], and returns the path of the copy.
-pub fn keep_best_weights(root: &Path) -> Result<Option<PathBuf>, StoreError> {
+pub fn keep_best_weights(directory: &Directory) -> Result<Option<PathBuf>, StoreError> {
+    let root = directory.checked()?;
     let checksum =
         |path: &Path| if_there(Checksum::of_file(path, u64::MAX)).map_err(StoreError::read(path));
     let best = root.join(BEST_WEIGHTS);
@@ -80,7 +82,7 @@ pub fn keep_best_weights(root: &Path) -> Result<Option<PathBuf>, StoreError> {
     let write = std::fs::create_dir_all(root.join(PREVIOUS))
         .and_then(|()| atomic_file::copy(&File::open(&best)?, &path));
     write.map_err(StoreError::write(&path))?;
-    Ok(Some(path))
+    Ok(Some(shown(&path)))
 }
 
 /// Moves `model.safetensors` to [`PREVIOUS`] if it is from another epoch than the best weights, as an older
@@ -101,6 +103,14 @@ pub(super) fn set_one_aside(root: &Path, name: &str) -> Result<(), StoreError> {
         atomic_file::sync(root)
     };
     declare::removing(root, [name], rename).map_err(StoreError::write(&folder))
+}
+
+impl RunStore {
+    /// Writes an export. It gets no checksum, because the user may replace it.
+    pub fn write_export(&self, name: &str, bytes: &[u8]) -> Result<(), StoreError> {
+        let path = self.directory().checked()?.join(name);
+        atomic_file::write(&path, bytes).map_err(StoreError::write(&path))
+    }
 }
 
 #[cfg(test)]

@@ -10,13 +10,14 @@ use std::path::{Path, PathBuf};
 use coordinator_core::warning::{Warning, one_per_kind};
 use serde::de::IgnoredAny;
 
-use super::{StoreError, json_lines, read_if_there};
+use super::{Checksum, Directory, StoreError, json_lines, read_if_there};
 use crate::record::{JournalEntry, JournalLine, RunRecord};
 
 pub const EVENTS: &str = "events.jsonl";
 
 #[derive(Debug)]
 pub struct Journal {
+    directory: Directory,
     path: PathBuf,
     file: File,
     /// The total length of the complete lines, in bytes.
@@ -24,8 +25,9 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Opens or creates the journal in `run_dir`. Removes an incomplete last line left by a crash.
-    pub fn open(run_dir: &Path) -> Result<Self, StoreError> {
+    /// Opens or creates the journal in `directory`. Removes an incomplete last line left by a crash.
+    pub fn open(directory: &Directory) -> Result<Self, StoreError> {
+        let run_dir = directory.checked()?;
         let path = run_dir.join(EVENTS);
         let open = || -> std::io::Result<(File, u64)> {
             let file = open_or_create(&path)?;
@@ -39,7 +41,12 @@ impl Journal {
             Ok((file, length))
         };
         let (file, length) = open().map_err(StoreError::write(&path))?;
-        Ok(Self { path, file, length })
+        Ok(Self {
+            directory: directory.clone(),
+            path,
+            file,
+            length,
+        })
     }
 
     pub fn append(&mut self, entry: JournalEntry) -> Result<(), StoreError> {
@@ -66,6 +73,7 @@ impl Journal {
 
     /// Appends `lines` with a single sync. On error, the journal is unchanged.
     pub fn append_all(&mut self, lines: &[JournalLine]) -> Result<(), StoreError> {
+        self.directory.checked()?;
         let written = self.write(lines).inspect_err(|_| {
             // If truncating fails too, the next append or open retries it.
             let _ = self.file.set_len(self.length);
@@ -99,6 +107,25 @@ impl Journal {
 
     pub fn lines(&self) -> Result<Vec<JournalLine>, StoreError> {
         lines_of(&self.path)
+    }
+}
+
+/// The state of a journal, which changes whenever its run is resumed or replaced.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Revision(Checksum);
+
+impl Revision {
+    pub fn of(root: &Path) -> Result<Self, StoreError> {
+        let text = read_if_there(&root.join(EVENTS))?.unwrap_or_default();
+        Ok(Self(Checksum::of(whole_lines(&text))))
+    }
+
+    /// Fails unless the run in `root`, which the user knows by this `name`, is still at this revision.
+    pub fn check(&self, root: &Path, name: &Path) -> Result<(), StoreError> {
+        if Self::of(root)? == *self {
+            return Ok(());
+        }
+        Err(StoreError::Overtaken { path: name.into() })
     }
 }
 

@@ -12,6 +12,7 @@ mod checksums;
 mod copy;
 pub mod cross_validation;
 mod delivered;
+mod directory;
 mod epochs;
 mod error;
 pub mod exports;
@@ -21,7 +22,6 @@ mod history;
 mod images;
 pub mod journal;
 mod lineage;
-mod lock;
 mod mount;
 mod output;
 pub mod plan;
@@ -42,6 +42,7 @@ use std::io;
 use std::iter::zip;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 pub use blob::Blob;
 pub use breakdowns::{EPOCHS, MistakeImage};
@@ -55,6 +56,7 @@ use coordinator_core::split::FlippedClasses;
 use coordinator_core::split::{Groups, Set};
 use dataset::manifest::{DataFile, Part};
 pub use delivered::Delivered;
+pub use directory::{Directory, LOCK, Lock};
 pub use error::StoreError;
 pub use history::RunHistory;
 pub use images::Render;
@@ -62,8 +64,6 @@ use input::text::printable;
 use journal::EVENTS;
 pub use journal::Journal;
 pub use lineage::Lineage;
-pub use lock::LOCK;
-use lock::Lock;
 pub use output::{OutputError, check_output, write_output};
 pub use recorder::{Describe, Job, LargeFile, QUEUE, Recorded, Recorder, RecorderError};
 pub use role::{Role, is_result};
@@ -216,25 +216,37 @@ impl Split {
     }
 }
 
-/// Exclusive write access to a run directory. Other coordinators are locked out until this value is dropped.
+/// Exclusive write access to a run directory. Other coordinators are locked out until this value, and every
+/// share of its [lock](Self::lock), is dropped.
 #[derive(Debug)]
 pub struct RunStore {
+    /// The [path for writing](Directory::path).
     root: PathBuf,
     /// All epoch records so far. `metrics.jsonl` is replaced atomically after each epoch, so it is always
     /// complete.
     epochs: Vec<FinishedEpoch>,
-    _lock: Lock,
+    lock: Arc<Lock>,
 }
 
 impl RunStore {
     /// Creates the run directory, or reuses one that is empty except for the leftovers of a failed start. The
     /// run counts as started once the caller writes [`CONFIG`], which it must do last.
     pub fn create(root: &Path) -> Result<Self, StoreError> {
-        std::fs::create_dir_all(root).map_err(StoreError::create(root))?;
-        check_unused(root)?;
-        let lock = Lock::take(root)?;
+        Self::create_at(root, root)
+    }
+
+    /// Like [`create`](Self::create), for a candidate of the `job`.
+    pub fn create_in(job: &Directory, root: &Path) -> Result<Self, StoreError> {
+        Self::create_at(root, &job.resolve(root)?)
+    }
+
+    fn create_at(name: &Path, path: &Path) -> Result<Self, StoreError> {
+        std::fs::create_dir_all(path).map_err(StoreError::create(name))?;
+        check_unused(name)?;
+        let lock = Lock::take(Directory::open_at(name, path)?)?;
         // Check again: another coordinator may have held the lock in the meantime.
-        check_unused(root)?;
+        check_unused(name)?;
+        let root = lock.directory().checked()?;
         mount::check(root)?;
         let mut leftovers = file_names(root, LOGS);
         leftovers.extend(LEFTOVERS.map(str::to_owned));
@@ -244,16 +256,22 @@ impl RunStore {
             if_there(std::fs::remove_dir_all(root.join(LOGS)))?;
             std::fs::create_dir(root.join(LOGS))
         };
-        clear().map_err(StoreError::create(root))?;
-        Ok(Self {
-            root: root.to_owned(),
-            epochs: Vec::new(),
-            _lock: lock,
-        })
+        clear().map_err(StoreError::create(name))?;
+        Self::under(Arc::new(lock))
     }
 
+    /// Returns the [name](Directory::name) of the directory. Nothing may be written through it.
     pub fn root(&self) -> &Path {
-        &self.root
+        self.directory().name()
+    }
+
+    pub fn directory(&self) -> &Directory {
+        self.lock.directory()
+    }
+
+    /// Returns a share of the lock, which keeps other coordinators out after this value is dropped.
+    pub fn lock(&self) -> Arc<Lock> {
+        Arc::clone(&self.lock)
     }
 
     /// Writes `labels.txt`, with one class name per line and control characters escaped, and then
@@ -303,7 +321,7 @@ impl RunStore {
     }
 
     pub fn write(&self, name: &'static str, bytes: &[u8]) -> Result<(), StoreError> {
-        write_file(&self.root, name, bytes)?;
+        write_file(self.directory().checked()?, name, bytes)?;
         if Role::of(name) == Role::Essential {
             declare::mark_journal(&self.root);
         }
@@ -312,23 +330,38 @@ impl RunStore {
 
     /// Durably removes a file, if it exists.
     pub fn remove(&self, name: &'static str) -> Result<(), StoreError> {
-        declare::remove_files(&self.root, &[name])?;
+        declare::remove_files(self.directory().checked()?, &[name])?;
         atomic_file::sync(&self.root).map_err(StoreError::write(&self.root))
     }
 
     /// Opens and locks an existing run directory, and removes temporary files left by a crash.
     pub fn open(root: &Path) -> Result<Self, StoreError> {
-        if !root.join(CONFIG).is_file() {
-            return Err(StoreError::not_a_run(root));
+        Self::open_at(root, root)
+    }
+
+    /// Like [`open`](Self::open), for a candidate of the `job`.
+    pub fn open_in(job: &Directory, root: &Path) -> Result<Self, StoreError> {
+        Self::open_at(root, &job.resolve(root)?)
+    }
+
+    fn open_at(name: &Path, path: &Path) -> Result<Self, StoreError> {
+        if !path.join(CONFIG).is_file() {
+            return Err(StoreError::not_a_run(name));
         }
-        let lock = Lock::take(root)?;
-        atomic_file::sweep(root).map_err(StoreError::write(root))?;
-        let logs = root.join(LOGS);
-        std::fs::create_dir_all(&logs).map_err(StoreError::write(&logs))?;
+        let lock = Lock::take(Directory::open_at(name, path)?)?;
+        let root = lock.directory().checked()?;
+        atomic_file::sweep(root).map_err(StoreError::write(name))?;
+        std::fs::create_dir_all(root.join(LOGS)).map_err(StoreError::write(&name.join(LOGS)))?;
+        Self::under(Arc::new(lock))
+    }
+
+    /// Opens the run whose `lock` this process holds.
+    pub fn under(lock: Arc<Lock>) -> Result<Self, StoreError> {
+        let directory = lock.directory();
         Ok(Self {
-            root: root.to_owned(),
-            epochs: epochs::read(root)?,
-            _lock: lock,
+            epochs: epochs::read(directory.name())?,
+            root: directory.checked()?.to_owned(),
+            lock,
         })
     }
 
@@ -403,7 +436,8 @@ fn parse_if_there<T, E: ToString>(
 
 /// Removes a run's checkpoints, best weights and the files derived from them. The sweep of `--lr-finder` ruins
 /// the weights.
-pub fn remove_weights(root: &Path) -> Result<(), StoreError> {
+pub fn remove_weights(directory: &Directory) -> Result<(), StoreError> {
+    let root = directory.checked()?;
     Checkpoints::open(root).discard_after(Position::start_of(0))?;
     let names = [
         BEST_WEIGHTS,
@@ -417,7 +451,7 @@ pub fn remove_weights(root: &Path) -> Result<(), StoreError> {
     declare::remove_files(root, &names)
 }
 
-/// Replaces a file of the run in `root`. The caller holds its lock.
+/// Replaces a file of the run in `root`, which is the [path](Directory::path) of a directory that the caller has locked.
 pub fn write_file(root: &Path, name: &'static str, bytes: &[u8]) -> Result<(), StoreError> {
     let path = root.join(name);
     let written = declare::writing(root, &[(name, bytes)], || atomic_file::write(&path, bytes));
@@ -485,7 +519,8 @@ pub fn claim(first: &Path) -> Result<PathBuf, StoreError> {
 
 /// Frees the directory of a run that failed before it had anything to resume, by removing [`CONFIG`]. The
 /// logs and the journal remain until a new run reuses the directory.
-pub fn release_failed_run(root: &Path) -> Result<(), StoreError> {
+pub fn release_failed_run(directory: &Directory) -> Result<(), StoreError> {
+    let root = directory.checked()?;
     let run = StoredRun::read(root)?;
     // Once workers have trained, the directory holds files that would make a new run refuse it.
     if run.record.has_progress() || run.record.has_formed() {

@@ -205,8 +205,7 @@ impl Recorder {
     ) -> std::io::Result<(Self, UnboundedReceiver<Recorded>)> {
         let (jobs, taken) = sync_channel(QUEUE);
         let (answers, answered) = Answers::new();
-        let root = store.root().to_owned();
-        let files = LargeFiles::start(root, answers.clone())?;
+        let files = LargeFiles::start(store.directory().clone(), answers.clone())?;
         let thread = thread::Thread {
             store,
             journal,

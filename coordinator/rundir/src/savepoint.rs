@@ -2,14 +2,13 @@
 //! or that a device is unusable, and by then the journal and the settings have been written.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
 
 use crate::checksums::{Checksums, declare};
 use crate::journal::{EVENTS, is_tentative};
 use crate::tensorboard::TENSORBOARD;
 use crate::{
-    ADDRESS, BAD_FILES, CONFIG, CURVES, EARLIER_MODEL, LR_FINDER, METRICS, ORIGINAL_SIZE, PLAN,
-    STUDY, StoreError, TEST, file_names, read_if_there, write_file,
+    ADDRESS, BAD_FILES, CONFIG, CURVES, Directory, EARLIER_MODEL, LR_FINDER, METRICS,
+    ORIGINAL_SIZE, PLAN, STUDY, StoreError, TEST, file_names, read_if_there, write_file,
 };
 
 /// The files that a coordinator may replace or remove before it trains.
@@ -29,7 +28,7 @@ const SAVED: [&str; 10] = [
 /// The state of a run before a resume. The workers' logs are not part of it, because they explain a refusal.
 #[derive(Debug)]
 pub struct Savepoint {
-    root: PathBuf,
+    directory: Directory,
     files: Vec<(&'static str, Option<Vec<u8>>)>,
     metrics: Option<Vec<u8>>,
     event_files: Vec<String>,
@@ -39,11 +38,12 @@ pub struct Savepoint {
 
 impl Savepoint {
     /// The caller holds the lock of the run directory.
-    pub fn take(root: &Path) -> Result<Self, StoreError> {
+    pub fn take(directory: &Directory) -> Result<Self, StoreError> {
+        let root = directory.checked()?;
         let read = |name| read_if_there(&root.join(name));
         let files = SAVED.into_iter().map(|name| Ok((name, read(name)?)));
         Ok(Self {
-            root: root.to_owned(),
+            directory: directory.clone(),
             files: files.collect::<Result<_, StoreError>>()?,
             metrics: read(METRICS)?,
             event_files: file_names(root, TENSORBOARD),
@@ -55,7 +55,8 @@ impl Savepoint {
     /// Goes back to the saved state if the resume is still [tentative](is_tentative), and returns whether it was.
     /// The caller holds the lock.
     pub fn undo_if_refused(&self) -> Result<bool, StoreError> {
-        let (root, path) = (&self.root, self.root.join(EVENTS));
+        let root = self.directory.checked()?;
+        let path = root.join(EVENTS);
         let journal = read_if_there(&path)?.unwrap_or_default();
         if !is_tentative(&journal) || read_if_there(&root.join(METRICS))? != self.metrics {
             return Ok(false);

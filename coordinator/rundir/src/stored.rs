@@ -291,7 +291,7 @@ mod tests {
         let not_yet = StoredRun::read(&path).unwrap_err();
         assert!(matches!(not_yet, StoreError::NotARun { .. }), "{not_yet}");
         store.write(CONFIG, b"seed = 1\n").unwrap();
-        let mut journal = Journal::open(&path).unwrap();
+        let mut journal = Journal::open(store.directory()).unwrap();
         journal.append(JournalEntry::a_start()).unwrap();
         let state = || StoredRun::read(&path).unwrap().state;
         assert_eq!(state(), RunState::Running);

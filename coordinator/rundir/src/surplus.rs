@@ -9,9 +9,11 @@ use std::path::{Path, PathBuf};
 
 use coordinator_core::event::Position;
 
-use crate::lock::Lock;
 use crate::study::StudyRecord;
-use crate::{CANDIDATES, Checkpoints, RunState, RunStore, StoreError, StoredRun, run_directories};
+use crate::{
+    CANDIDATES, Checkpoints, Directory, Lock, RunState, RunStore, StoreError, StoredRun,
+    run_directories,
+};
 
 /// Some checkpoints of one candidate that its study can do without.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,7 +116,8 @@ fn take_superseded(
 
 /// Removes the superseded checkpoints of a candidate that has just finished, and whose lock the caller holds. In a bucket,
 /// this must precede its last upload, because the study does not write to its folder afterwards.
-pub fn remove_superseded(candidate: &Path) -> Result<(), StoreError> {
+pub fn remove_superseded(candidate: &Directory) -> Result<(), StoreError> {
+    let candidate = candidate.checked()?;
     let checkpoints = Checkpoints::open(candidate);
     match take_superseded(&StoredRun::read(candidate)?, &mut checkpoints.positions()?) {
         Some((by, older)) if !older.is_empty() => checkpoints.remove_for(&older, by),
@@ -126,7 +129,7 @@ impl RunStore {
     /// Removes the [redundant](SurplusKind::is_redundant) checkpoints of this job's candidates, once the job has the
     /// results and the checkpoint of the one with the index `winner`. A failure only wastes space, and is logged.
     pub fn compact(&self, winner: usize) {
-        let found = Surplus::of_candidates(&self.root, winner + 1).unwrap_or_default();
+        let found = Surplus::of_candidates(self.root(), winner + 1).unwrap_or_default();
         for surplus in found.iter().filter(|each| each.kind.is_redundant()) {
             if let Err(error) = self.remove_surplus(surplus) {
                 tracing::info!("a redundant checkpoint is kept: {error}");
@@ -136,8 +139,9 @@ impl RunStore {
 
     /// Removes `surplus` of this job. Fails if the checkpoint that would replace it is damaged.
     pub fn remove_surplus(&self, surplus: &Surplus) -> Result<(), StoreError> {
-        let _lock = Lock::take(&surplus.candidate)?;
-        let checkpoints = Checkpoints::open(&surplus.candidate);
+        let path = self.directory().resolve(&surplus.candidate)?;
+        let lock = Lock::take(Directory::open_at(&surplus.candidate, &path)?)?;
+        let checkpoints = Checkpoints::open(lock.directory().path());
         let mut positions = surplus.positions.iter();
         match surplus.kind {
             SurplusKind::Superseded { by } => checkpoints.remove_for(&surplus.positions, by),

@@ -7,6 +7,8 @@ use coordinator_job::exit::Failure;
 use coordinator_job::inference::workers::WorkerArgs;
 use coordinator_job::output::{Output, print};
 use coordinator_job::stages::{ensemble, test};
+use coordinator_job::stored::find::{self, Needs};
+use coordinator_job::stored::run_change::OwnedRun;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -35,9 +37,10 @@ Examples:
 impl EnsembleArgs {
     pub fn run(self, output: &Output) -> Result<(), Failure> {
         output.start_log()?;
-        let result = ensemble::run(&self.run, self.size, &self.workers, output)?;
+        let run = OwnedRun::take(&find::existing(&self.run, Needs::Weights)?)?;
+        let result = ensemble::run(&run, self.size, &self.workers, output)?;
         print(&format!("{result}\n"))?;
-        let tested = test::run(&self.run, &self.workers, output)?;
+        let tested = test::run(&run, &self.workers, output)?;
         tested.map_or(Ok(()), |result| print(&format!("{result}\n")))
     }
 }

@@ -5,6 +5,7 @@ mod continued;
 mod disk_faults;
 mod faults;
 mod membership;
+mod ownership;
 mod paused;
 mod recovery;
 mod run_end;

@@ -114,6 +114,10 @@ fn a_resume_builds_an_ensemble_that_was_interrupted_or_removed() {
     run.until("the ensemble", |run| {
         run.metric(r#"finetune_stage_work{stage="ensemble",state="remaining"}"#) > Some(0.0)
     });
+    let mut second = coordinator();
+    second.current_dir(&project.0).arg("--epochs=8");
+    let [_, refusal] = printed(second.arg(flag("resume", run.path())), 6);
+    assert_contains(&refusal, &["is still active"]);
     let interrupted = run.interrupt();
     interrupted.assert_said(130, &["` continues the job"]);
     assert_eq!(

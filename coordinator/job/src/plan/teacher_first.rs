@@ -12,7 +12,7 @@ use coordinator_config::{
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_server::launcher::worker_program;
 use dataset::manifest::Companions;
-use rundir::{Lineage, STUDENT};
+use rundir::{Lineage, STUDENT, StoreError};
 use serde::{Deserialize, Serialize};
 use settings::training::Head;
 
@@ -21,7 +21,7 @@ use crate::exit_code::ExitCode;
 use crate::inference::inventory::{Collection, Inventory};
 use crate::inference::workers::WorkerArgs;
 use crate::output::Output;
-use crate::request::corrections::lasting;
+use crate::request::corrections::{lasting, reviewed};
 use crate::request::{JobRequest, RunArguments, lineage};
 use crate::stages::teaching::screening::screen;
 use crate::stages::teaching::teacher::is_inherited;
@@ -354,7 +354,17 @@ pub(crate) fn teach(
     }
     settings.set(key::TEACHER, &location.to_string_lossy());
     let arguments = run_at(&student, settings, &arguments);
-    if stored_run(&student)?.is_some() {
+    let with_remedy = |failure: Failure| {
+        failure.advising(format!(
+            "the teacher is complete, so a new command can name it as --teacher {}",
+            location.display()
+        ))
+    };
+    if let Some(found) = stored_run(&student)? {
+        let own = stored_run(&location)?.map(|teacher| reviewed(&teacher).id);
+        if found.distillation()?.map(|taught| taught.teacher.id) != own {
+            return Err(with_remedy(StoreError::NotEmpty { path: student }.into()));
+        }
         return Ok((
             arguments.into(),
             "the student has its soft targets".to_owned(),
@@ -363,12 +373,7 @@ pub(crate) fn teach(
     let asked = arguments.settings.clone();
     let taught = Student::prepare(arguments, asked, Some(stored.side), output)
         .and_then(|student| student.teach(output));
-    taught.map_err(|failure| {
-        failure.advising(format!(
-            "the teacher is complete, so a new command can name it as --teacher {}",
-            location.display()
-        ))
-    })
+    taught.map_err(with_remedy)
 }
 
 /// Returns the arguments that start or resume the run at `location` with exactly these `settings`.

@@ -10,11 +10,13 @@ use common::trace::TraceId;
 use coordinator_server::observe::stages::Stages;
 use coordinator_server::rpc::dataset::Dataset;
 use mirror::Watch;
+use rundir::Directory;
 
 use super::signals::Signals;
 use crate::resources::servers::Endpoint;
 
 pub(crate) struct Job {
+    pub(crate) directory: Directory,
     pub(crate) trace: TraceId,
     pub(crate) endpoint: Arc<Endpoint>,
     pub(crate) dataset: Arc<Dataset>,

@@ -19,6 +19,7 @@ use coordinator_server::rpc::metrics_layer::Counted;
 use coordinator_server::rpc::service::{Route, TrainerService};
 use coordinator_server::rpc::transport::uds::WorkerSocket;
 use prometheus::Registry;
+use rundir::Directory;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
@@ -85,13 +86,14 @@ impl Endpoint {
         }
     }
 
-    /// Serves a Unix socket in the run directory of `config`, which the caller has locked.
+    /// Serves a Unix socket in the `directory` of the run with this `config`, which the caller has locked.
     pub(crate) fn serve_socket(
         &self,
         config: &RunConfig,
+        directory: &Directory,
         route: watch::Receiver<Option<Route>>,
     ) -> Result<GrpcTask, Failure> {
-        let (socket, listener) = WorkerSocket::bind(&config.run_dir)?;
+        let (socket, listener) = WorkerSocket::bind(directory)?;
         let incoming = self.access.accept(None, Some(listener), config.grace);
         Ok(GrpcTask {
             socket: Some(socket),
@@ -167,8 +169,15 @@ impl Servers {
 
     /// Adds the socket in the job's directory. With `--no-spawn` it is optional, so a file system that does not support
     /// sockets is not an error.
-    pub(crate) fn add_socket(&mut self, config: &RunConfig) -> Result<(), Failure> {
-        match self.endpoint.serve_socket(config, self.route.subscribe()) {
+    pub(crate) fn add_socket(
+        &mut self,
+        config: &RunConfig,
+        directory: &Directory,
+    ) -> Result<(), Failure> {
+        match self
+            .endpoint
+            .serve_socket(config, directory, self.route.subscribe())
+        {
             Err(failure) if config.no_spawn => {
                 tracing::info!("local workers connect over TCP: {}", failure.message)
             }

@@ -2,8 +2,7 @@
 //!
 //! An *own run* has the directory and all workers. It performs the trials, or trains and tests. It also draws the split
 //! of a sweep, and times the network for a choice that depends on it; its stage then goes on with the next run. A
-//! *comparison* trains several candidates, each in a directory of its own. The lock of the directory and the caches
-//! last through all of them.
+//! *comparison* trains several candidates, each in a directory of its own. The caches last through all of them.
 
 use std::sync::Arc;
 
@@ -59,25 +58,22 @@ struct Context {
 /// What is left after an own run or a comparison.
 pub(crate) enum Next {
     Active(Box<ActiveRun>),
-    /// Training has ended with these settings, and the directory is free.
+    /// Training has ended with these settings.
     Trained(Box<RunConfig>),
     Stopped(ExitCode),
 }
 
 impl ActiveRun {
-    /// Prepares the weights, completes the job's `plan`, and creates or reopens the directory of `subject`.
+    /// Prepares the weights, completes the job's `plan`, and creates the directory of `subject` or resumes it in its `store`.
     pub(crate) fn open(
         mut request: JobRequest,
+        store: Option<RunStore>,
         run: RunArguments,
         mut plan: Plan,
         subject: Subject,
         uploads: Option<Watch>,
         resources: &mut Resources,
     ) -> Result<Self, Failure> {
-        let resumed = request.resume.as_ref();
-        let store = resumed
-            .map(|_| RunStore::open(&request.config.run_dir))
-            .transpose()?;
         let console = &mut resources.console;
         let head = resolve_candidates(&mut request, &run, console)?;
         let config = &request.config;
@@ -99,7 +95,7 @@ impl ActiveRun {
         tracing::info!("run {}, trace {trace}", opened.run_id);
         let servers = &mut resources.servers;
         opened.store.write_address(servers.endpoint.address)?;
-        if let Err(failure) = servers.add_socket(&request.config) {
+        if let Err(failure) = servers.add_socket(&request.config, opened.store.directory()) {
             undo_if_refused(opened.savepoint.as_ref());
             return Err(failure);
         }
@@ -110,6 +106,7 @@ impl ActiveRun {
         }
         let metrics = servers.endpoint.metrics.clone();
         let job = Job {
+            directory: opened.store.directory().clone(),
             trace,
             endpoint: Arc::clone(&servers.endpoint),
             dataset: Arc::new(Dataset::new(&request.config, opened.known_files(), metrics)),
@@ -179,9 +176,7 @@ impl Context {
         };
         let (mut running, service, dashboard) = assemble(&self.job, config, opened, wiring)
             .inspect_err(|_| {
-                if let Ok(_locked) = RunStore::open(&config.run_dir) {
-                    undo_if_refused(savepoint.as_ref());
-                }
+                undo_if_refused(savepoint.as_ref());
             })?;
         let observers = running.driver.observers();
         observers.stages = Some(self.job.stages.clone());

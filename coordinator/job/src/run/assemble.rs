@@ -18,7 +18,7 @@ use report::leaderboard::Leaderboard;
 use rundir::record::RunRecord;
 use rundir::space::Footprint;
 use rundir::study::StudyRecord;
-use rundir::{LOGS, Recorder};
+use rundir::{Directory, Recorder};
 use tokio::sync::mpsc;
 use tokio::task::block_in_place;
 
@@ -42,6 +42,7 @@ pub(crate) struct Wiring<'a> {
 }
 
 pub(crate) struct Running {
+    pub(crate) directory: Directory,
     pub(crate) driver: Driver,
     pub(crate) inputs: Inputs,
     pub(crate) traces: Option<Spans>,
@@ -75,8 +76,11 @@ pub(crate) fn assemble(
     if opened.history.is_some() {
         block_in_place(|| weights::replace_missing(config, &mut wiring.console));
     }
+    let directory = opened.store.directory().clone();
     let launch = |spec| Launcher::with_children(spec, job.signals.children.clone());
-    let (launcher, processes) = launch_spec(job, config, &wiring).map(launch).unzip();
+    let (launcher, processes) = launch_spec(job, config, &directory, &wiring)
+        .map(launch)
+        .unzip();
     let wire = MessageContext::new(config, opened.run_id.clone(), opened.known_files());
     let scope = opened.run.scope();
     let wire = match scope {
@@ -84,7 +88,7 @@ pub(crate) fn assemble(
         _ => wire.sharing(wiring.sharing),
     };
     let (mailbox, inbox) = channels::mailbox();
-    let service = RunService::new(mailbox, wire, Arc::clone(&job.dataset), &config.run_dir);
+    let service = RunService::new(mailbox, wire, Arc::clone(&job.dataset), directory.clone());
 
     let metrics = job.endpoint.metrics.of_run(config, wiring.study.is_some());
     let (registry, metrics) = metrics.map_err(Failure::internal)?;
@@ -120,6 +124,7 @@ pub(crate) fn assemble(
         effects.corrupt_checkpoint(corrupt);
     }
     let running = Running {
+        directory,
         driver: Driver::new(opened.run, effects),
         inputs: Inputs {
             inbox,
@@ -134,7 +139,12 @@ pub(crate) fn assemble(
     Ok((running, service, Dashboard { status, registry }))
 }
 
-fn launch_spec(job: &Job, config: &RunConfig, wiring: &Wiring<'_>) -> Option<LaunchSpec> {
+fn launch_spec(
+    job: &Job,
+    config: &RunConfig,
+    directory: &Directory,
+    wiring: &Wiring<'_>,
+) -> Option<LaunchSpec> {
     let mut environment = Vec::from_iter(job.cache_variable.clone());
     if job.p2p_hangs.load(Ordering::Relaxed) {
         environment.push((proto::P2P_DISABLE_VARIABLE.into(), "1".into()));
@@ -143,7 +153,7 @@ fn launch_spec(job: &Job, config: &RunConfig, wiring: &Wiring<'_>) -> Option<Lau
         binary: job.worker_program.clone()?,
         coordinator_url: wiring.socket_url?.to_owned(),
         advertise: launcher::advertised(job.endpoint.address),
-        logs: config.run_dir.join(LOGS),
+        run_dir: directory.clone(),
         placement: wiring.placement.clone(),
         log_format: config.log_format,
         environment,

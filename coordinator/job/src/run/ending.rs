@@ -15,7 +15,9 @@ use mirror::{Ending, MirrorError, Session};
 use report::assessment::Assessment;
 use report::facts::Report;
 use rundir::surplus::remove_superseded;
-use rundir::{CONFIG, MODEL_CARD, REPORT, RunStore, Savepoint, StoredRun, WARNINGS, Warnings};
+use rundir::{
+    CONFIG, Directory, MODEL_CARD, REPORT, RunStore, Savepoint, StoredRun, WARNINGS, Warnings,
+};
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 
@@ -76,12 +78,12 @@ impl Running {
         let observers = self.driver.observers();
         let mut uploaded = Ok(());
         if outcome.is_ok() || !undo_if_refused(savepoint.as_ref()) {
-            flushed = conclude(outcome, flushed, observers);
+            flushed = conclude(outcome, flushed, &self.directory, observers);
             if self.scope == Scope::Candidate
                 && outcome.as_ref().is_ok_and(|reason| reason.is_complete())
             {
                 // A failure only wastes space.
-                let _ = block_in_place(|| remove_superseded(observers.run_dir()));
+                let _ = block_in_place(|| remove_superseded(&self.directory));
             }
             let ending = match outcome {
                 Ok(StopReason::Interrupted) => Ending::Hurry(patience),
@@ -133,19 +135,21 @@ pub(crate) fn undo_if_refused(savepoint: Option<&Savepoint>) -> bool {
 fn conclude(
     outcome: &Outcome,
     mut flushed: Result<(), String>,
+    directory: &Directory,
     observers: &mut Observers,
 ) -> Result<(), String> {
+    directory.checked().map_err(|error| error.to_string())?;
     if observers.finds_lr() && flushed.is_ok() {
-        let forgotten = rundir::remove_weights(observers.run_dir());
+        let forgotten = rundir::remove_weights(directory);
         flushed = forgotten.map_err(|error| error.to_string());
     }
-    if let Err(error) = write_report(observers.run_dir()) {
+    if let Err(error) = write_report(directory) {
         let error = printable(&error.to_string());
         observers.say(&format!("warning: the report was not written: {error}"));
     }
     if outcome.is_err() && !is_retryable(outcome) {
         // A failure here only prevents reuse of the directory, which does not justify a second error.
-        let _ = rundir::release_failed_run(observers.run_dir());
+        let _ = rundir::release_failed_run(directory);
     }
     flushed
 }
@@ -167,14 +171,19 @@ async fn await_exit(local_rank: u32, observers: &mut Observers, inputs: &mut Inp
 }
 
 /// Writes the report into the run directory, unless the run has no epoch.
-pub(crate) fn write_report(run_dir: &Path) -> anyhow::Result<()> {
+pub(crate) fn write_report(directory: &Directory) -> anyhow::Result<()> {
+    let run_dir = directory.name();
     let stored = StoredRun::read(run_dir)?;
     if stored.record.epochs.is_empty() {
         return Ok(());
     }
     let report = Report::of(stored)?.located_at(bucket::cache::origin(run_dir));
     let text = report::html::render(&report);
-    Ok(rundir::write_file(run_dir, REPORT, text.as_bytes())?)
+    Ok(rundir::write_file(
+        directory.checked()?,
+        REPORT,
+        text.as_bytes(),
+    )?)
 }
 
 /// Writes the warnings, the model card and the report of a run that has ended again, because its model or its figures
@@ -203,7 +212,7 @@ pub fn update_documents(store: &RunStore) -> anyhow::Result<()> {
             spec::about(&config).card(&results, course).as_bytes(),
         )?;
     }
-    write_report(store.root())
+    write_report(store.directory())
 }
 
 fn files(folder: &Path) -> Vec<String> {

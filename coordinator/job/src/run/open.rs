@@ -75,7 +75,7 @@ pub(crate) fn open(
     // With unchanged settings, training reproduces the weights that it replaces.
     if !has_checkpoint && !from.changed.is_empty() && !request.is_comparison_due(opened.is_split())
     {
-        let kept = exports::keep_best_weights(opened.store.root())?;
+        let kept = exports::keep_best_weights(opened.store.directory())?;
         request.changes.extend(kept.map(|path| {
             format!("warning: no checkpoint is left, so training may start over; the best weights so far are kept in {}", path.display())
         }));
@@ -101,7 +101,7 @@ pub(crate) fn start_from_split(
     Ok(OpenedRun {
         run: Run::resume(run_spec, resumed),
         run_id: run_id.to_owned(),
-        journal: Journal::open(store.root())?,
+        journal: Journal::open(store.directory())?,
         history: Some(history),
         savepoint: None,
         store,
@@ -114,7 +114,7 @@ pub(crate) fn begin(
     config: &RunConfig,
     run_id: String,
 ) -> Result<Journal, Failure> {
-    let mut journal = Journal::open(store.root())?;
+    let mut journal = Journal::open(store.directory())?;
     journal.append(JournalEntry::Started {
         run_id,
         workers: config.workers,
@@ -181,8 +181,8 @@ pub(crate) fn resume(
         refuse_ended(&stored, config, &from.saved)?;
     }
     // Opening the journal removes a partial last line left by a crash.
-    let mut journal = Journal::open(store.root())?;
-    exports::set_aside_if_stale(store.root())?;
+    let mut journal = Journal::open(store.directory())?;
+    exports::set_aside_if_stale(store.directory().checked()?)?;
     if record.end() == Some(StopReason::NonFiniteLoss) {
         forget_diverged(&mut store)?;
     }
@@ -214,7 +214,9 @@ pub(crate) fn resume(
         store.write(CONFIG, stored.settings.as_bytes())?;
     }
     // A run without progress has nothing to lose, and a failure frees its directory instead.
-    let savepoint = record.has_progress().then(|| Savepoint::take(store.root()));
+    let savepoint = record
+        .has_progress()
+        .then(|| Savepoint::take(store.directory()));
     let savepoint = savepoint.transpose()?;
     journal.add_warnings(warnings.to_vec())?;
     journal.append(JournalEntry::Resumed {

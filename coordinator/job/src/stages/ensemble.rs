@@ -20,20 +20,20 @@ use crate::inference::weights::Weights;
 use crate::inference::workers::WorkerArgs;
 use crate::output::{Counter, Output, print};
 use crate::stored::find::{self, Needs};
-use crate::stored::run_change::{change_run, update_documents};
+use crate::stored::run_change::{OwnedRun, update_documents};
 
 const REFITTED: &str =
     "head has seen the validation images, and the checkpoint from before is gone";
 
-/// Combines up to `size` candidates of the run that is called `name`, and returns the result. By default, these are
+/// Combines up to `size` candidates of the `owned` run, and returns the result. By default, these are
 /// [`DEFAULT_SIZE`] candidates, or all folds of a cross-validated winner.
 pub fn run(
-    name: &Path,
+    owned: &OwnedRun,
     size: Option<u32>,
     workers: &WorkerArgs,
     output: &Output,
 ) -> Result<String, Failure> {
-    let run = find::existing(name, Needs::Weights)?;
+    let run = find::existing(&owned.location(), Needs::Weights)?;
     let study = decided_study(&run, output)?;
     if Delivered::of(&run) == Delivered::Candidate {
         return Ok(
@@ -46,7 +46,7 @@ pub fn run(
         (None, _) => MAX_ENSEMBLE as usize,
     };
     let builder = Builder {
-        location: bucket::cache::origin(&run),
+        owned,
         run,
         study,
         workers,
@@ -54,7 +54,7 @@ pub fn run(
     };
     let contenders = contenders(&builder.study, size);
     if contenders.len() < 2 {
-        store(&builder.location, None, None, output)?;
+        store(owned, None, None, output)?;
         Ok("no ensemble: the run predicts with its best weights alone".to_owned())
     } else if builder.study.folds > 1 {
         builder.join_folds(&contenders)
@@ -66,8 +66,7 @@ pub fn run(
 struct Builder<'a> {
     /// The directory of the run, or of its local copy.
     run: PathBuf,
-    /// The directory or the URL of the run.
-    location: PathBuf,
+    owned: &'a OwnedRun,
     study: StudyRecord,
     workers: &'a WorkerArgs,
     output: &'a Output,
@@ -94,7 +93,7 @@ impl Builder<'_> {
         let outputs = Vec::from_iter(scored.iter().map(|candidate| candidate.outputs.clone()));
         let (members, mean) = select(&outputs, size, |outputs| truth.loss(outputs));
         if members.len() == 1 {
-            store(&self.location, None, None, self.output)?;
+            store(self.owned, None, None, self.output)?;
             return Ok(
                 "no ensemble: no other candidate lowers the winner's validation loss".to_owned(),
             );
@@ -141,7 +140,7 @@ impl Builder<'_> {
         let (temperature, stats) = truth.calibrate(&pooled.copied().collect::<Vec<_>>());
         // Refitted heads have all seen the same images, so they would be copies of one model.
         let ensemble = average(members.iter().map(Scored::model), temperature, &stats)?;
-        store(&self.location, Some(&ensemble), None, self.output)?;
+        store(self.owned, Some(&ensemble), None, self.output)?;
         drop(counter);
 
         let joined = match (members.len(), self.study.folds) {
@@ -165,9 +164,12 @@ impl Builder<'_> {
     fn location_of(&self, number: usize) -> PathBuf {
         // The winner may have trained on since the study.
         if self.study.winner == Some(number) {
-            self.location.clone()
+            self.owned.location()
         } else {
-            self.location.join(CANDIDATES).join(number.to_string())
+            self.owned
+                .location()
+                .join(CANDIDATES)
+                .join(number.to_string())
         }
     }
 
@@ -219,12 +221,7 @@ impl Builder<'_> {
         let validated = is_refitted
             .then(|| average(validated, temperature, stats))
             .transpose()?;
-        store(
-            &self.location,
-            Some(&ensemble),
-            validated.as_ref(),
-            self.output,
-        )?;
+        store(self.owned, Some(&ensemble), validated.as_ref(), self.output)?;
         Ok(is_refitted)
     }
 }
@@ -277,17 +274,17 @@ fn contenders(study: &StudyRecord, size: usize) -> Vec<usize> {
     }
 }
 
-/// Replaces or removes the `ensemble` of the run at `location`, which may be in a bucket. `validated` is the same one
+/// Replaces or removes the `ensemble` of the `run`, which may be in a bucket. `validated` is the same one
 /// from before any refit.
 fn store(
-    location: &Path,
+    run: &OwnedRun,
     ensemble: Option<&Ensemble>,
     validated: Option<&Ensemble>,
     output: &Output,
 ) -> Result<(), Failure> {
-    change_run(location, |store| {
+    run.change(|store| {
         let changes = ensemble.is_some() || store.root().join(ENSEMBLE).exists();
-        if changes && exports::set_aside_onnx(store.root())? {
+        if changes && exports::set_aside_onnx(store.directory().checked()?)? {
             let folder = exports::PREVIOUS;
             output.note(&format!(
                 "the ONNX export is outdated, and has moved to {folder}/; export again"

@@ -14,15 +14,15 @@ use crate::inference::weights::Weights;
 use crate::inference::workers::WorkerArgs;
 use crate::output::Output;
 use crate::stored::find;
-use crate::stored::run_change::{change_run, update_documents};
+use crate::stored::run_change::{OwnedRun, update_documents};
 
 /// Returns the result, or `None` if there is nothing to score beyond the run's own test of its best weights.
 pub fn run(
-    location: &Path,
+    owned: &OwnedRun,
     workers: &WorkerArgs,
     output: &Output,
 ) -> Result<Option<String>, Failure> {
-    let run = find::trained(location)?;
+    let run = find::trained(&owned.location())?;
     let has_test_set = run.split()?.is_some_and(|split| !split.test.is_empty());
     if run.delivered() == Delivered::BestWeights || !has_test_set {
         return Ok(None);
@@ -31,7 +31,7 @@ pub fn run(
     let test = stored.map_or_else(|| score(&run, workers, output), Ok)?;
     let earlier = run.warnings()?.unwrap_or_default();
     let mut result = None;
-    change_run(&bucket::cache::origin(&run.path), |store| {
+    owned.change(|store| {
         store.write_delivered_test(test)?;
         update_documents(store);
         let run = StoredRun::read(store.root())?;

@@ -9,7 +9,7 @@ use crate::{BEST_WEIGHTS, CONFIG, Journal, METRICS, MODEL_CARD, SPLIT, Split, St
 /// Returns a stopped run with one epoch.
 fn stopped_run() -> (tempfile::TempDir, std::path::PathBuf) {
     let (parent, mut store) = new_store();
-    let mut journal = Journal::open(store.root()).unwrap();
+    let mut journal = Journal::open(store.directory()).unwrap();
     journal.append(JournalEntry::a_start()).unwrap();
     store.write(CONFIG, b"epochs = 1\nseed = 2\n").unwrap();
     store.write_split(&Split::default()).unwrap();
@@ -95,7 +95,7 @@ fn a_removal_by_the_run_is_told_from_any_other() {
         names.each_ref().map(|name| checksums.is_removed(name))
     };
     assert_eq!(removed(), [true, false, false, false]);
-    crate::remove_weights(&root).unwrap();
+    crate::remove_weights(&crate::Directory::open(&root).unwrap()).unwrap();
     assert_eq!(removed(), [true; 4]);
     verify(&root).unwrap();
 }

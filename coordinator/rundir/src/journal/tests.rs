@@ -23,7 +23,7 @@ const EVERY_EVENT: &str = r#"{"time":"2026-11-24T13:45:07.000Z","event":"started
 fn journal() -> (tempfile::TempDir, PathBuf, Journal) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join(EVENTS);
-    let journal = Journal::open(directory.path()).unwrap();
+    let journal = Journal::open(&crate::Directory::open(directory.path()).unwrap()).unwrap();
     (directory, path, journal)
 }
 
@@ -54,7 +54,8 @@ fn a_crash_anywhere_in_a_line_costs_that_line_only() {
 
     for cut in first..whole.len() {
         std::fs::write(&path, &whole[..cut]).unwrap();
-        let mut journal = Journal::open(directory.path()).unwrap();
+        let mut journal =
+            Journal::open(&crate::Directory::open(directory.path()).unwrap()).unwrap();
         assert_eq!(std::fs::read(&path).unwrap(), whole[..first]);
         let end = JournalEntry::an_end("patience", true);
         journal.append(end.clone()).unwrap();

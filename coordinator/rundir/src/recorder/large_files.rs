@@ -1,7 +1,6 @@
 //! The thread that commits the best weights and checkpoints, and writes images and TensorBoard event files, one at a time.
 
 use std::panic::resume_unwind;
-use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Instant, SystemTime};
@@ -12,7 +11,7 @@ use super::{Answers, LargeFile, QUEUE, Recorded};
 use crate::checkpoints::StagedState;
 use crate::images::{Render, drawn};
 use crate::tensorboard::{Entry, EventFiles};
-use crate::{BEST_WEIGHTS, Checkpoints, StoreError, exports, write_file};
+use crate::{BEST_WEIGHTS, Checkpoints, Directory, StoreError, exports, write_file};
 
 /// The `large-files` thread has exited, which only happens if it panicked.
 pub(super) struct Gone;
@@ -29,11 +28,11 @@ pub(super) struct LargeFiles {
 }
 
 impl LargeFiles {
-    pub(super) fn start(root: PathBuf, answers: Answers) -> std::io::Result<Self> {
+    pub(super) fn start(directory: Directory, answers: Answers) -> std::io::Result<Self> {
         let (orders, taken) = sync_channel(QUEUE);
         let mut writer = Writer {
             events: Some(EventFiles::default()),
-            root,
+            directory,
             answers,
         };
         let thread = std::thread::Builder::new()
@@ -66,7 +65,7 @@ impl LargeFiles {
 }
 
 struct Writer {
-    root: PathBuf,
+    directory: Directory,
     /// The TensorBoard writer, or `None` after a write error.
     events: Option<EventFiles>,
     answers: Answers,
@@ -90,10 +89,11 @@ impl Writer {
     }
 
     fn write(&mut self, file: LargeFile) -> Result<Option<Recorded>, StoreError> {
+        self.directory.checked()?;
         let answer = match file {
             LargeFile::Best { epoch, weights } => {
-                exports::set_aside(&self.root)?;
-                weights.commit(&self.root, BEST_WEIGHTS)?;
+                exports::set_aside(self.directory.path())?;
+                weights.commit(self.directory.path(), BEST_WEIGHTS)?;
                 Recorded::Best { epoch }
             }
             LargeFile::Checkpoint { position, state } => self.checkpoint(position, state)?,
@@ -105,7 +105,7 @@ impl Writer {
 
     /// Writes TensorBoard entries. They are optional, so an error disables them instead of failing the run.
     fn events(&mut self, entries: Vec<Entry>) -> Option<Recorded> {
-        let written = self.events.as_mut()?.write(&self.root, entries);
+        let written = self.events.as_mut()?.write(self.directory.path(), entries);
         let error = written.err()?;
         self.events = None;
         let message = format!("stopped writing TensorBoard event files: {error}");
@@ -118,7 +118,7 @@ impl Writer {
             return Ok(Recorded::NonFinite { position, tensor });
         }
         let (bytes, staging) = (state.blob.checksum().bytes, state.duration);
-        if let Some(error) = Checkpoints::open(&self.root).commit(position, state)? {
+        if let Some(error) = Checkpoints::open(self.directory.path()).commit(position, state)? {
             tracing::warn!(%error, "cannot remove an old checkpoint");
         }
         Ok(Recorded::Checkpoint {
@@ -129,7 +129,8 @@ impl Writer {
     }
 
     fn image(&self, image: &'static str, render: Render) -> Recorded {
-        let kept = drawn(render).and_then(|bytes| Ok(write_file(&self.root, image, &bytes)?));
+        let kept =
+            drawn(render).and_then(|bytes| Ok(write_file(self.directory.path(), image, &bytes)?));
         match kept {
             Ok(()) => Recorded::Image {
                 image,

@@ -66,7 +66,7 @@ impl Thread {
         if self.answers.have_failed() {
             lines.retain(|line| !succeeds(line));
         }
-        if lines.iter().any(succeeds) {
+        if lines.iter().any(succeeds) && self.store.directory().checked().is_ok() {
             let epochs = self.store.epochs().len() as u32;
             if let Err(error) = self.store.checkpoints().finish_commit(epochs) {
                 tracing::warn!(%error, "cannot remove an old checkpoint");
@@ -96,6 +96,7 @@ impl Thread {
     }
 
     fn write(&mut self, job: Job) -> Result<Option<Recorded>, StoreError> {
+        self.store.directory().checked()?;
         let checkpoints = self.store.checkpoints();
         match job {
             Job::BadFiles(bad) => self.store.add_bad_files(&bad)?,

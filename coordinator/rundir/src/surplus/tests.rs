@@ -60,7 +60,7 @@ impl Job {
 /// Writes a run with these validation `losses` and checkpoints, which has ended for this `reason`.
 fn train(root: &Path, losses: &[f64], positions: &[Position], reason: &str) {
     let mut store = RunStore::create(root).unwrap();
-    let mut journal = Journal::open(root).unwrap();
+    let mut journal = Journal::open(store.directory()).unwrap();
     journal.append(JournalEntry::a_start()).unwrap();
     store.write(CONFIG, b"seed = 1\n").unwrap();
     store.write_split(&Default::default()).unwrap();
@@ -172,7 +172,7 @@ fn what_an_ensemble_or_further_training_needs_is_no_surplus() {
     assert!(is_spared(&job));
 
     let job = Job::new().with_loser();
-    let mut journal = Journal::open(&job.candidate(2)).unwrap();
+    let mut journal = Journal::open(&Directory::open(&job.candidate(2)).unwrap()).unwrap();
     journal.append(JournalEntry::a_resume()).unwrap();
     assert!(is_spared(&job));
 

@@ -93,13 +93,19 @@ fn a_directory_with_content_and_an_impossible_one_are_refused() {
     let again = RunStore::create(store.root()).unwrap_err();
     assert!(matches!(again, StoreError::Active { .. }), "{again}");
     // The directory of a run that failed during startup can be reused.
-    let mut journal = Journal::open(store.root()).unwrap();
+    let mut journal = Journal::open(store.directory()).unwrap();
     journal.append(JournalEntry::a_start()).unwrap();
     std::fs::write(store.root().join(".partial-1"), "half of it").unwrap();
     let root = store.root().to_owned();
     drop(store);
     let store = RunStore::create(&root).unwrap();
-    assert!(Journal::open(&root).unwrap().lines().unwrap().is_empty());
+    assert!(
+        Journal::open(store.directory())
+            .unwrap()
+            .lines()
+            .unwrap()
+            .is_empty()
+    );
     store.write(CONFIG, b"epochs = 1\n").unwrap();
     drop(store);
     let begun = RunStore::create(&root).unwrap_err();
@@ -109,7 +115,7 @@ fn a_directory_with_content_and_an_impossible_one_are_refused() {
     for file in [&log, &root.join(LABELS)] {
         std::fs::write(file, "text").unwrap();
     }
-    release_failed_run(&root).unwrap();
+    release_failed_run(&Directory::open(&root).unwrap()).unwrap();
     assert!(log.exists());
     drop(RunStore::create(&root).unwrap());
     assert!(!log.exists());
@@ -215,7 +221,7 @@ fn only_the_weights_of_a_sweep_are_removed() {
     for name in [BEST_WEIGHTS, LR_FINDER] {
         std::fs::write(store.root().join(name), "").unwrap();
     }
-    remove_weights(store.root()).unwrap();
+    remove_weights(store.directory()).unwrap();
     assert_eq!(checkpoints.bytes(), 0);
     let left = names(store.root());
     assert!(!left.iter().any(|name| name == BEST_WEIGHTS), "{left:?}");

@@ -145,7 +145,7 @@ fn damaged_files_are_named() {
 #[test]
 fn a_deleted_journal_is_written_again_with_its_next_line() {
     let (_parent, store) = new_store();
-    let mut journal = Journal::open(store.root()).unwrap();
+    let mut journal = Journal::open(store.directory()).unwrap();
     journal.append(JournalEntry::a_start()).unwrap();
     std::fs::remove_file(store.root().join(EVENTS)).unwrap();
     journal.append(JournalEntry::a_resume()).unwrap();
@@ -161,14 +161,14 @@ fn only_a_refused_resume_is_undone() {
         (ended("patience", true), false),
     ] {
         let (_parent, store) = new_store();
-        let mut journal = Journal::open(store.root()).unwrap();
+        let mut journal = Journal::open(store.directory()).unwrap();
         journal.append(JournalEntry::a_start()).unwrap();
         store.write(CONFIG, b"epochs = 1\n").unwrap();
         let files = || {
             let read = |name: String| (std::fs::read(store.root().join(&name)).ok(), name);
             Vec::from_iter(names(store.root()).into_iter().map(read))
         };
-        let (before, savepoint) = (files(), Savepoint::take(store.root()).unwrap());
+        let (before, savepoint) = (files(), Savepoint::take(store.directory()).unwrap());
         journal.append(JournalEntry::a_resume()).unwrap();
         store.write(CONFIG, b"epochs = 2\n").unwrap();
         store.write(CURVES, b"failed").unwrap();

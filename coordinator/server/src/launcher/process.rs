@@ -11,6 +11,7 @@ use std::process::{ExitStatus, Stdio};
 use coordinator_config::LogFormat;
 use coordinator_core::event::ProcessStatus;
 use processes::{Exit, Process};
+use rundir::{Directory, LOGS};
 use settings::word;
 use tokio::process::Command;
 
@@ -51,8 +52,8 @@ pub struct LaunchSpec {
     /// The address at which workers on other machines can reach the local workers, from
     /// [`advertised`](super::advertised).
     pub advertise: Option<IpAddr>,
-    /// The directory for the `worker-<local_rank>.log` files. It must exist.
-    pub logs: PathBuf,
+    /// The run directory, whose folder [`LOGS`] gets the `worker-<local_rank>.log` files.
+    pub run_dir: Directory,
     pub placement: Placement,
     pub log_format: LogFormat,
     /// Further environment variables for every worker.
@@ -74,12 +75,14 @@ impl processes::Spec for LaunchSpec {
 
     /// Starts the worker with `local_rank`, appending its output to that local rank's log file.
     fn start(&self, local_rank: u32) -> Result<(Process, Log), LaunchError> {
-        let path = self.logs.join(format!("worker-{local_rank}.log"));
+        let path = (self.run_dir.name()).join(format!("{LOGS}/worker-{local_rank}.log"));
         let refuse = |source| LaunchError::Log {
             path: path.clone(),
             source,
         };
-        let log = File::options().create(true).append(true).open(&path);
+        // This also keeps a new worker from connecting to the run that has taken the directory's name.
+        let log = self.run_dir.resolve(&path).map_err(io::Error::other);
+        let log = log.and_then(|log| File::options().create(true).append(true).open(log));
         let log = log.map_err(refuse)?;
         let start = log.metadata().map_err(refuse)?.len();
 

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use coordinator_config::LogFormat;
 use coordinator_core::event::ProcessStatus;
+use rundir::{Directory, LOGS};
 use tokio::sync::mpsc;
 
 use super::*;
@@ -32,12 +33,13 @@ fn bench(script: &str, change: impl FnOnce(&mut LaunchSpec)) -> Bench {
         .args([binary.as_os_str(), script.as_ref()])
         .status();
     assert!(written.unwrap().success());
+    std::fs::create_dir(folder.path().join(LOGS)).unwrap();
     let mut spec = LaunchSpec {
         binary,
         coordinator_url: "unix:///x".to_owned(),
         advertise: None,
         log_format: LogFormat::Text,
-        logs: folder.path().to_owned(),
+        run_dir: Directory::open(folder.path()).unwrap(),
         placement: Placement::Cpu,
         environment: Vec::new(),
     };
@@ -81,7 +83,10 @@ impl Bench {
 
     /// Waits until the script has logged `text`, which shows that its signal traps are installed.
     async fn until_logged(&self, local_rank: u32, text: &str) -> String {
-        let path = self.folder.path().join(format!("worker-{local_rank}.log"));
+        let path = self
+            .folder
+            .path()
+            .join(format!("{LOGS}/worker-{local_rank}.log"));
         let log = || std::fs::read_to_string(&path).unwrap_or_default();
         wait_until(text, || log().contains(text)).await;
         log()
@@ -207,7 +212,9 @@ async fn a_launch_replaces_the_process_that_still_runs_there() {
 
 #[tokio::test]
 async fn a_launch_that_fails_is_reported_and_so_is_a_log_that_cannot_be_read() {
-    let mut unwritable = bench("exit 0", |spec| spec.logs = spec.logs.join("absent"));
+    let mut unwritable = bench("exit 0", |spec| {
+        std::fs::remove_dir(spec.run_dir.name().join(LOGS)).unwrap()
+    });
     unwritable.launcher.launch(1);
     let LauncherEvent::Failed { local_rank, error } = unwritable.event().await else {
         panic!("the launch did not fail");
@@ -215,8 +222,10 @@ async fn a_launch_that_fails_is_reported_and_so_is_a_log_that_cannot_be_read() {
     assert_eq!(local_rank, 1);
     assert!(matches!(error, LaunchError::Log { .. }), "{error}");
 
-    // The script is in the same directory as its log.
-    let exit = bench("rm \"${0%/*}/worker-0.log\"", |_| ()).run().await;
+    // The script is in the run directory.
+    let exit = bench("rm \"${0%/*}/logs/worker-0.log\"", |_| ())
+        .run()
+        .await;
     assert_eq!(exit.status, ProcessStatus::Code(0));
     assert!(exit.log_tail[0].contains("cannot be read"), "{exit:?}");
 }

@@ -4,7 +4,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use common::blob::{self, Arrival, Assembly, BlobError};
@@ -14,7 +14,7 @@ use futures_util::{Stream, TryStreamExt};
 use prost::bytes::Bytes;
 use proto::{CHUNK_BYTES, v1};
 use rundir::checkpoints::StagedState;
-use rundir::{BEST_WEIGHTS, Blob, Checkpoints};
+use rundir::{BEST_WEIGHTS, Blob, Checkpoints, Directory};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -44,7 +44,7 @@ impl<S: Stream<Item = Result<v1::Chunk, Status>> + Unpin> Chunks for S {}
 pub(super) struct Blobs {
     pub(super) admission: Admission,
     pub(super) mailbox: Mailbox,
-    pub(super) run_dir: PathBuf,
+    pub(super) run_dir: Directory,
     /// The only files outside the run directory that workers may download, as values of `--pretrained`.
     pub(super) pretrained: Vec<String>,
     /// The timeout for each chunk of an upload.
@@ -114,8 +114,12 @@ impl Blobs {
     ) -> Result<T, Status> {
         let (disk, mut queue) = mpsc::channel(QUEUED_CHUNKS);
         let root = self.run_dir.clone();
-        let staged =
-            off_runtime(move || write(&root, &mut std::iter::from_fn(|| queue.blocking_recv())));
+        let staged = off_runtime(move || {
+            write(
+                root.path(),
+                &mut std::iter::from_fn(|| queue.blocking_recv()),
+            )
+        });
         let (staged, forwarded) = tokio::join!(staged, self.forward(arrival, chunks, disk));
         forwarded.and(staged)
     }
@@ -153,9 +157,9 @@ impl Blobs {
         let permit = self.admission.download()?;
         self.admission.known(request.worker_id)?;
         let path = match (request.kind(), request.position) {
-            (v1::BlobKind::BestState, _) => self.run_dir.join(BEST_WEIGHTS),
+            (v1::BlobKind::BestState, _) => self.run_dir.path().join(BEST_WEIGHTS),
             (v1::BlobKind::Checkpoint, Some(at)) => {
-                Checkpoints::open(&self.run_dir).state_path(at.into())
+                Checkpoints::open(self.run_dir.path()).state_path(at.into())
             }
             (v1::BlobKind::Pretrained, _) if self.pretrained.contains(&request.path) => {
                 weight_files::named(&request.path).0.to_owned()

@@ -1,7 +1,8 @@
 //! What the gRPC service needs of one run: its sessions, its files and its images.
 
-use std::path::Path;
 use std::sync::Arc;
+
+use rundir::Directory;
 
 use super::admission::Admission;
 use super::blobs::Blobs;
@@ -27,7 +28,7 @@ impl RunService {
         mailbox: Mailbox,
         wire: MessageContext,
         dataset: Arc<Dataset>,
-        run_dir: &Path,
+        run_dir: Directory,
     ) -> Self {
         let admission = Admission::default();
         let pretrained = wire.offered_weights().to_vec();
@@ -42,7 +43,7 @@ impl RunService {
             blobs: Blobs {
                 admission: admission.clone(),
                 mailbox,
-                run_dir: run_dir.to_owned(),
+                run_dir,
                 pretrained,
                 chunk_timeout,
             },

@@ -199,10 +199,16 @@ impl Attempt {
                 format!("cannot write {}: {error}", log.display()),
             )
         };
+        let directory = opened.store.directory();
         let route = watch::Sender::new(None);
         let is_local = !self.local_workers.is_empty();
         let socket = is_local
-            .then(|| lineup.job.endpoint.serve_socket(config, route.subscribe()))
+            .then(|| {
+                lineup
+                    .job
+                    .endpoint
+                    .serve_socket(config, directory, route.subscribe())
+            })
             .transpose()?;
         let wiring = Wiring {
             study: Some(&self.study),
@@ -215,7 +221,7 @@ impl Attempt {
             socket_url: socket.as_ref().and_then(GrpcTask::socket_url),
             placement: lineup.placement.of_workers(&self.local_workers),
             interrupts,
-            console: Progress::to_file(&log).map_err(unwritable)?,
+            console: Progress::to_file(&directory.resolve(&log)?).map_err(unwritable)?,
             uploads: lease.map(Session::watch),
         };
         let (mut running, service, dashboard) = assemble(&lineup.job, config, opened, wiring)?;

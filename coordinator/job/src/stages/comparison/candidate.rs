@@ -98,7 +98,7 @@ pub(crate) fn open(
     if ended(&run, config, &saved).is_some() {
         return Ok(None);
     }
-    let store = RunStore::open(directory)?;
+    let store = RunStore::open_in(&lineup.job.directory, directory)?;
     open::resume(
         store,
         config,
@@ -119,9 +119,9 @@ fn create(
     let inherits = study.is_migrating && index == 0;
     if inherits {
         // A crash may have left a part of the copy. If that stays, `create` reports it.
-        let _ = std::fs::remove_dir_all(directory);
+        let _ = std::fs::remove_dir_all(lineup.job.directory.resolve(directory)?);
     }
-    let mut store = RunStore::create(directory)?;
+    let mut store = RunStore::create_in(&lineup.job.directory, directory)?;
     let job = StoredRun::read(source)?;
     let mut journal = open::begin(&store, config, lineup.run_id(index))?;
     let of_job = job.record.warnings().into_values();

@@ -239,7 +239,7 @@ impl Comparison {
         );
         let mut stored = shown.and(self.publisher.journal.append(ended).map_err(Failure::from));
         let progress = &mut self.driver.observers.progress;
-        if let Err(error) = write_report(&config.run_dir) {
+        if let Err(error) = write_report(&self.lineup.job.directory) {
             progress.say(&printable(&format!(
                 "warning: the report was not written: {error}"
             )));

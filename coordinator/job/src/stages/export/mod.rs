@@ -2,8 +2,6 @@
 
 mod rival;
 
-use std::path::Path;
-
 use common::inference::LatencyRequest;
 use coordinator_config::RunConfig;
 use export::{Dtype, Interface};
@@ -12,7 +10,7 @@ use report::assessment::{Assessment, SetKind};
 use report::trade_off::{self, latency_note, milliseconds};
 use rival::Rival;
 use rundir::trade_off::{Latency, MeasuredModel, TradeOff};
-use rundir::{Delivered, StoredRun, exports, write_output};
+use rundir::{Delivered, StoredRun, exports};
 use scoring::Metric;
 
 use crate::exit::Failure;
@@ -24,7 +22,7 @@ use crate::output::{Counter, Output, print, printable_path, table};
 use crate::request::corrections::{find_reviewed, reviewed};
 use crate::stages::test;
 use crate::stored::find;
-use crate::stored::run_change::{change_run, update_documents};
+use crate::stored::run_change::{OwnedRun, update_documents};
 
 /// A smaller excess over `--max-latency` may be noise.
 const TOO_SLOW: f64 = 1.1;
@@ -34,18 +32,18 @@ const CANDIDATE: &str = "delivered";
 /// Measures the run's model, writes its ONNX file if the job has limits, and returns the result. `has_own_teacher`
 /// says whether the job has trained the teacher itself, because of a limit.
 pub(crate) fn run(
-    location: &Path,
+    owned: &OwnedRun,
     config: &RunConfig,
     has_own_teacher: bool,
     output: &Output,
 ) -> Result<String, Failure> {
-    let run = find::trained(location)?;
+    let run = find::trained(&owned.location())?;
     let teacher = run.distillation()?.and_then(|distillation| {
         let teacher = find_reviewed(&distillation.teacher, None)?;
         find::trained(&reviewed(&teacher).location).ok()
     });
     let mut stage = Export {
-        location,
+        owned,
         config,
         output,
         trade_off: run.trade_off(),
@@ -91,7 +89,7 @@ pub(crate) fn run(
 }
 
 struct Export<'a> {
-    location: &'a Path,
+    owned: &'a OwnedRun,
     config: &'a RunConfig,
     output: &'a Output,
     trade_off: TradeOff,
@@ -169,7 +167,7 @@ impl Export<'_> {
 
     fn deliver(&mut self, rival: Rival) -> Result<(), Failure> {
         self.trade_off.add([rival.figures]);
-        change_run(self.location, |store| {
+        self.owned.change(|store| {
             store.write_trade_off(&self.trade_off)?;
             Ok(store.deliver_candidate(&rival.run.path, rival.validated_head.as_deref())?)
         })
@@ -177,14 +175,14 @@ impl Export<'_> {
 
     /// Writes the ONNX file into the run, in float32 if that is small enough, and otherwise in int8.
     fn export(&mut self, counter: &mut Counter) -> Result<String, Failure> {
-        let mut run = find::trained(self.location)?;
+        let mut run = find::trained(&self.owned.location())?;
         if run.delivered() == Delivered::Candidate {
             self.output.note("the run delivers a candidate of the teacher's job, which fits, in place of its student");
             // The images of this test are not steps of the stage, so they get a bar of their own.
             counter.hide();
             let output = Output::new(self.config.log_format);
-            test::run(self.location, &WorkerArgs::of_job(self.config), &output)?;
-            run = find::trained(self.location)?;
+            test::run(self.owned, &WorkerArgs::of_job(self.config), &output)?;
+            run = find::trained(&self.owned.location())?;
         }
         counter.name_step("converting to ONNX");
         let max_bytes = max_bytes(self.config);
@@ -248,7 +246,7 @@ impl Export<'_> {
         let excess =
             format!("the int8 file has {megabytes:.2} MB, beyond --max-model-size {limit}");
         let cause = loss.or((bytes > max_bytes(self.config)).then_some(excess))?;
-        let run = printable_path(self.location);
+        let run = printable_path(self.owned.location());
         let line = format!(
             "{cause}, so the trained run has no ONNX file: `coordinator export {run} --int8 --int8-mode weights` writes one anyway"
         );
@@ -269,11 +267,11 @@ impl Export<'_> {
 
     /// Stores the figures, and last the ONNX `file` with its name, because that marks the export as complete.
     fn store(&self, file: Option<(&str, &[u8])>) -> Result<(), Failure> {
-        change_run(self.location, |store| {
+        self.owned.change(|store| {
             store.write_trade_off(&self.trade_off)?;
             update_documents(store);
             if let Some((name, bytes)) = file {
-                write_output(&store.root().join(name), bytes, true)?;
+                store.write_export(name, bytes)?;
             }
             Ok(())
         })

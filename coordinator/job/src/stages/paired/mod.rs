@@ -5,7 +5,7 @@ mod correspondence;
 pub mod labels;
 mod scores;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use common::inference::Outcome;
 use coordinator_config::{RunConfig, key};
@@ -35,7 +35,7 @@ use crate::output::{Counter, Output, print};
 use crate::request::corrections::repeat::{changed_settings, effective};
 use crate::request::corrections::{find_reviewed, reviewed};
 use crate::stored::find;
-use crate::stored::run_change::{change_run, update_documents};
+use crate::stored::run_change::{OwnedRun, update_documents};
 use crate::stored::run_data::RunData;
 
 pub fn run(names: &[PathBuf], workers: &WorkerArgs, output: &Output) -> Result<(), Failure> {
@@ -47,15 +47,17 @@ pub fn run(names: &[PathBuf], workers: &WorkerArgs, output: &Output) -> Result<(
     let comparison = compare_and_store(
         &find::trained(before)?,
         &find::trained(after)?,
+        None,
         workers,
         output,
     )?;
     print(&(paired_lines(&comparison).join("\n") + "\n"))
 }
 
-/// Compares the run at `location` with the one that was reviewed for it. The run is complete without that, so a failure
+/// Compares the `owned` run with the one that was reviewed for it. The run is complete without that, so a failure
 /// is only reported. Prints the comparison, and returns its result in a few words.
-pub fn after_training(location: &Path, config: &RunConfig, output: &Output) -> String {
+pub fn after_training(owned: &OwnedRun, config: &RunConfig, output: &Output) -> String {
+    let location = &owned.location();
     let workers = WorkerArgs::of_job(config);
     let Some(earlier) = config
         .annotations
@@ -74,6 +76,7 @@ pub fn after_training(location: &Path, config: &RunConfig, output: &Output) -> S
         compare_and_store(
             &find::trained(&reviewed(&before).location)?,
             &after,
+            Some(owned),
             &workers,
             output,
         )
@@ -108,10 +111,12 @@ pub fn after_training(location: &Path, config: &RunConfig, output: &Output) -> S
     result
 }
 
-/// If `before` was reviewed for `after`, the result becomes a part of that run and of its report.
+/// If `before` was reviewed for `after`, the result becomes a part of that run and of its report. A job has `owned`
+/// that run already.
 fn compare_and_store(
     before: &StoredRun,
     after: &StoredRun,
+    owned: Option<&OwnedRun>,
     workers: &WorkerArgs,
     output: &Output,
 ) -> Result<Comparison, Failure> {
@@ -129,13 +134,18 @@ fn compare_and_store(
             .insert(key::CORRECTIONS.to_owned(), values);
     }
     if is_next_round && after.comparison().unwrap_or_default().as_ref() != Some(&comparison) {
-        let stored = change_run(&bucket::cache::origin(&after.path), |store| {
-            store.write(
-                COMPARISON,
-                serde_json::json!(comparison).to_string().as_bytes(),
-            )?;
-            update_documents(store);
-            Ok(())
+        let owned = owned
+            .cloned()
+            .map_or_else(|| OwnedRun::take(&after.path), Ok);
+        let stored = owned.and_then(|owned| {
+            owned.change(|store| {
+                store.write(
+                    COMPARISON,
+                    serde_json::json!(comparison).to_string().as_bytes(),
+                )?;
+                update_documents(store);
+                Ok(())
+            })
         });
         if let Err(failure) = stored {
             eprintln!(

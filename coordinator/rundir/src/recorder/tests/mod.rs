@@ -25,7 +25,7 @@ fn written(jobs: impl IntoIterator<Item = Job>) -> (tempfile::TempDir, Vec<Recor
     let directory = tempfile::tempdir().unwrap();
     let store = RunStore::create(directory.path()).unwrap();
     store.write(CONFIG, b"").unwrap();
-    let mut journal = Journal::open(store.root()).unwrap();
+    let mut journal = Journal::open(store.directory()).unwrap();
     journal.append(JournalEntry::a_start()).unwrap();
     let (recorder, answers) = start(store, jobs);
     (directory, close(recorder, answers))
@@ -40,7 +40,7 @@ fn close(recorder: Recorder, mut answers: Results) -> Vec<Recorded> {
 }
 
 fn start(store: RunStore, jobs: impl IntoIterator<Item = Job>) -> (Recorder, Results) {
-    let journal = Journal::open(store.root()).unwrap();
+    let journal = Journal::open(store.directory()).unwrap();
     let footprint = Footprint::new(&settings::read([]).unwrap(), 224);
     let (recorder, answers) = Recorder::start(store, journal, footprint).unwrap();
     for job in jobs {
@@ -197,7 +197,10 @@ fn each_answer_comes_when_the_job_is_durable_and_lines_share_a_sync() {
         other => panic!("{other:?}"),
     }
     assert_eq!(std::fs::read(root.join(CURVES)).unwrap(), b"png");
-    let lines = Journal::open(root).unwrap().lines().unwrap();
+    let lines = Journal::open(&crate::Directory::open(root).unwrap())
+        .unwrap()
+        .lines()
+        .unwrap();
     assert_eq!(lines.len(), 1 + LINES + 10 + 2);
 }
 
@@ -277,7 +280,7 @@ fn records_do_not_wait_for_large_files_but_a_roll_back_does() {
 #[test]
 fn a_queue_that_is_full_is_an_error_and_no_wait() {
     let (_parent, store) = new_store();
-    let journal = Journal::open(store.root()).unwrap();
+    let journal = Journal::open(store.directory()).unwrap();
     // Simulate a disk that hangs on a large file, and queue a job that waits for it.
     let (image, go) = hanging();
     let (recorder, answers) = start(store, [image, Job::FindCheckpoint]);

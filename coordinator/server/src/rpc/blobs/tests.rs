@@ -25,7 +25,7 @@ impl Bench {
             blobs: Blobs {
                 admission,
                 mailbox,
-                run_dir: run_dir.path().to_owned(),
+                run_dir: Directory::open(run_dir.path()).unwrap(),
                 pretrained: vec!["offered".to_owned()],
                 chunk_timeout: Duration::from_secs(3600),
             },
@@ -46,7 +46,11 @@ impl Bench {
 /// Returns the size of each file in `folder`.
 fn sizes(folder: impl AsRef<Path>) -> Vec<u64> {
     let size = |entry: io::Result<std::fs::DirEntry>| entry.unwrap().metadata().unwrap().len();
-    std::fs::read_dir(folder).unwrap().map(size).collect()
+    let files = std::fs::read_dir(folder).unwrap();
+    files
+        .filter(|file| file.as_ref().unwrap().file_name() != rundir::LOCK)
+        .map(size)
+        .collect()
 }
 
 /// Returns the chunks of a blob of 100 different pieces of 10 bytes.

@@ -3,9 +3,9 @@
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
 
-use common::socket::{ShortPath, url_of};
+use common::socket::url_of;
+use rundir::Directory;
 use tokio::net::UnixListener;
 
 use crate::net::bind::BindError;
@@ -15,33 +15,38 @@ pub const WORKER_SOCKET: &str = "workers.sock";
 /// The file of the Unix socket on which the coordinator listens. It is removed on drop.
 #[derive(Debug)]
 pub struct WorkerSocket {
-    path: PathBuf,
+    run_dir: Directory,
     url: String,
 }
 
 impl WorkerSocket {
     /// Binds the Unix socket in `run_dir` with mode 0600. The caller must hold the directory's lock, so an
     /// existing socket file is stale and is replaced. Must be called within a tokio runtime.
-    pub fn bind(run_dir: &Path) -> Result<(Self, UnixListener), BindError> {
-        let named = run_dir.join(WORKER_SOCKET);
+    pub fn bind(run_dir: &Directory) -> Result<(Self, UnixListener), BindError> {
+        let named = run_dir.name().join(WORKER_SOCKET);
         let refuse = |source: io::Error| {
             BindError(format!(
                 "cannot listen on the socket {}: {source}; give --run-dir a directory on a file system that supports Unix sockets",
                 named.display()
             ))
         };
-        let path = run_dir.canonicalize().map_err(refuse)?.join(WORKER_SOCKET);
-        let url = url_of(&path).ok_or_else(|| refuse(io::Error::other("the path is not UTF-8")))?;
-        let short = ShortPath::of(&path).map_err(refuse)?;
+        let absolute = run_dir.name().canonicalize().map_err(refuse)?;
+        let url = url_of(&absolute.join(WORKER_SOCKET))
+            .ok_or_else(|| refuse(io::Error::other("the path is not UTF-8")))?;
+        // This path also fits the kernel's limit for sockets, however long the name is.
+        let path = run_dir.path().join(WORKER_SOCKET);
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(refuse(error)),
             _ => {}
         }
-        let listener = UnixListener::bind(short.as_path()).map_err(refuse)?;
-        let socket = Self { path, url };
+        let listener = UnixListener::bind(&path).map_err(refuse)?;
+        let socket = Self {
+            run_dir: run_dir.clone(),
+            url,
+        };
         // Until now the umask determined the mode, which is safe because the acceptor also checks the peer's
         // user.
-        std::fs::set_permissions(&socket.path, PermissionsExt::from_mode(0o600)).map_err(refuse)?;
+        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600)).map_err(refuse)?;
         Ok((socket, listener))
     }
 
@@ -54,12 +59,14 @@ impl WorkerSocket {
 impl Drop for WorkerSocket {
     fn drop(&mut self) {
         // This fails if the run directory has been removed.
-        let _ = std::fs::remove_file(&self.path);
+        let _ = std::fs::remove_file(self.run_dir.path().join(WORKER_SOCKET));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use common::socket::ShortPath;
+
     use super::*;
 
     #[tokio::test]
@@ -67,6 +74,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let run_dir = root.path().join("run".repeat(40));
         std::fs::create_dir(&run_dir).unwrap();
+        let run_dir = Directory::open(&run_dir).unwrap();
         let (first, listener) = WorkerSocket::bind(&run_dir).unwrap();
         let url = first.url().to_owned();
         let path = common::socket::path_of(&url).unwrap().to_owned();
@@ -86,7 +94,14 @@ mod tests {
         assert!(connected.is_ok() && accepted.is_ok());
         drop(second);
         assert!(!path.exists());
-        let error = WorkerSocket::bind(&root.path().join("none")).unwrap_err();
+
+        let (former, _) = WorkerSocket::bind(&run_dir).unwrap();
+        std::fs::remove_dir_all(run_dir.name()).unwrap();
+        std::fs::create_dir(run_dir.name()).unwrap();
+        let _successor = WorkerSocket::bind(&Directory::open(run_dir.name()).unwrap()).unwrap();
+        drop(former);
+        assert!(path.exists(), "the socket of another run has been removed");
+        let error = WorkerSocket::bind(&run_dir).unwrap_err();
         assert!(error.to_string().contains("--run-dir"), "{error}");
     }
 }

@@ -109,7 +109,8 @@ impl RunStore {
         copy(CONFIG)
     }
 
-    /// Copies the newest checkpoint of the run in `source`, whose results this run has and which is not training.
+    /// Copies the newest checkpoint of the run in `source`, whose results this run has and which is not training. The
+    /// one from [before a refit](Checkpoints::before_refit) is copied too.
     pub fn copy_checkpoint(&self, source: &Path) -> Result<(), StoreError> {
         let checkpoints = Checkpoints::open(&self.directory().resolve(source)?);
         let epochs = self.epochs.len() as u32;
@@ -126,7 +127,9 @@ impl RunStore {
                 .into_iter()
                 .find(|at| *at <= validated && Some(*at) <= newest);
         }
-        if let Some(position) = newest {
+        let is_older = |at: &Position| Some(*at) < newest && checkpoints.state_path(*at).exists();
+        let before_refit = checkpoints.before_refit().filter(is_older);
+        for position in before_refit.into_iter().chain(newest) {
             let path = checkpoints.state_path(position);
             let state = File::open(&path).and_then(|file| StagedState::copy(&self.root, file));
             let state = state.map_err(StoreError::read(&path))?;

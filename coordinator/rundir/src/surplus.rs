@@ -81,7 +81,10 @@ impl Surplus {
             let of_job = Checkpoints::open(root);
             positions.retain(|at| checkpoints.is_copy_of(&of_job, *at));
             groups.push((SurplusKind::Duplicate, positions));
-        } else if of_ensemble(&run).is_none_or(|at| !positions.contains(&at)) {
+        } else if checkpoints
+            .before_refit()
+            .is_none_or(|at| !positions.contains(&at))
+        {
             groups.push((SurplusKind::OfLoser, positions));
         }
         groups.retain(|(_, positions)| !positions.is_empty());
@@ -95,11 +98,6 @@ impl Surplus {
     }
 }
 
-/// Returns the checkpoint from which an ensemble takes the head from before a refit: that after the first epoch.
-fn of_ensemble(run: &StoredRun) -> Option<Position> {
-    run.is_refitted().then(|| Position::start_of(2))
-}
-
 /// Takes those out of the `positions` of a run's checkpoints that a newer one supersedes, and returns them after that one.
 fn take_superseded(
     run: &StoredRun,
@@ -110,7 +108,8 @@ fn take_superseded(
     let finite = epochs.take_while(|epoch| epoch.validation_loss.is_finite());
     let validated = Position::start_of(finite.count() as u32 + 1);
     let by = positions.iter().copied().find(|at| *at <= validated)?;
-    let older = positions.extract_if(.., |at| *at < by && Some(*at) != of_ensemble(run));
+    let of_ensemble = Checkpoints::open(&run.path).before_refit();
+    let older = positions.extract_if(.., |at| *at < by && Some(*at) != of_ensemble);
     Some((by, older.collect()))
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use integration_tests::{
-    Ended, METRICS, Run, assert_contains, binary, coordinator, flag, printed, words,
+    Ended, METRICS, Run, assert_contains, assert_lacks, binary, coordinator, flag, printed, words,
 };
 use safetensors::SafeTensors;
 use serde_json::Value;
@@ -137,4 +137,25 @@ fn a_resume_builds_an_ensemble_that_was_interrupted_or_removed() {
             .json("test.json"),
         test
     );
+}
+
+#[test]
+fn a_probe_that_trains_on_keeps_the_checkpoint_that_its_ensemble_needs() {
+    let project = Project::new();
+    // At this rate, no later epoch beats the probe.
+    let own = words(
+        "--data=classes.csv --workers=1 --vary=image-size=33,36 --ensemble=2 --epochs=4 --patience=9 --lr=10",
+    );
+    let mut flags = [&words(SWEEP), METRICS].concat();
+    flags.retain(|flag| !flag.starts_with("--vary"));
+    let run = Run::start_in(&project.0, &[flags, own].concat()).finish();
+    assert_eq!(run.epochs().len(), 4);
+    assert_lacks(&run.said(), &["is gone", "is left out"]);
+    for folder in ["", "candidates/1", "candidates/2"] {
+        let checkpoints = run.path().join(folder).join("checkpoints");
+        assert!(
+            checkpoints.join("epoch-0002-step-00000").exists(),
+            "{folder}"
+        );
+    }
 }

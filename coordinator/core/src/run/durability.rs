@@ -41,6 +41,7 @@ impl Run {
         let unsaved = self.history.epochs().saturating_sub(first_unsaved) + 1;
         let ends_within_bound = self.spec.budget.epochs < first_unsaved + MAX_UNSAVED_EPOCHS;
         goes_on
+            && !self.probe_is_unsaved()
             && (unsaved == 1 || ends_within_bound)
             && self.checkpoints.may_skip(self.now, unsaved)
     }
@@ -151,10 +152,18 @@ impl Run {
         newest.is_some_and(|at| self.normal(at) >= position)
     }
 
-    /// Returns whether a step of the current epoch would exceed [`MAX_UNSAVED_EPOCHS`].
+    /// Returns whether a step of the current epoch would exceed [`MAX_UNSAVED_EPOCHS`], or change an unsaved probe.
     pub(super) fn checkpoint_lags(&self) -> bool {
-        self.position.epoch >= self.first_unsaved_epoch() + MAX_UNSAVED_EPOCHS
-            && !self.checkpoints.given_up
+        let exceeds = self.position.epoch >= self.first_unsaved_epoch() + MAX_UNSAVED_EPOCHS;
+        (exceeds || self.probe_is_unsaved()) && !self.checkpoints.given_up
+    }
+
+    /// Returns whether a linear probe has been validated, and is in no checkpoint. If the best weights are refitted,
+    /// only that checkpoint has the validated head, which an ensemble needs.
+    pub(super) fn probe_is_unsaved(&self) -> bool {
+        self.spec.schedule.probes_first
+            && self.history.epochs() == 1
+            && self.first_unsaved_epoch() == 1
     }
 
     /// Returns whether the best weights are neither stored nor on their way, as after the loss of a spare that

@@ -96,7 +96,8 @@ impl Run {
             slices: slices.counts(batch),
             lrs: lrs.clone(),
         });
-        self.notify_all(awaits_checkpoint.then_some(Fact::AwaitingCheckpoint { epoch }));
+        let is_late = awaits_checkpoint && !self.probe_is_unsaved();
+        self.notify_all(is_late.then_some(Fact::AwaitingCheckpoint { epoch }));
         self.phase = Phase::Training(Training {
             steps,
             granted,

@@ -7,7 +7,7 @@ use std::io::{self, Read};
 use super::{CHECKPOINTS, Checkpoints, KEEP, LATEST, MANIFEST, Position, STATE};
 use super::{file_name, folder_name, manifest, parse, position_of};
 use crate::checksums::declare;
-use crate::{Checksums, StoreError, if_there};
+use crate::{BEST_WEIGHTS, Checksums, StoreError, if_there};
 
 /// The name prefix of a checkpoint that is being replaced by another at the same position.
 const REPLACED: &str = ".replaced-";
@@ -87,13 +87,21 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Removes all checkpoints except those that [`kept`] selects and the one that `latest` names. A
-    /// checkpoint with a bad manifest or length is never selected.
+    /// Returns the position of the checkpoint that has the head from before the refit, if the best weights are refitted.
+    /// An ensemble needs that head, because it has not seen the validation images.
+    pub fn before_refit(&self) -> Option<Position> {
+        weight_files::metadata(&self.root.join(BEST_WEIGHTS), "refit")
+            .map(|_| Position::start_of(2))
+    }
+
+    /// Removes all checkpoints except those that [`kept`] selects, the one that `latest` names, and the one from
+    /// [before a refit](Self::before_refit). A checkpoint with a bad manifest or length is never selected.
     pub(super) fn prune(&self) -> Result<(), StoreError> {
         let latest = self.latest()?;
         let positions = self.positions()?;
         let sound = |at: &Position| manifest::open(&self.path(*at), *at).is_ok();
-        let kept = kept(positions.iter().copied().filter(sound).collect());
+        let mut kept = kept(positions.iter().copied().filter(sound).collect());
+        kept.extend(self.before_refit());
         self.remove(|at| latest != Some(folder_name(at)) && !kept.contains(&at))
     }
 

@@ -54,6 +54,21 @@ fn the_fourth_epoch_waits_for_the_best_weights_and_then_for_a_checkpoint() {
 }
 
 #[test]
+fn no_step_follows_a_linear_probe_before_its_checkpoint() {
+    let mut spec = spec(1, 0);
+    spec.schedule.probes_first = true;
+    let mut bench = Bench::training(spec);
+    let told = bench.epoch(0.9);
+    assert_eq!(granted(&told), Some(0));
+    assert!(!tells(&told, Fact::AwaitingCheckpoint { epoch: 2 }));
+    let told = bench.tell(Event::BestStored { epoch: 1 });
+    assert!(asks_for(&told, SaveState::Checkpoint) && granted(&told).is_none());
+    let position = Position::start_of(2);
+    let told = bench.tell(Event::CheckpointStored { position });
+    assert_eq!(granted(&told), Some(2));
+}
+
+#[test]
 fn the_time_that_an_upload_waits_for_the_disk_does_not_count_against_its_worker() {
     let stalls_after = |bench: &mut Bench, seconds| {
         bench.now += Now::from_secs(seconds);

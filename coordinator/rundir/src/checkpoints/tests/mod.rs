@@ -289,3 +289,22 @@ fn a_state_that_is_not_finite_is_never_chosen() {
         assert!(lines[0].contains(&said), "{lines:?}");
     }
 }
+
+#[test]
+fn the_checkpoint_from_before_a_refit_stays_for_as_long_as_the_refitted_weights() {
+    let (run, checkpoints) = new_checkpoints();
+    let write_best = |key: &str| {
+        let header = format!(r#"{{"__metadata__":{{"{key}":"true"}}}}"#);
+        let file = [&(header.len() as u64).to_le_bytes(), header.as_bytes()].concat();
+        std::fs::write(run.path().join(crate::BEST_WEIGHTS), file).unwrap();
+    };
+    write_best("refit");
+    (2..6).for_each(|epoch| commit(&checkpoints, at(epoch, 0), b"state"));
+    assert_eq!(
+        checkpoints.positions().unwrap(),
+        [at(5, 0), at(4, 0), at(2, 0)]
+    );
+    write_best("other");
+    commit(&checkpoints, at(6, 0), b"state");
+    assert_eq!(checkpoints.positions().unwrap(), [at(6, 0), at(5, 0)]);
+}

@@ -167,12 +167,18 @@ impl Conductor {
         subject: Subject,
     ) -> Result<(), Failure> {
         let store = reopen(&request, revision)?;
-        let run = store.map(|store| OwnedRun::keep(store.lock()));
-        let run = run.ok_or_else(|| Failure::internal("a new run has ended"))??;
+        let store = store.ok_or_else(|| Failure::internal("a new run has ended"))?;
+        let was_open = plan.current().is_some();
         plan::complete(&mut plan, subject, &request)?;
         let end = StoredRun::read(&request.config.run_dir)?.record.end();
         let has_diverged = end == Some(StopReason::NonFiniteLoss);
         let is_over = has_diverged || plan.current().is_none();
+        let run = OwnedRun::keep(store.lock())?;
+        if was_open && plan.current().is_none() {
+            // A crash has come between the work of the last stage and its report.
+            store.write_plan(&plan)?;
+        }
+        drop(store);
         if is_over
             && !self.arguments.resume_if_exists
             && (has_diverged || !request.config.has_limits())

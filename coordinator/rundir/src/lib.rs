@@ -72,7 +72,8 @@ pub use savepoint::Savepoint;
 use scoring::{Breakdown, ImageGroups, Targets};
 use serde::{Deserialize, Serialize};
 pub use stored::{
-    ClassChange, Comparison, EarlierModel, RunState, StoredRun, Warnings, run_directories,
+    ClassChange, Comparison, EarlierModel, RunState, StoredRun, Warnings, is_running,
+    run_directories,
 };
 
 pub const CONFIG: &str = "config.toml";

@@ -258,7 +258,8 @@ pub fn run_directories(parent: &Path) -> Result<Vec<PathBuf>, StoreError> {
     Ok(runs)
 }
 
-pub(crate) fn is_running(root: &Path) -> bool {
+/// Returns whether a coordinator holds the lock of the run in `root`.
+pub fn is_running(root: &Path) -> bool {
     let Ok(file) = File::open(root.join(LOCK)) else {
         return false;
     };

@@ -12,6 +12,7 @@ use coordinator_job::request::corrections::repeat::effective;
 use coordinator_job::stages::paired;
 use coordinator_job::stages::paired::labels::RunLabels;
 use coordinator_job::stored::find::{self, Needs};
+use coordinator_job::stored::stages_left::StagesLeft;
 use input::text::printable;
 use report::assessment::objective;
 use report::plots::comparison::{self, Compared};
@@ -112,7 +113,7 @@ fn compared(runs: &[StoredRun]) -> Result<String, StoreError> {
     };
     let mut rows = vec![
         row("", &name),
-        row("state", &|run| state(&run.state)),
+        row("state", &|run| state(&StagesLeft::of(run).state)),
         row("epochs done", &|run| run.record.epochs.len().to_string()),
         best("best epoch", |epoch| epoch.epoch.to_string()),
     ];

@@ -19,6 +19,7 @@ use coordinator_job::inference::images::ImageArgs;
 use coordinator_job::inference::weights::{Weights, companions_of};
 use coordinator_job::inference::workers::{WorkerArgs, ask_rows, print_warnings};
 use coordinator_job::output::{Output, print, print_to_stderr, printable_path};
+use coordinator_job::stored::stages_left::note_stages_left;
 use coordinator_job::weights::backbone;
 use dataset::image_file::ImageFile;
 use dataset::manifest::Companions;
@@ -106,6 +107,9 @@ impl EmbedArgs {
         check_extension(&self.output, "npy")?;
         let run = self.model.is_none().then(|| self.images.paths.remove(0));
         let run = run.as_deref().map(Weights::find).transpose()?;
+        if let Some(weights) = &run {
+            note_stages_left(&weights.run);
+        }
         let list = self.list();
         let companions = match &run {
             Some(weights) => companions_of(&weights.path),

@@ -12,8 +12,8 @@ use coordinator_job::exit_code::ExitCode;
 use coordinator_job::export::int8::{self, Int8Mode};
 use coordinator_job::export::{best_model, read, to_onnx, unusable};
 use coordinator_job::output::{Output, output_folder, print, printable_path};
-use coordinator_job::stored::find::{self, Needs};
-use coordinator_job::stored::latest::note_skipped_run;
+use coordinator_job::stored::find;
+use coordinator_job::stored::latest::run_to_apply;
 use coordinator_job::stored::run_change::record_measurements;
 use coordinator_server::observe::About;
 use export::{Dtype, Ensemble, Interface, Trained};
@@ -146,8 +146,7 @@ impl ExportArgs {
         if let Some(message) = refused {
             return Err(Failure::usage(message.to_owned()));
         }
-        let run = find::existing(&self.run, Needs::Weights)?;
-        note_skipped_run(&self.run, &run);
+        let run = run_to_apply(&self.run)?;
         let output = self.output(output_folder(&self.run, &run));
         check_output(&output, self.force)?;
         protect_weights(&run, &output)?;

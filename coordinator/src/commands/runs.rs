@@ -9,6 +9,7 @@ use coordinator_job::exit::Failure;
 use coordinator_job::output::{print, printable_path, table};
 use coordinator_job::stored::find::FindError;
 use coordinator_job::stored::remote;
+use coordinator_job::stored::stages_left::StagesLeft;
 use input::text::printable;
 use jiff::Timestamp;
 use mirror::read::{self, Listed};
@@ -118,8 +119,9 @@ fn listed(runs: &[Found], now: Timestamp) -> String {
 
 /// Returns the cells of a run after its path, and its notes. The result is that on the test set, if there is one.
 fn row(run: &StoredRun, names_metric: bool, now: Timestamp) -> (Vec<String>, Vec<String>) {
-    let mut notes = Vec::new();
-    let state = match &run.state {
+    let left = StagesLeft::of(run);
+    let mut notes = Vec::from_iter(left.line());
+    let state = match &left.state {
         RunState::Running => "running",
         RunState::Ended(_) => "ended",
         RunState::Interrupted if run.record.outcome().is_none() => "interrupted (killed)",
@@ -223,7 +225,8 @@ fn object((path, run): &Found) -> Value {
             return json!({"run": path, "state": "unreadable", "reason": error.to_string()});
         }
     };
-    let (state, reason) = match &run.state {
+    let left = StagesLeft::of(run);
+    let (state, reason) = match &left.state {
         RunState::Running => ("running", None),
         RunState::Ended(reason) => ("ended", Some(reason)),
         RunState::Interrupted => ("interrupted", None),
@@ -238,6 +241,7 @@ fn object((path, run): &Found) -> Value {
         "data": data,
         "state": state,
         "reason": reason,
+        "stages_left": left.names,
         "epochs": run.record.epochs.len(),
         "best_epoch": run.record.best_epoch(),
         "validation_loss": best.map(|best| best.validation_loss),

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use integration_tests::{
     Ended, METRICS, Run, assert_contains, assert_lacks, binary, coordinator, flag, printed, words,
@@ -22,6 +23,14 @@ fn ask(project: &Project, subcommand: &str, run: &Ended, flags: &str) -> [String
         .arg(subcommand)
         .arg(run.path());
     printed(command.args(words(flags)), 0)
+}
+
+/// Returns what `coordinator runs` prints with these `flags` for the folder that holds `run`.
+fn listed(run: &Path, flags: &str) -> String {
+    let mut runs = coordinator();
+    runs.arg("runs").args(words(flags));
+    let [listed, _] = printed(runs.arg(run.parent().unwrap()), 0);
+    listed
 }
 
 fn evaluated_loss(project: &Project, run: &Ended, part: &str) -> (f64, String) {
@@ -54,13 +63,7 @@ fn check_ensemble(data: &str, key: &str) {
             &["the test figures are those of the ensemble"],
         );
     }
-    let mut runs = coordinator();
-    let [listed, _] = printed(
-        runs.args(["runs", "--json"])
-            .arg(run.path().parent().unwrap()),
-        0,
-    );
-    let listed: Value = serde_json::from_str(&listed).unwrap();
+    let listed: Value = serde_json::from_str(&listed(&run.path(), "--json")).unwrap();
     assert_eq!(listed["tested_file"], "ensemble.safetensors");
     assert_eq!(
         listed[key].as_f64().unwrap() as f32,
@@ -118,7 +121,16 @@ fn a_resume_builds_an_ensemble_that_was_interrupted_or_removed() {
     second.current_dir(&project.0).arg("--epochs=8");
     let [_, refusal] = printed(second.arg(flag("resume", run.path())), 6);
     assert_contains(&refusal, &["is still active"]);
+    let left = r#""stages_left":["ensemble","test"]"#;
+    assert_contains(
+        &listed(&run.path(), "--json"),
+        &[left, r#""state":"running""#],
+    );
     let interrupted = run.interrupt();
+    let table = listed(&interrupted.path(), "");
+    assert_contains(&table, &[" interrupted ", "stages left: ensemble, test"]);
+    let [_, note] = ask(&project, "predict", &interrupted, "0.ppm --device=cpu");
+    assert_contains(&note, &["stages left: ensemble, test", "--resume"]);
     interrupted.assert_said(130, &["` continues the job"]);
     assert_eq!(
         interrupted.json("plan.json")["stages"][2]["state"],
@@ -129,6 +141,10 @@ fn a_resume_builds_an_ensemble_that_was_interrupted_or_removed() {
     let built = interrupted.resume_in(&project.0, &[&worker]).finish();
     let test = built.json("test.json");
     assert_eq!(test["model"], "ensemble.safetensors");
+    assert_contains(
+        &listed(&built.path(), "--json"),
+        &[r#""stages_left":[]"#, r#""state":"ended""#],
+    );
     ask(&project, "ensemble", &built, "--size=1");
     assert_eq!(
         built

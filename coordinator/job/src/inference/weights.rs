@@ -14,6 +14,8 @@ use crate::stored::latest::note_skipped_run;
 
 /// A weight file and its metadata. It is left to the worker to refuse a file whose metadata is missing or damaged.
 pub struct Weights {
+    /// The run directory, or the file itself if that was named.
+    pub run: PathBuf,
     pub path: PathBuf,
     pub objective: Objective,
     /// The names of the classes, labels or targets.
@@ -27,7 +29,7 @@ impl Weights {
         let run = find::run(name, Needs::Weights)?;
         note_skipped_run(name, &run);
         let path = if run.is_file() {
-            run
+            run.clone()
         } else {
             find::model(&run)?
         };
@@ -38,6 +40,7 @@ impl Weights {
             names: class_names(&path).unwrap_or_default(),
             outputs: serde_json::from_str(&outputs).unwrap_or_default(),
             path,
+            run,
         })
     }
 

@@ -17,7 +17,7 @@ pub(crate) fn stored(run: &RunArguments, so_far: Plan) -> Result<(Plan, Subject)
     let mut plan = so_far;
     let mut is_teacher = run.student.is_some();
     if let Some(directory) = directory_to_resume(&run.arguments)? {
-        is_teacher = teacher_first::awaits_student(&directory)?;
+        is_teacher = crate::stored::teacher::awaits_student(&directory)?;
         // Once its student has begun to train, a teacher is an ordinary run.
         if is_teacher || !directory.join(STUDENT).exists() {
             plan = rundir::plan::read(&directory)?.unwrap_or(plan);

@@ -27,10 +27,10 @@ use crate::stages::teaching::screening::screen;
 use crate::stages::teaching::teacher::is_inherited;
 use crate::stages::teaching::{Student, recipe, selection};
 use crate::stored::location::{check_new, stored_run};
+use crate::stored::teacher::{SUFFIX, student_location, teacher_location};
 use crate::weights::backbone;
 use crate::{error, limits};
 
-const SUFFIX: &str = "-teacher";
 /// The settings of training that apply to both runs. The others, such as `--model` and `--epochs`, are the student's.
 const SHARED: [&str; 15] = [
     key::RECIPE,
@@ -259,23 +259,6 @@ fn divide(asked: &Given) -> (Given, Given) {
     (teacher, student)
 }
 
-fn teacher_location(student: &Path) -> PathBuf {
-    format!(
-        "{}{SUFFIX}",
-        student.to_string_lossy().trim_end_matches('/')
-    )
-    .into()
-}
-
-/// Returns `None` if the teacher has been renamed, which makes it an ordinary run.
-fn student_location(teacher: &Path) -> Option<PathBuf> {
-    teacher
-        .to_str()?
-        .trim_end_matches('/')
-        .strip_suffix(SUFFIX)
-        .map(PathBuf::from)
-}
-
 /// Returns the arguments that resume the teacher of `student`, if there is one. `asked` are the user's settings.
 pub(super) fn resumed_teacher(
     student: &Path,
@@ -306,15 +289,6 @@ pub(super) fn resumed_teacher(
         of_teacher.set(&key, &value);
     }
     Ok(Some(run_at(&location, of_teacher, arguments).into()))
-}
-
-/// Whether the run in `directory` was started as a teacher, and its student has not begun to train.
-pub(super) fn awaits_student(directory: &Path) -> Result<bool, Failure> {
-    let student = student_location(&bucket::cache::origin(directory));
-    let Some(student) = student.filter(|_| directory.join(STUDENT).exists()) else {
-        return Ok(false);
-    };
-    Ok(stored_run(&student)?.is_none_or(|student| !student.record.has_progress()))
 }
 
 /// Gives a run half of the `--max-time` in `arguments`, which limits the teacher and the student together.

@@ -6,3 +6,5 @@ pub(crate) mod location;
 pub mod remote;
 pub mod run_change;
 pub mod run_data;
+pub mod stages_left;
+pub(crate) mod teacher;

@@ -15,8 +15,8 @@ use coordinator_job::inference::samples::{CellArgs, Samples, SplitChoice};
 use coordinator_job::inference::weights::Weights;
 use coordinator_job::inference::workers::WorkerArgs;
 use coordinator_job::output::{Output, print};
-use coordinator_job::stored::find::{self, Needs};
-use coordinator_job::stored::latest::note_skipped_run;
+use coordinator_job::stored::find;
+use coordinator_job::stored::latest::run_to_apply;
 use input::text::{printable, quoted};
 use report::assessment::{Assessment, EvaluatedSet, SetKind};
 use report::html;
@@ -79,8 +79,7 @@ Examples:
 impl EvaluateArgs {
     /// Evaluates the run and prints the metrics. Returns whether every image was readable.
     pub fn run(mut self, output: &Output) -> Result<bool, Failure> {
-        let run = find::existing(&self.run, Needs::Weights)?;
-        note_skipped_run(&self.run, &run);
+        let run = run_to_apply(&self.run)?;
         // Report missing weights before scanning for images.
         let mut weights = Weights::find(&find::model(&run)?)?;
         let is_ensemble = weights.path.ends_with(ENSEMBLE);

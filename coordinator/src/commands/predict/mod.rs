@@ -16,6 +16,7 @@ use coordinator_job::inference::images::ImageArgs;
 use coordinator_job::inference::weights::{Weights, companions_of};
 use coordinator_job::inference::workers::{WorkerArgs, print_warnings, run_workers};
 use coordinator_job::output::{Output, print, printable_path};
+use coordinator_job::stored::stages_left::note_stages_left;
 use input::text::printable;
 use report::plots::grid::{self, BEST_SIZE, Detail, MAX_TILES, Tile};
 use report::scores::format_number;
@@ -103,6 +104,7 @@ impl PredictArgs {
         }
         let weights = Weights::find(&self.run)?;
         self.check_flags(&weights)?;
+        note_stages_left(&weights.run);
         let images = self
             .images
             .list(self.output.as_slice(), companions_of(&weights.path))?;

@@ -21,6 +21,9 @@
 #SBATCH --no-kill
 set -u
 
+# The job's output has the secret of the live page, and names of the data.
+[[ -f /dev/stdout ]] && chmod go= /dev/stdout
+
 # A requeued job keeps its id, and so finds its run again.
 run_dir=${FINETUNE_RUN_DIR:-runs/slurm-$SLURM_JOB_ID}
 previous=

@@ -19,7 +19,7 @@ from photos import is_mislabelled, write_photos
 from PIL import Image
 from playwright.sync_api import Page
 from session import Session
-from tools import ROOT, Failed, get, until
+from tools import ROOT, Failed, until
 from tools.coordinator import arguments
 
 LABEL_ERRORS = ROOT / "benchmarks/accuracy/label_errors.json"
@@ -87,10 +87,11 @@ def shrink(session: Session, page: Page) -> None:
         teacher = f"runs/{comparison.parent.name}"
         command = f"coordinator --teacher {teacher} --unlabelled inbox --max-model-size 20 --image-size 128"
         with ThreadPoolExecutor() as pool:
+            session.written = b""
             running = pool.submit(session.run, "student", command)
-            until("the live page", 600, lambda: running.done() or get(f"http://{session.live_page}/healthz"))
-            if not running.done():
-                page.goto(f"http://{session.live_page}")
+            until("the live page", 600, lambda: running.done() or session.page_address())
+            if not running.done() and (address := session.page_address()):
+                page.goto(address)
                 page.locator("#history tbody tr").nth(9).wait_for(state="attached", timeout=1_800_000)
                 pictures.photograph(page, session, "live-page", height=860)
                 page.goto("about:blank")

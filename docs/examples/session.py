@@ -25,6 +25,8 @@ class Session:
         self.outputs = folder / "outputs"
         self.outputs.mkdir(exist_ok=True)
         self.live_page = f"127.0.0.1:{free_port()}"
+        # What the latest command has printed so far.
+        self.written = b""
         self.environment = os.environ | {
             "PATH": f"{programs}:{os.environ['PATH']}",
             "PYTHONPATH": str(ROOT / "python"),
@@ -48,16 +50,21 @@ class Session:
             command, shell=True, cwd=self.folder, env=self.environment, stdin=theirs, stdout=theirs, stderr=theirs
         )
         os.close(theirs)
-        written = b""
+        self.written = b""
         # Reading fails once the last process has closed the terminal.
         with contextlib.suppress(OSError):
             while chunk := os.read(ours, 65536):
-                written += chunk
+                self.written += chunk
         os.close(ours)
-        output = screen(written.decode())
+        output = screen(self.written.decode())
         if code := process.wait():
             raise Failed(f"`{command}` ended with exit code {code}:\n{output}")
         (self.outputs / name).write_text(output)
+
+    def page_address(self) -> str | None:
+        """Returns the address of the live page with its secret, once the latest command has printed it."""
+        found = re.search(rb"page: +(http://\S+/) ", self.written)
+        return found[1].decode() if found else None
 
     def output(self, name: str) -> str:
         return self.masked((self.outputs / name).read_text())
@@ -72,6 +79,7 @@ class Session:
             (re.escape(f"{Path.home()}/"), "~/"),
             (rf"\b{re.escape(socket.gethostname())}\b", "localhost"),
             (r"http://127\.0\.0\.1:\d+", "http://127.0.0.1:9095"),
+            (r"(?<=:9095/)[0-9a-f]{32}", "SECRET"),
         ]
 
     def masked(self, text: str) -> str:

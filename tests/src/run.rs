@@ -205,6 +205,13 @@ impl Run {
         metrics::get(&self.metrics_address()?, path).ok()
     }
 
+    /// Like [`Run::get`], below the address of the live page, which has its secret.
+    pub fn get_as_owner(&self, path: &str) -> Option<String> {
+        let output = self.output();
+        let (_, line) = output.split_once("page: ")?;
+        self.get(&format!("/{}{path}", line.split('/').nth(3)?))
+    }
+
     pub fn metric(&self, series: &str) -> Option<f64> {
         metrics::value(&self.get("/metrics")?, series)
     }

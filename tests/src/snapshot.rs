@@ -92,13 +92,19 @@ fn single_spaced(text: &str) -> String {
 }
 
 /// Replaces each number by `N`, a duration of minutes by one of seconds, and the name of a teacher or a
-/// processor by `…`.
+/// processor and the page's secret by `…`.
 fn masked(line: &str) -> String {
     let mut line = single_spaced(line);
     for before_name in ["taught by ", "on one thread of "] {
         if let Some((start, _)) = line.split_once(before_name) {
             line = format!("{start}{before_name}…");
         }
+    }
+    if let Some(secret) = line
+        .strip_prefix("page: ")
+        .and_then(|url| url.split('/').nth(3))
+    {
+        line = line.replace(secret, "…");
     }
     let mut text = String::new();
     for character in line.chars() {

@@ -48,7 +48,7 @@ export async function open(browser, url, options = {}) {
 /** Serves the files of the page from a folder instead of those that were compiled in. */
 async function fromDisk(page) {
   await page.route(/\/(page\.css|\w+\.js)?$/, async (route) => {
-    const name = new URL(route.request().url()).pathname.slice(1) || "index.html";
+    const name = new URL(route.request().url()).pathname.split("/").at(-1) || "index.html";
     await route.fulfill({ path: join(process.env.PAGE_FILES, name) });
   });
 }

@@ -54,6 +54,14 @@ try {
     assert.ok((await page.locator("#history tbody tr").count()) >= lines, "the curves have the earlier epochs");
     await eventually("training", async () => (await text("state")) === "Training");
   });
+
+  await step("the page of the earlier coordinator asks for the new address, which shows the messages", async () => {
+    assert.ok(await page.locator("#needs-secret").isVisible());
+    assert.doesNotMatch(await text("events"), /ranks continue/);
+    await page.goto(run.url);
+    await eventually("the messages", async () => /ranks continue/.test(await text("events")));
+    assert.ok(await page.locator("#needs-secret").isHidden());
+  });
   const real = await run.status();
 
   await step("the keyboard reaches all controls in reading order", async () => {

@@ -13,7 +13,7 @@ fn a_plain_run_ends_with_its_result() {
     assert_contains(&ended.output, &["\n  warning  "]);
     let expected = "
 metrics: http://N:N/metrics (for Prometheus)
-page: http://N:N/ (this run, live in a browser)
+page: http://N:N/…/ (this run, live in a browser)
 data: N classes, N training images, N validation images
 training with N worker in fpN
 epoch train loss val loss accuracy images/s time
@@ -40,7 +40,7 @@ fn an_auto_run_lists_its_trials_and_its_candidates_and_ends_with_its_test_result
     let ended = Run::start(&flags).finish();
     let expected = "
 metrics: http://N:N/metrics (for Prometheus)
-page: http://N:N/ (this run, live in a browser)
+page: http://N:N/…/ (this run, live in a browser)
 data: N classes, N training images, N validation images, N test images
 training with N worker in fpN
 plan: run trials, then train the best models; about N s
@@ -74,7 +74,7 @@ fn a_run_that_diverges_says_how_to_go_on() {
     assert_ne!(ended.code, 0);
     let expected = "
 metrics: http://N:N/metrics (for Prometheus)
-page: http://N:N/ (this run, live in a browser)
+page: http://N:N/…/ (this run, live in a browser)
 data: N classes, N training images, N validation images
 training with N worker in fpN
 epoch train loss val loss accuracy images/s time

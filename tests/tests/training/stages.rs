@@ -116,7 +116,7 @@ fn a_student_is_exported_only_if_it_has_trained_to_its_end() {
     let student = start(&["--unlabelled=inbox", DEFAULT_CONSOLE]).succeeded();
     let expected = "
 metrics: http://N:N/metrics (for Prometheus)
-page: http://N:N/ (this run, live in a browser)
+page: http://N:N/…/ (this run, live in a browser)
 student: ResNetN with few channels at N px, taught by …
 soft targets: N labelled images and N unlabelled
 data: N classes, N training images, N validation images, N test images

@@ -151,7 +151,7 @@ fn an_interrupted_study_has_the_best_finished_model_and_a_resume_may_change_all_
     run.until("the steps and the epochs of the first", |run| {
         run.steps() > 0 && run.epochs() > 2
     });
-    let status: Value = serde_json::from_str(&run.get("/status").unwrap()).unwrap();
+    let status: Value = serde_json::from_str(&run.get_as_owner("/status").unwrap()).unwrap();
     assert_eq!(status["candidates"]["rows"][0][1], "patience=1");
     let stopped = run.interrupt().left_no_process();
     stopped.assert_said(

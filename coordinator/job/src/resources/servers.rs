@@ -154,10 +154,13 @@ impl Servers {
         let dashboard = watch::Sender::new(Dashboard { status, registry });
         let route = watch::Sender::new(None);
         let incoming = endpoint.access.accept(Some(grpc), None, config.grace);
+        let mut secret = [0; 16];
+        getrandom::fill(&mut secret).map_err(Failure::internal)?;
+        let secret = u128::from_le_bytes(secret);
         Ok(Self {
             socket: None,
             tcp: endpoint.serve(incoming, route.subscribe()),
-            admin: AdminServer::start(http, dashboard.subscribe(), stages.subscribe())
+            admin: AdminServer::start(http, secret, dashboard.subscribe(), stages.subscribe())
                 .map_err(Failure::internal)?,
             endpoint,
             route,
@@ -214,9 +217,8 @@ impl Servers {
         console.say_once(format!(
             "metrics: http://{address}/metrics (for Prometheus)"
         ));
-        console.say_once(format!(
-            "page:    http://{address}/ (this run, live in a browser)"
-        ));
+        let page = self.admin.page_url();
+        console.say_once(format!("page:    {page} (this run, live in a browser)"));
     }
 
     /// Removes the socket in the directory of a run that has ended. The caller must still hold its lock.

@@ -1,25 +1,42 @@
-//! Middleware that adds security headers to every response and rejects DNS rebinding.
+//! Middleware that adds security headers to every response, rejects DNS rebinding, and finds the [`Audience`] of a
+//! request.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
+use super::Audience;
+
 /// The Content Security Policy. The page may load scripts, styles, images and its stream only from its own
 /// origin.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Adds the security headers to the response. On a loopback address (`local`), it also rejects requests whose
+#[derive(Clone)]
+pub(super) struct Guard {
+    /// Whether the server listens on a loopback address.
+    pub(super) is_local: bool,
+    pub(super) secret: Arc<str>,
+}
+
+/// Adds the security headers to the response. On a loopback address, it also rejects requests whose
 /// `Host` is neither `localhost` nor an IP address, which prevents DNS rebinding. On other addresses, any
-/// host name is accepted.
-pub(super) async fn guard(State(local): State<bool>, request: Request, next: Next) -> Response {
-    let mut response = if local && !names_this_machine(request.headers()) {
+/// host name is accepted, and a web site that rebinds its name lacks the secret.
+pub(super) async fn guard(
+    State(guard): State<Guard>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let mut response = if guard.is_local && !names_this_machine(request.headers()) {
         let text = "the Host header must be localhost or an IP address\n";
         (StatusCode::MISDIRECTED_REQUEST, text).into_response()
     } else {
+        let audience = Audience::of(request.uri().path(), &guard.secret);
+        request.extensions_mut().insert(audience);
         next.run(request).await
     };
     let headers = response.headers_mut();

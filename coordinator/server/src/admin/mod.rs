@@ -1,7 +1,8 @@
 //! The read-only HTTP server for operators: `/metrics`, `/healthz`, `/readyz`, `/status`, and the live page
-//! at `/`. The caller binds the listener first, so that the address is known, and a port conflict is
+//! at `/`. Each is also served below `/SECRET/`, where it shows pictures and names of the data. The caller binds the listener first, so that the address is known, and a port conflict is
 //! reported, before a run starts.
 
+mod audience;
 mod guard;
 pub(crate) mod page;
 mod stream;
@@ -11,11 +12,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use audience::Audience;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::{Json, middleware};
+use axum::{Extension, Json, Router, middleware};
 use coordinator_core::plan::Plan;
 use prometheus::{TEXT_FORMAT, TextEncoder};
 use stream::MAX_STREAMS;
@@ -39,6 +41,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct AdminServer {
     address: SocketAddr,
+    secret: Arc<str>,
     shared: Shared,
     close: watch::Sender<bool>,
     task: JoinHandle<()>,
@@ -56,8 +59,10 @@ struct Shared {
 
 impl AdminServer {
     /// Serves the latest `dashboard` and `plan` on `listener` until [`AdminServer::stop`] is called. Must be called within a tokio runtime.
+    /// The `secret` must be random.
     pub fn start(
         listener: TcpListener,
+        secret: u128,
         dashboard: watch::Receiver<Dashboard>,
         plan: watch::Receiver<Plan>,
     ) -> std::io::Result<Self> {
@@ -70,14 +75,15 @@ impl AdminServer {
             closed: closed.clone(),
             scraped: Arc::default(),
         };
-        let is_local = address.ip().is_loopback();
-        let router = page::routes()
-            .route("/metrics", get(metrics))
-            .route("/healthz", get(|| async { "ok\n" }))
-            .route("/readyz", get(readyz))
-            .route("/status", get(snapshot))
-            .route("/status/stream", get(stream::stream))
-            .layer(middleware::from_fn_with_state(is_local, guard::guard))
+        let secret: Arc<str> = format!("{secret:032x}").into();
+        let guard = guard::Guard {
+            is_local: address.ip().is_loopback(),
+            secret: Arc::clone(&secret),
+        };
+        let router = routes("")
+            .merge(routes("/{secret}"))
+            .route("/{secret}", get(page::add_slash))
+            .layer(middleware::from_fn_with_state(guard, guard::guard))
             .with_state(shared.clone());
         let task = tokio::spawn(async move {
             let until = async move {
@@ -91,6 +97,7 @@ impl AdminServer {
         });
         Ok(Self {
             address,
+            secret,
             shared,
             close,
             task,
@@ -100,6 +107,11 @@ impl AdminServer {
     /// Returns the bound address, with the actual port if port 0 was requested.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Returns the address of the live page, with its secret.
+    pub fn page_url(&self) -> String {
+        format!("http://{}/{}/", self.address, self.secret)
     }
 
     /// Returns how long to keep serving after a run ends: `asked` if given, otherwise [`DEFAULT_LINGER`] if
@@ -127,6 +139,17 @@ impl AdminServer {
     }
 }
 
+/// Returns all routes, each below `prefix`.
+fn routes(prefix: &str) -> Router<Shared> {
+    let path = |path: &str| format!("{prefix}{path}");
+    page::routes(prefix)
+        .route(&path("/metrics"), get(metrics))
+        .route(&path("/healthz"), get(|| async { "ok\n" }))
+        .route(&path("/readyz"), get(readyz))
+        .route(&path("/status"), get(snapshot))
+        .route(&path("/status/stream"), get(stream::stream))
+}
+
 async fn metrics(State(shared): State<Shared>) -> Response {
     // With 1,000 workers the text has several MB, and encoding it would block the async runtime.
     let registry = shared.dashboard.borrow().registry.clone();
@@ -151,8 +174,13 @@ fn latest(shared: &Shared) -> Arc<Status> {
     Arc::clone(&shared.dashboard.borrow().status.borrow())
 }
 
-async fn snapshot(State(shared): State<Shared>) -> Response {
-    Json(Snapshot::of(&latest(&shared), &shared.plan.borrow())).into_response()
+async fn snapshot(
+    State(shared): State<Shared>,
+    Extension(audience): Extension<Audience>,
+) -> Response {
+    let status = latest(&shared);
+    let snapshot = Snapshot::of(&status, &shared.plan.borrow());
+    Json(audience.status(&snapshot)).into_response()
 }
 
 async fn readyz(State(shared): State<Shared>) -> Response {

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderName, StatusCode, header};
 use axum::response::sse::{Event, Sse};
@@ -12,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::Shared;
+use super::{Audience, Shared};
 use crate::observe::status::Snapshot;
 
 /// The minimum interval between two status messages.
@@ -22,12 +23,15 @@ const KEEP_ALIVE: Duration = Duration::from_secs(4);
 /// The maximum number of concurrent status streams, one per open page.
 pub(super) const MAX_STREAMS: usize = 64;
 
-pub(super) async fn stream(State(shared): State<Shared>) -> Response {
+pub(super) async fn stream(
+    State(shared): State<Shared>,
+    Extension(audience): Extension<Audience>,
+) -> Response {
     let Ok(place) = Arc::clone(&shared.places).try_acquire_owned() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "too many pages are open\n").into_response();
     };
     let (sender, messages) = mpsc::channel(1);
-    tokio::spawn(send(shared, sender, place));
+    tokio::spawn(send(shared, audience, sender, place));
     let unbuffered = HeaderName::from_static("x-accel-buffering");
     (
         [(unbuffered, "no"), (header::CACHE_CONTROL, "no-store")],
@@ -38,6 +42,7 @@ pub(super) async fn stream(State(shared): State<Shared>) -> Response {
 
 async fn send(
     shared: Shared,
+    audience: Audience,
     messages: mpsc::Sender<Result<Event, Infallible>>,
     _place: OwnedSemaphorePermit,
 ) {
@@ -51,8 +56,8 @@ async fn send(
         let last = *closed.borrow();
         let mut status = dashboard.borrow().status.clone();
         let newest = Arc::clone(&status.borrow_and_update());
-        let text = serde_json::to_string(&Snapshot::of(&newest, &plan.borrow_and_update()));
-        let Ok(text) = text else { return };
+        let snapshot = Snapshot::of(&newest, &plan.borrow_and_update());
+        let text = audience.status(&snapshot).to_string();
         let sent = messages.send(Ok(Event::default().data(text))).await;
         if sent.is_err() || last {
             return;

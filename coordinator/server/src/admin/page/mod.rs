@@ -5,15 +5,15 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use axum::Router;
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
 use rundir::PREDICTIONS;
 use tokio::io::AsyncReadExt;
 
-use super::{Shared, latest};
+use super::{Audience, Shared, latest};
 
 /// The `Cache-Control` value that lets a browser cache a response, but makes it revalidate before each use.
 const REVALIDATE: &str = "no-cache";
@@ -29,7 +29,7 @@ pub(super) const FILES: &[(&str, &str, &str)] = &[
 ];
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
-pub(super) fn routes() -> Router<Shared> {
+pub(super) fn routes(prefix: &str) -> Router<Shared> {
     FILES
         .iter()
         .fold(Router::new(), |router, &(path, kind, text)| {
@@ -37,12 +37,31 @@ pub(super) fn routes() -> Router<Shared> {
                 (header::CONTENT_TYPE, kind),
                 (header::CACHE_CONTROL, REVALIDATE),
             ];
-            router.route(path, get(move || async move { (headers, text) }))
+            router.route(
+                &format!("{prefix}{path}"),
+                get(move || async move { (headers, text) }),
+            )
         })
-        .route("/predictions.png", get(predictions))
+        .route(&format!("{prefix}/{PREDICTIONS}"), get(predictions))
 }
 
-async fn predictions(State(shared): State<Shared>, asked: HeaderMap) -> Response {
+/// Completes an address that has lost its last slash, against which the page resolves its links.
+pub(super) async fn add_slash(Extension(audience): Extension<Audience>, uri: Uri) -> Response {
+    match audience {
+        Audience::Owner => Redirect::temporary(&format!(".{}/", uri.path())).into_response(),
+        Audience::Public => StatusCode::NOT_FOUND.into_response(),
+    }
+}
+
+async fn predictions(
+    State(shared): State<Shared>,
+    Extension(audience): Extension<Audience>,
+    asked: HeaderMap,
+) -> Response {
+    if audience == Audience::Public {
+        let text = "pictures need the address of the page that the coordinator has printed\n";
+        return (StatusCode::FORBIDDEN, text).into_response();
+    }
     let path = latest(&shared).about.local_directory.join(PREDICTIONS);
     let (image, written) = match read(&path).await {
         Ok(found) => found,

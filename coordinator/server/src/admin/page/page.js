@@ -96,6 +96,7 @@ function show(next) {
   say($("state"), title);
   say($("sentence"), sentence);
   $("now").dataset.tone = tone;
+  $("needs-secret").hidden = !next.needs_secret;
   document.title = `${title}${next.epoch && !words.isOver(next) ? ` ${next.epoch}/${next.epochs}` : ""} · ${next.run}`;
   showProgress(next);
   showFigures(next);

@@ -17,6 +17,8 @@ use crate::observe::view::RunView;
 mod page;
 
 const ANY: &str = "127.0.0.1:0";
+/// The path of the page of every test's server.
+const OWN: &str = "/00000000000000000000000000000abc";
 
 async fn start() -> (AdminServer, watch::Sender<Arc<Status>>, IntCounter) {
     start_with(PathBuf::from("/nowhere")).await
@@ -38,7 +40,8 @@ async fn start_with(
     let (publish, status) = watch::channel(Arc::new(Status::of(&about, &view)));
     let listener = TcpListener::bind(ANY).await.unwrap();
     let (_, dashboard) = watch::channel(Dashboard { status, registry });
-    let server = AdminServer::start(listener, dashboard, Stages::default().subscribe()).unwrap();
+    let server =
+        AdminServer::start(listener, 0xabc, dashboard, Stages::default().subscribe()).unwrap();
     (server, publish, counter)
 }
 

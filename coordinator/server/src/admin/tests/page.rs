@@ -11,8 +11,9 @@ use crate::observe::metrics::RunState;
 #[tokio::test]
 async fn every_answer_carries_the_policy_and_a_right_type() {
     let (server, _publish, _) = start().await;
-    for (path, kind, text) in FILES {
-        let (head, body) = get_page(server.address(), path).await;
+    let files = FILES.iter().flat_map(|file| [("", file), (OWN, file)]);
+    for (prefix, (path, kind, text)) in files {
+        let (head, body) = get_page(server.address(), &format!("{prefix}{path}")).await;
         assert!(head.contains("200 OK"), "{path}: {head}");
         let kind = format!("content-type: {kind}\r\n");
         assert_contains(&head, &[&kind, "cache-control: no-cache\r\n"]);
@@ -85,6 +86,7 @@ async fn nothing_can_be_changed_and_no_other_file_is_reached() {
         "/../config.toml",
         "/predictions.png/../config.toml",
         "/%2e%2e/config.toml",
+        &format!("{OWN}/config.toml"),
         "/predictions.png%2f..%2fconfig.toml",
     ] {
         let (head, body) = get_page(address, path).await;
@@ -99,15 +101,16 @@ async fn the_image_is_there_once_it_is_drawn_and_is_sent_once() {
     let image = directory.path().join("predictions.png");
     let (server, _publish, _) = start_with(directory.path().to_owned()).await;
     let address = server.address();
-    assert!(head_of(&server, "/predictions.png").await.contains("404"));
+    let path = format!("{OWN}/predictions.png");
+    assert!(head_of(&server, &path).await.contains("404"));
 
     std::fs::write(&image, "image").unwrap();
-    let (head, body) = get_page(address, "/predictions.png?1").await;
+    let (head, body) = get_page(address, &format!("{path}?1")).await;
     assert!(head.contains("content-type: image/png"), "{head}");
     assert_eq!(body, "image");
     let tag = head.lines().find_map(|line| line.strip_prefix("etag: "));
     let again = format!(
-        "GET /predictions.png HTTP/1.1\r\nHost: {address}\r\nIf-None-Match: {}\r\n",
+        "GET {path} HTTP/1.1\r\nHost: {address}\r\nIf-None-Match: {}\r\n",
         tag.unwrap()
     );
     let (head, body) = ask(address, &again).await;
@@ -167,4 +170,56 @@ async fn an_open_page_is_told_the_end_before_the_endpoint_closes() {
     assert!(head.contains("cache-control: no-store"), "{head}");
     let (_, last) = body.rsplit_once("data: ").unwrap();
     assert!(last.contains("\"state\":\"finished\""), "{body}");
+}
+
+#[tokio::test]
+async fn pictures_and_names_need_the_secret() {
+    const NAME: &str = "patient-7";
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("predictions.png"), NAME).unwrap();
+    let (mut server, publish, _) = start().await;
+    let address = server.address();
+    assert_eq!(server.page_url(), format!("http://{address}{OWN}/"));
+    let failed = JournalLine::now(JournalEntry::Ended {
+        reason: format!("{NAME}.jpg cannot be read"),
+        kind: String::new(),
+        ok: false,
+        retryable: false,
+    });
+    let about = About {
+        run_directory: NAME.to_owned(),
+        local_directory: directory.path().to_owned(),
+        candidates: Some(serde_json::json!({ "rows": [[NAME]] })),
+        ..About::default()
+    };
+    let view = RunView::new(15, 2, RunRecord::new(vec![failed], Vec::new(), None));
+    publish.send_replace(Arc::new(Status::of(&about, &view)));
+
+    let prefixes = [OWN, "", "/abc", &OWN.replace('c', "d"), &format!("{OWN}0")];
+    for prefix in prefixes {
+        let (head, picture) = get_page(address, &format!("{prefix}/predictions.png")).await;
+        assert_eq!(head.contains("403 Forbidden"), prefix != OWN, "{prefix}");
+        let (_, status) = get_page(address, &format!("{prefix}/status")).await;
+        assert_contains(&status, &[r#""event":"ended""#, r#""epochs":15"#]);
+        for body in [picture, status] {
+            assert_eq!(body.contains(NAME), prefix == OWN, "{prefix}: {body}");
+        }
+    }
+    assert_contains(
+        &head_of(&server, OWN).await,
+        &[&format!("location: .{OWN}/")],
+    );
+
+    let streams = prefixes.map(|prefix| {
+        let path = format!("{prefix}/status/stream");
+        tokio::spawn(async move { get_page(address, &path).await })
+    });
+    let are_open = || server.shared.places.available_permits() == MAX_STREAMS - prefixes.len();
+    crate::wait_until("the streams", are_open).await;
+    server.stop().await;
+    for (prefix, stream) in prefixes.into_iter().zip(streams) {
+        let (_, body) = stream.await.unwrap();
+        assert_contains(&body, &["data: "]);
+        assert_eq!(body.contains(NAME), prefix == OWN, "{prefix}: {body}");
+    }
 }

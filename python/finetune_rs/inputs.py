@@ -24,11 +24,12 @@ _MAX_URLS = 1000
 
 
 def store(folder: Path, name: str, write: Callable[[Path], object]) -> Path:
-    """Has `write` create a file or folder, and keeps it below `folder` under its checksum, so that runs share it."""
-    folder.mkdir(parents=True, exist_ok=True)
+    """Has `write` create a file or folder, and keeps it below `folder` under its checksum, so that runs share it.
+    Only its owner can read it, as with the data in memory."""
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=folder) as temporary:
         stage, digest = Path(temporary, "stage"), hashlib.sha256()
-        stage.mkdir()
+        stage.mkdir(mode=0o700)
         write(stage / name)
         for path in sorted(filter(Path.is_file, stage.rglob("*"))):
             digest.update(os.fsencode(path.name))

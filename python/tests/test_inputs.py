@@ -32,6 +32,8 @@ def test_a_data_frame_with_relative_paths_resumes_elsewhere(photos, monkeypatch)
     assert [len(split_of(run)[part]) for part in ("train", "validation")] == [27, 9]
     assert run.evaluate(held_out)["confusion"] == run.evaluate()["confusion"]
     assert len(list(Path("runs/.inputs").iterdir())) == 2
+    for copy in [*Path("runs/.inputs").iterdir(), run.path / "split.json"]:
+        assert copy.stat().st_mode & 0o077 == 0
     with pytest.warns(UserWarning, match="27"):
         run.evaluate(frame, part="all")
     assert frame.equals(before)

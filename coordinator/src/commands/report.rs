@@ -11,7 +11,7 @@ use coordinator_job::output::{output_folder, print, printable_path};
 use coordinator_job::stored::find::{self, Needs};
 use report::facts::Report;
 use report::html;
-use rundir::{REPORT, StoredRun, check_output, write_output};
+use rundir::{CONFIG, Destination, REPORT, StoredRun, check_output, write_output};
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -47,6 +47,7 @@ impl ReportArgs {
         let force = self.force || output == run.join(REPORT);
         check_output(&output, force)?;
         let report = Report::of(StoredRun::read(&run)?)?.located_at(bucket::cache::origin(&run));
+        Destination::at(&output).protect(&run.join(CONFIG));
         write_output(&output, html::render(&report).as_bytes(), force)?;
         print(&format!("report: {}\n", printable_path(output)))
     }

@@ -22,6 +22,7 @@ pub(super) fn write(
     let text = csv(manifest, config.layout.objective(), groups)?;
     let folder = Path::new(DEFAULT_RUNS);
     std::fs::create_dir_all(folder).map_err(|source| unwritable(folder, source))?;
+    rundir::Destination::at(folder).protect_listed(manifest);
     let data = absolute(config.data.describe()).unwrap_or_default();
     let name = data.file_stem().unwrap_or("data".as_ref()).display();
     let mut path = folder.join(format!("{name}-groups.csv"));

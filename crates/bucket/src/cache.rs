@@ -7,11 +7,11 @@
 //! ```
 
 use std::collections::{HashMap, HashSet};
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::hash::Hasher;
 use std::io::{self, Write};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 
 use atomic_file::AtomicFile;
@@ -127,6 +127,13 @@ impl LocalCopy {
     /// Creates the copy's directory, and returns the file whose lock guards it.
     pub fn create(&self) -> Result<File, Error> {
         let create = || {
+            // Other users may have no access to the bucket.
+            let hashed = atomic_file::directory(&self.folder);
+            fs::create_dir_all(atomic_file::directory(hashed))?;
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o700)
+                .create(hashed)?;
             fs::create_dir_all(self.directory())?;
             let url = self.folder.with_file_name(URL);
             if !fs::read_to_string(&url).is_ok_and(|text| text == self.url.to_string()) {

@@ -7,6 +7,7 @@ mod finished_size;
 mod input_profile;
 mod predict;
 mod predict_tasks;
+mod privacy;
 mod progress;
 pub(crate) mod review;
 mod summary;

@@ -13,6 +13,7 @@ use dataset::manifest::{
 };
 use input::file_name::{to_path, to_text};
 use input::text::{printable, quoted};
+use rundir::Destination;
 
 use crate::error;
 use crate::exit::Failure;
@@ -47,9 +48,12 @@ pub struct Images {
 
 impl ImageArgs {
     /// Lists the images in input order, and prints what was skipped. Fails if one of `outputs` is an input, under
-    /// any name.
+    /// any name. The `outputs` will be no more readable than the images.
     pub fn list(&self, outputs: &[PathBuf], companions: Companions) -> Result<Images, Failure> {
         let images = self.images(companions)?;
+        for output in outputs {
+            Destination::at(output).protect_images(images.files.iter());
+        }
         let stdin = Path::new("/dev/stdin");
         let identity = |path: &Path| {
             let is_piped = path.as_os_str() == STANDARD_INPUT;

@@ -8,8 +8,8 @@ use coordinator_core::{Run, RunSpec};
 use rundir::record::JournalEntry;
 use rundir::study::StudyRecord;
 use rundir::{
-    CONFIG, EARLIER_MODEL, Journal, Lineage, RunHistory, RunStore, Savepoint, StoredRun, TEST,
-    claim, exports,
+    CONFIG, Destination, EARLIER_MODEL, Journal, Lineage, RunHistory, RunStore, SPLIT, Savepoint,
+    StoredRun, TEST, claim, exports,
 };
 
 use crate::exit::Failure;
@@ -52,6 +52,7 @@ pub(crate) fn open(
     plan: &Plan,
     student: Option<&str>,
 ) -> Result<OpenedRun, Failure> {
+    protect_data(&request.config);
     let (Some(from), Some(store)) = (&request.resume, store) else {
         return create(request, plan, student);
     };
@@ -81,6 +82,23 @@ pub(crate) fn open(
         }));
     }
     Ok(opened)
+}
+
+/// Makes the files of the run no more readable than its data, or than the run whose images it inherits the names of.
+fn protect_data(config: &RunConfig) {
+    let destination = Destination::at(&config.run_dir);
+    if let Some(source) = config.source() {
+        destination.protect_source(&source);
+    }
+    let first = config
+        .selection
+        .as_ref()
+        .and_then(|selection| selection.candidates.first());
+    let weights = first.unwrap_or(config).pretrained.as_ref();
+    let earlier = weights.map(|weights| weights.with_file_name(SPLIT));
+    if let Some(split) = earlier.filter(|split| split.exists()) {
+        destination.protect(&split);
+    }
 }
 
 /// Opens a run whose directory has its split, and of which no worker retains a state.

@@ -10,7 +10,7 @@ use input::text::printable;
 use mirror::{Ending, Intent, Session, WorkingCopy};
 use rundir::journal::Revision;
 use rundir::trade_off::MeasuredModel;
-use rundir::{Lock, RunStore};
+use rundir::{CONFIG, Destination, Lock, RunStore};
 
 use crate::exit::Failure;
 use crate::run::ending;
@@ -34,13 +34,15 @@ impl OwnedRun {
     pub fn take(directory: &Path) -> Result<Self, Failure> {
         match Self::in_bucket(directory)? {
             Some(run) => Ok(run),
-            None => Ok(Self(Hold::Directory(RunStore::open(directory)?.lock()))),
+            None => Self::keep(RunStore::open(directory)?.lock()),
         }
     }
 
-    /// Keeps a run that has just trained under this `lock`.
+    /// Keeps the run under this `lock`. Its new files are no more readable than its settings.
     pub(crate) fn keep(lock: Arc<Lock>) -> Result<Self, Failure> {
-        let in_bucket = Self::in_bucket(lock.directory().name())?;
+        let name = lock.directory().name();
+        Destination::at(name).protect(&name.join(CONFIG));
+        let in_bucket = Self::in_bucket(name)?;
         Ok(in_bucket.unwrap_or(Self(Hold::Directory(lock))))
     }
 

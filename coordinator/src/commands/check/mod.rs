@@ -192,6 +192,7 @@ fn images(
     let survey = survey::look(config, &found.manifest, asked.report.is_some(), output)?;
     if let Some(file) = &asked.report {
         let page = report::html::survey(&data.source, &survey);
+        rundir::Destination::at(file).protect_listed(&found.manifest);
         rundir::write_output(file, page.as_bytes(), asked.force)?;
         eprintln!("written: {}", printable_path(file));
     }

@@ -21,7 +21,7 @@ use input::text::{printable, quoted};
 use report::assessment::{Assessment, EvaluatedSet, SetKind};
 use report::html;
 use report::remarks::REFITTED;
-use rundir::{ENSEMBLE, StoredRun, check_output, write_output};
+use rundir::{Destination, ENSEMBLE, StoredRun, check_output, write_output};
 use scoring::MISTAKES;
 
 #[derive(Debug, Clone, clap::Args)]
@@ -152,6 +152,7 @@ impl EvaluateArgs {
                 evaluator.draw_mistakes(&mut set)?;
                 replace(&mut results, set);
             }
+            Destination::at(file).protect_images(samples.files.iter().map(|(image, _)| image));
             let report = html::evaluation(&run, &samples.title, &results);
             write_output(file, report.as_bytes(), self.force)?;
         }

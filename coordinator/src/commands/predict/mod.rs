@@ -20,7 +20,7 @@ use coordinator_job::stored::stages_left::note_stages_left;
 use input::text::printable;
 use report::plots::grid::{self, BEST_SIZE, Detail, MAX_TILES, Tile};
 use report::scores::format_number;
-use rundir::{check_output, write_output};
+use rundir::{Destination, check_output, write_output};
 
 use crate::rows::file::{OutputFile, check_extension};
 use crate::rows::row_files::RowFiles;
@@ -111,6 +111,7 @@ impl PredictArgs {
         let all = images.files.len();
         if let Some(file) = &self.grid {
             check_grid(file, all, self.force)?;
+            Destination::at(file).protect_images(images.files.iter());
         }
         let top = self.top.map_or(TOP, NonZeroUsize::get);
         let mut flags = vec![format!("--top={top}")];

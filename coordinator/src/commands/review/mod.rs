@@ -29,7 +29,7 @@ use coordinator_job::weights::backbone;
 use dataset::manifest::Companions;
 use input::text::quoted;
 use report::review::{Framing, Page};
-use rundir::{CONFIG, StoredRun, check_output, write_output};
+use rundir::{CONFIG, Destination, StoredRun, check_output, write_output};
 use scoring::{Objective, stratified_sample};
 
 use crate::rows::file::check_extension;
@@ -273,6 +273,8 @@ impl ReviewArgs {
             .display()
             .to_string();
         content::fill(&mut page, &mut queues, &inventory);
+        Destination::at(file)
+            .protect_images(inventory.images.iter().map(|image| &image.request.file));
         write_output(file, page.render().as_bytes(), force)?;
         print_warnings(&[inventory.warnings("review"), queues.warnings.clone()].concat());
         print(&content::summary(&page, &queues, &inventory, file))

@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::Duration;
@@ -184,6 +184,7 @@ impl Blocks {
     fn create(&self) -> io::Result<File> {
         let mut options = File::options();
         let options = options.create(true).write(true).truncate(false);
-        options.open(&self.path)
+        // Other users may have no access to the bucket.
+        options.mode(0o600).open(&self.path)
     }
 }

@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -96,7 +96,12 @@ impl Conversion {
     }
 
     fn write(&self, table: &Parquet, column: usize, partial: &Path) -> Result<()> {
-        let file = File::create(partial).map_err(|error| self.unwritable(error))?;
+        let mut options = File::options();
+        // Other users may have no access to the parquet file.
+        options.create(true).write(true).truncate(true).mode(0o600);
+        let file = options
+            .open(partial)
+            .map_err(|error| self.unwritable(error))?;
         let mut tar = tar::Builder::new(BufWriter::with_capacity(1 << 20, &file));
         // The keys have one length, so that they sort like the rows.
         let digits = table.rows().to_string().len();

@@ -49,7 +49,7 @@ pub use listed::Setting;
 use models::{ImageSize, Model};
 pub use multilayer::names_probe;
 pub use notes::is_detail;
-pub use on_resume::{decides_split, is_amendable};
+pub use on_resume::{decides_model, decides_split, is_amendable, is_limit};
 pub use paths::check_path;
 pub use phases::{Phase, scheduled_phases};
 pub use preset::transfer_default;

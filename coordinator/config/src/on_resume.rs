@@ -127,6 +127,23 @@ pub fn is_amendable(key: &str) -> bool {
     matches!(on_resume(key), Limit | Training)
 }
 
+/// Returns whether the setting `key` only decides when a run ends.
+pub fn is_limit(key: &str) -> bool {
+    on_resume(key) == Limit
+}
+
+/// Returns whether the trained model depends on the setting `key`, or on the files that it names.
+pub fn decides_model(key: &str) -> bool {
+    let inputs = [
+        key::DATA,
+        key::VALIDATION,
+        key::UNLABELLED,
+        key::CORRECTIONS,
+        key::TEACHER,
+    ];
+    inputs.contains(&key) || is_of_candidate(key)
+}
+
 /// Returns whether the setting `key` decides which images a study has, and how they are split.
 pub fn decides_split(key: &str) -> bool {
     // The candidates of a study get the split that its first seed has drawn.
@@ -139,6 +156,13 @@ struct Change {
     on_resume: OnResume,
     saved: Option<String>,
     now: Option<String>,
+}
+
+impl Change {
+    fn describe(self) -> String {
+        let (before, now) = (or_not_set(&self.saved), or_not_set(&self.now));
+        format!("{} {before} -> {now}", self.key)
+    }
 }
 
 fn or_not_set(value: &Option<String>) -> &str {
@@ -173,11 +197,13 @@ impl RunConfig {
 
     /// Describes each setting that affects results and differs from `saved`, such as `epochs 8 -> 12`.
     pub fn changed(&self, saved: &Self) -> Vec<String> {
-        let line = |change: Change| {
-            let (before, now) = (or_not_set(&change.saved), or_not_set(&change.now));
-            format!("{} {before} -> {now}", change.key)
-        };
-        self.changes(saved).map(line).collect()
+        self.changes(saved).map(Change::describe).collect()
+    }
+
+    /// Describes the setting `key` as [`changed`](Self::changed) does, if it is among those.
+    pub fn change_of(&self, key: &str, saved: &Self) -> Option<String> {
+        let change = self.changes(saved).find(|change| change.key == key);
+        change.map(Change::describe)
     }
 
     /// Returns whether the setting `key` affects results and differs from `saved`.

@@ -28,7 +28,7 @@ pub struct TrainArgs {
     pub resume: Option<PathBuf>,
 
     /// Resume the run in --run-dir if it exists, otherwise start it there. For supervisors that restart the
-    /// same command, such as Kubernetes
+    /// same command, such as Kubernetes. A run with other data or other settings is refused
     #[arg(
         long,
         env = "FINETUNE_RESUME_IF_EXISTS",

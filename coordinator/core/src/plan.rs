@@ -179,6 +179,8 @@ pub struct Plan {
     pub stages: BTreeMap<Stage, Report>,
     /// The most members of the ensemble, if the job builds one.
     pub ensemble_size: Option<u32>,
+    /// What the job's commands have said about the model to train, by the name of the flag.
+    pub asked: BTreeMap<String, String>,
 }
 
 impl Plan {

@@ -28,6 +28,7 @@ use crate::exit_code::ExitCode;
 use crate::inference::workers::WorkerArgs;
 use crate::output::{Output, print};
 use crate::plan::{self, Start, teacher_first};
+use crate::request::command::Command;
 use crate::request::{JobRequest, RunArguments, directory_to_resume};
 use crate::resources::Resources;
 use crate::run::active::{ActiveRun, Next};
@@ -42,6 +43,7 @@ pub fn run(arguments: TrainArgs, output: &Output) -> Result<ExitCode, Failure> {
     let mut conductor = Conductor {
         output: output.clone(),
         stages: Stages::default(),
+        command: Command::of(&arguments)?,
         arguments,
         resources: None,
         lease: None,
@@ -62,6 +64,7 @@ pub fn run(arguments: TrainArgs, output: &Output) -> Result<ExitCode, Failure> {
 struct Conductor {
     output: Output,
     stages: Stages,
+    command: Command,
     /// The arguments of the current run.
     arguments: TrainArgs,
     /// The servers and the console. They start once the job has settings and something to do.
@@ -135,12 +138,16 @@ impl Conductor {
         self.lease = remote::open(&mut run.arguments, &self.output).await?;
         let resumed = directory_to_resume(&run.arguments)?;
         let revision = resumed.as_deref().map(Revision::of).transpose()?;
-        let (plan, subject) = plan::stored(&run, self.stages.plan())?;
+        let (mut plan, subject) = plan::stored(&run, self.stages.plan())?;
+        if resumed.is_some() {
+            self.command.apply_file(&mut run.arguments, &plan.asked);
+        }
         if subject == Subject::Teacher || plan.trains_teacher() {
             teacher_first::halve_time(&mut run.arguments)?;
         }
         self.arguments = run.arguments.clone();
         let mut request = JobRequest::of(run.arguments.clone())?;
+        self.command.settle(&request, &mut plan.asked)?;
         request.ensemble = request.ensemble.or(plan.ensemble_size);
         let former = request.former_address()?;
         if request.ended.is_some() {

@@ -1,5 +1,6 @@
 //! `plan.json`: the stages of a job, and what each has reported.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use coordinator_core::plan::{Plan, Report, Stage, State};
@@ -11,6 +12,8 @@ use crate::{PLAN, RunStore, StoreError, read_if_there};
 struct PlanRecord {
     stages: Vec<StageRecord>,
     ensemble: Option<u32>,
+    #[serde(default)]
+    asked: BTreeMap<String, String>,
 }
 
 /// A stage in `plan.json` and in the response of `/status`.
@@ -62,6 +65,7 @@ fn parse(json: &[u8]) -> Option<Plan> {
             .map(entry)
             .collect::<Option<_>>()?,
         ensemble_size: record.ensemble,
+        asked: record.asked,
     })
 }
 
@@ -74,6 +78,7 @@ impl RunStore {
         let record = PlanRecord {
             stages: stage_records(plan),
             ensemble: plan.ensemble_size,
+            asked: plan.asked.clone(),
         };
         self.write_json(PLAN, [record])
     }

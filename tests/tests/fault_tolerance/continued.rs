@@ -3,9 +3,13 @@
 use std::path::PathBuf;
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{ENDLESS, Ended, Run, STEADY, flag, sorted, two_classes, words};
+use integration_tests::{
+    ENDLESS, Ended, Run, SMALL, STEADY, copied, flag, sorted, two_classes, words,
+};
 use integration_tests::{assert_contains, assert_one_line, coordinator, printed};
 use rustix::process::Signal;
+
+use crate::training::backbones::write_weights;
 
 fn last_end(ended: &Ended) -> serde_json::Value {
     ended.events("ended").pop().expect("an end")
@@ -93,30 +97,100 @@ fn files_that_changed_are_named() {
     assert!(records(&refused) == before, "the refusal changed the run");
 }
 
+/// Gives the run a command with `--resume-if-exists` and these `arguments`. Checks its exit code, and returns its output.
+#[track_caller]
+fn repeat(run: &Ended, arguments: &[&str], code: i32) -> String {
+    let mut command = coordinator();
+    command.args(arguments);
+    command.args(["--resume-if-exists", &flag("run-dir", run.path())]);
+    printed(&mut command, code).concat()
+}
+
 #[test]
-fn a_repeated_command_says_what_differs_from_the_run_that_has_ended() {
-    let root = two_classes();
-    let data = flag("data", root.path());
-    let ended = Run::small(1, &["--epochs=1", &data]).finish();
-    let repeat = |more: &[&str]| {
-        let mut command = coordinator();
-        command.args(["--resume-if-exists", &flag("run-dir", ended.path())]);
-        printed(command.args(more), 0).concat()
+fn a_run_that_has_ended_does_not_answer_for_other_data() {
+    let (root, moved, other) = (two_classes(), two_classes(), copied(&[8, 8, 8]));
+    let [data, moved, other] = [&root, &moved, &other].map(|images| flag("data", images.path()));
+    let on = |data| [SMALL, &["--epochs=1", "--workers=1", data]].concat();
+    let ended = Run::start(&on(&data)).finish();
+    let before = records(&ended);
+    for arguments in [vec![], on(&data), on(&moved)] {
+        assert_one_line(&repeat(&ended, &arguments, 0), "has ended");
+    }
+    let refuses = |arguments: &[&str], cause| {
+        let said = repeat(&ended, arguments, 3);
+        assert_contains(&said, &["is for other data", cause, "another --run-dir"]);
     };
-    assert_one_line(&repeat(&[]), "has ended");
-    assert_contains(&repeat(&["--seed=1"]), &["no effect: seed 42 -> 1"]);
+    refuses(&on(&other), "8 added (");
+    refuses(&on("--data=demo"), "demo");
+    refuses(&[&on(&other)[..], &["--epochs=2"]].concat(), "8 added (");
 
     let class = &sorted(root.path())[0];
     let file = &sorted(class)[0];
     let mut bytes = std::fs::read(file).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     std::fs::write(file, bytes).unwrap();
-    let changed = "the data has changed since the run";
-    assert_contains(&repeat(&[]), &[changed, "1 with the same size but"]);
+    refuses(&on(&data), "1 with the same size but");
     std::fs::copy(file, class.join("new.jpg")).unwrap();
-    assert_contains(&repeat(&[]), &[changed, "1 added (", "--pretrained"]);
+    refuses(&[], "1 added (");
     std::fs::remove_dir_all(root.path()).unwrap();
-    assert_contains(&repeat(&[]), &[changed, "cannot be read now"]);
+    refuses(&[], "cannot be read now");
+    assert!(records(&ended) == before, "a refusal changed the run");
+}
+
+#[test]
+fn a_run_does_not_answer_for_other_settings() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, weights) = (
+        folder.path().join("run.toml"),
+        write_weights(folder.path(), "tiny"),
+    );
+    std::fs::write(&file, "label-smoothing = 0.1").unwrap();
+    let (config, pretrained) = (flag("config", &file), flag("pretrained", &weights));
+    let common = [SMALL, ENDLESS, &["--workers=1", &config, &pretrained]].concat();
+    let with = |more: &[&'static str]| [&common[..], &["--seed=5"], more].concat();
+    let refuses_others = |run: &Ended, same: &[&str]| {
+        let before = records(run);
+        let refuses = |arguments: &[&str], cause| {
+            assert_contains(&repeat(run, arguments, 2), &["has other settings", cause]);
+        };
+        refuses(
+            &[same, &["--weight-decay=0.1"]].concat(),
+            "weight-decay 0 -> 0.1",
+        );
+        refuses(&[same, &["--pretrained=none"]].concat(), "other weights");
+        let unseeded = same.iter().copied().filter(|flag| *flag != "--seed=5");
+        refuses(&Vec::from_iter(unseeded), "seed 5 -> not set");
+        let mut others = std::fs::read(&weights).unwrap();
+        *others.last_mut().unwrap() ^= 1;
+        for (path, changed, cause) in [
+            (
+                &file,
+                b"label-smoothing = 0.2".to_vec(),
+                "label-smoothing 0.1 -> 0.2",
+            ),
+            (&weights, others, "other weights"),
+        ] {
+            let original = std::fs::read(path).unwrap();
+            std::fs::write(path, changed).unwrap();
+            refuses(same, cause);
+            std::fs::write(path, original).unwrap();
+        }
+        assert!(records(run) == before, "a refusal changed the run");
+    };
+    let mut run = Run::start(&with(&[]));
+    run.until("a step", |run| run.steps() > 0);
+    let run = run.interrupt();
+    refuses_others(&run, &with(&[]));
+
+    // The limits and the workers may change.
+    let end = run.two_more_epochs();
+    let shorter = [&with(&["--workers=2"])[..], &[&end]].concat();
+    assert_contains(&repeat(&run, &shorter, 0), &["resuming after"]);
+    assert_one_line(&repeat(&run, &shorter, 0), "has ended");
+    refuses_others(&run, &shorter);
+    assert_contains(&repeat(&run, &with(&["--epochs=1"]), 2), &["-> 1"]);
+    let reseeded = [&shorter[..], &["--seed=1"]].concat();
+    assert_contains(&repeat(&run, &reseeded, 2), &["seed 5 -> 1"]);
 }
 
 #[test]

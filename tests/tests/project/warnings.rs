@@ -12,7 +12,7 @@ const OWNER: &str = "proto/protocol/src/warning.rs";
 /// about speed, storage, or a command that trains nothing.
 const CONSOLE_ONLY: [(&str, usize); 14] = [
     ("coordinator/mirror/src/uploads.rs", 3),
-    ("coordinator/job/src/request/changed_data.rs", 2),
+    ("coordinator/job/src/request/changed_data.rs", 1),
     ("coordinator/job/src/run/ending.rs", 2),
     ("coordinator/job/src/stored/find.rs", 1),
     ("coordinator/job/src/request/foreign_rank.rs", 1),

@@ -43,7 +43,7 @@ pub(crate) fn start(mut arguments: TrainArgs, output: &Output) -> Result<Start, 
         if !arguments.resume_if_exists {
             check_new(directory.as_ref())?;
         } else if let Some(stored) = stored_run(directory.as_ref())? {
-            check_teacher(&stored, &arguments.settings)?;
+            check_teacher(&stored, &asked)?;
             return Ok(run(arguments.into()));
         }
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod amend;
 mod changed_data;
+pub(crate) mod command;
 pub(crate) mod continuation;
 pub mod corrections;
 mod fallback;
@@ -114,20 +115,27 @@ impl Resume {
     }
 
     /// Returns the lines of [`JobRequest::ended`] if the run has ended, and cannot continue with `config`.
-    fn why_nothing_is_left(&self, config: &RunConfig) -> Result<Option<Vec<String>>, Failure> {
+    /// A command that `is_compared` with the run gets no warnings, because [`command::Command`] refuses a difference.
+    fn why_nothing_is_left(
+        &self,
+        config: &RunConfig,
+        is_compared: bool,
+    ) -> Result<Option<Vec<String>>, Failure> {
         let store = RunStore::open(&config.run_dir)?;
         let run = StoredRun::read(store.root())?;
         let Some(line) = ended(&run, config, &self.saved) else {
             return Ok(None);
         };
         let mut lines = vec![line];
-        if !self.changed.is_empty() {
+        if !is_compared && !self.changed.is_empty() {
             let changed = self.changed.join(", ");
             lines.push(format!(
                 "warning: these settings differ from the run's, and have no effect: {changed}"
             ));
         }
-        lines.extend(changed_data::warning(&run, config));
+        if !is_compared {
+            lines.extend(changed_data::warning(&run, config));
+        }
         Ok(Some(lines))
     }
 }
@@ -178,7 +186,7 @@ impl JobRequest {
             let config = &request.config;
             resume.widens = widens;
             if !widens {
-                request.ended = resume.why_nothing_is_left(config)?;
+                request.ended = resume.why_nothing_is_left(config, cli.resume_if_exists)?;
             }
             // A supervisor repeats its command, and a job with limits may have only its export left.
             let is_repeated = cli.resume.is_none() || resume.saved.has_limits();

@@ -1,0 +1,241 @@
+//! What a command says about the model to train. A job keeps that in its plan, so that `--resume-if-exists` can tell the
+//! command that started a run from one that asks for another model.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::PathBuf;
+
+use coordinator_config::{DataSource, RunConfig, Sources, TrainArgs, decides_model, is_limit, key};
+use coordinator_core::warning::WarningKind;
+use rundir::StoredRun;
+use sha2::{Digest, Sha256};
+
+use crate::exit::Failure;
+use crate::exit_code::ExitCode;
+use crate::request::JobRequest;
+use crate::request::changed_data::{self, Comparison};
+use crate::stored::find::LATEST;
+use crate::stored::remote;
+
+/// Values by the name of their flag.
+type Asked = BTreeMap<String, String>;
+
+/// The entry for the contents of the file that `--pretrained` names, or else `--model`.
+const WEIGHTS_SHA256: &str = "weights-sha256";
+const ENSEMBLE: &str = "ensemble";
+/// The settings that name images. Their paths may change, so the files are compared.
+const IMAGES: [&str; 3] = [key::DATA, key::VALIDATION, key::UNLABELLED];
+
+pub(crate) struct Command {
+    /// The settings that decide the model, from flags, variables and `--config`, without any default.
+    asked: Asked,
+    /// Whether it has `--resume-if-exists`, and no run has been compared with it yet.
+    must_match: bool,
+}
+
+impl Command {
+    pub(crate) fn of(arguments: &TrainArgs) -> Result<Self, Failure> {
+        let file = arguments
+            .config
+            .as_deref()
+            .filter(|_| arguments.resume.is_none());
+        let file = file.map(remote::config_file).transpose()?;
+        // Invalid settings are reported when they are loaded.
+        let given = Sources::of_process(file, arguments.settings.clone()).merged();
+        let given = given.unwrap_or_default();
+        let mut asked = Asked::from_iter(given.texts().filter(|(key, _)| decides_model(key)));
+        let weights = asked.get(key::PRETRAINED).filter(|name| *name != "auto");
+        let sum = weights
+            .or(asked.get(key::MODEL))
+            .and_then(|name| sha256(name));
+        asked.extend(sum.map(|sum| (WEIGHTS_SHA256.to_owned(), sum)));
+        if let Some(sweep) = arguments.sweep.as_ref().filter(|sweep| !sweep.is_empty()) {
+            let grid = match sweep.arguments() {
+                varied if varied.is_empty() => ("folds", sweep.folds.to_string()),
+                varied => ("vary", varied.join(" ")),
+            };
+            asked.insert(grid.0.to_owned(), grid.1);
+        }
+        asked.extend(
+            arguments
+                .ensemble
+                .map(|size| (ENSEMBLE.to_owned(), size.to_string())),
+        );
+        Ok(Self {
+            asked,
+            must_match: arguments.resume_if_exists,
+        })
+    }
+
+    /// Turns the settings of `--config` that are not the `earlier` ones into flags, as a resume does not read that file.
+    pub(crate) fn apply_file(&self, arguments: &mut TrainArgs, earlier: &Asked) {
+        if arguments.config.is_some() && self.must_match {
+            for (key, value) in self.differences(earlier) {
+                arguments.settings.or(key, value);
+            }
+        }
+    }
+
+    /// Refuses to let the run of `request` stand for a command that asks for another model. Otherwise adds this command
+    /// to the `earlier` ones of the job. Only the job's first run is compared, because the job derives the others.
+    pub(crate) fn settle(
+        &mut self,
+        request: &JobRequest,
+        earlier: &mut Asked,
+    ) -> Result<(), Failure> {
+        let must_match = std::mem::take(&mut self.must_match);
+        let mut asked = self.asked.clone();
+        if let Some(resume) = &request.resume {
+            if must_match {
+                self.check_data(request, &resume.saved, earlier)?;
+                self.check_settings(request, &resume.saved, earlier)?;
+            }
+            if request.ended.is_some() {
+                return Ok(());
+            }
+            if !must_match || earlier.contains_key(key::PRETRAINED) {
+                // A resume takes its weights from a checkpoint.
+                asked.retain(|key, _| key != key::PRETRAINED && key != WEIGHTS_SHA256);
+            }
+        }
+        earlier.extend(asked);
+        Ok(())
+    }
+
+    /// Returns the settings that the `earlier` commands have spelled differently, or not at all.
+    fn differences<'a>(&'a self, earlier: &'a Asked) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let all = self.asked.iter();
+        all.filter(|(key, value)| decides_model(key) && earlier.get(*key) != Some(value))
+            .map(|(key, value)| (key.as_str(), value.as_str()))
+    }
+
+    fn check_data(
+        &self,
+        request: &JobRequest,
+        saved: &RunConfig,
+        earlier: &Asked,
+    ) -> Result<(), Failure> {
+        let now = &request.config;
+        let places = |config: &RunConfig| {
+            (
+                config.data.clone(),
+                config.validation.clone(),
+                config.unlabelled.clone(),
+            )
+        };
+        let has_moved = places(now) != places(saved)
+            && self
+                .differences(earlier)
+                .any(|(key, _)| IMAGES.contains(&key));
+        // Workers compare their files with those of a run before it trains on.
+        if !has_moved && request.ended.is_none() {
+            return Ok(());
+        }
+        let run = StoredRun::read(&now.run_dir)?;
+        let is_demo = [now, saved].map(|config| config.data == DataSource::Demo);
+        let will_compare = request.ended.is_none() && run.split()?.is_some();
+        let cause = match changed_data::compare(&run, now) {
+            _ if is_demo[0] != is_demo[1] => {
+                format!(
+                    "it trains on {}, not on {}",
+                    saved.data.describe(),
+                    now.data.describe()
+                )
+            }
+            Comparison::Different(cause) => cause,
+            Comparison::Unknown if has_moved && !will_compare => {
+                "the images are at another path, and cannot be compared with the run's".to_owned()
+            }
+            Comparison::Same | Comparison::Unknown => return Ok(()),
+        };
+        let line = format!(
+            "the run in {} is for other data: {cause}; to train on this data, choose another --run-dir",
+            place(now)
+        );
+        Err(Failure::new(ExitCode::Data, line))
+    }
+
+    fn check_settings(
+        &self,
+        request: &JobRequest,
+        saved: &RunConfig,
+        earlier: &Asked,
+    ) -> Result<(), Failure> {
+        let now = &request.config;
+        let mut causes = Vec::new();
+        for (key, value) in self.differences(earlier) {
+            let is_default = value == "auto" && !earlier.contains_key(key);
+            let moves_the_end = is_limit(key) && request.ended.is_none();
+            if !is_default && !moves_the_end {
+                causes.extend(now.change_of(key, saved));
+            }
+        }
+        let sizes = earlier.get(ENSEMBLE).zip(self.asked.get(ENSEMBLE));
+        if let Some((before, size)) = sizes.filter(|(before, size)| before != size) {
+            causes.push(format!("{ENSEMBLE} {before} -> {size}"));
+        }
+        if causes.is_empty() && self.differences(earlier).next().is_some() {
+            // The candidates that have ended would keep their settings.
+            let warnings = request.warnings.iter();
+            let mixed = warnings.filter(|warning| warning.kind == WarningKind::MixedSettings);
+            causes.extend(mixed.map(|warning| warning.cause.clone()));
+        }
+        if self.has_other_weights(now, saved, earlier) {
+            causes.push("it has started from other weights".to_owned());
+        }
+        // A command that names only a run, and perhaps its limits, asks for whatever that run trains.
+        if !self.asked.keys().all(|key| is_limit(key)) {
+            let is_left_out = |key: &String| !self.asked.contains_key(key) && key != WEIGHTS_SHA256;
+            let left_out = earlier.iter().filter(|(key, _)| is_left_out(key));
+            causes.extend(left_out.map(|(key, value)| format!("{key} {value} -> not set")));
+        }
+        if causes.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::usage(format!(
+            "the run in {} has other settings: {}; choose another --run-dir to train with these, or continue that run \
+             with `{}`",
+            place(now),
+            causes.join(", "),
+            now.resume_command()
+        )))
+    }
+
+    fn has_other_weights(&self, now: &RunConfig, saved: &RunConfig, earlier: &Asked) -> bool {
+        let both = |key| earlier.get(key).zip(self.asked.get(key));
+        if let Some((before, asked)) = both(WEIGHTS_SHA256).or(both(key::PRETRAINED)) {
+            return before != asked;
+        }
+        match self.asked.get(key::PRETRAINED).map(String::as_str) {
+            None | Some("auto") => false,
+            // It has come to mean another run. A job whose plan has no settings may well have started with it.
+            Some(LATEST) => !earlier.is_empty(),
+            Some(_) => initial_weights(now) != initial_weights(saved),
+        }
+    }
+}
+
+/// Returns the checksum of a file of `weights`, with the key of its state dict. Random weights have none, because each
+/// export draws new ones.
+fn sha256(weights: &str) -> Option<String> {
+    let (file, state_dict) = weight_files::named(weights);
+    let mut hasher = Sha256::new();
+    if !file.is_file() || weight_files::is_untrained(file) {
+        return None;
+    }
+    std::io::copy(&mut File::open(file).ok()?, &mut hasher).ok()?;
+    let state_dict = state_dict.map(|key| format!("#{key}")).unwrap_or_default();
+    Some(format!("{:x}{state_dict}", hasher.finalize()))
+}
+
+fn initial_weights(config: &RunConfig) -> Option<PathBuf> {
+    let mut candidates = config.selection.iter().flat_map(|open| &open.candidates);
+    let file = candidates.next().unwrap_or(config).pretrained.as_ref()?;
+    file.canonicalize()
+        .or_else(|_| std::path::absolute(file))
+        .ok()
+}
+
+fn place(config: &RunConfig) -> String {
+    bucket::cache::origin(&config.run_dir).display().to_string()
+}

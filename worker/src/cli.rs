@@ -99,10 +99,6 @@ pub struct Cli {
     #[arg(long, value_name = "FILE", env = "FINETUNE_PREEMPTION_FILE")]
     pub preemption_file: Option<PathBuf>,
 
-    /// Pretrained weights on this machine [default: the coordinator's --pretrained]
-    #[arg(long, value_name = "PATH", env = "FINETUNE_PRETRAINED")]
-    pub pretrained: Option<PathBuf>,
-
     /// Format of the logs on stderr; RUST_LOG sets their level
     #[arg(long, value_enum, default_value_t = LogFormat::Text, env = "FINETUNE_LOG_FORMAT")]
     pub log_format: LogFormat,

@@ -1,10 +1,10 @@
-//! `--pretrained auto`: finds the model's default weights in `data/weights`, in the per-user cache that
-//! all runs share, or in the caches of huggingface_hub and torch.
+//! `--pretrained auto`: finds the model's default weights. Downloads go to the per-user cache that all runs share. A copy
+//! in `data/weights`, or in the caches of huggingface_hub and torch, saves the download.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use common::{cache_dirs, weight_caches};
+use common::weight_caches;
 use models::{Model, Pretrained};
 
 use super::notes::FOUND;
@@ -16,16 +16,15 @@ pub enum AutoWeights {
     Settled,
     /// The file named by [`RunConfig::pretrained`](super::RunConfig::pretrained) has to be downloaded.
     Download,
-    /// No pretrained weights are available. The run starts from random weights, and says so beside its
-    /// result.
+    /// The demo has found no pretrained weights. It starts from random ones, and says so beside its result.
     Lacking,
 }
 
-/// Resolves `--pretrained auto` for `model`. A run that is `alone` neither downloads nor looks in a cache.
+/// Resolves `--pretrained auto` for `model`. The demo works offline, so it downloads nothing.
 pub(super) fn choose(
     model: Model,
     sources: &Sources,
-    alone: bool,
+    is_demo: bool,
     notes: &mut Vec<String>,
 ) -> (String, AutoWeights) {
     let Some(weights) = model.pretrained() else {
@@ -33,7 +32,7 @@ pub(super) fn choose(
     };
     let name = weights.file_name();
     let files = [name.as_str()].into_iter().chain(weights.torchvision_file);
-    let shared = sources.shared_weights.as_deref().filter(|_| !alone);
+    let shared = sources.shared_weights.as_deref();
     let folders = [Path::new(DEFAULT_WEIGHTS)].into_iter().chain(shared);
     let ours = folders.flat_map(|folder| files.clone().map(|file| folder.join(file)));
     let theirs = shared.map(|_| in_other_caches(&weights, &sources.environment));
@@ -43,7 +42,8 @@ pub(super) fn choose(
         notes.push(format!("weights: {file}{FOUND}"));
         return (file, AutoWeights::Settled);
     }
-    if let Some(file) = shared.and_then(|folder| text(folder.join(&name))) {
+    if let Some(folder) = shared.filter(|_| !is_demo) {
+        let file = text(folder.join(&name)).unwrap_or_else(|| format!("{DEFAULT_WEIGHTS}/{name}"));
         return (file, AutoWeights::Download);
     }
     let fetch = fetch_command(model);
@@ -65,17 +65,12 @@ fn in_other_caches(weights: &Pretrained, environment: &[(OsString, OsString)]) -
     paths
 }
 
-/// Returns the command that downloads the pretrained weights of `model` into `data/weights`.
+/// Returns the command that downloads the pretrained weights of `model`.
 pub fn fetch_command(model: Model) -> String {
     if model == Model::default() {
         return "coordinator fetch weights".to_owned();
     }
     format!("coordinator fetch weights --model {}", model.name())
-}
-
-/// Returns the per-user cache directory for weights.
-pub(super) fn shared_folder() -> Option<PathBuf> {
-    Some(cache_dirs::of_user(cache_dirs::own_variable)?.join(cache_dirs::WEIGHTS))
 }
 
 #[cfg(test)]
@@ -93,8 +88,9 @@ mod tests {
             shared_weights: Some(home.join("shared")),
             ..Sources::default()
         };
-        let chosen = |alone| choose(model, &sources, alone, &mut Vec::new());
+        let chosen = |is_demo| choose(model, &sources, is_demo, &mut Vec::new());
         assert_eq!(chosen(false).1, AutoWeights::Download);
+        assert_eq!(chosen(true).1, AutoWeights::Lacking);
         let hub = ".cache/huggingface/hub/models--timm--resnet18.tv_in1k";
         let commit = model.pretrained().unwrap().commit.unwrap();
         // Each of these is preferred to those before it.
@@ -107,17 +103,16 @@ mod tests {
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
             std::fs::write(&file, "").unwrap();
             let found = (file.display().to_string(), AutoWeights::Settled);
-            assert_eq!(chosen(false), found);
+            assert_eq!([chosen(false), chosen(true)], [found.clone(), found]);
         }
-        assert_eq!(chosen(true).1, AutoWeights::Lacking);
     }
 
     #[test]
-    fn they_are_downloaded_once_but_not_for_the_demo_set_or_for_other_machines() {
+    fn they_are_downloaded_once_but_not_for_the_demo_set() {
         let root = tempfile::tempdir().unwrap();
         let shared = root.path().join("shared");
-        let load = |data: &str, no_spawn: bool| {
-            let flags = format!("data = '{data}'\nno-spawn = {no_spawn}\nmodel = 'resnet34'");
+        let load = |data: &str| {
+            let flags = format!("data = '{data}'\nmodel = 'resnet34'");
             let sources = Sources {
                 flags: toml::from_str(&flags).unwrap(),
                 root: root.path().to_owned(),
@@ -130,17 +125,52 @@ mod tests {
         let file = shared.join("resnet34.tv_in1k.safetensors");
         let rates = layer_lr::SOFT.of(Model::RESNET18);
         let wanted = (Some(file.clone()), AutoWeights::Download, rates.clone());
-        assert_eq!(load("images", false), wanted);
+        assert_eq!(load("images"), wanted);
+        let (demo, left, _) = load("demo");
+        assert_eq!((demo, left), (None, AutoWeights::Lacking));
         std::fs::create_dir(&shared).unwrap();
         std::fs::write(&file, "").unwrap();
         let found = (Some(file), AutoWeights::Settled, rates);
-        assert_eq!(load("images", false), found);
-        for (data, no_spawn) in [("demo", false), ("images", true)] {
-            let (file, left, _) = load(data, no_spawn);
-            assert_eq!((file, left), (None, AutoWeights::Lacking), "{data}");
-        }
+        assert_eq!(load("images"), found);
         let here = format!("{DEFAULT_WEIGHTS}/resnet34-b627a593.pth");
         std::fs::create_dir_all(root.path().join(&here)).unwrap();
-        assert_eq!(load("images", false).0, Some(here.into()));
+        assert_eq!(load("images").0, Some(here.into()));
+    }
+
+    #[test]
+    fn the_settings_do_not_depend_on_who_starts_the_workers() {
+        let root = tempfile::tempdir().unwrap();
+        let recipes = <crate::Preset as clap::ValueEnum>::value_variants().iter();
+        let recipes = recipes.map(|recipe| format!("recipe = '{}'", settings::word(recipe)));
+        let others = [
+            "",
+            "model = 'convnext_tiny'",
+            "model = 'auto'",
+            "layer-lr = '1e-4'",
+        ];
+        for setting in recipes.chain(others.map(str::to_owned)) {
+            let load = |no_spawn: bool| {
+                let flags =
+                    format!("data = 'images'\nworkers = 2\nno-spawn = {no_spawn}\n{setting}");
+                let sources = Sources {
+                    flags: toml::from_str(&flags).unwrap(),
+                    root: root.path().to_owned(),
+                    shared_weights: Some(root.path().join("shared")),
+                    ..Sources::default()
+                };
+                let config = RunConfig::load(&sources).unwrap().config;
+                let all = config
+                    .selection
+                    .clone()
+                    .map_or(vec![config], |open| open.candidates);
+                assert!(
+                    all.iter()
+                        .all(|one| one.auto_weights == AutoWeights::Download),
+                    "{setting}"
+                );
+                Vec::from_iter(all.iter().map(RunConfig::candidate_settings))
+            };
+            assert_eq!(load(true), load(false), "{setting}");
+        }
     }
 }

@@ -68,7 +68,7 @@ pub use values::{
 
 /// The directory of the default data set, which `coordinator fetch caltech101` downloads.
 pub const DEFAULT_DATA: &str = "data/caltech101";
-/// The directory into which `coordinator fetch weights` downloads pretrained weights.
+/// The directory in which a project can keep its own copy of pretrained weights.
 pub const DEFAULT_WEIGHTS: &str = "data/weights";
 /// The parent directory of runs without `--run-dir`.
 pub const DEFAULT_RUNS: &str = "runs";

@@ -177,9 +177,7 @@ fn initial_weights(
         notes.extend(at_default_size.and_then(size_note));
         return draft.auto_weights;
     }
-    // The demo runs offline. With remote workers, only `--recipe auto` downloads, as it needs the weights.
-    let alone = is_demo || draft.no_spawn && draft.recipe != Preset::Auto;
-    let (weights, left) = auto_weights::choose(model, sources, alone, notes);
+    let (weights, left) = auto_weights::choose(model, sources, is_demo, notes);
     given.set(key::PRETRAINED, &weights);
     left
 }

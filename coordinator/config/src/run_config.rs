@@ -198,9 +198,9 @@ pub struct RunConfig {
     /// The file is a .safetensors or .pth state dict with timm's parameter names, as for timm's
     /// --initial-checkpoint; FILE#KEY selects one of several state dicts in a checkpoint. A run directory
     /// stands for that run's best weights, and `latest` for the newest run in runs/. `none` trains from
-    /// scratch. `auto` uses the pretrained weights of --model from data/weights, or else downloads them once
-    /// from the Hugging Face Hub into ~/.cache/finetune. The demo set uses data/weights only, and so does
-    /// --no-spawn without --recipe auto. Workers that lack the file get it from the coordinator
+    /// scratch. `auto` uses the pretrained weights of --model, and downloads them once from the Hugging Face
+    /// Hub into ~/.cache/finetune, unless they are in data/weights. A failed download ends the run. The demo set
+    /// downloads nothing, and the model tiny has no pretrained weights. Workers get the file from the coordinator
     #[arg(long, value_name = "FILE|RUN|none", default_value = "auto", hide_default_value = true,
         value_parser = weights, help_heading = RECIPE)]
     pub pretrained: OrNone<PathBuf>,

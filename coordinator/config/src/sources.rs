@@ -6,13 +6,14 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use common::cache_dirs;
 use config::{Config, Environment, File, FileFormat, Source};
 use coordinator_core::search::Choice;
 use dataset::manifest::annotations::{self, Annotations};
 use settings::word;
 
 use super::given::FLAGS;
-use super::{BrokenRule, ConfigError, Given, Preset, auto_weights, check_path, key, run_file};
+use super::{BrokenRule, ConfigError, Given, Preset, check_path, key, run_file};
 
 const PREFIX: &str = "FINETUNE_";
 /// The `FINETUNE_` variables that are not run settings: those of the worker, of `fetch` and of the container
@@ -95,7 +96,7 @@ pub struct Sources {
     pub flags: Given,
     /// The directory in which the default data and weights are looked for. Empty means the working directory.
     pub root: PathBuf,
-    /// The per-user cache directory for downloaded weights. `None` disables downloads.
+    /// The per-user cache directory for downloaded weights. It is `None` for stored settings, which name their weights.
     pub shared_weights: Option<PathBuf>,
     /// What `--recipe auto` has just chosen. It supplies the settings that no other source sets.
     pub choice: Option<Choice>,
@@ -112,7 +113,7 @@ impl Sources {
                 .collect(),
             flags,
             root: PathBuf::new(),
-            shared_weights: auto_weights::shared_folder(),
+            shared_weights: Some(cache_dirs::weights(cache_dirs::own_variable)),
             choice: None,
             annotations: None,
         }

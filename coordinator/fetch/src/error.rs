@@ -40,6 +40,13 @@ impl Remedies<'_> {
         folder: "choose another folder with --data-dir",
     };
 
+    /// Those of a run that downloads its weights, and has none of these flags.
+    pub(super) const RUN: Self = Self {
+        address: "check the address, or name a mirror in HF_ENDPOINT",
+        checksum: "name another mirror in HF_ENDPOINT",
+        folder: "choose another folder with XDG_CACHE_HOME",
+    };
+
     /// Gives these remedies to a [`DownloadError`], and returns any other error as it is.
     pub(super) fn apply(self, error: Error) -> Error {
         match error.downcast_ref() {

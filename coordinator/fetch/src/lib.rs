@@ -26,7 +26,7 @@ use models::Model;
 use sources::Source;
 pub use sources::Target;
 
-/// The folder in which runs look for `caltech101/` and `weights/`.
+/// The folder in which runs look for `caltech101/`, and for a copy of the weights in `weights/`.
 const DATA_DIR: &str = "data";
 
 #[derive(Debug, Clone, clap::Args)]
@@ -53,14 +53,9 @@ pub struct FetchArgs {
     #[arg(long)]
     pub sha256: Option<String>,
 
-    /// Directory that holds `caltech101/` and `weights/`
-    #[arg(
-        long,
-        value_name = "DIR",
-        default_value = DATA_DIR,
-        env = "FINETUNE_DATA_DIR"
-    )]
-    pub data_dir: PathBuf,
+    /// Directory that receives `caltech101/` or `weights/` [default: `data`; for weights, `~/.cache/finetune`]
+    #[arg(long, value_name = "DIR", env = "FINETUNE_DATA_DIR")]
+    pub data_dir: Option<PathBuf>,
 
     /// Print errors only
     #[arg(long, short)]
@@ -90,10 +85,14 @@ impl FetchArgs {
             Some(model) => vec![model],
             None => Model::CANDIDATES.to_vec(),
         };
+        let place = match (&self.data_dir, self.what) {
+            (Some(directory), what) => directory.join(what.folder()),
+            (None, Target::Weights) => cache_dirs::weights(variable),
+            (None, what) => Path::new(DATA_DIR).join(what.folder()),
+        };
         for model in models {
             let (url, sha256) = (self.url.clone(), self.sha256.clone());
             let source = Source::resolve(self.what, model, url, sha256, variable)?;
-            let place = self.data_dir.join(self.what.folder());
             let client = Client::new(6, Duration::from_secs(20), self.quiet);
             obtain(&source, &place, &client)?;
         }
@@ -106,7 +105,7 @@ impl FetchArgs {
 /// there are fewer retries than in [`FetchArgs::run`].
 pub fn weights(model: Model, folder: &Path, quiet: bool) -> Result<PathBuf, Error> {
     let source = Source::resolve(Target::Weights, model, None, None, variable)?;
-    obtain(&source, folder, &impatient_client(quiet))
+    obtain(&source, folder, &impatient_client(quiet)).map_err(|error| Remedies::RUN.apply(error))
 }
 
 /// Downloads `config.json` and `model.safetensors` of the Hub's repository `timm/NAME` into `folder`, unless they are
@@ -116,10 +115,9 @@ pub fn timm_repository(name: &str, folder: &Path, quiet: bool) -> Result<(), Err
     for (file, quiet) in [(config, true), (weights, quiet)] {
         if !folder.join(file).exists() {
             let source = sources::timm_file(name, file, variable);
-            // A run has no --url.
             let remedies = Remedies {
                 address: "check the name of the weights",
-                ..Remedies::FLAGS
+                ..Remedies::RUN
             };
             obtain(&source, folder, &impatient_client(quiet))
                 .map_err(|error| remedies.apply(error))?;

@@ -168,9 +168,9 @@ pub(super) fn torchvision(
 
 /// Returns the paths in this program's own folders at which a run looks for the weights `file`.
 fn of_runs(file: &str, variable: impl Fn(&str) -> Option<String>) -> impl Iterator<Item = PathBuf> {
-    let folders = [Some(DATA_DIR.into()), cache_dirs::of_user(variable)];
-    let folders = folders.into_iter().flatten();
-    folders.map(move |folder: PathBuf| folder.join(Target::Weights.folder()).join(file))
+    let of_project = PathBuf::from(DATA_DIR).join(Target::Weights.folder());
+    let folders = [of_project, cache_dirs::weights(variable)];
+    folders.into_iter().map(move |folder| folder.join(file))
 }
 
 fn bearer(token: &str) -> Option<HeaderValue> {

@@ -33,6 +33,12 @@ pub fn of_user<T: Into<PathBuf>>(variable: impl Fn(&str) -> Option<T>) -> Option
     Some(cache_home(folder)?.join("finetune"))
 }
 
+/// Returns the folder that receives all downloaded weights. A user without a cache has it in the working directory.
+pub fn weights<T: Into<PathBuf>>(variable: impl Fn(&str) -> Option<T>) -> PathBuf {
+    let cache = of_user(variable).unwrap_or_else(|| DEFAULT_CACHE.into());
+    cache.join(WEIGHTS)
+}
+
 /// Returns the parent of the caches of all programs. They differ in which `folder` they read from a variable.
 pub(crate) fn cache_home(folder: impl Fn(&str) -> Option<PathBuf>) -> Option<PathBuf> {
     folder("XDG_CACHE_HOME").or_else(|| Some(folder("HOME")?.join(".cache")))

@@ -233,10 +233,7 @@ fn one_local_and_two_remote_workers_make_the_same_choice() {
     let (folder, flags) = (Folder::new("tiny"), &FINE_TUNES[..2]);
     let local = folder.start(&[flags, &["--workers=1"]].concat()).finish();
     let mut run = folder.start(&[flags, &["--workers=2", "--no-spawn"]].concat());
-    // A worker's path to the pretrained weights may differ from the coordinator's.
-    let own = folder.flags.last().unwrap();
-    let workers =
-        Vec::from_iter((0..2).map(|_| run.join_with(|command| folder.enter(command.arg(own)))));
+    let workers = Vec::from_iter((0..2).map(|_| run.join_with(|command| folder.enter(command))));
     let remote = run.finish();
     assert_succeeded(workers);
     assert_eq!(findings(&remote), findings(&local));

@@ -2,11 +2,23 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
+use std::path::Path;
 use std::process::Command;
 
 use integration_tests::{
-    Ended, Run, SMALL, coordinator, copied, flag, printed, sorted, two_classes,
+    Ended, Run, SMALL, assert_contains, assert_succeeded, coordinator, copied, flag, printed,
+    sorted, two_classes,
 };
+
+use crate::training::backbones::write_weights;
+
+/// The flags of a ResNet18 whose first layer stays as it was at the start.
+const RESNET: &[&str] = &[
+    "--model=resnet18",
+    "--epochs=1",
+    "--freeze=stem",
+    "--workers=1",
+];
 
 /// Starts an HTTP server that answers every request with `content`, and returns its URL.
 fn serve(content: Vec<u8>) -> String {
@@ -24,42 +36,109 @@ fn serve(content: Vec<u8>) -> String {
     format!("http://{address}/weights")
 }
 
+/// Returns the weight of the first convolution in a file.
+fn first_layer(file: &Path) -> Vec<u8> {
+    let bytes = std::fs::read(file).unwrap();
+    let tensors = safetensors::SafeTensors::deserialize(&bytes).unwrap();
+    tensors.tensor("conv1.weight").unwrap().data().to_vec()
+}
+
+/// Checks that a run with the flags of [`RESNET`] has started from these `weights`.
+#[track_caller]
+fn assert_started_from(ended: &Ended, weights: &Path) {
+    assert!(!ended.output.contains("random"), "{}", ended.output);
+    assert!(first_layer(&ended.path().join("best.safetensors")) == first_layer(weights));
+}
+
 #[test]
-fn they_come_by_themselves_and_their_absence_stands_beside_the_result() {
+fn a_failed_download_ends_the_job_with_the_remedy() {
     let images = two_classes();
     let data = flag("data", images.path());
-    let arguments = [SMALL, &["--model=resnet18", "--epochs=1", &data]].concat();
-    let random = Run::start(&arguments).finish();
+    let sweep = ["sweep", "--vary=seed=1,2"];
+    for (command, more) in [(&[][..], &[][..]), (&[], &["--no-spawn"]), (&sweep, &[])] {
+        let failed = Run::start(&[command, SMALL, RESNET, &[&data], more].concat()).wait();
+        failed.assert_said(11, &["`coordinator fetch weights", "--pretrained none"]);
+        assert!(!failed.path().join("config.toml").exists());
+    }
+}
+
+#[test]
+fn only_the_demo_starts_from_random_weights_unasked_and_it_says_so() {
+    let random = Run::start(&[SMALL, RESNET].concat()).finish();
     for line in [
-        "; `coordinator fetch weights` downloads pretrained ones",
+        "`coordinator fetch weights` downloads pretrained ones",
         "  warning          the run began with random weights",
     ] {
         assert_eq!(random.output.matches(line).count(), 1, "{}", random.output);
     }
 
-    let best = random.path().join("best.safetensors");
-    let [sum, _] = printed(Command::new("sha256sum").arg(&best), 0);
-    let url = serve(std::fs::read(&best).unwrap());
-    let cache = tempfile::tempdir().unwrap();
-    let ended = Run::start_with(&arguments, |command| {
-        command
-            .env("FINETUNE_FETCH_WEIGHTS_URL", &url)
-            .env("FINETUNE_FETCH_WEIGHTS_SHA256", &sum[..64])
-            .env("XDG_CACHE_HOME", cache.path());
-    });
-    let ended = ended.finish();
-    assert!(!ended.output.contains("random"), "{}", ended.output);
-    let config = ended.text("config.toml");
-    let file = cache
-        .path()
-        .join("finetune/weights/resnet18.tv_in1k.safetensors");
-    assert!(config.contains(&format!("pretrained = {file:?}")));
-
     let run = random.path().display().to_string();
-    let check = ["check", "--pretrained", &run];
-    let [checked, _] = printed(coordinator().args(check).args(arguments), 0);
-    let weights = format!("weights {run}/best.safetensors\n");
-    assert!(checked.contains(&weights), "{checked}");
+    let check = [&["check", "--pretrained", &run], SMALL, RESNET].concat();
+    let [checked, _] = printed(coordinator().args(check), 0);
+    assert_contains(&checked, &[&format!("weights {run}/best.safetensors\n")]);
+}
+
+#[test]
+fn a_run_and_fetch_download_into_one_place_that_serves_local_and_remote_workers() {
+    let [hub, of_run, of_fetch] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let published = write_weights(hub.path(), "resnet18");
+    let [sum, _] = printed(Command::new("sha256sum").arg(&published), 0);
+    let url = serve(std::fs::read(&published).unwrap());
+    let online = [
+        ("FINETUNE_FETCH_WEIGHTS_URL", url.as_str()),
+        ("FINETUNE_FETCH_WEIGHTS_SHA256", &sum[..64]),
+    ];
+    let images = two_classes();
+    let data = flag("data", images.path());
+    let arguments = [SMALL, RESNET, &[&data]].concat();
+    let train_remotely = |cache: &Path, variables: &[(&str, &str)]| {
+        let mut run = Run::start_with(&[&arguments[..], &["--no-spawn"]].concat(), |command| {
+            command
+                .env("XDG_CACHE_HOME", cache)
+                .envs(variables.to_vec());
+        });
+        let worker = run.join(&[]);
+        let ended = run.finish();
+        assert_succeeded([worker]);
+        assert_started_from(&ended, &published);
+        let file = cache.join("finetune/weights/resnet18.tv_in1k.safetensors");
+        assert_contains(
+            &ended.text("config.toml"),
+            &[&format!("pretrained = {file:?}")],
+        );
+        ended
+    };
+    let remote = train_remotely(of_run.path(), &online);
+    let local = Run::start_with(&arguments, |command| {
+        command.env("XDG_CACHE_HOME", of_run.path());
+    });
+    assert!(local.finish().weights() == remote.weights());
+
+    let mut fetch = coordinator();
+    fetch
+        .args(["fetch", "weights"])
+        .current_dir(of_fetch.path());
+    printed(fetch.env("XDG_CACHE_HOME", of_fetch.path()).envs(online), 0);
+    assert_eq!(sorted(of_fetch.path()), [of_fetch.path().join("finetune")]);
+    train_remotely(of_fetch.path(), &[]);
+}
+
+#[test]
+fn the_coordinators_file_counts_whatever_a_worker_has_under_its_name() {
+    let [ours, theirs] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    std::fs::write(theirs.path().join("start.safetensors"), "other weights").unwrap();
+    let own = ["--pretrained=start.safetensors", "--no-spawn"];
+    let arguments = [SMALL, RESNET, &own].concat();
+    Run::start_in(&ours, &arguments)
+        .wait()
+        .assert_said(4, &["start.safetensors"]);
+
+    let weights = ours.path().join("start.safetensors");
+    std::fs::rename(write_weights(ours.path(), "resnet18"), &weights).unwrap();
+    let mut run = Run::start_in(&ours, &arguments);
+    let worker = run.join_in(&theirs);
+    assert_started_from(&run.finish(), &weights);
+    assert_succeeded([worker]);
 }
 
 /// Returns the rows of the weight of a run's head.

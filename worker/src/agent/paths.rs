@@ -8,7 +8,6 @@ pub fn check(cli: &Cli) -> Result<(), String> {
     let checked = [
         ("--data", cli.data.as_ref().map(|data| any(data.as_ref()))),
         ("--validation", cli.validation.as_deref().map(any)),
-        ("--pretrained", cli.pretrained.as_deref().map(any)),
         ("--cache-dir", Some(local(&cli.cache_dir))),
         ("--health-file", cli.health_file.as_deref().map(local)),
         (

@@ -55,10 +55,7 @@ pub(super) async fn prepare(
     cache: &Arc<MachineCache>,
 ) -> Result<Prepared, AgentError> {
     let registered = &session.registered;
-    let mut sent = registered.settings.clone().unwrap_or_default();
-    if let Some(path) = &cli.pretrained {
-        sent.pretrained = Some(path.to_string_lossy().into_owned());
-    }
+    let sent = registered.settings.clone().unwrap_or_default();
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let clock_ahead = now.map_or(0.0, |now| now.as_secs_f64() - registered.unix_seconds);
     let warnings = preflight::check(&sent.device, clock_ahead);

@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use models::Model;
 use protocol::{Activity, Precision, RetainedState};
 use worker_control::TrainError;
 use worker_data::Batches;
@@ -102,10 +101,10 @@ impl<'a> Context<'a> {
         StoredFeatures::open(cache_dir, &replica.model)
     }
 
-    /// Reads the pretrained weights at `path`, or downloads them from the coordinator if this machine lacks them.
-    /// Those of an exported `model` are downloaded in any case, because a local file may be an earlier export.
-    pub(super) fn pretrained(&self, model: Model, path: &String) -> Result<Pretrained, TrainError> {
-        if self.reads_locally(model, path) {
+    /// Downloads the pretrained weights at `path` if the coordinator offers them, because a local file of that name may
+    /// have other contents. A worker that the coordinator has started gets no offer, and reads them.
+    pub(super) fn pretrained(&self, path: &String) -> Result<Pretrained, TrainError> {
+        if !self.settings.offered_weights.contains(path) {
             return Pretrained::read(path).map_err(weights_failure);
         }
         self.download(path)?;
@@ -118,28 +117,18 @@ impl<'a> Context<'a> {
     }
 
     /// Like [`pretrained`](Self::pretrained), but returns the contents of the file.
-    pub(super) fn pretrained_file(
-        &self,
-        model: Model,
-        path: &String,
-    ) -> Result<Vec<u8>, TrainError> {
-        match self.reads_locally(model, path) {
-            true => weight_files::read(path.as_ref())
+    pub(super) fn pretrained_file(&self, path: &String) -> Result<Vec<u8>, TrainError> {
+        match self.settings.offered_weights.contains(path) {
+            true => self.link.fetch(Download::Pretrained(path.clone())),
+            false => weight_files::read(path.as_ref())
                 .map_err(|error| weights_failure(format!("{path}: {error}"))),
-            false => self.link.fetch(Download::Pretrained(path.clone())),
         }
     }
 
-    fn reads_locally(&self, model: Model, path: &String) -> bool {
-        let has_own = model.graph().is_none() && Pretrained::exists(path);
-        has_own || !self.settings.offered_weights.contains(path)
-    }
-
-    /// Downloads the weights of all backbones of a search that this machine lacks. In a trial, the other ranks would
-    /// wait for the download in a collective, and time out. After an error, that trial tries again.
+    /// Downloads the weights of all backbones of a search. In a trial, the other ranks would wait for the download in a
+    /// collective, and time out. After an error, that trial tries again.
     pub(super) fn download_backbones(&self) {
-        let offered = self.settings.offered_weights.iter();
-        for path in offered.filter(|path| !Pretrained::exists(path)) {
+        for path in &self.settings.offered_weights {
             if let Err(error) = self.download(path) {
                 return tracing::warn!(%error, "cannot download {path}");
             }

@@ -145,6 +145,8 @@ pub(crate) fn resumed(file: PathBuf, settings: Given) -> Result<(Loaded, RunConf
     if is_auto(key::MODEL) {
         // Replace `auto` with the selected model, so that the command that started the run also resumes it.
         now.flags.set(key::MODEL, saved.training.model.name());
+    }
+    if is_auto(key::MODEL) || is_auto(key::PRETRAINED) {
         let weights = saved.saved.text(key::PRETRAINED);
         now.flags
             .set(key::PRETRAINED, weights.as_deref().unwrap_or("none"));

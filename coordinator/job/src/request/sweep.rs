@@ -172,8 +172,8 @@ fn check_different(points: &[Point], requests: &[JobRequest]) -> Result<(), Fail
     Ok(())
 }
 
-/// A candidate whose pretrained weights are unavailable starts from random ones, so its rank would say nothing about
-/// the varied settings.
+/// On the demo set, a candidate whose pretrained weights are unavailable starts from random ones, so its rank would say
+/// nothing about the varied settings.
 fn check_weights(sweep: &Sweep, points: &[Point], requests: &[JobRequest]) -> Result<(), Failure> {
     let configs = || requests.iter().map(|request| &request.config);
     let compares =

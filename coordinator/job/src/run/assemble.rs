@@ -73,9 +73,7 @@ pub(crate) fn assemble(
     if wiring.uploads.is_some() {
         check_fits_bucket(footprint)?;
     }
-    if opened.history.is_some() {
-        block_in_place(|| weights::replace_missing(config, &mut wiring.console));
-    }
+    block_in_place(|| weights::replace_missing(config, &mut wiring.console));
     let directory = opened.store.directory().clone();
     let launch = |spec| Launcher::with_children(spec, job.signals.children.clone());
     let (launcher, processes) = launch_spec(job, config, &directory, &wiring)

@@ -9,7 +9,7 @@ pub(super) mod head;
 use std::path::{Path, PathBuf};
 
 use coordinator_config::{
-    AutoWeights, LogFormat, RunConfig, Selection, TrainArgs, fetch_command, key,
+    AutoWeights, DEFAULT_WEIGHTS, LogFormat, RunConfig, Selection, TrainArgs, fetch_command,
 };
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_server::observe::console::Progress;
@@ -22,9 +22,9 @@ use crate::output::Output;
 use crate::request::JobRequest;
 use crate::weights::weight_check::FileHead;
 
-/// Downloads the default pretrained weights if they are needed, and validates the initial weights. If the
-/// download fails, a ResNet falls back to random initialisation, for which `request` is rebuilt from
-/// `arguments`. This call blocks, as nothing else is running yet. Returns the head of the initial weights.
+/// Downloads the default pretrained weights if they are needed, and validates the initial weights. `request` is rebuilt
+/// from `arguments` if they arrive under another name. This call blocks, as nothing else is running yet. Returns the head
+/// of the initial weights.
 pub(super) fn prepare(
     request: &mut JobRequest,
     arguments: TrainArgs,
@@ -48,19 +48,13 @@ pub(super) fn prepare(
     }
     let config = &request.config;
     if let (AutoWeights::Download, Some(file)) = (config.auto_weights, &config.pretrained) {
-        match download(config.training.model, file, output, progress) {
-            Ok(fetched) if fetched == *file => request.config.auto_weights = AutoWeights::Settled,
+        let model = config.training.model;
+        let fetched = download(model, file, output, progress);
+        if fetched.map_err(|error| unavailable(model, &error))? == *file {
+            request.config.auto_weights = AutoWeights::Settled;
+        } else {
             // The fallback has another file name, which `--pretrained auto` now finds.
-            Ok(_) => *request = JobRequest::load(arguments.config, None, arguments.settings)?,
-            // Only a ResNet trains well enough from random initialisation to be worth the run.
-            Err(error) if !config.training.model.is_resnet() => return Err(Failure::fetch(error)),
-            Err(error) => {
-                let said = |_: &Failure| progress.say(&format!("weights: {error}"));
-                *request = without(arguments).inspect_err(said)?;
-                let fetch = fetch_command(request.config.training.model);
-                let line = format!("weights: random: {error}; `{fetch}` downloads pretrained ones");
-                request.notes.insert(0, line);
-            }
+            *request = JobRequest::load(arguments.config, None, arguments.settings)?;
         }
     }
     request.warnings.extend(random_weights(&request.config));
@@ -149,11 +143,11 @@ fn download(
     )
 }
 
-/// Builds the request for `arguments` with random initialisation, because pretrained weights are unavailable.
-fn without(arguments: TrainArgs) -> Result<JobRequest, Failure> {
-    let mut settings = arguments.settings;
-    settings.set(key::PRETRAINED, "none");
-    let mut request = JobRequest::load(arguments.config, None, settings)?;
-    request.config.auto_weights = AutoWeights::Lacking;
-    Ok(request)
+/// Returns the failure of a run whose pretrained weights cannot be downloaded.
+fn unavailable(model: Model, error: &anyhow::Error) -> Failure {
+    Failure::fetch(error).advising(format!(
+        "without a connection, run `{} --data-dir data` on another machine and copy {DEFAULT_WEIGHTS} here; \
+         --pretrained none trains from random weights",
+        fetch_command(model)
+    ))
 }

@@ -64,14 +64,9 @@ pub fn look(config: &RunConfig, classes: Option<usize>) -> Result<Weights, Failu
         return Ok(unread(None, "random", "nothing to check"));
     };
     let pretrained = path.to_string_lossy();
-    let (file, _) = weight_files::named(&pretrained);
     if config.auto_weights == AutoWeights::Download {
         let checked = "nothing: the run downloads it";
         return Ok(unread(Some(&pretrained), "not downloaded yet", checked));
-    }
-    if config.no_spawn && !file.exists() {
-        let checked = "nothing: workers of other machines may have it";
-        return Ok(unread(Some(&pretrained), "not on this machine", checked));
     }
     let objective = config.layout.objective();
     read(objective, config.training.model, path, classes)
@@ -280,8 +275,6 @@ mod tests {
         }
         let mut config = config("no-spawn = true");
         config.pretrained = Some(folder.path().join("none.pth"));
-        assert_eq!(look(&config, None).unwrap().format, "not on this machine");
-        config.no_spawn = false;
         let absent = look(&config, None).unwrap_err().message;
         let said = "none.pth: cannot be read: No such file";
         assert!(absent.contains(said), "{absent}");

@@ -23,7 +23,6 @@ use super::gpus::Placement;
 const MANUAL_WORKER_VARIABLES: &[&str] = &[
     "FINETUNE_DATA",
     "FINETUNE_VALIDATION",
-    "FINETUNE_PRETRAINED",
     "FINETUNE_COORDINATOR",
     "FINETUNE_TLS_CERT",
     "FINETUNE_TLS_KEY",

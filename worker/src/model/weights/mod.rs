@@ -31,10 +31,6 @@ pub struct Pretrained {
 }
 
 impl Pretrained {
-    pub fn exists(path: &str) -> bool {
-        weight_files::named(path).0.exists()
-    }
-
     pub fn read(path: &str) -> Result<Self, WeightsError> {
         let (file, key) = weight_files::named(path);
         Ok(Self {

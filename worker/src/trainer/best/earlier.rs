@@ -53,7 +53,7 @@ impl EarlierModel {
             .pretrained
             .as_ref()
             .ok_or_else(|| internal("there are no initial weights"))?;
-        let file = context.pretrained_file(model, path)?;
+        let file = context.pretrained_file(path)?;
         let (_, header) = SafeTensors::read_metadata(&file).map_err(internal)?;
         let metadata: HashMap<String, String> = header.metadata().clone().unwrap_or_default();
         let names = weight_files::class_names_in(&file[..]).unwrap_or_default();

@@ -34,7 +34,7 @@ pub(crate) fn prepare(
     context.compute.use_threads(order.threads);
     let (setup, activity, link) = (context.setup, context.activity, context.link);
     check_exported(&setup.settings)?;
-    if setup.settings.selects_model && setup.settings.pretrained.is_none() {
+    if setup.settings.selects_model {
         context.download_backbones();
     }
     // The demo set has no duplicates, although some of its shapes coincide.

@@ -34,7 +34,7 @@ pub(crate) fn create(
     supervision.initialize_head(replica.model.head(), &settings.training);
     let pretrained = pretrained && !settings.selects_model;
     if let (true, Some(path)) = (pretrained, &settings.pretrained) {
-        let weights = context.pretrained(settings.training.model, path)?;
+        let weights = context.pretrained(path)?;
         // The rows that a file has are in the user's units, and replace only some of the head's.
         supervision.unstandardize_head(replica.model.head());
         replica.load_pretrained(weights, settings, classes)?;

@@ -72,9 +72,7 @@ impl<'a> Trial<'a> {
         let subset = supervision.subset(&setup.train, settings.training.class_weights);
         let mut replica = Replica::new(&settings, subset.weights.len(), context.compute.device);
         supervision.initialize_head(replica.model.head(), &settings.training);
-        // Only the worker's own `--pretrained` sets this path while the run has not chosen.
-        let weights = settings.pretrained.as_ref().unwrap_or(&setup.weights);
-        let weights = context.pretrained(settings.training.model, weights)?;
+        let weights = context.pretrained(&setup.weights)?;
         replica.load_pretrained(weights, &settings, &[])?;
         replica.compute_in(if is_multilayer {
             Precision::Fp32

@@ -7,12 +7,14 @@
 #
 #   WORKERS      number of workers [2]; with `gpu`, the number of GPUs to train on
 #   THREADS      CPU threads of each worker [they share the processors]
-#   RUN          name of the run in the volume `runs` [main]. The same name resumes the run,
-#                another name starts a new one
+#   RUN          name of the run in the volume `runs` [main]. The same name resumes the run.
+#                Other images or settings need another name
 #   CALTECH101   image folder on this machine, as an absolute path [a built-in demo set]
-#   PRETRAINED   weight file on this machine, as an absolute path [none]
+#   PRETRAINED   weight file on this machine, as an absolute path [the model's pretrained
+#                weights, which the coordinator downloads once into the volume `runs`]
+#   HF_ENDPOINT  mirror of the Hugging Face Hub for that download, and HF_TOKEN its token
 #
-# Both must be readable by all users: the containers run as uid 10001.
+# The images and the weight file must be readable by all users: the containers run as uid 10001.
 name: finetune
 
 x-hardened: &hardened
@@ -82,10 +84,12 @@ services:
       # The page and the metrics of a completed run stay for a year, or until the container stops.
       - --metrics-linger=31536000
     environment:
-      # An empty value counts as not given. The coordinator tells workers the path of the weights.
+      # An empty value counts as not given.
       FINETUNE_DATA: ${CALTECH101:+/data}
       FINETUNE_PRETRAINED: ${PRETRAINED:+/pretrained}
       FINETUNE_THREADS_PER_WORKER: ${THREADS:-}
+      HF_ENDPOINT: ${HF_ENDPOINT:-}
+      HF_TOKEN: ${HF_TOKEN:-}
     depends_on:
       token: { condition: service_completed_successfully }
     restart: unless-stopped
@@ -109,7 +113,6 @@ services:
       - token:/token:ro
       # An anonymous volume for the downloaded images.
       - /cache
-      - ${PRETRAINED:-/dev/null}:/pretrained:ro
 
   worker-gpu:
     <<: *worker
@@ -125,7 +128,6 @@ services:
     volumes:
       - token:/token:ro
       - /cache
-      - ${PRETRAINED:-/dev/null}:/pretrained:ro
 
   prometheus:
     <<: *hardened

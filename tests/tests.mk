@@ -289,7 +289,7 @@ LINTED := benchmarks/speed/inference.py benchmarks/speed/input_pipeline.py bench
 LINTED_WITH_BUCKET := benchmarks/bucket tests/compat
 # Tests that are linted only.
 LINTED_TESTS := tests/deploy/check/compiler_wrapper.py tests/export/awkward.py tests/export/contract.py \
-    tests/export/tasks.py tests/bucket tests/deploy/study.py docs/examples
+    tests/export/tasks.py tests/bucket tests/deploy/study.py tests/deploy/fine_tuning.py docs/examples
 # Ruff would take the folder that `make train` creates for the module benchmarks/accuracy/runs.py, and move its import.
 IMPORT_ORDER := --config 'lint.isort.known-third-party=["runs"]'
 

@@ -79,12 +79,18 @@ LABEL org.opencontainers.image.licenses="MIT" \
 FROM runtime AS coordinator
 LABEL org.opencontainers.image.title="finetune coordinator" \
       org.opencontainers.image.description="Coordinates the workers of a run, and decides when it stops"
+# The coordinator downloads pretrained weights over HTTPS.
+# hadolint ignore=DL3008
+RUN apt-get update \
+ && apt-get install -y --no-install-recommends ca-certificates \
+ && rm -rf /var/lib/apt/lists/*
 COPY deploy/docker/until-ended /opt/finetune/bin/
 COPY --from=built /out/coordinator /opt/finetune/bin/
 # A new volume gets the owner of the folder that it is mounted on.
 RUN install -d -o finetune -g finetune /runs /token
-# The relative path `data/`, where the demo set is created, is in the volume.
+# The relative path `data/`, where the demo set is created, is in the volume. So are downloaded weights.
 WORKDIR /runs
+ENV XDG_CACHE_HOME=/runs/.cache
 USER 10001:10001
 EXPOSE 7000 9095
 # Not more often: each check starts a process, and the training threads of a small machine wait for it.

@@ -32,7 +32,6 @@ metadata:
   name: coordinator
 spec:
   podSelector: { matchLabels: { app.kubernetes.io/name: coordinator } }
-  # It opens connections only to a collector of traces.
   policyTypes: [Ingress, Egress]
   ingress:
     - from:
@@ -43,6 +42,23 @@ spec:
         - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: monitoring } }
           podSelector: { matchLabels: { app.kubernetes.io/name: prometheus } }
       ports: [{ port: 9095 }]
+---
+# The coordinator downloads pretrained weights from the Hugging Face Hub, whose addresses vary. Private
+# networks and a cloud's metadata service stay closed: add a rule for a mirror or a proxy there.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: weights
+spec:
+  podSelector: { matchLabels: { app.kubernetes.io/name: coordinator } }
+  policyTypes: [Egress]
+  egress:
+    - to:
+        - ipBlock:
+            cidr: 0.0.0.0/0
+            except: [10.0.0.0/8, 100.64.0.0/10, 169.254.0.0/16, 172.16.0.0/12, 192.168.0.0/16]
+        - ipBlock: { cidr: "2000::/3" }
+      ports: [{ port: 443 }]
 ---
 # The destination of `--otlp-endpoint`: a collector in the namespace `monitoring`, as its chart
 # installs it.

@@ -89,6 +89,25 @@ def the_cache_of_the_coordinator_fits():
 
 
 @check
+def the_weights_can_be_downloaded():
+    """Weights: the coordinator has certificates, a cache in its volume, and a way out to the Hub."""
+    stage = DOCKERFILE.partition(" AS coordinator\n")[2].partition("\nFROM ")[0]
+    for needed in (" ca-certificates", "XDG_CACHE_HOME=/runs/"):
+        if needed not in stage:
+            yield f"the coordinator's image lacks {needed.strip()}"
+    for overlay in OVERLAYS:
+        policies = [one["spec"] for one in objects(f"overlays/{overlay}") if one["kind"] == "NetworkPolicy"]
+        reaching = {
+            policy["podSelector"].get("matchLabels", {}).get("app.kubernetes.io/name", "all pods")
+            for policy in policies
+            for rule in policy.get("egress", [])
+            if {"port": 443} in rule.get("ports", [])
+        }
+        if reaching != {"coordinator"}:
+            yield f"{overlay}: port 443 is open to {sorted(reaching)}"
+
+
+@check
 def the_driver_is_found():
     """Images: the worker for GPUs finds GKE's driver, and has the compatibility package of libtorch's CUDA."""
     stage = DOCKERFILE.partition(" AS worker-cuda\n")[2]
@@ -141,6 +160,8 @@ def ports_agree():
                 if one["metadata"]["name"] == "bucket":
                     # HTTPS to the store, and the agents that hand out credentials.
                     expected = {443, 80, 988}
+                if one["metadata"]["name"] == "weights":
+                    expected = {443}
                 if not allowed <= expected:
                     yield f"{name} allows the ports {sorted(allowed)}"
 

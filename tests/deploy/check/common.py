@@ -15,7 +15,7 @@ from tools import ROOT
 
 DEPLOY = ROOT / "deploy"
 DOCKERFILE = (DEPLOY / "docker" / "Dockerfile").read_text()
-OVERLAYS = ("cpu", "gpu", "gpu-data-volume", "gpu-bucket")
+OVERLAYS = ("cpu", "cpu-data-volume", "gpu", "gpu-data-volume", "gpu-bucket")
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 CHECKS = []
 

@@ -30,6 +30,8 @@ class Deployment:
 
     def __init__(self, engine: Engine, name: str, workers: int, grafana: bool, long: bool = False) -> None:
         self.engine, self.name, self.workers = engine, name, workers
+        # The folder of images to mount. Without one, the run is the demo.
+        self.data: Path | None = None
         self.services = ["coordinator", "worker-cpu", "prometheus", *(["grafana"] if grafana else [])]
         files = [ROOT / "deploy/compose.yaml", *([Path(__file__).with_name("long.yaml")] if long else [])]
         self.files = [word for file in files for word in ("-f", str(file))]
@@ -38,7 +40,7 @@ class Deployment:
         # Without the variables of a file `deploy/.env`.
         return self.engine.compose(
             "-p", PROJECT, "--env-file", "/dev/null", *self.files, "--profile", "cpu", *arguments,
-            log=log, RUN=self.name, WORKERS=str(self.workers),
+            log=log, RUN=self.name, WORKERS=str(self.workers), CALTECH101=str(self.data or ""),
         )
 
     def change_command(self, before: list[str], after: list[str], file: Path) -> None:

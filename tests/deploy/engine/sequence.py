@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 
 import bases
+import compose_data
 import compose_sweep
 import faults
 import hardening
@@ -43,6 +44,8 @@ def run(engine: Engine, options: argparse.Namespace) -> int:
             trained(demo, phases)
         finally:
             demo.down()
+        with phases.phase("pretrained weights on mounted images", 900) as seen:
+            compose_data.run(Deployment(engine, "photos", 2, grafana), seen)
         with phases.phase("sweep", 900) as seen:
             compose_sweep.run(Deployment(engine, "sweep", 2, grafana), seen)
         disturbed = Deployment(engine, "disturbed", 2, grafana, long=True)

@@ -1,11 +1,13 @@
-"""The manifests of the test: the shipped overlay `cpu` in a namespace of the test's own."""
+"""The manifests of the test: the shipped overlays for CPUs in a namespace of the test's own."""
 
 import base64
+import io
 import json
 import os
 import secrets
 import shutil
-from collections.abc import Sequence
+import tarfile
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +29,26 @@ def patch(name: str, *operations: dict[str, Any]) -> dict[str, Any]:
 def appended(field: str, *words: str) -> list[dict[str, Any]]:
     """The operations that append words to a list of the container."""
     return [{"op": "add", "path": f"{CONTAINER}/{field}/-", "value": word} for word in words]
+
+
+def run_in(directory: str) -> list[dict[str, Any]]:
+    """The operations that give the coordinator another run directory."""
+    run_dir = f"{CONTAINER}/args/4"
+    return [
+        {"op": "test", "path": run_dir, "value": "--run-dir=/runs/main"},
+        {"op": "replace", "path": run_dir, "value": f"--run-dir={directory}"},
+    ]
+
+
+def packed(files: Mapping[str, bytes]) -> str:
+    """A compressed tar archive, in Base64."""
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w:gz") as archive:
+        for name, content in files.items():
+            entry = tarfile.TarInfo(name)
+            entry.size = len(content)
+            archive.addfile(entry, io.BytesIO(content))
+    return base64.b64encode(buffer.getvalue()).decode()
 
 
 class Overlay:
@@ -54,18 +76,50 @@ class Overlay:
 
     def sweep(self, directory: str, flags: Sequence[str]) -> None:
         """Replaces the run by a sweep in another directory, with the patch of the guide."""
-        run_dir = f"{CONTAINER}/args/4"
+        self.save_run(*run_in(directory), *appended("command", "sweep"), *appended("args", "--data=demo", *flags))
+
+    def fine_tune(self, directory: str, flags: Sequence[str]) -> None:
+        """Replaces the run by one on the claim `images`, in another directory."""
+        mirror = [{"name": "HF_ENDPOINT", "value": os.environ.get("HF_ENDPOINT", "")}]
         self.save_run(
-            {"op": "test", "path": run_dir, "value": "--run-dir=/runs/main"},
-            {"op": "replace", "path": run_dir, "value": f"--run-dir={directory}"},
-            *appended("command", "sweep"),
-            *appended("args", "--data=demo", *flags),
+            *run_in(directory),
+            *appended("args", *flags),
+            {"op": "add", "path": f"{CONTAINER}/env", "value": mirror},
+            shipped="cpu-data-volume",
         )
 
-    def save_run(self, *of_coordinator: dict[str, Any]) -> None:
+    def images_volume(self, files: Mapping[str, bytes], like: dict[str, Any]) -> Path:
+        """Writes the manifests of the claim `images`, and of a pod `fill` that puts these files into it. That pod has
+        the image and the privileges of the pod `like`."""
+        (container,) = like["spec"]["containers"]
+        fill = {key: container[key] for key in ("image", "securityContext")} | {
+            "name": "fill",
+            "command": ["/bin/sh", "-c", 'echo "$0" | base64 -d | tar -xz -C /images', packed(files)],
+            "volumeMounts": [{"name": "images", "mountPath": "/images"}],
+        }
+        name = {"key": "metadata.name", "operator": "In", "values": [like["spec"]["nodeName"]]}
+        node = {"nodeSelectorTerms": [{"matchFields": [name]}]}
+        pod = {
+            "restartPolicy": "Never",
+            "securityContext": like["spec"]["securityContext"],
+            "containers": [fill],
+            "volumes": [{"name": "images", "persistentVolumeClaim": {"claimName": "images"}}],
+            # A volume may be tied to the node of its first pod.
+            "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": node}},
+        }
+        claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+        items = [
+            {"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "spec": spec}
+            for kind, name, spec in (("PersistentVolumeClaim", "images", claim), ("Pod", "fill", pod))
+        ]
+        file = self.run.with_name("images.json")
+        file.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
+        return file
+
+    def save_run(self, *of_coordinator: dict[str, Any], shipped: str = "cpu") -> None:
         self.save(
             self.run,
-            resources=["../k8s/overlays/cpu"],
+            resources=[f"../k8s/overlays/{shipped}"],
             labels=[{"pairs": {LABEL: self.name}, "includeTemplates": True}],
             images=[{"name": name, "newName": f"{self.registry}/{name}"} for name in IMAGES]
             if self.registry else [],

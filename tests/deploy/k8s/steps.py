@@ -13,12 +13,13 @@ from kubectl import Json, Kubectl
 from overlay import LABEL, Overlay
 from tools import Failed, need, run, say, stop_once, until
 
-from deploy import study
+from deploy import fine_tuning, study
 
 COORDINATOR = "coordinator-0"
 CLAIM = f"runs-{COORDINATOR}"
 DIRECTORY = "/runs/main"
 SWEEP = "/runs/sweep"
+PHOTOS = "/runs/photos"
 # The run ends this many epochs after the one that was finished last.
 EPOCHS_LEFT = 2
 # Kills the worker of a pod, and not its launcher.
@@ -189,6 +190,22 @@ class Test:
                 study.check_workers(self.kubectl("logs", name), 1)
         return "; ".join([*found, "no worker restarted"])
 
+    def fine_tune(self) -> str:
+        """The overlay for a volume of images refuses the demo's run, and fine-tunes pretrained weights in another."""
+        volume = self.overlay.images_volume(fine_tuning.images(), like=self.kubectl.pods()[COORDINATOR])
+        self.delete()
+        self.kubectl("create", "-f", str(volume))
+        self.kubectl("wait", "pod/fill", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=240s", seconds=250)
+        self.kubectl("delete", "pod/fill")
+        self.overlay.fine_tune(DIRECTORY, ())
+        self.kubectl("apply", "-k", str(self.overlay.run))
+        until("a refusal", 300, lambda: fine_tuning.REFUSAL in self.kubectl("logs", COORDINATOR), pause=2)
+        self.delete()
+        self.overlay.fine_tune(PHOTOS, fine_tuning.FLAGS)
+        self.kubectl("apply", "-k", str(self.overlay.run))
+        self.exited()
+        return fine_tuning.check(lambda line: self.kubectl("exec", COORDINATOR, "--", "/bin/sh", "-c", line), PHOTOS)
+
     def remove(self) -> None:
         """Deletes the namespace, if it is from this test."""
         found = self.kubectl.get("namespace", self.overlay.name)
@@ -222,7 +239,7 @@ def main() -> None:
         test = Test(kubectl, overlay)
         steps: list[Callable[[], str]] = [
             test.apply, test.scale, test.crash, test.drain, test.delete_coordinator, test.end, test.delete_and_apply,
-            test.sweep,
+            test.sweep, test.fine_tune,
         ]
         stop_once()
         say(f"the namespace is {name}")

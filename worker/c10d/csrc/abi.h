@@ -52,6 +52,7 @@ Status c10d_store_serve(
     const char* host, uint16_t port, int listen_fd, int64_t timeout_ms, ShimStore** out);
 Status c10d_store_connect(const char* host, uint16_t port, int64_t timeout_ms, ShimStore** out);
 void c10d_store_interrupt(ShimStore* store);
+bool c10d_store_is_interrupted(ShimStore* store);
 void c10d_store_free(ShimStore* store);
 
 // `host` may be NULL. Blocks until every rank has joined, or connect_ms have passed.

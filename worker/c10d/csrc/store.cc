@@ -42,6 +42,10 @@ void c10d_store_interrupt(ShimStore* store) {
   *store->interrupted = true;
 }
 
+bool c10d_store_is_interrupted(ShimStore* store) {
+  return *store->interrupted;
+}
+
 void c10d_store_free(ShimStore* store) {
   shim::swallowed([&] { delete store; });
 }

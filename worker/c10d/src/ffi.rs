@@ -55,6 +55,7 @@ unsafe extern "C" {
         out: *mut *mut ShimStore,
     ) -> Status;
     pub(crate) fn c10d_store_interrupt(store: *mut ShimStore);
+    pub(crate) fn c10d_store_is_interrupted(store: *mut ShimStore) -> bool;
     pub(crate) fn c10d_store_free(store: *mut ShimStore);
 
     pub(crate) fn c10d_group_new_gloo(

@@ -21,6 +21,7 @@ pub mod cuda;
 pub mod environment;
 pub mod process;
 
+mod abandon;
 mod cudnn;
 mod error;
 mod ffi;

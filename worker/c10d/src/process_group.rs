@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use tch::Tensor;
 
+use crate::abandon::abandonable;
 use crate::cuda::c_index;
 use crate::error::{Context, Error, of};
 use crate::ffi;
 use crate::store::{Store, c_string, millis};
 use crate::vote::Voter;
+
+const JOINING: &str = "joining a process group";
 
 /// The backend that runs a process group's collectives.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,13 +83,30 @@ impl ProcessGroup {
     /// Joins a new group of `world_size` ranks as `rank`, and returns when all ranks have joined. `prefix` is
     /// the group's key prefix in the store: it must be the same on all ranks, and unused.
     ///
-    /// Another thread can cancel the wait with [`Store::interrupt`].
+    /// Another thread can cancel the wait with [`Store::interrupt`], even if a peer or the store is unreachable.
     ///
     /// # Errors
     /// [`Error::RendezvousTimedOut`] if a rank is missing after `options.connect_timeout`, [`Error::Aborted`]
     /// after an interrupt, [`Error::NoSuchRank`], and [`Error::Failed`] if c10d fails: the host is not this
     /// machine, CUDA is not loaded, or the store is gone.
     pub fn new(
+        store: &Store,
+        prefix: &str,
+        rank: u32,
+        world_size: u32,
+        options: &GroupOptions,
+    ) -> Result<Self, Error> {
+        let (own, prefix, copy) = (store.clone(), prefix.to_owned(), options.clone());
+        let join = move || Self::join(&own, &prefix, rank, world_size, &copy);
+        let leave = |late: Self| drop(late.abort());
+        let mut group = abandonable(JOINING, || store.is_interrupted(), join, leave)?;
+        if let Backend::Nccl { device } = options.backend {
+            group.voter = Some(Arc::new(Voter::new(device)));
+        }
+        Ok(group)
+    }
+
+    fn join(
         store: &Store,
         prefix: &str,
         rank: u32,
@@ -144,17 +164,13 @@ impl ProcessGroup {
                 timeout: options.connect_timeout,
                 message: failure.message,
             },
-            _ => of("joining a process group")(failure),
+            _ => of(JOINING)(failure),
         })?;
-        let voter = match options.backend {
-            Backend::Gloo { .. } => None,
-            Backend::Nccl { device } => Some(Arc::new(Voter::new(device))),
-        };
         Ok(Self {
             handle: Arc::new(Handle(out)),
             rank,
             world_size,
-            voter,
+            voter: None,
         })
     }
 

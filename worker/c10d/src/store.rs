@@ -7,6 +7,7 @@ use std::os::fd::IntoRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::abandon::abandonable;
 use crate::error::Error;
 use crate::ffi;
 
@@ -70,8 +71,19 @@ impl Store {
     /// the timeout in whole seconds, and the minimum is one second.
     ///
     /// # Errors
-    /// [`Error::Connect`] if the timeout expires.
-    pub fn connect(host: &str, port: u16, timeout: Duration) -> Result<Self, Error> {
+    /// [`Error::Connect`] if the timeout expires, and [`Error::Aborted`] as soon as `is_cancelled`.
+    pub fn connect(
+        host: &str,
+        port: u16,
+        timeout: Duration,
+        is_cancelled: impl Fn() -> bool,
+    ) -> Result<Self, Error> {
+        let host = host.to_owned();
+        let connect = move || Self::connect_blocking(&host, port, timeout);
+        abandonable("connecting to the store", is_cancelled, connect, drop)
+    }
+
+    fn connect_blocking(host: &str, port: u16, timeout: Duration) -> Result<Self, Error> {
         let c_host = c_string("host", host)?;
         let timeout = timeout.max(Duration::from_secs(1));
         let mut out = std::ptr::null_mut();
@@ -92,6 +104,11 @@ impl Store {
     pub fn interrupt(&self) {
         // SAFETY: the handle is alive as long as `self`; the flag it sets is atomic.
         unsafe { ffi::c10d_store_interrupt(self.as_ptr()) }
+    }
+
+    pub(crate) fn is_interrupted(&self) -> bool {
+        // SAFETY: as for `interrupt`.
+        unsafe { ffi::c10d_store_is_interrupted(self.as_ptr()) }
     }
 
     pub(crate) fn as_ptr(&self) -> *mut ffi::ShimStore {

@@ -218,7 +218,8 @@ impl Worker<'_> {
             Task::Rendezvous(assignment) => {
                 form::enter(context, &assignment);
                 context.compute.empty_cache()?;
-                self.group = group::rendezvous(context, &assignment, self.warm_up.step)?;
+                self.group =
+                    group::rendezvous(context, self.inbox, &assignment, self.warm_up.step)?;
             }
             Task::Create { pretrained } => {
                 let warmed_up = self.warm_up.replica.take();

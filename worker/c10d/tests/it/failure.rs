@@ -182,7 +182,7 @@ fn a_killed_peer_fails_backward_soon_and_the_process_trains_on() {
 #[ignore = "the other process of a_killed_peer_fails_backward_soon_and_the_process_trains_on"]
 fn the_peer_that_is_killed() {
     let port = std::env::var(STORE_PORT).unwrap().parse().unwrap();
-    let store = Store::connect(HOST, port, PATIENCE).unwrap();
+    let store = Store::connect(HOST, port, PATIENCE, || false).unwrap();
     let group = join(&store, "generation-1", 1, 2);
     let _attached = reducer(&group, 2);
     std::thread::sleep(PATIENCE);

@@ -39,7 +39,7 @@ pub(crate) fn join(store: &Store, prefix: &str, rank: u32, world_size: u32) -> P
 pub(crate) fn run<T: Send>(world_size: u32, body: impl Fn(ProcessGroup) -> T + Sync) -> Vec<T> {
     let (_server, port) = Store::serve(HOST).unwrap();
     let run_rank = &|rank| {
-        let store = Store::connect(HOST, port, PATIENCE).unwrap();
+        let store = Store::connect(HOST, port, PATIENCE, || false).unwrap();
         body(join(&store, "test", rank, world_size))
     };
     std::thread::scope(|scope| {

@@ -1,6 +1,9 @@
 //! The rendezvous: free ports, and clear errors when a rank is missing.
 
-use std::net::TcpListener;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use c10d::{Backend, Error, GroupOptions, ProcessGroup, Store};
@@ -12,7 +15,7 @@ fn each_store_gets_a_port_of_its_own() {
     let (_first, first) = Store::serve(HOST).unwrap();
     let (_second, second) = Store::serve("localhost").unwrap();
     assert!(first != 0 && second != 0 && first != second);
-    Store::connect(HOST, first, PATIENCE).unwrap();
+    Store::connect(HOST, first, PATIENCE, || false).unwrap();
 }
 
 #[test]
@@ -35,7 +38,7 @@ fn connecting_to_nothing_times_out_and_says_where() {
     // Bound and closed again, so nothing listens there.
     let closed = TcpListener::bind((HOST, 0)).unwrap().local_addr().unwrap();
     let began = Instant::now();
-    let error = Store::connect(HOST, closed.port(), Duration::from_secs(1)).unwrap_err();
+    let error = Store::connect(HOST, closed.port(), Duration::from_secs(1), || false).unwrap_err();
     assert!(matches!(error, Error::Connect { .. }), "{error:?}");
     assert!(error.to_string().contains(&closed.to_string()), "{error}");
     assert_ended_early(began);
@@ -63,6 +66,51 @@ fn interrupting_the_store_ends_the_wait_for_a_missing_rank() {
     let other = store.clone();
     let waiting = std::thread::spawn(move || ProcessGroup::new(&other, "lonely", 0, 2, &options()));
     std::thread::sleep(Duration::from_millis(200));
+    let interrupted = Instant::now();
+    store.interrupt();
+    let error = waiting.join().unwrap().unwrap_err();
+    assert!(matches!(error, Error::Aborted { .. }), "{error:?}");
+    assert_ended_early(interrupted);
+}
+
+#[test]
+fn connecting_to_a_store_that_never_answers_can_be_cancelled() {
+    let silent = TcpListener::bind((HOST, 0)).unwrap();
+    let port = silent.local_addr().unwrap().port();
+    let accepting = std::thread::spawn(move || silent.accept());
+    let began = Instant::now();
+    let error = Store::connect(HOST, port, PATIENCE, || accepting.is_finished()).unwrap_err();
+    assert!(matches!(error, Error::Aborted { .. }), "{error:?}");
+    assert_ended_early(began);
+}
+
+#[test]
+fn interrupting_the_store_ends_a_rendezvous_over_a_broken_link() {
+    let (_server, port) = Store::serve(HOST).unwrap();
+    let link = TcpListener::bind((HOST, 0)).unwrap();
+    let entrance = link.local_addr().unwrap().port();
+    let is_broken = Arc::new(AtomicBool::new(false));
+    let drops = Arc::clone(&is_broken);
+    // Forwards requests until it has dropped one, and then returns the connection, which stays open.
+    let relay = std::thread::spawn(move || {
+        let (mut near, _) = link.accept().unwrap();
+        let mut far = TcpStream::connect((HOST, port)).unwrap();
+        let (mut from, mut to) = (far.try_clone().unwrap(), near.try_clone().unwrap());
+        std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+        let mut buffer = [0; 4096];
+        loop {
+            let read = near.read(&mut buffer).unwrap();
+            if drops.load(Ordering::SeqCst) {
+                return (near, far);
+            }
+            far.write_all(&buffer[..read]).unwrap();
+        }
+    });
+    let store = Store::connect(HOST, entrance, PATIENCE, || false).unwrap();
+    is_broken.store(true, Ordering::SeqCst);
+    let other = store.clone();
+    let waiting = std::thread::spawn(move || ProcessGroup::new(&other, "cut", 1, 2, &options()));
+    let _open = relay.join().unwrap();
     let interrupted = Instant::now();
     store.interrupt();
     let error = waiting.join().unwrap().unwrap_err();

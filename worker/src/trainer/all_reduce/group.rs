@@ -16,7 +16,7 @@ use super::statistics::GlobalStatistics;
 use crate::trainer::activity::ActivityTracker;
 use crate::trainer::context::Context;
 use crate::trainer::failure::{collective, internal};
-use crate::trainer::link::{Link, Outgoing};
+use crate::trainer::link::{Link, Outgoing, SharedInbox};
 use crate::trainer::replica::Replica;
 use crate::trainer::replica::optimizer::Optimizer;
 use crate::trainer::setup::{AdvertisedAddress, BatchNorm};
@@ -44,6 +44,7 @@ pub(crate) struct RankHandle {
 /// is at least `step`, because one rank may be a whole step ahead of another.
 pub(crate) fn rendezvous(
     context: &Context<'_>,
+    inbox: &SharedInbox,
     order: &Assignment,
     step: Duration,
 ) -> Result<Option<c10d::ProcessGroup>, TrainError> {
@@ -51,7 +52,7 @@ pub(crate) fn rendezvous(
     let (timeout, address) = (setup.settings.collective_timeout, &setup.address);
     let connect_timeout = timeout.min(RENDEZVOUS_TIMEOUT);
     let timeout = timeout.max(step);
-    let store = open_store(order, connect_timeout, address, link)?;
+    let store = open_store(order, connect_timeout, address, link, inbox)?;
     if order.world_size == 1 {
         return Ok(None);
     }
@@ -233,6 +234,7 @@ fn open_store(
     timeout: Duration,
     address: &AdvertisedAddress,
     link: &Link,
+    inbox: &SharedInbox,
 ) -> Result<c10d::Store, TrainError> {
     let Some(address) = &order.store else {
         let (store, port) = c10d::Store::serve(&address.ip.to_string()).map_err(collective)?;
@@ -247,10 +249,11 @@ fn open_store(
         .rsplit_once(':')
         .and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)))
         .ok_or_else(|| internal(format!("`{address}` is not of the form HOST:PORT")))?;
-    c10d::Store::connect(host, port, timeout).map_err(|error| {
-        collective(format!(
+    c10d::Store::connect(host, port, timeout, || inbox.is_cancelled()).map_err(|error| match error {
+        c10d::Error::Aborted { .. } => collective(error),
+        _ => collective(format!(
             "cannot reach rank 0 at {address}, which every worker must reach (see --advertise): {error}"
-        ))
+        )),
     })
 }
 

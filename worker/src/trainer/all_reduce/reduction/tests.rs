@@ -98,7 +98,7 @@ fn on_two_ranks(
         let rank = |rank: u32| {
             scope.spawn(move || {
                 let patience = Duration::from_secs(60);
-                let store = Store::connect(HOST, port, patience).unwrap();
+                let store = Store::connect(HOST, port, patience, || false).unwrap();
                 let options = GroupOptions::new(Backend::Gloo {
                     host: Some(HOST.to_owned()),
                 });

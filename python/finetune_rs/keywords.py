@@ -280,7 +280,7 @@ class Settings(TypedDict, total=False):
     tls_ca: StrPath | None
     """CA certificates that verify the workers' certificates, in PEM. Command-line default: none."""
     token_file: StrPath | None
-    """File with a join token of at least 16 bytes that remote workers must send; local workers need none. Command-line
+    """File with a join token of at least 16 bytes that remote workers must have; local workers need none. Command-line
     default: none."""
     insecure: bool | None
     """Let any process that can reach --listen join, without TLS or a token. Command-line default: `false`."""

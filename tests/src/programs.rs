@@ -99,6 +99,8 @@ pub(crate) fn clean(mut command: Command) -> Command {
     // Tests stay offline, and do not see weights that the user has downloaded.
     command.env("FINETUNE_FETCH_WEIGHTS_URL", "offline");
     command.env("XDG_CACHE_HOME", scratch().join("cache"));
+    // Tests leave no generated join token in the user's home directory.
+    command.env("XDG_STATE_HOME", scratch().join("state"));
     // `make test` sets this variable only for the test processes themselves.
     command.env_remove("OMP_NUM_THREADS");
     command

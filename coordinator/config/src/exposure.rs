@@ -14,12 +14,15 @@ pub struct Policy {
     pub insecure: bool,
 }
 
-/// The authentication that a listener requires of gRPC calls.
+/// What a listener does with the gRPC calls of a connection that has not proved a join token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallPolicy {
     /// No token is required: every call that reaches the listener is admitted.
     Allow,
+    /// The token in `--token-file` is required.
     RequireToken,
+    /// The token that is generated for the coordinator's user is required.
+    RequireGeneratedToken,
     Deny,
 }
 
@@ -39,32 +42,24 @@ impl Policy {
         is_loopback(listen) || self.tls || self.token_file || self.insecure
     }
 
-    /// Returns the authentication required of calls over TCP. A configured token is required even with TLS. A
-    /// run that starts its own workers, which connect through the Unix socket, denies all TCP calls unless it
-    /// has a token, TLS or `--insecure`.
+    /// Returns the authentication required of calls over TCP. A configured token is required even with TLS.
+    /// Without a token, TLS or `--insecure`, a run that starts its own workers, which connect through the Unix
+    /// socket, denies all TCP calls, and any other run admits only its user's workers.
     pub fn calls_over_tcp(self) -> CallPolicy {
         if self.token_file {
             CallPolicy::RequireToken
-        } else if self.spawns && !self.tls && !self.insecure {
+        } else if self.tls || self.insecure {
+            CallPolicy::Allow
+        } else if self.spawns {
             CallPolicy::Deny
         } else {
-            CallPolicy::Allow
+            CallPolicy::RequireGeneratedToken
         }
     }
 
     pub fn warning(self, listen: SocketAddr) -> Option<String> {
-        if is_loopback(listen) || self.tls {
-            None
-        } else if self.token_file {
-            Some(format!(
-                "the join token and all messages on {listen} are unencrypted; --tls-cert, --tls-key \
-                 and --tls-ca encrypt them"
-            ))
-        } else {
-            Some(format!(
-                "--insecure: every process that reaches {listen} can join this run"
-            ))
-        }
+        (self.insecure && !self.tls && !self.token_file)
+            .then(|| format!("--insecure: every process that reaches {listen} can join this run"))
     }
 }
 
@@ -110,20 +105,22 @@ mod tests {
         ] {
             let policy = policy(facts);
             for listen in loopback.map(|listen| listen.parse().unwrap()) {
-                assert!(policy.allows(listen) && policy.warning(listen).is_none());
+                assert!(policy.allows(listen));
+                assert_eq!(policy.warning(listen).is_some(), policy.insecure);
             }
             for listen in elsewhere.map(|listen| listen.parse().unwrap()) {
                 assert_eq!(policy.allows(listen), protected, "{policy:?} {listen}");
-                assert_eq!(policy.warning(listen).is_none(), policy.tls, "{policy:?}");
+                assert_eq!(policy.warning(listen).is_some(), policy.insecure);
             }
         }
     }
 
     #[test]
     fn calls_over_tcp_need_a_token_or_are_denied_where_nothing_else_protects_the_run() {
-        use CallPolicy::{Allow, Deny, RequireToken};
+        use CallPolicy::{Allow, Deny, RequireGeneratedToken, RequireToken};
         for (facts, expected) in [
-            ([false, false, false, false], Allow),
+            ([false, false, false, false], RequireGeneratedToken),
+            ([false, false, false, true], Allow),
             ([false, false, true, false], Deny),
             ([false, false, true, true], Allow),
             ([false, true, false, false], RequireToken),

@@ -415,7 +415,7 @@ pub struct RunConfig {
     #[arg(long, value_name = "FILE", help_heading = NETWORK)]
     pub tls_ca: Option<PathBuf>,
 
-    /// File with a join token of at least 16 bytes that remote workers must send; local workers need none
+    /// File with a join token of at least 16 bytes that remote workers must have; local workers need none
     /// [default: none]
     #[arg(long, value_name = "FILE", help_heading = NETWORK)]
     pub token_file: Option<PathBuf>,

@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 /// The only ALPN protocol offered: HTTP/2, which gRPC uses (RFC 7540, section 3.1).
 const ALPN: &[u8] = b"h2";
 /// Only TLS 1.3 is enabled. Both ends come from the same build, so no older version is needed.
-const VERSIONS: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];
+pub(crate) const VERSIONS: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// An error in the certificate, key or CA file. Each message names the file.

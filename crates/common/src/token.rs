@@ -1,19 +1,18 @@
-//! The join token: a shared secret that a worker sends with every gRPC call. This module defines its format,
-//! its file and its header; the coordinator decides which calls need it.
+//! The join token: the secret that a coordinator shares with its workers. This module defines its format and
+//! its file; the coordinator decides which connections need it.
 
+pub mod generated;
+mod handshake;
+
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 
-use sha2::{Digest, Sha256};
-use tonic::metadata::{Ascii, MetadataValue};
+pub use handshake::{READ_BUFFER_BYTES, TokenAcceptor, is_mismatch};
 
 /// The minimum length of a token. A shorter one could be guessed.
 pub const MIN_TOKEN_BYTES: usize = 16;
-/// The maximum length of a token. A header of this length still fits every HTTP/2 limit.
 const MAX_TOKEN_BYTES: usize = 4096;
-/// The authentication scheme that precedes the token in the header (RFC 6750, section 2.1).
-const SCHEME: &str = "Bearer ";
-
-pub const HEADER: &str = "authorization";
 
 /// A token that is unreadable or invalid. The message does not quote it, since it may contain most of the secret.
 #[derive(Debug, thiserror::Error)]
@@ -47,41 +46,38 @@ impl Token {
         Err(reason)
     }
 
+    /// Generates a token from 32 random bytes.
+    pub fn random() -> Result<Self, TokenError> {
+        let mut bytes = [0; 32];
+        getrandom::fill(&mut bytes)
+            .map_err(|error| TokenError(format!("cannot generate a join token: {error}")))?;
+        Ok(Self(data_encoding::HEXLOWER.encode(&bytes)))
+    }
+
+    /// Returns the secret itself.
+    pub fn reveal(&self) -> &str {
+        &self.0
+    }
+
     pub fn read(path: &Path) -> Result<Self, TokenError> {
-        use std::io::Read;
-        let name = path.display();
-        let refuse = |error| TokenError(format!("cannot read the token file {name}: {error}"));
+        let file = File::open(path).map_err(|error| unreadable(path, &error))?;
+        Self::read_from(file, path)
+    }
+
+    fn read_from(file: File, path: &Path) -> Result<Self, TokenError> {
         let mut bytes = Vec::new();
-        std::fs::File::open(path)
-            .map_err(refuse)?
-            // Leave room for whitespace around the longest token.
-            .take(2 * MAX_TOKEN_BYTES as u64)
+        // Leave room for whitespace around the longest token.
+        file.take(2 * MAX_TOKEN_BYTES as u64)
             .read_to_end(&mut bytes)
-            .map_err(refuse)?;
+            .map_err(|error| unreadable(path, &error))?;
         Self::parse(&String::from_utf8_lossy(&bytes))
-            .map_err(|reason| TokenError(format!("the join token in {name} {reason}")))
+            .map_err(|reason| TokenError(format!("the join token in {} {reason}", path.display())))
     }
+}
 
-    /// Returns the value of [`HEADER`], marked as sensitive so that HTTP/2 neither indexes nor prints it.
-    pub fn header(&self) -> Option<MetadataValue<Ascii>> {
-        // Visible ASCII is always a valid header value, so this never fails.
-        let mut value = MetadataValue::try_from(format!("{SCHEME}{}", self.0)).ok()?;
-        value.set_sensitive(true);
-        Some(value)
-    }
-
-    /// Returns the SHA-256 of the token. Tokens are compared by this digest.
-    pub fn digest(&self) -> [u8; 32] {
-        Sha256::digest(&self.0).into()
-    }
-
-    /// Returns the [`Token::digest`] of the token in a header value, or `None` if the scheme is not `Bearer`.
-    pub fn digest_of_header(value: &[u8]) -> Option<[u8; 32]> {
-        let (scheme, token) = value.split_at_checked(SCHEME.len())?;
-        scheme
-            .eq_ignore_ascii_case(SCHEME.as_bytes())
-            .then(|| Sha256::digest(token).into())
-    }
+fn unreadable(path: &Path, error: &std::io::Error) -> TokenError {
+    let name = path.display();
+    TokenError(format!("cannot read the token file {name}: {error}"))
 }
 
 /// Whether other users may read the file. Group access is accepted if the file has another owner, because
@@ -143,23 +139,5 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         assert!(!open_to_others(file.path()));
         assert!(!open_to_others(Path::new("/no/such/token")));
-    }
-
-    #[test]
-    fn the_header_carries_the_token_and_no_other_scheme_passes_for_it() {
-        let token = Token::parse("0123456789abcdeF").unwrap();
-        let header = token.header().unwrap();
-        assert!(header.is_sensitive());
-        assert_eq!(
-            Token::digest_of_header(header.as_bytes()),
-            Some(token.digest())
-        );
-        for other in ["", "Bearer", "Basic 0123456789abcdeF"] {
-            assert_eq!(Token::digest_of_header(other.as_bytes()), None, "{other}");
-        }
-        assert_ne!(
-            Token::digest_of_header(b"bearer 0123456789abcdef"),
-            Some(token.digest())
-        );
     }
 }

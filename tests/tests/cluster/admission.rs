@@ -2,6 +2,7 @@
 
 pub(crate) mod certificates;
 mod rogue_client;
+mod tokens;
 
 use std::net::TcpStream;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -96,14 +97,15 @@ fn a_run_that_starts_its_own_workers_takes_no_others() {
 
     let url = tcp_url(&run);
     assert!(url.starts_with("http://127.0.0.1:"), "{url}");
-    for token in [None, Some("0f".repeat(32))] {
-        let client = RogueClient::at(&url, token.as_deref());
-        let refused = client.register(|_| ());
-        assert_eq!(refused.code(), Code::Unauthenticated);
-        assert!(refused.message().contains("join token"), "{refused}");
-        assert_eq!(client.upload(0).code(), Code::Unauthenticated);
-        assert_eq!(client.download(0).code(), Code::Unauthenticated);
-    }
+    let client = RogueClient::at(&url, None);
+    let refused = client.register(|_| ());
+    assert_eq!(refused.code(), Code::Unauthenticated);
+    assert!(refused.message().contains("join token"), "{refused}");
+    assert_eq!(client.upload(0).code(), Code::Unauthenticated);
+    assert_eq!(client.download(0).code(), Code::Unauthenticated);
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let token = token_file(folder.path(), SECRET);
+    ended(start(&url, &[token]), 1, &["another join token"]);
     ended(start(&url, &[]), 1, &["refused this worker", "join token"]);
 
     let steps = run.steps();
@@ -118,7 +120,7 @@ fn a_run_that_starts_its_own_workers_takes_no_others() {
 fn only_workers_with_the_token_join_and_invalid_input_changes_nothing() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let token = token_file(folder.path(), SECRET);
-    let (run, url) = waiting(&["--epochs=1", &token]);
+    let (mut run, url) = waiting(&["--epochs=1", &token]);
     let host = url.strip_prefix("http://").expect("an address").to_owned();
 
     for words in [
@@ -128,10 +130,13 @@ fn only_workers_with_the_token_join_and_invalid_input_changes_nothing() {
     ] {
         until_closed(&host, words);
     }
-    for shown in [None, Some("another-token-than-that-one")] {
-        let client = RogueClient::at(&url, shown);
-        assert_eq!(client.register(|_| ()).code(), Code::Unauthenticated);
-    }
+    let other = tempfile::tempdir().expect("a temporary folder");
+    let other = token_file(other.path(), "another-token-than-that-one");
+    ended(start(&url, &[other]), 1, &["another join token"]);
+    run.until_said("its join token does not match");
+    ended(start(&url, &[]), 1, &["requires a join token"]);
+    let unknown = RogueClient::at(&url, None);
+    assert_eq!(unknown.register(|_| ()).code(), Code::Unauthenticated);
     let known = RogueClient::at(&url, Some(SECRET));
     let other = known.register(|message| message.protocol_version += 1);
     assert_eq!(other.code(), Code::FailedPrecondition, "{other}");

@@ -1,19 +1,22 @@
 //! Opens a gRPC connection to the coordinator, with TLS and the join token. Retries and messages are handled
 //! in `session`.
 
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use common::cache_dirs::own_variable;
 use common::keepalive::{KeepaliveStream, KeepaliveTimeout, NO_PING_TIMEOUT, PING_INTERVAL};
 use common::socket::{self, ShortPath};
 use common::tls::TlsFiles;
-use common::token::{HEADER, Token, TokenError};
+use common::token::{self, Token, generated};
 use hyper_util::rt::TokioIo;
 use proto::v1::trainer_client::TrainerClient;
 use proto::{MAX_MESSAGE_BYTES, RUN_HEADER};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -34,19 +37,16 @@ const ANY_AUTHORITY: &str = "http://localhost";
 /// A gRPC client that sends the [`Headers`] with each call.
 pub(crate) type Client = TrainerClient<InterceptedService<Channel, Headers>>;
 
-/// A gRPC interceptor that adds the join token and the id of the worker's run to each call, if there are any.
+/// A gRPC interceptor that adds the id of the worker's run to each call, if it has one.
 #[derive(Debug, Clone)]
 pub(crate) struct Headers {
-    token: Option<MetadataValue<Ascii>>,
     run: Option<MetadataValue<Ascii>>,
 }
 
 impl Interceptor for Headers {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        for (key, value) in [(HEADER, &self.token), (RUN_HEADER, &self.run)] {
-            if let Some(value) = value {
-                request.metadata_mut().insert(key, value.clone());
-            }
+        if let Some(run) = &self.run {
+            request.metadata_mut().insert(RUN_HEADER, run.clone());
         }
         Ok(request)
     }
@@ -55,14 +55,12 @@ impl Interceptor for Headers {
 /// An open connection to the coordinator.
 pub(crate) struct Connection {
     channel: Channel,
-    token: Option<MetadataValue<Ascii>>,
 }
 
 impl Connection {
     /// Returns a client whose calls name the run with the id `run`.
     pub(crate) fn client(&self, run: Option<&str>) -> Client {
         let headers = Headers {
-            token: self.token.clone(),
             run: run.and_then(|id| id.parse().ok()),
         };
         TrainerClient::with_interceptor(self.channel.clone(), headers)
@@ -85,13 +83,32 @@ enum Target {
     Unix(PathBuf),
 }
 
+/// Where the join token comes from. It is read again for each connection.
+#[derive(Debug)]
+enum TokenSource {
+    File(PathBuf),
+    /// The token that a coordinator of this user has generated, which is for loopback only.
+    Generated {
+        places: Vec<PathBuf>,
+        /// Whether a coordinator has proved the token. From then on, the worker connects to none that cannot.
+        is_required: AtomicBool,
+    },
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the coordinator has another join token than this worker, or none; give both the same \
+     --token-file"
+)]
+struct OtherToken;
+
 /// The address and credentials for connecting, and reconnecting, to the coordinator.
 #[derive(Debug)]
 pub(crate) struct Coordinator {
     /// The coordinator's address as the user gave it.
     pub(crate) url: String,
     target: Arc<Target>,
-    token_file: Option<PathBuf>,
+    token: Arc<TokenSource>,
     /// `None` if the coordinator started this worker. Its exit closes their Unix socket, so silence only means that
     /// it is paused, and the worker waits.
     keepalive: Option<KeepaliveTimeout>,
@@ -105,13 +122,21 @@ impl Coordinator {
         let coordinator = Self {
             url: cli.coordinator.clone(),
             target: Arc::new(Target::of(cli)?),
-            token_file: cli.token_file.clone(),
+            token: Arc::new(match &cli.token_file {
+                Some(path) => TokenSource::File(path.clone()),
+                None => TokenSource::Generated {
+                    places: generated::places(own_variable),
+                    is_required: AtomicBool::new(false),
+                },
+            }),
             keepalive: (!launched).then(|| KeepaliveTimeout::new(until_registered)),
         };
         if let Some(files) = tls_files(cli)? {
             files.load().map_err(refuse)?;
         }
-        coordinator.token().map_err(refuse)?;
+        if let Some(path) = &cli.token_file {
+            Token::read(path).map_err(refuse)?;
+        }
         Ok(coordinator)
     }
 
@@ -122,33 +147,33 @@ impl Coordinator {
         }
     }
 
-    /// Makes one connection attempt. The token is read again for each attempt, and the TLS files for each
-    /// connection, including the client's automatic reconnections.
+    /// Makes one connection attempt. The token and the TLS files are read again for each connection, including the
+    /// client's automatic reconnections.
     ///
     /// # Errors
-    /// Returns the root cause as text. A retry may succeed.
-    pub(crate) async fn connect(&self) -> Result<Connection, String> {
-        let token = self.token().map_err(|error| error.to_string())?;
+    /// Only [`AgentError::Broken`] is worth a retry.
+    pub(crate) async fn connect(&self) -> Result<Connection, AgentError> {
         let url = match *self.target {
             Target::Tcp { .. } => self.url.as_str(),
             Target::Unix(_) => ANY_AUTHORITY,
         };
         let endpoint = Endpoint::from_shared(url.to_owned())
-            .map_err(|error| root_cause(&error))?
+            .map_err(|error| failed_attempt(&error))?
             .http2_keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(NO_PING_TIMEOUT)
             .keep_alive_while_idle(true);
-        let (target, keepalive) = (Arc::clone(&self.target), self.keepalive.clone());
+        let (target, token) = (Arc::clone(&self.target), Arc::clone(&self.token));
+        let keepalive = self.keepalive.clone();
         let connector = tower::service_fn(move |_: Uri| {
-            let (target, keepalive) = (Arc::clone(&target), keepalive.clone());
-            async move { target.dial(keepalive).await.map(TokioIo::new) }
+            let (target, token) = (Arc::clone(&target), Arc::clone(&token));
+            let keepalive = keepalive.clone();
+            async move { target.dial(&token, keepalive).await.map(TokioIo::new) }
         });
         let channel = endpoint
             .connect_with_connector(connector)
             .await
-            .map_err(|error| root_cause(&error))?;
-        let token = token.and_then(|token| token.header());
-        Ok(Connection { channel, token })
+            .map_err(|error| failed_attempt(&error))?;
+        Ok(Connection { channel })
     }
 
     /// Resolves the coordinator's host to its first address. Returns `None` for a Unix socket or if the
@@ -160,9 +185,16 @@ impl Coordinator {
         let target = (host.as_str(), *port);
         tokio::net::lookup_host(target).await.ok()?.next()
     }
+}
 
-    fn token(&self) -> Result<Option<Token>, TokenError> {
-        self.token_file.as_deref().map(Token::read).transpose()
+fn failed_attempt(error: &(dyn std::error::Error + 'static)) -> AgentError {
+    let is_other_token = std::iter::successors(Some(error), |error| error.source())
+        .filter_map(|error| error.downcast_ref::<io::Error>()?.get_ref())
+        .any(|inner| inner.is::<OtherToken>());
+    if is_other_token {
+        AgentError::Refused(OtherToken.to_string())
+    } else {
+        AgentError::Broken(root_cause(error))
     }
 }
 
@@ -170,12 +202,16 @@ impl Coordinator {
 /// status. Only a transport error has a source error.
 pub(crate) fn broken(status: &Status) -> Option<String> {
     let source = std::error::Error::source(status)?;
-    Some(format!(
+    Some(closed(source))
+}
+
+fn closed(error: &dyn std::error::Error) -> String {
+    format!(
         "the connection was closed: {}; if that repeats, check that the address has the scheme \
          that the coordinator prints, http:// or https://, and that the --tls-ca of each side \
          signed the certificate of the other",
-        root_cause(source)
-    ))
+        root_cause(error)
+    )
 }
 
 fn refuse(reason: impl ToString) -> AgentError {
@@ -240,12 +276,16 @@ impl Target {
         Ok(Self::Tcp { host, port, tls })
     }
 
-    async fn dial(&self, keepalive: Option<KeepaliveTimeout>) -> std::io::Result<Box<dyn Wire>> {
-        let wire = tokio::time::timeout(ATTEMPT, self.connect())
+    async fn dial(
+        &self,
+        token: &TokenSource,
+        keepalive: Option<KeepaliveTimeout>,
+    ) -> io::Result<Box<dyn Wire>> {
+        let wire = tokio::time::timeout(ATTEMPT, self.connect(token))
             .await
             .unwrap_or_else(|_| {
                 let message = format!("no answer within {ATTEMPT:?}");
-                Err(std::io::Error::new(std::io::ErrorKind::TimedOut, message))
+                Err(io::Error::new(io::ErrorKind::TimedOut, message))
             })?;
         Ok(match keepalive {
             Some(timeout) => Box::new(KeepaliveStream::new(wire, timeout)),
@@ -253,31 +293,80 @@ impl Target {
         })
     }
 
-    async fn connect(&self) -> std::io::Result<Box<dyn Wire>> {
+    async fn connect(&self, token: &TokenSource) -> io::Result<Box<dyn Wire>> {
         let (host, port, tls) = match self {
-            Self::Tcp { host, port, tls } => (host, *port, tls),
+            Self::Tcp { host, port, tls } => (host.as_str(), *port, tls),
             Self::Unix(path) => {
                 let short = ShortPath::of(path)?;
                 return Ok(Box::new(UnixStream::connect(short.as_path()).await?));
             }
         };
-        let stream = TcpStream::connect((host.as_str(), port)).await?;
-        stream.set_nodelay(true)?;
-        let Some((files, name)) = tls else {
-            return Ok(Box::new(stream));
+        let stream = connect_tcp(host, port).await?;
+        let is_local = stream.peer_addr()?.ip().to_canonical().is_loopback();
+        let wire: Box<dyn Wire> = match tls {
+            Some((files, name)) => show_certificate(stream, files, name).await?,
+            None => Box::new(stream),
         };
-        // Read for each connection, so that a renewed certificate is used from then on.
-        let files = files.clone();
-        let config = tokio::task::spawn_blocking(move || {
-            let identity = files.load().map_err(|error| error.to_string())?;
-            identity.client()
-        })
-        .await?
-        .map_err(std::io::Error::other)?;
-        let stream = TlsConnector::from(config)
-            .connect(name.clone(), stream)
-            .await?;
-        Ok(Box::new(stream))
+        let (places, is_required) = match token {
+            TokenSource::File(path) => {
+                return prove(&Token::read(path).map_err(io::Error::other)?, wire).await;
+            }
+            TokenSource::Generated { .. } if !is_local || tls.is_some() => return Ok(wire),
+            TokenSource::Generated {
+                places,
+                is_required,
+            } => (places, is_required),
+        };
+        // A coordinator generates the token before it listens, so the file is complete by now.
+        match (generated::find(places), is_required.load(Ordering::Relaxed)) {
+            (None, false) => Ok(wire),
+            (None, true) => Err(io::Error::other("the generated join token was removed")),
+            (Some(token), true) => prove(&token, wire).await,
+            (Some(token), false) => match prove(&token, wire).await {
+                Ok(wire) => {
+                    is_required.store(true, Ordering::Relaxed);
+                    Ok(wire)
+                }
+                // A run with --insecure admits the worker without a token, and any other says what it needs.
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    Ok(Box::new(connect_tcp(host, port).await?))
+                }
+                Err(error) => Err(error),
+            },
+        }
+    }
+}
+
+async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect((host, port)).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+async fn show_certificate(
+    stream: TcpStream,
+    files: &TlsFiles,
+    name: &ServerName<'static>,
+) -> io::Result<Box<dyn Wire>> {
+    // Read for each connection, so that a renewed certificate is used from then on.
+    let files = files.clone();
+    let config = tokio::task::spawn_blocking(move || {
+        let identity = files.load().map_err(|error| error.to_string())?;
+        identity.client()
+    })
+    .await?
+    .map_err(io::Error::other)?;
+    let connecting = TlsConnector::from(config).connect(name.clone(), stream);
+    Ok(Box::new(connecting.await?))
+}
+
+/// Encrypts `wire` with the token. If the peer answers, but does not prove it, the error's kind is `InvalidData`.
+async fn prove(token: &Token, wire: Box<dyn Wire>) -> io::Result<Box<dyn Wire>> {
+    let wire = BufReader::with_capacity(token::READ_BUFFER_BYTES, wire);
+    match token.connect(wire).await {
+        Ok(stream) => Ok(Box::new(stream)),
+        Err(error) if token::is_mismatch(&error) => Err(io::Error::new(error.kind(), OtherToken)),
+        Err(error) => Err(io::Error::new(error.kind(), closed(&error))),
     }
 }
 

@@ -125,7 +125,7 @@ async fn register(
     who: Identity,
     former: Option<&str>,
 ) -> Result<Answer, AgentError> {
-    let connection = coordinator.connect().await.map_err(AgentError::Broken)?;
+    let connection = coordinator.connect().await?;
     let (outbox, outgoing) = mpsc::channel(OUTBOX);
     let outbox = Outbox(outbox);
     outbox.send(Up::Register(v1::Register {

@@ -2,11 +2,11 @@
 //! depend on the state of the run.
 //!
 //! ```text
-//!  TCP ──▶ acceptor: TLS handshake ─┐
-//!                                   ├▶ auth: token ──▶ service: validate
-//!  Unix socket ──▶ acceptor: user ──┘        │            │ Register within 5 s
-//!            │ 5 s to the first admitted call │            └ typed error
-//!            └── at most 64 of each pending ──┘
+//!  TCP ──▶ acceptor: certificate, token ─┐
+//!                                        ├▶ auth: policy ──▶ service: validate
+//!  Unix socket ──▶ acceptor: user ───────┘        │             │ Register within 5 s
+//!            │ 5 s to the first admitted call     │             └ typed error
+//!            └──── at most 64 of each pending ────┘
 //! ```
 //!
 //! Workers launched by the coordinator connect through a Unix socket in the run directory, which only the
@@ -18,8 +18,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::cache_dirs::own_variable;
 use common::keepalive::KeepaliveTimeout;
-use common::token::{Token, open_to_others};
+use common::token::{Token, TokenAcceptor, generated, open_to_others};
 use coordinator_config::RunConfig;
 use coordinator_config::exposure::{CallPolicy, Policy};
 use tokio::net::{TcpListener, UnixListener};
@@ -30,9 +31,10 @@ use tonic::service::InterceptorLayer;
 use super::auth::TokenAuth;
 use super::limits::max_connections;
 use super::refusals::Refusals;
-use super::transport::acceptor::{Acceptor, Listener};
+use super::transport::acceptor::{Acceptor, Credentials, Listener};
 use super::transport::connection::Connection;
 use super::transport::tls_reload::TlsReloader;
+use super::transport::uds::WORKER_SOCKET;
 
 /// The capacity of the queue of accepted connections that the server has not taken yet.
 const ACCEPT_QUEUE: usize = 16;
@@ -43,34 +45,26 @@ pub type Incoming = ReceiverStream<io::Result<Connection>>;
 #[derive(Debug)]
 pub struct Access {
     policy: Policy,
-    reloader: Option<Arc<TlsReloader>>,
-    token: Option<[u8; 32]>,
+    credentials: Credentials,
     refusals: Arc<Refusals>,
 }
 
 impl Access {
-    /// Reads the TLS files and the join token, and passes warnings about them to `say`.
+    /// Reads the TLS files, reads or generates the join token, and passes warnings about them to `say`.
     pub fn new(config: &RunConfig, say: &mut impl FnMut(&str)) -> anyhow::Result<Self> {
         let policy = Policy::of(config);
         let reloader = config.tls_files().map(TlsReloader::new).transpose()?;
-        let mut token = None;
-        if let Some(path) = &config.token_file {
-            token = Some(Token::read(path)?.digest());
-            if open_to_others(path) {
-                let path = path.display();
-                say(&format!(
-                    "other users can read the join token; `chmod 600 {path}` prevents that"
-                ));
-            }
-        }
+        let token = TokenAcceptor::new(&join_token(config, policy, say)?)?;
         policy
             .warning(config.listen)
             .iter()
             .for_each(|line| say(line));
         Ok(Self {
             policy,
-            reloader: reloader.map(Arc::new),
-            token,
+            credentials: Credentials {
+                certificates: reloader.map(Arc::new),
+                token,
+            },
             refusals: Arc::default(),
         })
     }
@@ -114,7 +108,7 @@ impl Access {
         }
         if let Some(tcp) = tcp {
             acceptor(
-                Listener::Tcp(tcp, self.reloader.clone()),
+                Listener::Tcp(tcp, self.credentials.clone()),
                 self.policy.calls_over_tcp(),
             );
         }
@@ -123,6 +117,36 @@ impl Access {
 
     /// Returns the authentication layer for the server that serves the connections from [`Self::accept`].
     pub fn auth(&self) -> InterceptorLayer<TokenAuth> {
-        InterceptorLayer::new(TokenAuth::new(self.token, Arc::clone(&self.refusals)))
+        let refusals = Arc::clone(&self.refusals);
+        InterceptorLayer::new(TokenAuth { refusals })
     }
+}
+
+/// Returns the token that admits a worker. A run that takes none gets one that nobody knows, so that a worker
+/// which offers a token learns at once that it does not match.
+fn join_token(
+    config: &RunConfig,
+    policy: Policy,
+    say: &mut impl FnMut(&str),
+) -> anyhow::Result<Token> {
+    if let Some(path) = &config.token_file {
+        let token = Token::read(path)?;
+        if open_to_others(path) {
+            let path = path.display();
+            say(&format!(
+                "other users can read the join token; `chmod 600 {path}` prevents that"
+            ));
+        }
+        return Ok(token);
+    }
+    if policy.calls_over_tcp() == CallPolicy::RequireGeneratedToken {
+        match generated::find_or_create(&generated::places(own_variable)) {
+            Ok(token) => return Ok(token),
+            Err(error) => say(&format!(
+                "{error}; workers can join only at unix:///RUN_DIR/{WORKER_SOCKET}, unless you give \
+                 the coordinator and the workers the same --token-file"
+            )),
+        }
+    }
+    Ok(Token::random()?)
 }

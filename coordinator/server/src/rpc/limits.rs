@@ -39,7 +39,7 @@ const CONNECTION_WINDOW: u32 = 4 * STREAM_WINDOW;
 const MAX_FRAME_BYTES: u32 = 256 << 10;
 /// The maximum number of concurrent RPCs per connection: the session, uploads and downloads.
 const MAX_STREAMS: u32 = 16;
-/// The maximum size of a request's headers in bytes, enough for the longest token.
+/// The maximum size of a request's headers in bytes.
 const MAX_HEADER_BYTES: u32 = 16 << 10;
 /// The maximum number of streams that a client may reset before they are served (CVE-2023-44487), or cause to
 /// fail.

@@ -13,9 +13,12 @@ pub(super) enum Reason {
     Protocol,
     Credentials,
     Overload,
+    /// A client offered a join token to a run that has none. That is no cause for a warning: a worker without
+    /// `--token-file` first tries its user's generated token, and then comes back without it.
+    UnusedToken,
 }
 
-const REASONS: usize = 4;
+const REASONS: usize = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct Refusals(Mutex<[Lines; REASONS]>);
@@ -31,6 +34,9 @@ impl Refusals {
     pub(super) fn say(&self, reason: Reason, remote: impl Display, why: &str) {
         match self.suppressed(reason, Instant::now()) {
             None => {}
+            Some(_) if reason == Reason::UnusedToken => {
+                tracing::info!(target: "coordinator::rpc::refusals", "{remote}: {why}")
+            }
             Some(0) => {
                 tracing::warn!(target: "coordinator::rpc::refusals", "refused {remote}: {why}")
             }

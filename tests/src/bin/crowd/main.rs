@@ -33,6 +33,7 @@ async fn main() -> anyhow::Result<()> {
     let global_batch = workers * SAMPLES;
     let arguments = [
         "--no-spawn",
+        "--insecure",
         "--data=demo",
         "--device=cpu",
         "--epochs=1000",

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
+use common::token::Token;
+use hyper_util::rt::TokioIo;
 use integration_tests::TIMEOUT;
 use proto::v1;
 use proto::v1::trainer_client::TrainerClient;
@@ -14,14 +16,14 @@ use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Status};
+use tonic::Status;
+use tonic::transport::{Channel, Endpoint, Uri};
 
 /// A misbehaving gRPC client. Each call opens a new connection and returns the status that ended it.
 pub(crate) struct RogueClient {
     runtime: Runtime,
     url: String,
-    token: Option<String>,
+    token: Option<Token>,
 }
 
 fn register_message() -> v1::Register {
@@ -44,22 +46,25 @@ impl RogueClient {
         Self {
             runtime: Runtime::new().unwrap(),
             url: url.to_owned(),
-            token: token.map(str::to_owned),
+            token: token.map(|text| Token::parse(text).unwrap()),
         }
-    }
-
-    fn request<T>(&self, body: T) -> Request<T> {
-        let mut request = Request::new(body);
-        if let Some(token) = &self.token {
-            let value = format!("Bearer {token}").parse().unwrap();
-            request.metadata_mut().insert("authorization", value);
-        }
-        request
     }
 
     async fn client(&self) -> TrainerClient<Channel> {
         let endpoint = Endpoint::from_shared(self.url.clone()).unwrap();
-        TrainerClient::new(endpoint.connect().await.expect("a connection"))
+        let Some(token) = self.token.clone() else {
+            return TrainerClient::new(endpoint.connect().await.expect("a connection"));
+        };
+        let connector = tower::service_fn(move |url: Uri| {
+            let token = token.clone();
+            async move {
+                let address = url.authority().unwrap().as_str();
+                let stream = tokio::net::TcpStream::connect(address).await?;
+                token.connect(stream).await.map(TokioIo::new)
+            }
+        });
+        let channel = endpoint.connect_with_connector(connector).await;
+        TrainerClient::new(channel.expect("a connection"))
     }
 
     /// Sends `messages`, and waits for the session's end.
@@ -68,7 +73,7 @@ impl RogueClient {
             // The session stays open after the last message.
             let outgoing = tokio_stream::iter(messages).chain(tokio_stream::pending());
             let mut client = self.client().await;
-            let mut inbound = client.session(self.request(outgoing)).await?.into_inner();
+            let mut inbound = client.session(outgoing).await?.into_inner();
             while inbound.message().await?.is_some() {}
             Ok(())
         };
@@ -123,7 +128,7 @@ impl RogueClient {
             drop(sender);
         };
         let read = async {
-            let outgoing = self.request(ReceiverStream::new(outgoing));
+            let outgoing = ReceiverStream::new(outgoing);
             let answer = self.client().await.session(outgoing).await;
             let mut inbound = answer.expect("a session").into_inner();
             // Read the commands, so that the client is not evicted for ignoring them.
@@ -134,11 +139,11 @@ impl RogueClient {
 
     /// Tries to download the best weights under the id `worker`.
     pub(crate) fn download(&self, worker: u64) -> Status {
-        let request = self.request(v1::DownloadRequest {
+        let request = v1::DownloadRequest {
             worker_id: worker,
             kind: v1::BlobKind::BestState.into(),
             ..Default::default()
-        });
+        };
         self.status_of(async { self.client().await.download(request).await })
     }
 
@@ -150,7 +155,7 @@ impl RogueClient {
             ..Default::default()
         };
         let chunks = common::blob::chunks(header, vec![1; 10]);
-        let chunks = self.request(tokio_stream::iter(chunks));
+        let chunks = tokio_stream::iter(chunks);
         self.status_of(async { self.client().await.upload(chunks).await })
     }
 }

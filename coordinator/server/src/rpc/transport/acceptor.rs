@@ -1,14 +1,15 @@
-//! Accepts connections and performs the TLS handshake if TLS is enabled. Each connection gets its own task,
-//! so a slow handshake delays no other. RPCs are authenticated in `auth`.
+//! Accepts connections and performs their TLS handshakes. Each connection gets its own task, so a slow handshake
+//! delays no other. `auth` refuses the RPCs of a connection that has not proved what the run requires.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use common::keepalive::{self, KeepaliveStream, KeepaliveTimeout};
+use common::token::{self, TokenAcceptor};
 use coordinator_config::exposure::CallPolicy;
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
@@ -16,6 +17,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::connection::{ByteStream, Caller, Connection, Remote};
 use super::tls_reload::TlsReloader;
+use crate::rpc::auth;
 use crate::rpc::limits::{ADMISSION_TIMEOUT, MAX_PENDING};
 use crate::rpc::refusals::{Reason, Refusals};
 
@@ -23,16 +25,25 @@ use crate::rpc::refusals::{Reason, Refusals};
 const ALERT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The delay before retrying a failed `accept`, for example when no file descriptor is left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// The first byte of a TLS handshake (RFC 8446, section 5.1). HTTP/2 begins with a letter.
+const TLS_HANDSHAKE: u8 = 22;
+
+/// What the coordinator proves to its TCP clients, and checks them against.
+#[derive(Debug, Clone)]
+pub(in crate::rpc) struct Credentials {
+    pub(in crate::rpc) certificates: Option<Arc<TlsReloader>>,
+    pub(in crate::rpc) token: TokenAcceptor,
+}
 
 #[derive(Debug)]
 pub(in crate::rpc) enum Listener {
-    Tcp(TcpListener, Option<Arc<TlsReloader>>),
+    Tcp(TcpListener, Credentials),
     Unix(UnixListener),
 }
 
 /// An accepted connection before its handshake.
 enum Accepted {
-    Tcp(TcpStream, Option<Arc<TlsReloader>>),
+    Tcp(TcpStream, Credentials),
     Unix(UnixStream),
 }
 
@@ -49,9 +60,12 @@ pub(in crate::rpc) struct Acceptor {
 impl Listener {
     async fn accept(&self) -> io::Result<(Accepted, Remote)> {
         match self {
-            Self::Tcp(listener, tls) => {
+            Self::Tcp(listener, credentials) => {
                 let (stream, remote) = listener.accept().await?;
-                Ok((Accepted::Tcp(stream, tls.clone()), Remote::Tcp(remote)))
+                Ok((
+                    Accepted::Tcp(stream, credentials.clone()),
+                    Remote::Tcp(remote),
+                ))
             }
             Self::Unix(listener) => {
                 let (stream, _) = listener.accept().await?;
@@ -87,13 +101,13 @@ impl Acceptor {
                 self.refusals.say(Reason::Overload, remote, why);
                 continue;
             };
-            let caller = Caller::new(remote, self.policy, pending);
             let (refusals, accept_queue) = (Arc::clone(&self.refusals), accept_queue.clone());
-            let keepalive = self.keepalive.clone();
+            let (keepalive, policy) = (self.keepalive.clone(), self.policy);
             tokio::spawn(async move {
                 let deadline = Instant::now() + ADMISSION_TIMEOUT;
-                match tokio::time::timeout_at(deadline, handshake(stream)).await {
-                    Ok(Ok(wire)) => {
+                match tokio::time::timeout_at(deadline, handshake(stream, policy)).await {
+                    Ok(Ok((wire, policy))) => {
+                        let caller = Caller::new(remote, policy, pending);
                         let wire = Box::new(KeepaliveStream::new(wire, keepalive));
                         let connection = Connection::new(wire, caller, refusals, deadline, open);
                         // Sending fails only if the server has shut down.
@@ -101,7 +115,7 @@ impl Acceptor {
                     }
                     Ok(Err((reason, why))) => refusals.say(reason, remote, &why),
                     Err(_) => {
-                        let why = format!("no TLS handshake within {ADMISSION_TIMEOUT:?}");
+                        let why = format!("no handshake within {ADMISSION_TIMEOUT:?}");
                         refusals.say(Reason::Handshake, remote, &why);
                     }
                 }
@@ -118,18 +132,62 @@ fn configure(stream: &TcpStream) -> io::Result<()> {
     SockRef::from(stream).set_tcp_user_timeout(Some(keepalive::MIN_TIMEOUT))
 }
 
-async fn handshake(accepted: Accepted) -> Result<Box<dyn ByteStream>, (Reason, String)> {
-    let (stream, reloader) = match accepted {
-        Accepted::Tcp(stream, reloader) => (stream, reloader),
+/// Why a connection was closed before its first RPC.
+type Refusal = (Reason, String);
+
+/// Returns the stream that carries gRPC, and the policy for its calls. With both certificates and a token, the
+/// token's TLS session runs inside that of the certificates.
+async fn handshake(
+    accepted: Accepted,
+    policy: CallPolicy,
+) -> Result<(Box<dyn ByteStream>, CallPolicy), Refusal> {
+    let (stream, credentials) = match accepted {
+        Accepted::Tcp(stream, credentials) => (stream, credentials),
         Accepted::Unix(stream) => {
             same_user(&stream)?;
-            return Ok(Box::new(stream));
+            return Ok((Box::new(stream), policy));
         }
     };
     configure(&stream).map_err(|error| (Reason::Protocol, error.to_string()))?;
-    let Some(reloader) = reloader else {
-        return Ok(Box::new(stream));
+    let wire: Box<dyn ByteStream> = match credentials.certificates {
+        Some(reloader) => check_certificate(stream, reloader).await?,
+        None => Box::new(stream),
     };
+    let mut wire = BufReader::with_capacity(token::READ_BUFFER_BYTES, wire);
+    if !matches!(wire.fill_buf().await, Ok([TLS_HANDSHAKE, ..])) {
+        // The client has no token. If it needs one, the answer to its first call says so.
+        return Ok((Box::new(wire), policy));
+    }
+    match credentials.token.accept(wire).await {
+        Ok(stream) => Ok((Box::new(stream), CallPolicy::Allow)),
+        Err((error, mut wire)) => {
+            hang_up(&mut wire).await;
+            Err(token_refusal(&error, policy))
+        }
+    }
+}
+
+fn token_refusal(error: &io::Error, policy: CallPolicy) -> Refusal {
+    if !token::is_mismatch(error) {
+        let why = format!("the TLS handshake for the join token failed: {error}");
+        return (Reason::Handshake, why);
+    }
+    match auth::refusal(policy) {
+        None => {
+            let why = "it offered a join token, but this run has none";
+            (Reason::UnusedToken, why.to_owned())
+        }
+        Some(why) => (
+            Reason::Credentials,
+            format!("its join token does not match; {why}"),
+        ),
+    }
+}
+
+async fn check_certificate(
+    stream: TcpStream,
+    reloader: Arc<TlsReloader>,
+) -> Result<Box<dyn ByteStream>, Refusal> {
     let refuse = |error: &dyn std::fmt::Display| {
         let why = format!("the TLS handshake failed: {error}");
         (Reason::Handshake, why)
@@ -149,7 +207,7 @@ async fn handshake(accepted: Accepted) -> Result<Box<dyn ByteStream>, (Reason, S
 
 /// Checks that the peer runs as the coordinator's user or as root. The socket's mode also keeps other users
 /// out, but only on file systems that enforce it.
-fn same_user(stream: &UnixStream) -> Result<(), (Reason, String)> {
+fn same_user(stream: &UnixStream) -> Result<(), Refusal> {
     let refuse = |why: String| (Reason::Credentials, why);
     let peer = stream
         .peer_cred()
@@ -185,7 +243,11 @@ mod tests {
         let path = folder.path().join("workers.sock");
         let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = tcp.local_addr().unwrap();
-        let tcp = Listener::Tcp(tcp, None);
+        let credentials = Credentials {
+            certificates: None,
+            token: TokenAcceptor::new(&token::Token::random().unwrap()).unwrap(),
+        };
+        let tcp = Listener::Tcp(tcp, credentials);
         let unix = Listener::Unix(UnixListener::bind(&path).unwrap());
         let open = Arc::new(Semaphore::new(1));
         let (accept_queue, mut accepted) = mpsc::channel(1);
@@ -199,7 +261,8 @@ mod tests {
             };
             tokio::spawn(acceptor.serve(accept_queue.clone()));
         }
-        let _client = TcpStream::connect(address).await.unwrap();
+        let mut client = TcpStream::connect(address).await.unwrap();
+        client.write_all(b"PRI").await.unwrap();
         let first = accepted.recv().await.unwrap().unwrap();
         let mut refused = UnixStream::connect(&path).await.unwrap();
         assert_eq!(refused.read(&mut [0]).await.unwrap(), 0, "it is closed");

@@ -63,7 +63,7 @@ RUN mkdir /out \
 FROM ${DEBIAN} AS runtime
 # hadolint ignore=DL3008
 RUN apt-get update \
- && apt-get install -y --no-install-recommends libstdc++6 tini \
+ && apt-get install -y --no-install-recommends libssl3 libstdc++6 tini \
  && rm -rf /var/lib/apt/lists/* \
  && groupadd --gid 10001 finetune \
  && useradd --no-log-init --uid 10001 --gid finetune --no-create-home --home-dir /nonexistent finetune

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use common::token::TokenError;
 use coordinator_config::ConfigError;
 use coordinator_core::event::{Outcome, ProcessStatus, RunError, StopReason};
 use coordinator_server::launcher::{LaunchError, LibtorchError, WorkerExit};
@@ -139,6 +140,7 @@ macro_rules! exit_codes {
 exit_codes! {
     ConfigError => Usage,
     LaunchError => Environment,
+    TokenError => Environment,
     BindError => Address,
     StoreError => RunDirectory,
     OutputError => Output,

@@ -28,6 +28,8 @@ def text(component: str, version: str, torch: str, architecture: str, needs: dic
     system = f"glibc {needs['GLIBC']} or newer"
     if "GLIBCXX" in needs:
         system += f", and a libstdc++ with GLIBCXX_{needs['GLIBCXX']}"
+    if component != "coordinator":
+        system += ". Several workers also need OpenSSL 1.1.1 or 3"
     body = COORDINATOR if component == "coordinator" else WORKER
     if component == "worker-cuda":
         body += CUDA

@@ -49,8 +49,9 @@ struct DeviceInfo {
 
 // Takes ownership of `listen_fd`, bound to `port`, also when it fails.
 Status c10d_store_serve(
-    const char* host, uint16_t port, int listen_fd, int64_t timeout_ms, ShimStore** out);
-Status c10d_store_connect(const char* host, uint16_t port, int64_t timeout_ms, ShimStore** out);
+    const char* host, uint16_t port, const char* key, int listen_fd, int64_t timeout_ms, ShimStore** out);
+Status c10d_store_connect(const char* host, uint16_t port, const char* key, int64_t timeout_ms, ShimStore** out);
+Status c10d_store_in_memory(ShimStore** out);
 void c10d_store_interrupt(ShimStore* store);
 bool c10d_store_is_interrupted(ShimStore* store);
 void c10d_store_free(ShimStore* store);

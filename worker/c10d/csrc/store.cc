@@ -4,6 +4,8 @@
 
 #include <status.h>
 
+#include <torch/csrc/distributed/c10d/HashStore.hpp>
+#include <torch/csrc/distributed/c10d/TCPStore.hpp>
 #include <torch/headeronly/version.h>
 
 static_assert(
@@ -12,9 +14,10 @@ static_assert(
 
 namespace {
 
-c10d::TCPStoreOptions options(uint16_t port, int64_t timeout_ms) {
+c10d::TCPStoreOptions options(uint16_t port, const char* key, int64_t timeout_ms) {
   c10d::TCPStoreOptions options;
   options.port = port;
+  options.tlsPsk = key;
   options.waitWorkers = false;
   options.timeout = std::chrono::milliseconds(timeout_ms);
   return options;
@@ -23,19 +26,23 @@ c10d::TCPStoreOptions options(uint16_t port, int64_t timeout_ms) {
 } // namespace
 
 Status c10d_store_serve(
-    const char* host, uint16_t port, int listen_fd, int64_t timeout_ms, ShimStore** out) {
+    const char* host, uint16_t port, const char* key, int listen_fd, int64_t timeout_ms, ShimStore** out) {
   return shim::guarded([&] {
-    auto opts = options(port, timeout_ms);
+    auto opts = options(port, key, timeout_ms);
     opts.isServer = true;
     opts.masterListenFd = listen_fd;
     *out = new ShimStore{c10::make_intrusive<c10d::TCPStore>(host, opts)};
   });
 }
 
-Status c10d_store_connect(const char* host, uint16_t port, int64_t timeout_ms, ShimStore** out) {
+Status c10d_store_connect(const char* host, uint16_t port, const char* key, int64_t timeout_ms, ShimStore** out) {
   return shim::guarded([&] {
-    *out = new ShimStore{c10::make_intrusive<c10d::TCPStore>(host, options(port, timeout_ms))};
+    *out = new ShimStore{c10::make_intrusive<c10d::TCPStore>(host, options(port, key, timeout_ms))};
   });
+}
+
+Status c10d_store_in_memory(ShimStore** out) {
+  return shim::guarded([&] { *out = new ShimStore{c10::make_intrusive<c10d::HashStore>()}; });
 }
 
 void c10d_store_interrupt(ShimStore* store) {

@@ -2,7 +2,6 @@
 #pragma once
 
 #include <torch/csrc/distributed/c10d/PrefixStore.hpp>
-#include <torch/csrc/distributed/c10d/TCPStore.hpp>
 
 #include <algorithm>
 #include <atomic>
@@ -13,7 +12,7 @@
 #include <vector>
 
 struct ShimStore {
-  c10::intrusive_ptr<c10d::TCPStore> inner;
+  c10::intrusive_ptr<c10d::Store> inner;
   std::shared_ptr<std::atomic<bool>> interrupted = std::make_shared<std::atomic<bool>>(false);
 };
 

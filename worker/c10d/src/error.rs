@@ -72,6 +72,13 @@ pub enum Error {
         message: String,
     },
 
+    /// libtorch could not load OpenSSL, which the store needs for TLS.
+    #[error(
+        "a worker that trains with others needs OpenSSL 1.1.1 or 3 (libssl.so.1.1 or libssl.so.3); \
+         install your system's package `openssl`"
+    )]
+    NoOpenSsl,
+
     /// The rank is not less than the world size, or one of them overflows libtorch's `int32_t`.
     #[error("rank {rank} is out of range for world size {world_size}")]
     NoSuchRank {

@@ -44,6 +44,7 @@ unsafe extern "C" {
     pub(crate) fn c10d_store_serve(
         host: *const c_char,
         port: u16,
+        key: *const c_char,
         listen_fd: i32,
         timeout_ms: i64,
         out: *mut *mut ShimStore,
@@ -51,9 +52,11 @@ unsafe extern "C" {
     pub(crate) fn c10d_store_connect(
         host: *const c_char,
         port: u16,
+        key: *const c_char,
         timeout_ms: i64,
         out: *mut *mut ShimStore,
     ) -> Status;
+    pub(crate) fn c10d_store_in_memory(out: *mut *mut ShimStore) -> Status;
     pub(crate) fn c10d_store_interrupt(store: *mut ShimStore);
     pub(crate) fn c10d_store_is_interrupted(store: *mut ShimStore) -> bool;
     pub(crate) fn c10d_store_free(store: *mut ShimStore);

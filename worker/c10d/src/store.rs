@@ -1,20 +1,20 @@
 //! The rendezvous store, c10d's `TCPStore`, through which the ranks of a process group find each other. This
-//! module owns the sockets; c10d manages the keys.
+//! module owns the sockets; c10d manages the entries, and admits clients by TLS 1.3 with a pre-shared key.
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::os::fd::IntoRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::abandon::abandonable;
-use crate::error::Error;
+use crate::error::{Context, Error, failed};
 use crate::ffi;
 
 /// The timeout of the serving process's own operations on the store.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A handle on a TCP key-value store. Clones share one connection; any thread may
+/// A handle on a key-value store. Clones share one connection; any thread may
 /// use them.
 ///
 /// Use each store, or at least each prefix of it, for one [`ProcessGroup`] only:
@@ -27,7 +27,7 @@ pub struct Store(Arc<Handle>);
 #[derive(Debug)]
 struct Handle(*mut ffi::ShimStore);
 
-// SAFETY: TCPStore guards its socket with a lock, and the interrupt flag is atomic;
+// SAFETY: each of c10d's stores has a lock, and the interrupt flag is atomic;
 // the handle is freed once, by the last Arc, from whichever thread drops it.
 unsafe impl Send for Handle {}
 // SAFETY: as above: every function of the shim on a store may run concurrently.
@@ -38,11 +38,11 @@ impl Store {
     /// machine; it listens only there). Returns the store and the port without waiting for other ranks. The
     /// server runs until the last clone, and the last group built on it, are dropped.
     ///
-    /// Any process that reaches the port can write to the store: bind it to a trusted network.
+    /// Only clients that have `key`, a secret of 32 to 256 bytes, can read or write the store.
     ///
     /// # Errors
-    /// [`Error::Serve`] when the host cannot be bound.
-    pub fn serve(bind_host: &str) -> Result<(Self, u16), Error> {
+    /// [`Error::Serve`] when the host cannot be bound, and [`Error::NoOpenSsl`].
+    pub fn serve(bind_host: &str, key: &str) -> Result<(Self, u16), Error> {
         let failed = |message: String| Error::Serve {
             host: bind_host.to_owned(),
             message,
@@ -51,19 +51,21 @@ impl Store {
         let listener = TcpListener::bind((bind_host, 0)).map_err(unbound)?;
         let address = listener.local_addr().map_err(unbound)?;
         let own = c_string("host", &own_address(address).to_string())?;
+        let key = c_key(key)?;
         let mut out = std::ptr::null_mut();
-        // SAFETY: `own` outlives the call and `out` is writable; the descriptor is
+        // SAFETY: the strings outlive the call and `out` is writable; the descriptor is
         // ours, is given away by `into_raw_fd`, and the shim takes it over.
         let status = unsafe {
             ffi::c10d_store_serve(
                 own.as_ptr(),
                 address.port(),
+                key.as_ptr(),
                 listener.into_raw_fd(),
                 millis(SERVER_TIMEOUT),
                 &mut out,
             )
         };
-        status.check().map_err(|failure| failed(failure.message))?;
+        check(status, failed)?;
         Ok((Self(Arc::new(Handle(out))), address.port()))
     }
 
@@ -71,31 +73,56 @@ impl Store {
     /// the timeout in whole seconds, and the minimum is one second.
     ///
     /// # Errors
-    /// [`Error::Connect`] if the timeout expires, and [`Error::Aborted`] as soon as `is_cancelled`.
+    /// [`Error::Connect`] if the timeout expires or the server has another key, [`Error::NoOpenSsl`], and
+    /// [`Error::Aborted`] as soon as `is_cancelled`.
     pub fn connect(
         host: &str,
         port: u16,
+        key: &str,
         timeout: Duration,
         is_cancelled: impl Fn() -> bool,
     ) -> Result<Self, Error> {
-        let host = host.to_owned();
-        let connect = move || Self::connect_blocking(&host, port, timeout);
+        let (host, key) = (host.to_owned(), c_key(key)?);
+        let connect = move || Self::connect_blocking(&host, port, &key, timeout);
         abandonable("connecting to the store", is_cancelled, connect, drop)
     }
 
-    fn connect_blocking(host: &str, port: u16, timeout: Duration) -> Result<Self, Error> {
+    fn connect_blocking(
+        host: &str,
+        port: u16,
+        key: &CStr,
+        timeout: Duration,
+    ) -> Result<Self, Error> {
         let c_host = c_string("host", host)?;
         let timeout = timeout.max(Duration::from_secs(1));
         let mut out = std::ptr::null_mut();
-        // SAFETY: `c_host` outlives the call, and `out` is writable.
-        let status =
-            unsafe { ffi::c10d_store_connect(c_host.as_ptr(), port, millis(timeout), &mut out) };
-        status.check().map_err(|failure| Error::Connect {
+        // SAFETY: the strings outlive the call, and `out` is writable.
+        let status = unsafe {
+            ffi::c10d_store_connect(
+                c_host.as_ptr(),
+                port,
+                key.as_ptr(),
+                millis(timeout),
+                &mut out,
+            )
+        };
+        check(status, |message| Error::Connect {
             host: host.to_owned(),
             port,
             timeout,
-            message: failure.message,
+            message,
         })?;
+        Ok(Self(Arc::new(Handle(out))))
+    }
+
+    /// Creates a store without a socket, for ranks in this process.
+    ///
+    /// # Errors
+    /// [`Error::Failed`] if memory runs out.
+    pub fn in_memory() -> Result<Self, Error> {
+        let mut out = std::ptr::null_mut();
+        // SAFETY: `out` is writable.
+        unsafe { ffi::c10d_store_in_memory(&mut out) }.context("creating a store")?;
         Ok(Self(Arc::new(Handle(out))))
     }
 
@@ -122,6 +149,23 @@ impl Drop for Handle {
         // Groups built on the store hold references of their own.
         unsafe { ffi::c10d_store_free(self.0) }
     }
+}
+
+/// Converts the status of a `TCPStore`'s construction. Only its message shows that OpenSSL is missing.
+fn check(status: shim::Status, otherwise: impl FnOnce(String) -> Error) -> Result<(), Error> {
+    status.check().map_err(|failure| {
+        if failure.message.contains("requires OpenSSL") {
+            Error::NoOpenSsl
+        } else {
+            otherwise(failure.message)
+        }
+    })
+}
+
+/// Refuses an empty key, with which libtorch would turn TLS off. Unlike [`c_string`], keeps the value out of the error.
+fn c_key(key: &str) -> Result<CString, Error> {
+    let usable = CString::new(key).ok().filter(|key| !key.is_empty());
+    usable.ok_or_else(|| failed("reading the store's key", "it is empty or has a NUL byte"))
 }
 
 /// Returns the address for the server's own client: loopback if the server listens on all interfaces.

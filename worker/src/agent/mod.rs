@@ -33,6 +33,7 @@ use common::trace::{Spans, TraceId};
 use dataset::machine_cache::MachineCache;
 use input::text::printable;
 use proto::v1;
+use tokio::sync::watch;
 
 pub use self::address::interface;
 use self::connect::{Coordinator, parent_exited};
@@ -131,6 +132,7 @@ async fn join(
             who,
             joined: session.registered.clone(),
             hold_timeout,
+            store_key: prepared.store_key,
             trainer: Trainer::start(prepared.setup, prepared.warnings, spans.clone())?,
         };
         let left = run.stay(session, health, &mut asked_to_end).await;
@@ -230,6 +232,7 @@ struct JoinedRun<'a> {
     joined: v1::Registered,
     /// How long the worker keeps trying to reconnect to a lost coordinator.
     hold_timeout: Duration,
+    store_key: watch::Sender<String>,
     trainer: Trainer,
 }
 
@@ -242,6 +245,8 @@ impl JoinedRun<'_> {
         asked_to_end: &mut LeaveRequests,
     ) -> Result<Left, AgentError> {
         loop {
+            let key = session.registered.store_key.clone();
+            self.store_key.send_replace(key);
             health.set(health::State::Joined(self.trainer.activity.clone()));
             match self.trainer.serve(session, asked_to_end).await {
                 Err(AgentError::Broken(cause)) if cause == session::CLOSED => {

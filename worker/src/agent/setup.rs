@@ -8,6 +8,7 @@ use dataset::machine_cache::{self, MachineCache};
 use dataset::manifest::annotations::Annotations;
 use dataset::manifest::{Companions, Manifest, Source};
 use proto::v1;
+use tokio::sync::watch;
 
 use crate::agent::connect::Coordinator;
 use crate::agent::session::{Session, job_id};
@@ -31,6 +32,8 @@ pub(super) struct Prepared {
     pub(super) hold_timeout: Duration,
     /// The OTLP endpoint for traces; empty if tracing is off.
     pub(super) otlp_endpoint: String,
+    /// Passes the store key of each session to the training thread.
+    pub(super) store_key: watch::Sender<String>,
 }
 
 /// Opens the cache of the launcher that started this worker, or else creates one for this worker alone.
@@ -96,6 +99,7 @@ pub(super) async fn prepare(
         earlier_copies: sent.earlier_copies.clone(),
         features: sent.feature_region,
     };
+    let store_key = watch::Sender::default();
     Ok(Prepared {
         hold_timeout: Duration::from_secs(sent.hold_timeout_seconds.into()),
         otlp_endpoint: sent.otlp_endpoint.clone(),
@@ -107,7 +111,9 @@ pub(super) async fn prepare(
             cache: Arc::clone(cache),
             cache_region,
             address,
+            store_key: store_key.subscribe(),
         },
+        store_key,
         warnings,
     })
 }

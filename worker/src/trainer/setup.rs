@@ -11,6 +11,7 @@ use dataset::manifest::{Manifest, Source};
 use protocol::{Objective, Precision};
 pub use settings::training::{BatchNorm, Training};
 use tch::{Device, Tensor};
+use tokio::sync::watch;
 pub use worker_data::Transform;
 
 /// The settings that all workers of a run share.
@@ -129,4 +130,6 @@ pub struct Setup {
     /// The soft targets, if the run is a student.
     pub distillation: Option<Distillation>,
     pub address: AdvertisedAddress,
+    /// The pre-shared key of the rendezvous stores. A resumed coordinator has a new one.
+    pub store_key: watch::Receiver<String>,
 }

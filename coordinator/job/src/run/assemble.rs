@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use common::token::Token;
 use common::trace::Spans;
 use coordinator_config::{RunConfig, layer_lr};
 use coordinator_core::run::Scope;
@@ -74,12 +75,18 @@ pub(crate) fn assemble(
         check_fits_bucket(footprint)?;
     }
     block_in_place(|| weights::replace_missing(config, &mut wiring.console));
+    let store_key = Token::random()?;
     let directory = opened.store.directory().clone();
     let launch = |spec| Launcher::with_children(spec, job.signals.children.clone());
     let (launcher, processes) = launch_spec(job, config, &directory, &wiring)
         .map(launch)
         .unzip();
-    let wire = MessageContext::new(config, opened.run_id.clone(), opened.known_files());
+    let wire = MessageContext::new(
+        config,
+        opened.run_id.clone(),
+        opened.known_files(),
+        store_key,
+    );
     let scope = opened.run.scope();
     let wire = match scope {
         Scope::Split => wire.without_model(),

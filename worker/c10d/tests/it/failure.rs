@@ -10,7 +10,7 @@ use c10d::{Error, GroupOptions, ProcessGroup, Reducer, ReducerOptions, Store};
 use tch::{Device, Kind, Tensor};
 
 use crate::ranks::{
-    HOST, PATIENCE, assert_ended_early, join, options, run, when_blocked, zero_grads,
+    HOST, KEY, PATIENCE, assert_ended_early, join, options, run, when_blocked, zero_grads,
 };
 
 fn one() -> Tensor {
@@ -122,7 +122,7 @@ fn abort_ends_a_message_that_has_partly_arrived() {
 
 #[test]
 fn a_collective_takes_no_longer_than_the_timeout() {
-    let (store, _) = Store::serve(HOST).unwrap();
+    let (store, _) = Store::serve(HOST, KEY).unwrap();
     let done = Barrier::new(2);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -148,7 +148,7 @@ const STORE_PORT: &str = "C10D_TEST_STORE_PORT";
 
 #[test]
 fn a_killed_peer_fails_backward_soon_and_the_process_trains_on() {
-    let (store, port) = Store::serve(HOST).unwrap();
+    let (store, port) = Store::serve(HOST, KEY).unwrap();
     let mut peer = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "failure::the_peer_that_is_killed"])
         .args(["--ignored", "--nocapture"])
@@ -182,7 +182,7 @@ fn a_killed_peer_fails_backward_soon_and_the_process_trains_on() {
 #[ignore = "the other process of a_killed_peer_fails_backward_soon_and_the_process_trains_on"]
 fn the_peer_that_is_killed() {
     let port = std::env::var(STORE_PORT).unwrap().parse().unwrap();
-    let store = Store::connect(HOST, port, PATIENCE, || false).unwrap();
+    let store = Store::connect(HOST, port, KEY, PATIENCE, || false).unwrap();
     let group = join(&store, "generation-1", 1, 2);
     let _attached = reducer(&group, 2);
     std::thread::sleep(PATIENCE);

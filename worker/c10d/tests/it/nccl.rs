@@ -4,11 +4,11 @@ use c10d::cuda::{self, Cuda};
 use c10d::{Backend, Error, ProcessGroup, Reducer, ReducerOptions, Store};
 use tch::{Device, Kind, Tensor};
 
-use crate::ranks::{HOST, options, zero_grads};
+use crate::ranks::{options, zero_grads};
 
 /// Forms an NCCL group of one rank.
 fn alone() -> Result<ProcessGroup, Error> {
-    let (store, _) = Store::serve(HOST).unwrap();
+    let store = Store::in_memory().unwrap();
     let mut options = options();
     options.backend = Backend::Nccl { device: 0 };
     ProcessGroup::new(&store, "nccl", 0, 1, &options)

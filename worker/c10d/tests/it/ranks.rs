@@ -8,6 +8,7 @@ use c10d::{Backend, GroupOptions, ProcessGroup, Store};
 use tch::Tensor;
 
 pub(crate) const HOST: &str = "127.0.0.1";
+pub(crate) const KEY: &str = "the key of a store has 32 bytes or more";
 
 /// A timeout that is generous enough for a loaded machine. A passing test never waits this long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
@@ -37,9 +38,9 @@ pub(crate) fn join(store: &Store, prefix: &str, rank: u32, world_size: u32) -> P
 
 /// Runs `body` on every rank of a new process group, and returns the results in rank order.
 pub(crate) fn run<T: Send>(world_size: u32, body: impl Fn(ProcessGroup) -> T + Sync) -> Vec<T> {
-    let (_server, port) = Store::serve(HOST).unwrap();
+    let (_server, port) = Store::serve(HOST, KEY).unwrap();
     let run_rank = &|rank| {
-        let store = Store::connect(HOST, port, PATIENCE, || false).unwrap();
+        let store = Store::connect(HOST, port, KEY, PATIENCE, || false).unwrap();
         body(join(&store, "test", rank, world_size))
     };
     std::thread::scope(|scope| {

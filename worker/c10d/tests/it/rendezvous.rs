@@ -8,19 +8,31 @@ use std::time::{Duration, Instant};
 
 use c10d::{Backend, Error, GroupOptions, ProcessGroup, Store};
 
-use crate::ranks::{HOST, PATIENCE, assert_ended_early, options};
+use crate::ranks::{HOST, KEY, PATIENCE, assert_ended_early, options};
 
 #[test]
 fn each_store_gets_a_port_of_its_own() {
-    let (_first, first) = Store::serve(HOST).unwrap();
-    let (_second, second) = Store::serve("localhost").unwrap();
+    let (_first, first) = Store::serve(HOST, KEY).unwrap();
+    let (_second, second) = Store::serve("localhost", KEY).unwrap();
     assert!(first != 0 && second != 0 && first != second);
-    Store::connect(HOST, first, PATIENCE, || false).unwrap();
+    Store::connect(HOST, first, KEY, PATIENCE, || false).unwrap();
+}
+
+#[test]
+fn a_store_admits_only_clients_with_its_key() {
+    let (_server, port) = Store::serve(HOST, KEY).unwrap();
+    let connect = |key: &str, timeout| Store::connect(HOST, port, key, timeout, || false);
+    let error = connect(&KEY.to_uppercase(), Duration::from_secs(1)).unwrap_err();
+    assert!(matches!(error, Error::Connect { .. }), "{error:?}");
+    // An empty key must not turn TLS off.
+    connect("", Duration::from_secs(1)).unwrap_err();
+    Store::serve(HOST, "").unwrap_err();
+    connect(KEY, PATIENCE).unwrap();
 }
 
 #[test]
 fn a_store_listens_only_where_it_was_told_to() {
-    let (_store, port) = Store::serve("127.0.0.2").unwrap();
+    let (_store, port) = Store::serve("127.0.0.2", KEY).unwrap();
     // Binding a third address would fail if the store listened on all interfaces.
     TcpListener::bind(("127.0.0.3", port)).unwrap();
     assert!(TcpListener::bind(("127.0.0.2", port)).is_err());
@@ -29,7 +41,7 @@ fn a_store_listens_only_where_it_was_told_to() {
 #[test]
 fn serving_on_a_foreign_address_names_it() {
     // TEST-NET-1 of RFC 5737: no machine has it.
-    let error = Store::serve("192.0.2.1").unwrap_err();
+    let error = Store::serve("192.0.2.1", KEY).unwrap_err();
     assert!(matches!(error, Error::Serve { .. }) && error.to_string().contains("192.0.2.1"));
 }
 
@@ -38,7 +50,8 @@ fn connecting_to_nothing_times_out_and_says_where() {
     // Bound and closed again, so nothing listens there.
     let closed = TcpListener::bind((HOST, 0)).unwrap().local_addr().unwrap();
     let began = Instant::now();
-    let error = Store::connect(HOST, closed.port(), Duration::from_secs(1), || false).unwrap_err();
+    let error =
+        Store::connect(HOST, closed.port(), KEY, Duration::from_secs(1), || false).unwrap_err();
     assert!(matches!(error, Error::Connect { .. }), "{error:?}");
     assert!(error.to_string().contains(&closed.to_string()), "{error}");
     assert_ended_early(began);
@@ -46,7 +59,7 @@ fn connecting_to_nothing_times_out_and_says_where() {
 
 #[test]
 fn a_missing_rank_is_waited_for_no_longer_than_allowed() {
-    let (store, _) = Store::serve(HOST).unwrap();
+    let (store, _) = Store::serve(HOST, KEY).unwrap();
     let impatient = GroupOptions {
         connect_timeout: Duration::from_millis(300),
         ..options()
@@ -62,7 +75,7 @@ fn a_missing_rank_is_waited_for_no_longer_than_allowed() {
 
 #[test]
 fn interrupting_the_store_ends_the_wait_for_a_missing_rank() {
-    let (store, _) = Store::serve(HOST).unwrap();
+    let (store, _) = Store::serve(HOST, KEY).unwrap();
     let other = store.clone();
     let waiting = std::thread::spawn(move || ProcessGroup::new(&other, "lonely", 0, 2, &options()));
     std::thread::sleep(Duration::from_millis(200));
@@ -79,14 +92,14 @@ fn connecting_to_a_store_that_never_answers_can_be_cancelled() {
     let port = silent.local_addr().unwrap().port();
     let accepting = std::thread::spawn(move || silent.accept());
     let began = Instant::now();
-    let error = Store::connect(HOST, port, PATIENCE, || accepting.is_finished()).unwrap_err();
+    let error = Store::connect(HOST, port, KEY, PATIENCE, || accepting.is_finished()).unwrap_err();
     assert!(matches!(error, Error::Aborted { .. }), "{error:?}");
     assert_ended_early(began);
 }
 
 #[test]
 fn interrupting_the_store_ends_a_rendezvous_over_a_broken_link() {
-    let (_server, port) = Store::serve(HOST).unwrap();
+    let (_server, port) = Store::serve(HOST, KEY).unwrap();
     let link = TcpListener::bind((HOST, 0)).unwrap();
     let entrance = link.local_addr().unwrap().port();
     let is_broken = Arc::new(AtomicBool::new(false));
@@ -106,7 +119,7 @@ fn interrupting_the_store_ends_a_rendezvous_over_a_broken_link() {
             far.write_all(&buffer[..read]).unwrap();
         }
     });
-    let store = Store::connect(HOST, entrance, PATIENCE, || false).unwrap();
+    let store = Store::connect(HOST, entrance, KEY, PATIENCE, || false).unwrap();
     is_broken.store(true, Ordering::SeqCst);
     let other = store.clone();
     let waiting = std::thread::spawn(move || ProcessGroup::new(&other, "cut", 1, 2, &options()));
@@ -120,7 +133,7 @@ fn interrupting_the_store_ends_a_rendezvous_over_a_broken_link() {
 
 #[test]
 fn impossible_ranks_and_hosts_are_refused() {
-    let (store, _) = Store::serve(HOST).unwrap();
+    let (store, _) = Store::serve(HOST, KEY).unwrap();
     let join = |rank, world, host: &str| {
         let (mut options, host) = (options(), Some(host.to_owned()));
         options.backend = Backend::Gloo { host };

@@ -15,15 +15,17 @@ use super::reduction::Reduction;
 use super::statistics::GlobalStatistics;
 use crate::trainer::activity::ActivityTracker;
 use crate::trainer::context::Context;
-use crate::trainer::failure::{collective, internal};
-use crate::trainer::link::{Link, Outgoing, SharedInbox};
+use crate::trainer::failure::{collective, environment, internal};
+use crate::trainer::link::{Outgoing, SharedInbox};
 use crate::trainer::replica::Replica;
 use crate::trainer::replica::optimizer::Optimizer;
-use crate::trainer::setup::{AdvertisedAddress, BatchNorm};
+use crate::trainer::setup::BatchNorm;
 
 /// The upper limit of the rendezvous timeout. A dead peer cannot be told from a slow one, and the coordinator
 /// treats a rank that stays in the rendezvous as stalled.
 const RENDEZVOUS_TIMEOUT: Duration = Duration::from_secs(12);
+/// The port that a single rank announces. The coordinator waits for one, but nobody connects to it.
+const UNUSED_PORT: u16 = 1;
 
 pub(crate) struct RankHandle {
     pub(crate) rank: u32,
@@ -52,10 +54,11 @@ pub(crate) fn rendezvous(
     let (timeout, address) = (setup.settings.collective_timeout, &setup.address);
     let connect_timeout = timeout.min(RENDEZVOUS_TIMEOUT);
     let timeout = timeout.max(step);
-    let store = open_store(order, connect_timeout, address, link, inbox)?;
     if order.world_size == 1 {
+        announce(context, order, UNUSED_PORT);
         return Ok(None);
     }
+    let store = open_store(context, inbox, order, connect_timeout)?;
     link.send(Outgoing::Store(store.clone()));
     let (backend, connect_timeout) = match (order.backend, context.compute.device) {
         (Backend::Nccl, Device::Cuda(device)) => {
@@ -227,29 +230,39 @@ impl RankHandle {
     }
 }
 
+/// Tells the coordinator on which port rank 0 serves the rendezvous store.
+fn announce(context: &Context<'_>, order: &Assignment, port: u16) {
+    context.link.send(Outgoing::StoreListening {
+        generation: order.generation,
+        port,
+        host: context.setup.address.host.clone(),
+    });
+}
+
 /// Opens the rendezvous store. Rank 0 serves it on a free port and announces that port, and the other ranks
 /// connect.
 fn open_store(
+    context: &Context<'_>,
+    inbox: &SharedInbox,
     order: &Assignment,
     timeout: Duration,
-    address: &AdvertisedAddress,
-    link: &Link,
-    inbox: &SharedInbox,
 ) -> Result<c10d::Store, TrainError> {
+    let key = context.setup.store_key.borrow().clone();
     let Some(address) = &order.store else {
-        let (store, port) = c10d::Store::serve(&address.ip.to_string()).map_err(collective)?;
-        link.send(Outgoing::StoreListening {
-            generation: order.generation,
-            port,
-            host: address.host.clone(),
-        });
+        let served = c10d::Store::serve(&context.setup.address.ip.to_string(), &key);
+        let (store, port) = served.map_err(|error| match error {
+            c10d::Error::NoOpenSsl => environment(error),
+            _ => collective(error),
+        })?;
+        announce(context, order, port);
         return Ok(store);
     };
     let (host, port) = address
         .rsplit_once(':')
         .and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)))
         .ok_or_else(|| internal(format!("`{address}` is not of the form HOST:PORT")))?;
-    c10d::Store::connect(host, port, timeout, || inbox.is_cancelled()).map_err(|error| match error {
+    c10d::Store::connect(host, port, &key, timeout, || inbox.is_cancelled()).map_err(|error| match error {
+        c10d::Error::NoOpenSsl => environment(error),
         c10d::Error::Aborted { .. } => collective(error),
         _ => collective(format!(
             "cannot reach rank 0 at {address}, which every worker must reach (see --advertise): {error}"

@@ -89,7 +89,7 @@ pub(crate) fn check_exported(settings: &Settings) -> Result<(), TrainError> {
 /// Creates and drops an NCCL group of one rank. NCCL loads its kernels for the first group, which can take a
 /// minute.
 fn connect_alone(device: u32) -> Result<(), c10d::Error> {
-    let (store, _) = c10d::Store::serve("127.0.0.1")?;
+    let store = c10d::Store::in_memory()?;
     let options = c10d::GroupOptions::new(c10d::Backend::Nccl { device });
     c10d::ProcessGroup::new(&store, "alone", 0, 1, &options).map(drop)
 }

@@ -4,6 +4,7 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use common::token::Token;
 use coordinator_config::{Precision, RunConfig, key};
 use coordinator_core::Command;
 use coordinator_core::event::{ShutdownReason, WorkerId};
@@ -42,6 +43,7 @@ pub struct MessageContext {
     settings: v1::Settings,
     run_id: String,
     study_id: String,
+    store_key: Token,
     job_continues: bool,
     pub(in crate::rpc) objective: Objective,
     pub(in crate::rpc) grace: Duration,
@@ -50,7 +52,7 @@ pub struct MessageContext {
 impl MessageContext {
     /// Collects the settings in `config` that workers need. `known_files` is the data set fingerprint of a
     /// resumed run, and empty otherwise.
-    pub fn new(config: &RunConfig, run_id: String, known_files: String) -> Self {
+    pub fn new(config: &RunConfig, run_id: String, known_files: String, store_key: Token) -> Self {
         let text = |path: &PathBuf| path.to_string_lossy().into_owned();
         let settings = v1::Settings {
             data: config.data.describe(),
@@ -101,6 +103,7 @@ impl MessageContext {
             settings,
             run_id,
             study_id: String::new(),
+            store_key,
             job_continues: false,
             objective: config.layout.objective(),
             grace: config.grace,
@@ -162,6 +165,7 @@ pub fn message(
             settings: Some(wire.settings.clone()),
             run_id: wire.run_id.clone(),
             study_id: wire.study_id.clone(),
+            store_key: wire.store_key.reveal().to_owned(),
             unix_seconds: unix_seconds(),
             grace_seconds: wire.grace.as_secs() as u32,
         }),

@@ -9,6 +9,7 @@ use super::*;
 use crate::model::Statistics;
 use crate::trainer::setup::{DeviceChoice, MicroBatch, Settings, Transform};
 
+const KEY: &str = "the key of a store has 32 bytes or more";
 const HOST: &str = "127.0.0.1";
 /// The start and length of each rank's shard of one batch. They are uneven on purpose.
 const SLICES: [(i64, i64); 2] = [(0, 3), (3, 2)];
@@ -93,12 +94,12 @@ fn on_two_ranks(
     compression: GradientCompression,
     convolution: Convolution,
 ) -> Vec<Seen> {
-    let (_server, port) = Store::serve(HOST).unwrap();
+    let (_server, port) = Store::serve(HOST, KEY).unwrap();
     std::thread::scope(|scope| {
         let rank = |rank: u32| {
             scope.spawn(move || {
                 let patience = Duration::from_secs(60);
-                let store = Store::connect(HOST, port, patience, || false).unwrap();
+                let store = Store::connect(HOST, port, KEY, patience, || false).unwrap();
                 let options = GroupOptions::new(Backend::Gloo {
                     host: Some(HOST.to_owned()),
                 });

@@ -1,7 +1,7 @@
 //! Tests that a run's result matches a fault-free run, whichever process is killed.
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{Cause, NO_TIMEOUTS, RECIPE, Run, STEADY, kill};
+use integration_tests::{Cause, LONGER, NO_TIMEOUTS, RECIPE, Run, STEADY, kill};
 
 /// The EMA, the optimizer's moments, the frozen layers and the synchronized BatchNorm statistics all survive
 /// a killed worker and a resume.
@@ -79,4 +79,29 @@ fn a_run_is_resumed_from_the_checkpoint_when_all_processes_were_killed() {
     let run = refused.resume(&["--workers=3", "--checkpoint-every=epoch"]);
     // Three ranks sum in a different order, in single precision.
     baseline.assert_within(&run.finish(), 1e-4);
+}
+
+/// Dividing by two or four does not round, which would hide a first step that computes differently from the others.
+fn assert_equal_bits_after_a_kill_and_a_resume(workers: usize, flags: &[&str]) {
+    let arguments = [STEADY, LONGER, NO_TIMEOUTS, flags].concat();
+    let undisturbed = Run::small(workers, &arguments).finish();
+    let mut run = Run::small(workers, &arguments);
+    run.until("the middle of the first epoch", |run| run.steps() >= 2);
+    run.lose_worker(1);
+    let ended = run.interrupt().resume(&[]).finish();
+    for key in ["train_loss", "validation_loss"] {
+        assert_eq!(ended.column(key), undisturbed.column(key), "{key}");
+    }
+    assert!(ended.weights() == undisturbed.weights());
+}
+
+#[test]
+fn three_workers_keep_every_bit_through_a_kill_and_a_resume() {
+    assert_equal_bits_after_a_kill_and_a_resume(3, &["--layer-lr=uniform=1e-3"]);
+}
+
+#[test]
+fn five_workers_keep_every_bit_through_a_kill_and_a_resume() {
+    let flags = ["--layer-lr=uniform=1e-3", "--micro-batch=2"];
+    assert_equal_bits_after_a_kill_and_a_resume(5, &flags);
 }

@@ -124,7 +124,7 @@ fn large_steps_of_two_ranks_are_launched() {
     let large = |flags| [&many[..], &words(flags)].concat();
     assert_steady(2, &large("--global-batch=256"), 6, 3);
     // DDP overlaps the all-reduce bucket by bucket, and the gradients of `tiny` are too small for its 25 MiB buckets.
-    assert_steady(2, &large("--global-batch=258 --model=resnet18"), 395, 2);
+    assert_steady(2, &large("--global-batch=258 --model=resnet18"), 390, 2);
 }
 
 /// With the feature cache, the stem runs in the first epoch only. Its max pooling, the model's only one,

@@ -75,7 +75,7 @@ uint64_t c10d_collectives_ended();
 Status c10d_reducer_new(
     at::Tensor** params, size_t count, ShimGroup* group, int64_t first_bucket_bytes,
     int64_t bucket_bytes, int32_t gradient_as_bucket_view,
-    int32_t sums, int32_t compresses,
+    int32_t compresses,
     ShimReducer** out);
 Status c10d_reducer_prepare_for_forward(ShimReducer* reducer);
 Status c10d_reducer_prepare_for_backward(ShimReducer* reducer, at::Tensor* loss);

@@ -56,7 +56,7 @@ struct ShimReducer {
 Status c10d_reducer_new(
     at::Tensor** params, size_t count, ShimGroup* group, int64_t first_bucket_bytes,
     int64_t bucket_bytes, int32_t gradient_as_bucket_view,
-    int32_t sums, int32_t compresses,
+    int32_t compresses,
     ShimReducer** out) {
   return shim::guarded_by(group->aborted, [&] {
     std::vector<at::Tensor> list;
@@ -78,12 +78,7 @@ Status c10d_reducer_new(
         std::unordered_map<size_t, std::string>(), first_bucket_bytes,
         /*skip_all_reduce_unused_params=*/false,
         /*use_python_reducer=*/false, std::vector<int64_t>());
-    if (sums != 0) {
-      reducer->register_comm_hook(std::make_unique<SummingHook>(group->backend, compresses != 0));
-    } else if (group->device) {
-      // The hook divides by the world size once per bucket, instead of once per gradient.
-      reducer->register_builtin_comm_hook(c10d::BuiltinCommHookType::ALLREDUCE);
-    }
+    reducer->register_comm_hook(std::make_unique<SummingHook>(group->backend, compresses != 0));
     // Time every step, which costs five clock readings (CPU) or events (CUDA) per step.
     reducer->set_ddp_runtime_logging_sample_rate(1);
     *out = new ShimReducer{std::move(reducer), group->aborted, static_cast<bool>(group->device)};

@@ -102,7 +102,6 @@ unsafe extern "C" {
         first_bucket_bytes: i64,
         bucket_bytes: i64,
         gradient_as_bucket_view: i32,
-        sums: i32,
         compresses: i32,
         out: *mut *mut ShimReducer,
     ) -> Status;

@@ -37,6 +37,6 @@ pub use error::Error;
 pub use graph::Graph;
 pub use host_copy::HostCopy;
 pub use process_group::{Backend, GroupOptions, ProcessGroup, collectives_ended};
-pub use reducer::{ReduceOp, Reducer, ReducerOptions, Timings};
+pub use reducer::{Reducer, ReducerOptions, Timings};
 pub use store::Store;
 pub use upload::{Upload, stage};

@@ -19,19 +19,8 @@ pub struct ReducerOptions {
     /// Whether gradients are views into the buckets, which saves a copy and its memory. Such gradients must
     /// be zeroed in place, not detached or replaced.
     pub gradient_as_bucket_view: bool,
-    /// How the gradients are combined.
-    pub op: ReduceOp,
-}
-
-/// How a [`Reducer`] combines the ranks' gradients.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReduceOp {
-    /// The sum divided by the world size, as in DDP.
-    Mean,
-    /// The sum, which needs no pass over the gradients for a division.
-    Sum,
-    /// The sum, for which float32 gradients are rounded to bfloat16.
-    Bf16Sum,
+    /// Whether float32 gradients are rounded to bfloat16 for their all-reduce.
+    pub compresses: bool,
 }
 
 impl Default for ReducerOptions {
@@ -41,7 +30,7 @@ impl Default for ReducerOptions {
             first_bucket_bytes: 1 << 20,
             bucket_bytes: 25 << 20,
             gradient_as_bucket_view: true,
-            op: ReduceOp::Mean,
+            compresses: false,
         }
     }
 }
@@ -62,7 +51,10 @@ pub struct Timings {
 ///
 /// Per step: [`prepare_for_forward`](Self::prepare_for_forward), forward,
 /// [`backward`](Self::backward). Every parameter must take part in the loss, on
-/// every rank. Each `.grad` then holds the mean or the sum of the ranks' gradients, by the [`ReduceOp`].
+/// every rank. Each `.grad` then holds the sum of the ranks' gradients.
+///
+/// Unlike DDP, it does not divide by the world size. c10d divides a gradient that lies in its bucket already, but
+/// multiplies any other by a reciprocal, so the first step of a new process would round differently from the others.
 ///
 /// The reducer keeps the parameters and the group's connections alive. It is not `Send`, because it must not
 /// be dropped while a backward pass runs on another thread. Drop it after a failed backward pass.
@@ -104,8 +96,7 @@ impl Reducer {
                 i64::from(options.first_bucket_bytes),
                 i64::from(options.bucket_bytes),
                 i32::from(options.gradient_as_bucket_view),
-                i32::from(options.op != ReduceOp::Mean),
-                i32::from(options.op == ReduceOp::Bf16Sum),
+                i32::from(options.compresses),
                 &mut handle,
             )
         };

@@ -175,7 +175,7 @@ fn a_killed_peer_fails_backward_soon_and_the_process_trains_on() {
         step(&weight, &mut reducer).unwrap();
         weight.grad().double_value(&[0])
     });
-    assert_eq!(sums, [2.0, 2.0]);
+    assert_eq!(sums, [4.0, 4.0]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The Reducer's gradients are the mean over the ranks, step after step, and it
+//! The Reducer's gradients are the sum over the ranks, step after step, and it
 //! reports the time of each phase.
 
 use std::time::Duration;
@@ -80,7 +80,7 @@ fn uneven_ranks_end_where_one_process_with_the_whole_batch_ends() {
             first_bucket_bytes: 64,
             bucket_bytes: 256,
             gradient_as_bucket_view,
-            op: c10d::ReduceOp::Mean,
+            compresses: false,
         };
         let trained = run(2, |group| {
             let net = Net::new();
@@ -88,9 +88,8 @@ fn uneven_ranks_end_where_one_process_with_the_whole_batch_ends() {
             let (start, count) = [(0, 2), (2, 4)][group.rank() as usize];
             for _ in 0..STEPS {
                 reducer.prepare_for_forward().unwrap();
-                // The losses of the ranks sum to the mean over the global batch. The factor 2 cancels the
-                // Reducer's division by the world size.
-                let loss = net.loss(&samples().narrow(0, start, count)) / 6.0 * 2.0;
+                // The losses of the ranks sum to the mean over the global batch.
+                let loss = net.loss(&samples().narrow(0, start, count)) / 6.0;
                 reducer.backward(&loss).unwrap();
                 // Otherwise each step would pay for copies between the two layouts.
                 for leaf in &net.0 {

@@ -10,10 +10,9 @@
 use std::rc::Rc;
 use std::time::Instant;
 
-use c10d::{HostCopy, ReduceOp};
+use c10d::HostCopy;
 use kernels::RecycledGrads;
-use protocol::Precision;
-use settings::training::{Convolution, GradientCompression};
+use settings::training::GradientCompression;
 use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 
@@ -52,8 +51,6 @@ pub(crate) struct Overlapped {
     /// A dummy parameter, `[1]`, whose gradient is set to this rank's part of the mean loss. The reducer thus all-reduces
     /// the loss with the gradients. It is float32, or float64 if float32 is compressed.
     loss_carrier: Tensor,
-    /// The number by which the reducer divides the sum over the ranks.
-    divisor: u32,
     /// Whether the current step has started its all-reduces.
     begun: bool,
     clock: WaitTimer,
@@ -131,18 +128,10 @@ impl Reduction {
         let mut options = c10d::ReducerOptions::default();
         let mut kind = Kind::Float;
         if compression == GradientCompression::Bf16 {
-            options.op = ReduceOp::Bf16Sum;
+            options.compresses = true;
             options.bucket_bytes = COMPRESSED_BUCKET_BYTES;
             kind = Kind::Double;
-        } else if has_training_kernels(replica) && group.world_size().is_power_of_two() {
-            // These kernels write into the buckets, where a division would take a pass of its own. Scaling by a power
-            // of two does not round, so the sum has the bits of the scaled mean.
-            options.op = ReduceOp::Sum;
         }
-        let divisor = match options.op {
-            ReduceOp::Mean => group.world_size(),
-            ReduceOp::Sum | ReduceOp::Bf16Sum => 1,
-        };
         let loss_carrier = Tensor::zeros([1], (kind, replica.device())).set_requires_grad(true);
         // The reducer expects the parameters in forward order, as their gradients arrive in reverse.
         let parameters = replica.model.parameters().iter().map(|p| &p.tensor);
@@ -155,7 +144,6 @@ impl Reduction {
         Ok(Self::Overlapped(Overlapped {
             reducer,
             loss_carrier,
-            divisor,
             begun: false,
             clock: WaitTimer::default(),
         }))
@@ -217,12 +205,6 @@ impl Reduction {
     }
 }
 
-fn has_training_kernels(replica: &Replica) -> bool {
-    replica.device() == Device::Cpu
-        && replica.precision() == Precision::Fp32
-        && replica.model.convolution() == Convolution::Fused
-}
-
 /// Runs forward and backward for each micro-batch, accumulating gradients. Returns the summed loss, or `None`
 /// without micro-batches.
 fn accumulate<P>(
@@ -251,13 +233,10 @@ impl Overlapped {
     ) -> Result<Rc<Tensor>, TrainError> {
         self.begun = false;
         // A CPU saves passes over memory by not zeroing the buckets. The training kernels overwrite them, and the reducer
-        // scales any other new gradient as it copies it. But it then multiplies by a reciprocal, which equals its usual
-        // division only for a power of two.
+        // copies any other new gradient into its place.
         // With several micro-batches, the new gradients would all live beside the buckets until the last one.
-        let reset = match (replica.device(), self.divisor.is_power_of_two()) {
-            (Device::Cpu, true) if micro_batches.len() == 1 => {
-                RecycledGrads::of(replica.optimizer.trained()).map(Some)
-            }
+        let reset = match (replica.device(), micro_batches) {
+            (Device::Cpu, [_]) => RecycledGrads::of(replica.optimizer.trained()).map(Some),
             _ => replica.optimizer.zero_grad().map(|()| None),
         };
         let _recycled = reset.map_err(internal)?;
@@ -266,20 +245,18 @@ impl Overlapped {
         let (last, before) = micro_batches
             .split_last()
             .ok_or_else(|| internal("a step without samples"))?;
-        // Scale the loss to get a sum.
-        let divisor = f64::from(self.divisor);
         // The reducer ignores backward passes that it was not prepared for, as under DDP's `no_sync`.
-        let earlier = accumulate(before, &mut |micro_batch| Ok(loss(micro_batch)? * divisor))?;
-        let scaled = loss(last)? * divisor;
+        let earlier = accumulate(before, &mut loss)?;
+        let last = loss(last)?;
         let value = match earlier {
-            None => scaled.detach(),
-            Some(earlier) => earlier + scaled.detach(),
+            None => last.detach(),
+            Some(earlier) => earlier + last.detach(),
         };
         // This term is zero, but its gradient with respect to the carrier is the loss.
         let carried = (&self.loss_carrier - self.loss_carrier.detach()).sum(Kind::Float) * value;
         self.begun = true;
         self.reducer
-            .backward(&(scaled + carried))
+            .backward(&(last + carried))
             .map_err(collective)?;
         Ok(Rc::new(self.loss_carrier.grad()))
     }

@@ -1,5 +1,6 @@
 //! Tests that all reduction strategies produce the same gradients.
 
+use settings::training::Convolution;
 use std::time::Duration;
 
 use c10d::{Backend, GroupOptions, ProcessGroup, Store};

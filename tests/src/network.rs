@@ -65,6 +65,31 @@ impl Network {
         self.set_link(host, "up");
     }
 
+    /// Loses all packets between two hosts without an error, as a firewall does. Each still reaches the others.
+    pub fn break_link(&self, one: usize, other: usize) {
+        // No interface has this hardware address.
+        self.set_neighbours(
+            one,
+            other,
+            "replace",
+            " lladdr 02:00:00:00:00:00 nud permanent",
+        );
+    }
+
+    pub fn mend_link(&self, one: usize, other: usize) {
+        self.set_neighbours(one, other, "delete", "");
+    }
+
+    fn set_neighbours(&self, one: usize, other: usize, verb: &str, entry: &str) {
+        for (host, peer) in [(one, other), (other, one)] {
+            let (host, peer) = (&self.hosts[host], Self::address(peer));
+            ip(&format!(
+                "-n {host} neighbour {verb} {peer} dev eth0{entry}"
+            ))
+            .expect("the host exists");
+        }
+    }
+
     fn set_link(&self, host: usize, state: &str) {
         ip(&format!("-n {} link set port{host} {state}", self.switch)).expect("the link exists");
     }

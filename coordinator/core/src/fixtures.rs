@@ -23,6 +23,7 @@ pub(crate) fn spec(workers: usize, local_ranks: u32) -> RunSpec {
         spares: 0,
         start_timeout: None,
         rejoin_timeout: Duration::from_secs(5),
+        hold_timeout: Duration::from_secs(30),
         quarantine: None,
         max_restarts: 2,
         stall_timeout: Duration::from_secs(10),

@@ -14,6 +14,7 @@ pub mod balance;
 pub mod budget;
 pub mod calibration;
 pub mod class_weights;
+pub mod connected;
 pub mod correspondence;
 pub mod early_stopping;
 pub mod known;

@@ -175,6 +175,7 @@ fn heading(entry: &JournalEntry) -> (Tone, &'static str) {
         JournalEntry::Rebalanced { .. } => (Tone::Neutral, "Rebalanced"),
         JournalEntry::Left { .. } => (Tone::Neutral, "Left"),
         JournalEntry::Stalled { .. } => (Tone::Bad, "Stalled"),
+        JournalEntry::LeftOut { .. } => (Tone::Bad, "Left out"),
         JournalEntry::Quarantined { .. } => (Tone::Bad, "Quarantined"),
         JournalEntry::WithoutP2p { .. } => (Tone::Bad, "Peer-to-peer disabled"),
         JournalEntry::StatesDiffer { .. } => (Tone::Bad, "States differ"),
@@ -243,7 +244,7 @@ fn details(entry: &JournalEntry, metric: Metric) -> String {
             text,
         } => format!("{number} {state}: {text}"),
         JournalEntry::Left { who } => format!("{who}, after draining"),
-        JournalEntry::Stalled { line, .. } => line.clone(),
+        JournalEntry::Stalled { line, .. } | JournalEntry::LeftOut { line, .. } => line.clone(),
         JournalEntry::Warning(warning) => warning.to_string(),
         JournalEntry::Quarantined {
             host,

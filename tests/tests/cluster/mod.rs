@@ -2,6 +2,7 @@
 
 pub(crate) mod admission;
 mod launcher;
+mod links;
 mod log_format;
 mod manual_workers;
 mod orchestration;

@@ -26,7 +26,7 @@ pub(crate) const EXTERNAL: &[&str] = &[
 ];
 
 /// Starts a worker on one of the network's hosts.
-fn join(run: &mut Run, network: &Network, host: usize, arguments: &[&str]) -> Child {
+pub(crate) fn join(run: &mut Run, network: &Network, host: usize, arguments: &[&str]) -> Child {
     run.join_with(|command| *command = network.on(host, command.args(arguments)))
 }
 

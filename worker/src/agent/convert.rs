@@ -1,6 +1,7 @@
 //! Converts between protobuf messages and the training thread's types, so that the thread never sees
 //! protobuf.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,10 +20,10 @@ use crate::trainer::link::{Predictions, Scanned};
 use crate::trainer::setup::{DeviceChoice, MicroBatch, Settings, Training, Transform};
 
 /// Converts a coordinator's message for the session's state machine. Returns `None` for the messages that
-/// only open the session.
+/// the agent handles itself.
 pub(super) fn message(down: Down) -> Result<Option<Message>, String> {
     Ok(Some(Message::Order(match down {
-        Down::Registered(_) | Down::Standby(_) => return Ok(None),
+        Down::Registered(_) | Down::Standby(_) | Down::CheckLinks(_) => return Ok(None),
         Down::Shutdown(shutdown) => {
             let abort = shutdown.abort;
             return Ok(Some(Message::Shutdown { abort }));
@@ -108,7 +109,7 @@ pub(super) fn failure(error: &TrainError) -> Report {
 
 /// Builds the `Scanned` messages with a worker's data set, device, retained state and warnings. A long file
 /// list is split over several messages.
-pub(super) fn scanned(scanned: Scanned, warnings: &[String]) -> Vec<Up> {
+pub(super) fn scanned(scanned: Scanned, warnings: &[String], link_address: SocketAddr) -> Vec<Up> {
     let manifest = &scanned.manifest;
     let (mut parts, mut sent) = (Vec::new(), 0);
     let files = loop {
@@ -134,6 +135,7 @@ pub(super) fn scanned(scanned: Scanned, warnings: &[String]) -> Vec<Up> {
         gpu_uuid: scanned.gpu_uuid,
         processors: Some(scanned.processors.into()),
         locality: Some(scanned.locality.into()),
+        link_address: link_address.to_string(),
         prepared: scanned.retained.prepared,
         retained: scanned.retained.retained.map(Into::into),
         best_epoch: scanned.retained.best,

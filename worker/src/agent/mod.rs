@@ -16,6 +16,7 @@ mod convert;
 pub(crate) mod health;
 mod leaving;
 mod libtorch;
+mod links;
 pub mod paths;
 mod preflight;
 mod serve;
@@ -133,7 +134,7 @@ async fn join(
             joined: session.registered.clone(),
             hold_timeout,
             store_key: prepared.store_key,
-            trainer: Trainer::start(prepared.setup, prepared.warnings, spans.clone())?,
+            trainer: Trainer::start(prepared.setup, prepared.warnings, spans.clone()).await?,
         };
         let left = run.stay(session, health, &mut asked_to_end).await;
         if let Some(spans) = spans {

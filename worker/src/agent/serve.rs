@@ -14,6 +14,7 @@ use tonic::Streaming;
 use worker_control::{Effect, Order, Session as Control, TrainError};
 
 use super::leaving::LeaveRequests;
+use super::links::{Checks, Listener};
 use super::session::{Outbox, Session, next};
 use super::transfer::Transfers;
 use super::waits::{ABORT_GRACE, AbortHandles};
@@ -37,14 +38,18 @@ pub(super) struct Trainer {
     /// The preflight warnings about this machine.
     warnings: Vec<String>,
     waits: AbortHandles,
+    listener: Listener,
 }
 
 impl Trainer {
-    pub(super) fn start(
+    pub(super) async fn start(
         setup: Setup,
         warnings: Vec<String>,
         spans: Option<Spans>,
     ) -> Result<Self, AgentError> {
+        let ip = setup.address.ip;
+        let cannot_listen = |error| AgentError::Training(format!("cannot listen on {ip}: {error}"));
+        let listener = Listener::bind(ip).await.map_err(cannot_listen)?;
         // The channel is bounded in practice, because the thread waits for step grants.
         let (link, outgoing) = mpsc::unbounded_channel();
         let (ended, end) = oneshot::channel();
@@ -65,6 +70,7 @@ impl Trainer {
             outgoing,
             end,
             warnings,
+            listener,
         })
     }
 
@@ -89,6 +95,7 @@ impl Trainer {
                 report_gpu,
             ),
             failed_gpu,
+            checks: Checks::default(),
             outbox: session.outbox,
             trainer: self,
             control,
@@ -115,6 +122,7 @@ struct Conversation<'a> {
     control: Control,
     outbox: Outbox,
     transfers: Transfers,
+    checks: Checks,
     /// The failure of the GPU, if an upload meets it before the training thread does.
     failed_gpu: mpsc::UnboundedReceiver<TrainError>,
     /// The pending `Finished` reports, one for each `Finish`. They are held back until all uploads have arrived,
@@ -147,6 +155,9 @@ impl Conversation<'_> {
                 }
                 result = &mut self.trainer.end => break result,
                 Some(error) = self.failed_gpu.recv() => break Ok(Err(error)),
+                Some(results) = self.checks.results(), if self.outbox.has_room() => {
+                    self.send(Up::LinksChecked(results));
+                }
                 settled = self.transfers.settled(), if !self.finished.is_empty() => {
                     self.finish(settled);
                 }
@@ -169,6 +180,7 @@ impl Conversation<'_> {
                 () = self.trainer.waits.aborted(), if self.trainer.waits.are_aborting() => {}
                 // After its `Shutdown` the coordinator closes the session, which is expected.
                 message = next(&mut inbound), if self.reads() => match message {
+                    Ok(Down::CheckLinks(request)) => self.checks.start(request),
                     Ok(message) => {
                         let shutdown = self.shutdown(&message);
                         match self.receive(message) {
@@ -258,7 +270,8 @@ impl Conversation<'_> {
             Outgoing::Store(_) | Outgoing::Group(_) => self.trainer.waits.keep(outgoing),
             Outgoing::Scanned(scanned) => {
                 self.trainer.waits.release();
-                let messages = convert::scanned(scanned, &self.trainer.warnings);
+                let (warnings, listener) = (&self.trainer.warnings, &self.trainer.listener);
+                let messages = convert::scanned(scanned, warnings, listener.address);
                 messages.into_iter().for_each(|message| self.send(message));
             }
             Outgoing::Preparing(done) => self.send(Up::Preparing(v1::Preparing { done })),

@@ -5,9 +5,9 @@ use std::time::Duration;
 use scoring::{Breakdown, Evaluation, Scores, Targets};
 
 use super::{
-    AllLimits, Backend, LaunchError, Location, Loss, LossCause, MemberInfo, OutageCause, Phases,
-    Position, Precision, ProcessStatus, RefusalReason, SplitNote, StallReport, StepReport,
-    StopReason, Untrained, WaitReason, WorkerId,
+    AllLimits, Backend, BrokenLink, LaunchError, Location, Loss, LossCause, MemberInfo,
+    OutageCause, Phases, Position, Precision, ProcessStatus, RefusalReason, SplitNote, StallReport,
+    StepReport, StopReason, Untrained, WaitReason, WorkerId,
 };
 use crate::balance::Rebalanced;
 use crate::calibration::Calibration;
@@ -373,6 +373,11 @@ pub enum Fact {
         losses: u32,
         /// The time window in which the losses occurred. Each loss counts for this long.
         within: Duration,
+    },
+    /// A member gets no rank while this link between it and a rank is broken.
+    LeftOut {
+        member: MemberInfo,
+        link: Box<BrokenLink>,
     },
     /// The optimizer has skipped steps of an epoch, because their gradients overflowed in fp16.
     StepsSkipped {

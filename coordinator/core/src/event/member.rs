@@ -1,5 +1,7 @@
 //! Descriptions of a run's members for messages: their identity, their progress, and why they were lost.
 
+use core::net::{IpAddr, SocketAddr};
+
 use super::{Activity, FailureKind, Position, RefusalReason, WorkerId};
 
 /// The identity of a member of the run, as shown in the logs, the journal and the live page.
@@ -12,6 +14,19 @@ pub struct MemberInfo {
     pub rank: Option<u32>,
     /// The local rank given by the launcher, or `None` for a worker that was started externally.
     pub local_rank: Option<u32>,
+}
+
+/// A connection that one member cannot open to another.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{from} ({source_ip}) cannot connect to {to} ({destination}); workers must reach each other on all TCP ports, \
+     so check the firewalls and --advertise"
+)]
+pub struct BrokenLink {
+    pub from: MemberInfo,
+    pub source_ip: IpAddr,
+    pub to: MemberInfo,
+    pub destination: SocketAddr,
 }
 
 /// The stage of the run that a member was in when it was lost or failed.
@@ -124,6 +139,8 @@ pub enum Loss {
         location: Location,
         cause: LossCause,
     },
+    #[error(transparent)]
+    Link(BrokenLink),
     #[error("{member}: {reason}")]
     Expelled {
         member: MemberInfo,
@@ -160,6 +177,7 @@ impl Loss {
     pub fn local_rank(&self) -> Option<u32> {
         match self {
             Self::Member { member, .. } | Self::Expelled { member, .. } => member.local_rank,
+            Self::Link(_) => None,
             Self::ExitedEarly { local_rank, .. }
             | Self::Exited { local_rank, .. }
             | Self::LaunchFailed { local_rank, .. } => Some(*local_rank),
@@ -171,7 +189,7 @@ impl Loss {
         match self {
             Self::Member { cause, .. } => matches!(cause, LossCause::ProcessExited(_)),
             Self::ExitedEarly { .. } | Self::Exited { .. } => true,
-            Self::Expelled { .. } | Self::LaunchFailed { .. } => false,
+            Self::Link(_) | Self::Expelled { .. } | Self::LaunchFailed { .. } => false,
         }
     }
 }

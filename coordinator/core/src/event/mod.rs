@@ -10,13 +10,14 @@ mod split_note;
 mod warnings;
 mod work;
 
+use core::net::SocketAddr;
 use std::time::Duration;
 
 pub use difference::Difference;
 pub use fact::{BadFile, Fact, FinishedEpoch, Obstacle, P2pCause, Ranked, Span, TestFigures};
 pub use member::{
-    LaunchError, Location, Loss, LossCause, MemberInfo, OutageCause, ProcessStatus, StallReport,
-    WaitingRanks,
+    BrokenLink, LaunchError, Location, Loss, LossCause, MemberInfo, OutageCause, ProcessStatus,
+    StallReport, WaitingRanks,
 };
 pub use protocol::{
     Activity, Assignment, Backend, Checksum, DataFile, Decoded, EarlierScore, EpochPlan,
@@ -66,6 +67,11 @@ pub enum Event {
         worker: WorkerId,
         generation: u64,
         address: String,
+    },
+    /// A worker tells, for some of the peers of a [`Command::CheckLinks`], whether it has reached them.
+    LinksChecked {
+        worker: WorkerId,
+        reached: Vec<(WorkerId, bool)>,
     },
     /// The best weights, from this epoch, have been durably written to the run directory.
     BestStored { epoch: u32 },
@@ -143,6 +149,8 @@ pub enum Command {
         /// Whether the run can have more than one rank.
         has_peers: bool,
     },
+    /// Try to connect to these peers.
+    CheckLinks(Vec<(WorkerId, SocketAddr)>),
     /// Join the process group of a generation.
     Assign(Assignment),
     /// Train and validate the rank's shard of an epoch.
@@ -188,6 +196,8 @@ pub struct Scan {
     /// The CPUs that the worker may use.
     pub processors: Processors,
     pub locality: Locality,
+    /// The address at which peers can check that they reach the worker.
+    pub link_address: Option<SocketAddr>,
     /// The id of the worker's image cache, which the workers of one launcher share.
     pub cache: u64,
     /// The state that a rejoining worker still holds in memory.

@@ -15,6 +15,9 @@ pub enum WaitReason {
     /// A resumed run needs `missing` workers, at least 1, because those that joined have different files.
     #[error("{} with the files that the run was started with", count(*.missing, "worker"))]
     SameFiles { missing: usize },
+    /// Some members have yet to say whether they reach each other.
+    #[error("the workers to check their links")]
+    Links,
     /// A surviving member has not left the aborted generation yet.
     #[error("{member} to leave the former process group")]
     Abort { member: MemberInfo },
@@ -40,6 +43,11 @@ pub enum RefusalReason {
         /// The time window in which the losses occurred.
         within: Duration,
     },
+    #[error(
+        "every process group with it broke before its first step, although other workers have trained; check its log, \
+         and its network, including the MTU"
+    )]
+    BreaksGroups,
     #[error("local rank {local_rank} is taken by {holder}")]
     LocalRankTaken { local_rank: u32, holder: WorkerId },
     /// The worker claims a local rank, but the launcher did not start its process.

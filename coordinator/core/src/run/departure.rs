@@ -3,9 +3,13 @@
 use super::parts::{Exit, Member, REJOIN_GRACE, Readiness};
 use super::{Phase, Quarantine, Run, Scope};
 use crate::event::{
-    DataError, EnvironmentError, Fact, FailureKind, Location, Loss, LossCause, MemberInfo,
+    DataError, EnvironmentError, Fact, FailureKind, Location, Loss, LossCause, MemberInfo, Now,
     OutageCause, Position, RunError, SaveState, ShutdownReason, WorkerId,
 };
+
+/// A session that breaks after this long without a heartbeat was cut off, and its worker may well be alive. That of a
+/// worker that has died is closed at once.
+const CUT_OFF_SILENCE: Now = Now::from_secs(3);
 
 /// Whether and when a lost worker is replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,10 +28,12 @@ impl Run {
         let Some(member) = self.members.get(worker) else {
             return;
         };
-        let others_can = self.stepped || self.initialized && !member.is_assigned();
+        let is_dispensable = self.is_dispensable(worker);
+        let others_can =
+            self.stepped || is_dispensable || self.initialized && !member.is_assigned();
         let (member, local_rank) = (member.info(worker), member.local_rank);
         let reported = |message| LossCause::Reported { kind, message };
-        let is_candidate = self.spec.scope == Scope::Candidate;
+        let is_candidate = self.spec.scope == Scope::Candidate && !is_dispensable;
         match kind {
             FailureKind::OutOfMemory if is_candidate => {
                 self.fail(EnvironmentError::OutOfMemory(message).into())
@@ -48,7 +54,9 @@ impl Run {
                 self.on_broken_group(worker, reported(message));
             }
             // A worker with an internal error is replaced, like a worker that died.
-            FailureKind::Internal if self.initialized => self.evict(worker, reported(message)),
+            FailureKind::Internal if self.initialized || is_dispensable => {
+                self.evict(worker, reported(message))
+            }
             FailureKind::Internal => self.fail(RunError::WorkerDefect { member, message }),
             // Training has already used a GPU, so the fault may be temporary: retry later.
             FailureKind::Device if self.initialized => {
@@ -84,6 +92,14 @@ impl Run {
         let Some(member) = self.members.remove(worker) else {
             return;
         };
+        let is_silent = |heard| self.now >= heard + CUT_OFF_SILENCE;
+        if cause == LossCause::SessionBroke
+            && member.local_rank.is_none()
+            && member.heard.is_some_and(is_silent)
+        {
+            self.failures.reconnects_until = self.now + self.spec.hold_timeout;
+        }
+        self.links.forget(worker);
         self.report_loss(&member, worker, location, cause);
         self.checkpoints.awaited.forget_worker(worker);
         self.best_weights.awaited.forget_worker(worker);
@@ -109,7 +125,8 @@ impl Run {
 
     /// Returns whether enough members are available to fill every rank, because spares replace the lost ones.
     fn is_full(&self) -> bool {
-        self.members.filter(Member::is_available).count() >= self.spec.max_workers
+        let can_train = |member: &Member| member.is_available() && !member.is_left_out;
+        self.members.filter(can_train).count() >= self.spec.max_workers
     }
 
     fn report_loss(&mut self, lost: &Member, worker: WorkerId, at: Location, cause: LossCause) {
@@ -214,7 +231,11 @@ impl Run {
         if let Some(outage) = &mut self.outage {
             outage.broke_by(loss);
         }
+        self.suspect_newcomers();
         self.abort_generation(0);
+        if let Phase::Assembling(assembling) = &mut self.phase {
+            assembling.doubts_links = true;
+        }
     }
 
     pub(super) fn on_draining(&mut self, worker: WorkerId) {

@@ -79,7 +79,9 @@ impl Run {
         }
         // Places are reserved for local workers, even if they join later.
         let limit = self.spec.max_workers + self.spec.spares;
-        if self.members.len() + self.vacant_local_ranks() >= limit {
+        // Workers that are left out do not keep their replacements out.
+        let left_out = self.members.filter(|member| member.is_left_out).count();
+        if self.members.len() - left_out.min(limit) + self.vacant_local_ranks() >= limit {
             return Err(RefusalReason::RunFull { limit });
         }
         Ok(())
@@ -106,7 +108,11 @@ impl Run {
                 let decides = self.dataset.split().is_none() && (!self.resumed || is_local);
                 return match reason {
                     RefusalReason::Data(error) if decides => self.fail(error.into()),
-                    RefusalReason::Environment(error) if decides => self.fail(error.into()),
+                    RefusalReason::Environment(error)
+                        if decides && !self.is_dispensable(worker) =>
+                    {
+                        self.fail(error.into())
+                    }
                     // The run can continue without this worker, and a restart would give the same result.
                     reason => self.expel(worker, reason),
                 };
@@ -137,6 +143,7 @@ impl Run {
                 Readiness::Scanned
             };
             member.retained = state.retained;
+            member.has_trained = state.retained.is_some();
             member.best = state.best;
             member.scan = Some(scan);
             let decodes = match self.phase {
@@ -148,6 +155,7 @@ impl Run {
                 self.order_decoding(worker, self.left_to_decode(worker));
             }
         }
+        self.check_links(|id| id == worker);
     }
 
     /// Removes a member that cannot train. The run continues without it, or waits for other workers.
@@ -160,6 +168,8 @@ impl Run {
                 reason: reason.clone(),
             });
             self.local_workers.close(member.local_rank);
+            self.links.forget(worker);
+            self.checkpoints.awaited.forget_worker(worker);
             self.refuse(info, reason);
         }
         if has_other_files && self.waits_for_workers() {

@@ -26,10 +26,12 @@ mod durability;
 mod epoch;
 mod finish;
 mod launch;
+mod links;
 mod membership;
 mod parts;
 mod peer_to_peer;
 mod phase;
+mod ranks;
 mod regroup;
 mod rendezvous;
 mod resume;
@@ -50,8 +52,8 @@ use std::time::Duration;
 
 pub use durability::MAX_UNSAVED_EPOCHS;
 use parts::{
-    BestWeights, Checkpoints, Dataset, Failures, History, Hosts, Ledger, LocalWorkers, Members,
-    Outage, PeerToPeer,
+    BestWeights, Checkpoints, Dataset, Failures, History, Hosts, Ledger, Links, LocalWorkers,
+    Members, Outage, PeerToPeer,
 };
 pub use parts::{Files, Limits, Sets, SplitPaths};
 use phase::{Pause, Phase};
@@ -92,6 +94,7 @@ pub struct Run {
     short_since: Option<Now>,
     failures: Failures,
     hosts: Hosts,
+    links: Links,
     /// The obstacles between GPUs that the run has warned of.
     obstacles: BTreeSet<Obstacle>,
     peer_to_peer: PeerToPeer,
@@ -142,6 +145,7 @@ impl Run {
             short_since: None,
             failures: Failures::default(),
             hosts: Hosts::new(spec.quarantine),
+            links: Links::default(),
             obstacles: BTreeSet::new(),
             peer_to_peer: PeerToPeer::default(),
             limits: Limits::new(spec.stall_timeout, spec.grace),
@@ -289,6 +293,7 @@ impl Run {
                 generation,
                 address,
             } => self.on_store_listening(worker, generation, &address),
+            Event::LinksChecked { worker, reached } => self.on_links_checked(worker, reached),
             Event::Reported(worker, report) => self.on_report(worker, report),
             Event::Heartbeat { worker, heartbeat } => self.on_heartbeat(worker, heartbeat),
             Event::Draining { worker } => self.on_draining(worker),
@@ -323,6 +328,7 @@ impl Run {
     /// Starts missing local workers and checks all timeouts.
     fn on_tick(&mut self) {
         self.launch_missing();
+        self.recheck_links();
         self.evict_unresponsive();
         self.find_stall();
         self.end_at_deadline();
@@ -380,6 +386,11 @@ impl Run {
 
     /// Records a completed step or trial, which shows that the workers and their connections work.
     fn mark_stepped(&mut self) {
+        if !self.generation_stepped {
+            for member in self.members.values_mut().filter(|m| m.is_assigned()) {
+                (member.has_trained, member.strikes) = (true, 0);
+            }
+        }
         self.stepped = true;
         self.generation_stepped = true;
         self.failures.reset_group_failures();

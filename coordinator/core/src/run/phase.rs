@@ -50,6 +50,8 @@ pub(super) struct Assembling {
     pub(super) since: Now,
     /// The number of lost external workers that may still be restarted.
     pub(super) absent: usize,
+    /// Whether the group broke by itself, so that the links are to be checked once all ranks have left it.
+    pub(super) doubts_links: bool,
     /// The state of the search for a checkpoint to continue from.
     pub(super) checkpoint: CheckpointLookup,
     /// The last reason for waiting that was reported to the observers.

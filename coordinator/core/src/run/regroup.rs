@@ -1,4 +1,4 @@
-//! The transition between two generations: chooses the next members, and the state that they continue from.
+//! The transition between two generations: waits for the next members, and chooses the state that they continue from.
 
 use std::cmp::Reverse;
 
@@ -6,7 +6,8 @@ use super::parts::{Member, Outage, Readiness};
 use super::phase::{Assembling, CheckpointLookup, Pause, Phase};
 use super::{Run, Work};
 use crate::event::{
-    Action, Command, Fact, LossCause, Origin, OutageCause, Position, RunError, WaitReason, WorkerId,
+    Action, Command, Fact, Loss, LossCause, Origin, OutageCause, Position, RunError, WaitReason,
+    WorkerId,
 };
 
 /// Whether the next generation can be formed.
@@ -40,6 +41,7 @@ impl Run {
         self.phase = Phase::Assembling(Assembling {
             since: self.now,
             absent,
+            doubts_links: false,
             checkpoint: CheckpointLookup::NotYet,
             waiting: None,
         });
@@ -80,6 +82,12 @@ impl Run {
 
     /// Forms the next generation or ends the run, once all members have left the previous generation.
     pub(super) fn assemble(&mut self) {
+        if self.members.world_size() == 0
+            && let Phase::Assembling(assembling) = &mut self.phase
+            && std::mem::take(&mut assembling.doubts_links)
+        {
+            self.check_links(|_| true);
+        }
         let Phase::Assembling(assembling) = &self.phase else {
             return;
         };
@@ -104,6 +112,9 @@ impl Run {
             return Assembled::NotYet(WaitReason::Drain { member });
         }
         let ready = self.next_ranks();
+        if ready.len() < self.spec.max_workers && self.checks_links() {
+            return Assembled::NotYet(WaitReason::Links);
+        }
         let since = self.now.saturating_sub(assembling.since);
         let restarting = self.peer_to_peer.restarting(self.now);
         let waited = since >= self.spec.rejoin_timeout && !self.awoke_lately() && restarting == 0;
@@ -116,48 +127,21 @@ impl Run {
         };
         let starting = self.vacant_local_ranks() + restarting;
         let coming = starting + self.members.values().filter(behind).count();
-        let missing = assembling.absent + coming;
+        let missing = assembling.absent + coming + usize::from(self.expects_a_link_to_return());
         let enough = ready.len() >= self.spec.min_workers;
-        let complete = missing == 0 || waited || ready.len() == self.spec.max_workers;
+        // Workers beyond `--workers` are welcome, but not waited for.
+        let suffices = self.stepped && ready.len() >= self.spec.workers && restarting == 0;
+        let complete = missing == 0 || waited || suffices || ready.len() == self.spec.max_workers;
         if enough && complete && !self.awaits_newer_state(&ready) {
             return Assembled::Ready(ready);
         }
         let others_start = missing > 0 || !self.local_workers.are_launched();
-        if !enough && coming == 0 && (waited || !others_start) {
+        let may_reconnect = self.now < self.failures.reconnects_until;
+        if !enough && coming == 0 && !may_reconnect && (waited || !others_start) {
             return Assembled::TooFew;
         }
         let missing = missing.max(self.spec.min_workers.saturating_sub(ready.len()));
         Assembled::NotYet(WaitReason::Workers { missing })
-    }
-
-    /// Returns the workers of the next generation, preferring the most advanced retained state, then the fastest
-    /// machine, then the order of the ranks. The other workers become spares.
-    pub(super) fn next_ranks(&self) -> Vec<WorkerId> {
-        let mut ready = Vec::from_iter(
-            self.members
-                .iter()
-                .filter(|(_, member)| member.readiness == Readiness::Ready),
-        );
-        ready.sort_unstable_by_key(|(id, member)| {
-            let state = member.retained.and_then(|at| self.restart_of(at));
-            (
-                Reverse(state),
-                member.address() != self.timer.fastest_machine,
-                member.place(),
-                *id,
-            )
-        });
-        if self.spec.exchange.stays_on_one_machine {
-            let first = ready.first().map_or("", |(_, member)| member.address());
-            let (beside, others): (Vec<_>, Vec<_>) = ready
-                .iter()
-                .partition(|(_, member)| member.address() == first);
-            // Other machines only fill up to `min_workers`.
-            let size = beside.len().max(self.spec.min_workers);
-            ready = beside.into_iter().chain(others).take(size).collect();
-        }
-        ready.truncate(self.spec.max_workers);
-        ready.into_iter().map(|(id, _)| id).collect()
     }
 
     /// Returns whether a worker that is still decoding, as after a resume, retains a more advanced state than
@@ -182,10 +166,17 @@ impl Run {
     }
 
     pub(super) fn too_few(&mut self) {
+        let (ready, last) = match self.broken_link() {
+            Some(link) => (self.next_ranks().len(), Some(Loss::Link(link))),
+            None => {
+                let ready = self.members.filter(Member::is_available).count();
+                (ready, self.failures.last.clone())
+            }
+        };
         self.fail(RunError::TooFewWorkers {
-            ready: self.members.filter(Member::is_available).count(),
+            ready,
             required: self.spec.min_workers,
-            last: self.failures.last.clone().map(Box::new),
+            last: last.map(Box::new),
         });
     }
 
@@ -195,7 +186,7 @@ impl Run {
         if let Some(reason) = self.history.end().filter(|_| !self.best_is_missing()) {
             return self.become_finishing(reason);
         }
-        if self.restart_without_p2p(ready) {
+        if self.restart_without_p2p(ready) || self.expel_suspect() {
             return;
         }
         let retained = self.furthest_retained(ready);

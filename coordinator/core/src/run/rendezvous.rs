@@ -35,6 +35,7 @@ impl Run {
         }
         // This precedes the rendezvous, because an obstacle can make it fail.
         self.report_obstacles();
+        self.report_left_out();
         self.generation_stepped = false;
         let ranks = self.members.assigned().map(|(id, member, _)| (id, member));
         self.peer_to_peer.begin(ranks);

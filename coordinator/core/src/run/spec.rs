@@ -79,6 +79,8 @@ pub struct RunSpec {
     pub start_timeout: Option<Duration>,
     /// The time to wait for a lost worker's replacement before training continues with fewer workers.
     pub rejoin_timeout: Duration,
+    /// The time for which a worker that has lost the coordinator tries to reconnect.
+    pub hold_timeout: Duration,
     /// The rule for quarantining hosts, or `None` to disable it.
     pub quarantine: Option<Quarantine>,
     /// The maximum number of consecutive restarts of a local worker that completes no step.

@@ -23,8 +23,11 @@ impl Run {
         let at = |heartbeat: &Heartbeat| (heartbeat.generation, heartbeat.position);
         // Such a heartbeat comes from a previous coordinator's group with the same generation number.
         let from_before = heartbeat.position > Position::start_of(self.position.epoch + 1);
-        if let Some(member) = self.members.get_mut(worker)
-            && !(from_before && member.is_assigned())
+        let Some(member) = self.members.get_mut(worker) else {
+            return;
+        };
+        member.heard = Some(self.now);
+        if !(from_before && member.is_assigned())
             // A heartbeat that arrives out of order is stale.
             && member.heartbeat.is_none_or(|(_, last)| at(&last) <= at(&heartbeat))
         {

@@ -182,18 +182,7 @@ impl Run {
     /// Returns whether the membership must change: a rank is draining, or a ready worker fits into the
     /// generation.
     fn has_other_members(&self) -> bool {
-        let has_room = self.members.world_size() < self.spec.max_workers;
-        let is_waiting = |member: &Member| !member.is_assigned() && member.is_available();
-        let is_wanted = || {
-            !self.spec.exchange.stays_on_one_machine
-                || self
-                    .next_ranks()
-                    .into_iter()
-                    .filter_map(|id| self.members.get(id))
-                    .any(is_waiting)
-        };
-        self.members.draining_ranks() > 0
-            || has_room && self.members.values().any(is_waiting) && is_wanted()
+        self.members.draining_ranks() > 0 || self.has_better_ranks()
     }
 
     /// Handles the progress of fitting the head, `done` batches so far. Fitting can take minutes and produces

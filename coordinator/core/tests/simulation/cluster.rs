@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
-use coordinator_core::event::{Event, TestFigures};
+use coordinator_core::event::{Event, TestFigures, WorkerId};
 use coordinator_core::{Command, Outcome};
 use protocol::SplitMix64;
 
@@ -11,6 +11,7 @@ use super::disk::{Disk, Jobs, Writer};
 use super::driver::Coordinator;
 use super::invariants::Invariants;
 use super::lineage::State;
+use super::links::BrokenLink;
 use super::network::Session;
 use super::process::{Kind, Process};
 use super::ring::{Backend, Ring};
@@ -39,6 +40,9 @@ pub(super) enum Item {
     Local(u32, Event),
     Wake(usize, u64),
     Heartbeat(usize),
+    Break(BrokenLink),
+    /// The worker of a session has found out whether it reaches this peer.
+    Checked(usize, WorkerId, bool),
     /// A process times out while it reconnects, or while it waits to be released from a drain.
     Expire(usize, u64),
     Begin,
@@ -101,6 +105,9 @@ pub(super) struct Cluster {
     pub(super) sessions: Vec<Session>,
     pub(super) backend: Backend,
     pub(super) rings: Vec<Ring>,
+    pub(super) broken_links: Vec<BrokenLink>,
+    /// The world size of each group that has formed.
+    pub(super) groups: Vec<usize>,
     pub(super) caches: BTreeMap<u64, BTreeSet<u32>>,
     /// The time until which the GPU of each local rank is unusable.
     pub(super) resetting: BTreeMap<u32, u64>,
@@ -145,6 +152,8 @@ impl Cluster {
             sessions: Vec::new(),
             backend: [Backend::Gloo, Backend::Nccl][SplitMix64::keyed(&[seed]).below(2) as usize],
             rings: Vec::new(),
+            broken_links: Vec::new(),
+            groups: Vec::new(),
             caches: BTreeMap::new(),
             resetting: BTreeMap::new(),
             invariants: Invariants::default(),
@@ -172,6 +181,7 @@ impl Cluster {
             self.log(|| "all processes are killed, and the run is resumed".to_owned());
             self.power_off();
             self.resetting.clear();
+            self.broken_links.clear();
             self.begin();
             self.play_on();
             let invariant = "a resumed run without faults is completed";
@@ -220,9 +230,10 @@ impl Cluster {
     pub(super) fn dispatch(&mut self, item: Item) {
         let addressee = match &item {
             Item::Connect(pid) | Item::Wake(pid, _) | Item::Expire(pid, _) => Some(*pid),
-            Item::Down(sid, _) | Item::Broken(sid) | Item::Heartbeat(sid) => {
-                Some(self.sessions[*sid].pid)
-            }
+            Item::Down(sid, _)
+            | Item::Broken(sid)
+            | Item::Heartbeat(sid)
+            | Item::Checked(sid, ..) => Some(self.sessions[*sid].pid),
             _ => None,
         };
         let frozen = addressee.and_then(|pid| self.processes[pid].frozen);
@@ -256,6 +267,8 @@ impl Cluster {
             Item::Wake(pid, token) if self.processes[pid].awaits(token) => self.wake(pid),
             Item::Tick(_) | Item::Local(..) | Item::Wake(..) => {}
             Item::Heartbeat(sid) => self.heartbeat(sid),
+            Item::Break(link) => self.break_link(link),
+            Item::Checked(sid, peer, works) => self.report_link(sid, peer, works),
             Item::Expire(pid, token) => self.expire(pid, token),
             Item::Begin => self.begin(),
             Item::Awake(incarnation, stopped) => self.wake_coordinator(incarnation, stopped),

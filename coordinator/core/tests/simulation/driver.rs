@@ -261,6 +261,8 @@ impl Cluster {
             Fact::Lost { .. } => self.count("workers lost"),
             Fact::Left { .. } => self.count("workers left"),
             Fact::Refused { .. } => self.count("workers refused"),
+            Fact::LeftOut { .. } => self.count("workers left out"),
+            Fact::GroupFormed { ranks, .. } => self.groups.push(ranks.len()),
             Fact::Stalled(_) => self.count("stalls reported"),
             Fact::StatesDiffer { .. } => self.count("states that differed"),
             Fact::HostQuarantined { .. } => self.count("hosts quarantined"),

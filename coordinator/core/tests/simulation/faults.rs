@@ -7,13 +7,14 @@ use coordinator_core::event::{
 
 use super::cluster::{Cluster, Item};
 use super::fixtures::correct_chunk;
+use super::links::BrokenLink;
 use super::process::{Doing, Kind, Process};
 
 impl Cluster {
     pub(super) fn inject(&mut self) {
         self.last_fault = self.now;
         self.count("faults");
-        match self.between(0, 25) {
+        match self.between(0, 27) {
             0..5 => self.kill(1),
             5 => {
                 let count = self.between(2, 3);
@@ -46,6 +47,13 @@ impl Cluster {
             22 => self.break_gpu(),
             23 => self.flip_bit(),
             24 => self.break_group(),
+            25..27 if self.scenario.machines > 1 => {
+                let machines = self.two_machines();
+                let until =
+                    [self.now + self.between(500, 20_000), u64::MAX][self.between(0, 1) as usize];
+                self.break_link(BrokenLink { machines, until });
+            }
+            25..27 => self.break_session(),
             _ => {
                 let stopped = self.between(1_000, 20_000);
                 self.stop_coordinator_for(stopped);
@@ -266,6 +274,7 @@ impl Cluster {
             event,
             Event::Reported(_, Report::Failed { .. } | Report::Prepared(_))
                 | Event::Draining { .. }
+                | Event::LinksChecked { .. }
         );
         if !unidentified {
             self.record.push(event.clone());

@@ -13,7 +13,7 @@ use worker_control::Order;
 
 use super::cluster::Cluster;
 use super::lineage::{Reference, State, losses};
-use super::process::Doing;
+use super::process::{Doing, Process};
 
 /// The history that the invariants depend on.
 #[derive(Default)]
@@ -246,7 +246,12 @@ impl Cluster {
         });
         let whole = |epoch| self.scenario.reference.end_of(epoch);
         let usable = |at: &Position| missing.is_none_or(|best| *at <= whole(best.epoch));
-        let retained = workers.iter().filter_map(|process| {
+        // The state of a worker that is left out is beyond reach.
+        let is_linked = |process: &&&Process| {
+            let session = process.session.map(|sid| &self.sessions[sid]);
+            session.is_some_and(|session| !self.has_lost_a_link(session.pid))
+        };
+        let retained = workers.iter().filter(is_linked).filter_map(|process| {
             let at = process.control.retained().retained?;
             let is_over = missing.is_none() && at.epoch <= known && at.completed == steps;
             let next = Position::start_of(at.epoch + 1);

@@ -1,7 +1,7 @@
 //! A deterministic simulation of a cluster in virtual time, in which each seed gives one schedule of faults.
 //! The coordinator's `Run` and the workers' `worker_control` are the production code. The network with its
 //! conversions and transfers, the disk, the collectives and the arithmetic are simulated. Workers die, hang,
-//! join late and drain; sessions break; the coordinator is killed and resumed; old messages are
+//! join late and drain; sessions and links break; the coordinator is killed and resumed; old messages are
 //! redelivered; and writes and uploads may take longer than an epoch. After every event, the invariants in
 //! [`invariants`] and [`outcomes`] must hold. Nothing outside the coordinator repairs a hang.
 //!
@@ -27,6 +27,7 @@ mod faults;
 mod fixtures;
 mod invariants;
 mod lineage;
+mod links;
 mod network;
 mod outcomes;
 mod plan;
@@ -45,14 +46,15 @@ use std::time::Duration;
 // `fixtures` names these modules as it does inside the library.
 use coordinator_core::{budget, early_stopping, event, run, schedule, split};
 
-use cluster::{Cluster, Pause, Target};
+use cluster::{Cluster, Item, Pause, Target};
+use links::BrokenLink;
 use ring::Backend;
 use scenario::Scenario;
 
 /// The default number of schedules, which every change must pass.
 const SCHEDULES: u64 = 10_000;
 /// The situations that the schedules must cover, since the invariants hold trivially without faults.
-const CONTAINED: [&str; 38] = [
+const CONTAINED: [&str; 40] = [
     "faults",
     "threads that hang in the scan",
     "threads that hang in decoding",
@@ -63,6 +65,8 @@ const CONTAINED: [&str; 38] = [
     "workers lost",
     "workers left",
     "workers refused",
+    "links that broke",
+    "workers left out",
     "stalls reported",
     "collectives that ended with wrong data",
     "states that differed",
@@ -210,6 +214,40 @@ fn a_pause_beyond_the_timeouts_loses_no_result() {
         let total = play_with_pauses(target, 40, 30);
         assert!(total["workers that joined the test"] > 10, "{total:?}");
     }
+}
+
+/// Each worker has a machine, and random links break for good, before the start or during the run.
+#[test]
+fn the_largest_group_that_is_connected_completes_the_run() {
+    let mut smaller_groups = 0;
+    for seed in 0..1_000 {
+        let mut scenario = Scenario::new(seed, true);
+        let (workers, spec) = (2 + seed as usize % 5, &mut scenario.spec);
+        if spec.global_batch < workers || spec.budget.time.is_some() {
+            continue;
+        }
+        (spec.workers, spec.max_workers) = (workers, workers);
+        (spec.min_workers, spec.spares, spec.local_ranks) = (1, 0, 0);
+        spec.exchange.stays_on_one_machine = false;
+        spec.stall_timeout = Duration::from_secs(60);
+        scenario.machines = workers;
+        let mut cluster = Cluster::of(seed, scenario, false);
+        let broken_at = [0, cluster.between(2_000, 6_000)][seed as usize % 2];
+        for _ in 0..cluster.between(1, 4) {
+            let machines = cluster.two_machines();
+            let until = u64::MAX;
+            cluster.at(broken_at, Item::Break(BrokenLink { machines, until }));
+        }
+        cluster.play();
+        assert_eq!(cluster.incarnations, 1, "seed {seed}");
+        assert_eq!(cluster.tally.get("workers lost"), None, "seed {seed}");
+        let largest = cluster.largest_group(&Vec::from_iter(0..workers));
+        for size in cluster.groups.iter().filter(|size| **size < workers) {
+            assert_eq!(*size, largest, "seed {seed}: {:?}", cluster.broken_links);
+            smaller_groups += 1;
+        }
+    }
+    assert!(smaller_groups > 300, "{smaller_groups}");
 }
 
 /// Prints the schedule of `SIMULATION_SEED`, event by event.

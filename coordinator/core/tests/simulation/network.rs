@@ -159,6 +159,9 @@ impl Cluster {
             self.after(1_000, Item::Heartbeat(sid));
             return self.notify(pid);
         }
+        if let Command::CheckLinks(peers) = command {
+            return self.check_links(sid, peers);
+        }
         let (Some(link), Some(message)) = (&mut process.link, wire::message(command)) else {
             return;
         };

@@ -176,10 +176,17 @@ impl Cluster {
                         && process.session.is_some_and(|sid| self.sessions[sid].scanned)
                         && process.frozen.is_none_or(|until| until < self.now)
                 });
-                let enough = there.count() >= spec.min_workers;
+                // The coordinator may not know yet that a link works again.
+                let there = Vec::from_iter(there);
+                let has_mended = self
+                    .broken_links
+                    .iter()
+                    .any(|link| link.until <= self.now && self.now < link.until + 10_000);
+                let enough = self.largest_group(&there) >= spec.min_workers && !has_mended;
                 !enough
                     && !restartable
                     && (invariants.early_crash
+                        || !self.broken_links.is_empty()
                         || invariants.losses + invariants.left + invariants.extra_clients > 0)
                     || invariants.misconfigured
             }

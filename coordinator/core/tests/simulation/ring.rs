@@ -93,8 +93,10 @@ impl Cluster {
             return;
         };
         self.processes[pid].waits_for = self.processes[pid].waits_for.map(|n| n + 1).or(Some(1));
+        if self.rings[at].members.insert(rank, pid).is_none() {
+            self.break_if_disconnected(at);
+        }
         let ring = &mut self.rings[at];
-        ring.members.insert(rank, pid);
         if ring.broken {
             return self.notice_break(pid);
         }
@@ -178,6 +180,13 @@ impl Cluster {
         };
         let has_waiting_peer = self.rings[at].entered.keys().any(|peer| *peer != rank);
         has_waiting_peer && !process.inbox.is_cancelled() && self.one_in(2)
+    }
+
+    pub(super) fn break_if_disconnected(&mut self, at: usize) {
+        let pids = || self.rings[at].members.values();
+        if !pids().all(|from| pids().all(|to| self.reaches(*from, *to))) {
+            self.break_ring(at);
+        }
     }
 
     /// Breaks a process group, as the loss of a rank or of its connections does.

@@ -32,6 +32,7 @@ impl Cluster {
                 address: "a".repeat(pid % self.scenario.machines),
                 ..Locality::default()
             },
+            link_address: Some(self.link_address(pid)),
             ..Scan::default()
         });
         if self.processes[pid].link.is_some() {

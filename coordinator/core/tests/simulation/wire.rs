@@ -5,10 +5,10 @@ use std::sync::Arc;
 use coordinator_core::Command;
 use worker_control::{self as worker, Message, Order};
 
-/// Converts a command into the worker's message. Returns `None` for `Registered`.
+/// Converts a command into the worker's message. Returns `None` for those that the agent handles itself.
 pub(super) fn message(command: Command) -> Option<Message> {
     Some(Message::Order(match command {
-        Command::Registered => return None,
+        Command::Registered | Command::CheckLinks(_) => return None,
         Command::Shutdown { abort, .. } => return Some(Message::Shutdown { abort }),
         Command::Grant(grant) => return Some(Message::Grant(grant)),
         Command::Prepare {

@@ -148,6 +148,7 @@ pub fn run_spec(config: &RunConfig) -> RunSpec {
         spares: config.spares,
         start_timeout: config.start_timeout,
         rejoin_timeout: config.rejoin_timeout,
+        hold_timeout: config.hold_timeout,
         quarantine: config.quarantine,
         max_restarts: config.max_restarts,
         stall_timeout: config.stall_timeout,

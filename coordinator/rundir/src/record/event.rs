@@ -136,6 +136,13 @@ pub enum JournalEntry {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         worker: Option<u64>,
     },
+    /// The `worker` gets no rank while the link from the address `from` to the address `to` is broken.
+    LeftOut {
+        worker: u64,
+        from: String,
+        to: String,
+        line: String,
+    },
     #[serde(alias = "shut_out")]
     Quarantined {
         host: String,
@@ -245,6 +252,12 @@ impl JournalEntry {
                 position: *position,
                 who: members.iter().map(ToString::to_string).collect(),
                 agreeing: *agreeing,
+            },
+            Fact::LeftOut { member, link } => Self::LeftOut {
+                worker: member.worker.0,
+                from: link.source_ip.to_string(),
+                to: link.destination.to_string(),
+                line: format!("{member}, until its link works: {link}"),
             },
             Fact::Stalled(report) => Self::Stalled {
                 line: report.to_string(),

@@ -17,6 +17,8 @@ const MAX_MESSAGE: usize = 64 << 10;
 const MAX_PREDICTION_BYTES: usize = 5 << 30;
 /// The maximum number of CPUs in a report, which is the most that Linux can be configured for.
 const MAX_PROCESSORS: usize = 8192;
+/// The maximum number of links in a report, which is far more than a run has workers.
+const MAX_PEERS: usize = 1 << 14;
 
 pub fn register(first: Option<v1::WorkerMessage>) -> Result<v1::Register, Status> {
     let Some(Up::Register(register)) = first.and_then(|first| first.message) else {
@@ -72,6 +74,7 @@ pub fn message(message: v1::WorkerMessage, objective: Objective) -> Result<Up, S
                 )));
             }
         }
+        Up::LinksChecked(m) => count("LinksChecked.reached", m.reached.len(), MAX_PEERS)?,
         Up::StepReport(m) => {
             seconds("StepReport.seconds", m.seconds)?;
             phases("StepReport.phases", m.phases)?;

@@ -133,7 +133,7 @@ async fn session(
                 generation: plan.generation,
                 timing: None,
             }))?,
-            Down::Registered(_) | Down::ProbePlan(_) | Down::Standby(_) | Down::EpochResult(_) => {}
+            _ => {}
         }
     }
 }

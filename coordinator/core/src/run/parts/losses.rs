@@ -20,6 +20,8 @@ pub(crate) struct Failures {
     /// The number of consecutive process groups that broke although their members were alive.
     groups: u32,
     pub(crate) last: Option<Loss>,
+    /// The time until which workers that were cut off from the coordinator try to reconnect.
+    pub(crate) reconnects_until: Now,
 }
 
 impl Failures {

@@ -1,5 +1,6 @@
 //! The members of the run, and the coordinator's record of each.
 
+use core::net::SocketAddr;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -41,11 +42,19 @@ pub(crate) struct Member {
     pub(crate) best: Option<u32>,
     /// The time at which the member's pending upload was requested.
     pub(crate) uploading: Option<Now>,
+    /// Whether the member has completed a step or a trial with the other ranks.
+    pub(crate) has_trained: bool,
+    /// The number of groups that have broken before the member's first step, although other ranks had trained.
+    pub(crate) strikes: u32,
+    /// Whether a broken link keeps the member out of the latest generation.
+    pub(crate) is_left_out: bool,
     pub(crate) draining: bool,
     /// Whether the member drains in order to restart without peer-to-peer transfers.
     pub(crate) restarts: bool,
     /// The start time of the member's current activity, and its latest heartbeat.
     pub(crate) heartbeat: Option<(Now, Heartbeat)>,
+    /// The arrival time of the member's latest heartbeat.
+    pub(crate) heard: Option<Now>,
     /// The member's rank in the current generation, until it has left that generation.
     pub(crate) assignment: Option<Assignment>,
 }
@@ -104,6 +113,10 @@ impl Member {
         self.scan.as_ref().map_or("", |scan| &scan.locality.address)
     }
 
+    pub(crate) fn link_address(&self) -> Option<SocketAddr> {
+        self.scan.as_ref()?.link_address
+    }
+
     /// Returns what ranks are ordered by: the local rank, and then the machine, with the coordinator's first.
     pub(crate) fn place(&self) -> (u32, &str) {
         (self.local_rank.unwrap_or(u32::MAX), self.address())
@@ -141,6 +154,10 @@ impl Members {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (WorkerId, &Member)> {
         self.0.iter().map(|(id, member)| (*id, member))
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (WorkerId, &mut Member)> {
+        self.0.iter_mut().map(|(id, member)| (*id, member))
     }
 
     pub(crate) fn values(&self) -> impl Iterator<Item = &Member> + Clone {

@@ -3,6 +3,7 @@
 mod checkpoints;
 mod data;
 mod end;
+mod links;
 mod peer_to_peer;
 mod plans;
 mod search;

@@ -25,6 +25,7 @@ fn spec() -> RunSpec {
         spares: 0,
         start_timeout: None,
         rejoin_timeout: Duration::ZERO,
+        hold_timeout: Duration::ZERO,
         quarantine: None,
         max_restarts: 0,
         stall_timeout: Duration::from_secs(60),

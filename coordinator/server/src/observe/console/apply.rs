@@ -41,6 +41,7 @@ impl Progress {
             | JournalEntry::Exited { .. }
             | JournalEntry::Left { .. }
             | JournalEntry::Stalled { .. }
+            | JournalEntry::LeftOut { .. }
             | JournalEntry::Quarantined { .. }
             | JournalEntry::WithoutP2p { .. }
             | JournalEntry::StatesDiffer { .. }

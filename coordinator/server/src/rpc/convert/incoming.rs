@@ -31,6 +31,10 @@ pub fn event(worker: WorkerId, host: &str, message: Up) -> Option<Event> {
                 given => format!("{given}:{}", m.port),
             },
         },
+        Up::LinksChecked(m) => Event::LinksChecked {
+            worker,
+            reached: Vec::from_iter(m.reached.into_iter().map(|(id, is)| (WorkerId(id), is))),
+        },
         Up::Draining(_) => Event::Draining { worker },
         Up::Heartbeat(m) => Event::Heartbeat {
             worker,
@@ -53,6 +57,7 @@ fn scan(m: v1::Scanned) -> Scan {
         gpu_uuid: m.gpu_uuid,
         processors: m.processors.unwrap_or_default().into(),
         locality: m.locality.unwrap_or_default().into(),
+        link_address: m.link_address.parse().ok(),
         cache: m.cache,
         state: RetainedState {
             prepared: m.prepared,

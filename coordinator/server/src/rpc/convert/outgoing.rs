@@ -182,6 +182,9 @@ pub fn message(
             threads,
             has_peers,
         }),
+        Command::CheckLinks(peers) => Down::CheckLinks(v1::CheckLinks {
+            peers: (peers.iter().map(|(id, at)| (id.0, at.to_string()))).collect(),
+        }),
         Command::Assign(assignment) => Down::Assignment(assignment.into()),
         Command::Probe(plan) => Down::ProbePlan(plan.into()),
         Command::Time(plan) => Down::TimingPlan(plan.into()),

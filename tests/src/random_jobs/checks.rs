@@ -13,15 +13,20 @@ use crate::{Cause, Ended, LostWorkers, coordinator, events, flag, read};
 /// The relative difference between two computations of a loss that rounding explains.
 const ROUNDING: f64 = 2e-3;
 
-/// Checks that the job has lost no more workers than were `killed`, and has refused none.
-pub(super) fn loses_no_healthy_worker(ended: &Ended, killed: usize) -> Result<()> {
+/// Checks that the job has lost no more workers than were `killed`, and has refused none but one with a stale copy.
+pub(super) fn loses_no_healthy_worker(
+    ended: &Ended,
+    killed: usize,
+    has_stale_copy: bool,
+) -> Result<()> {
     for directory in run_directories(&ended.path()) {
         LostWorkers::of(&directory)
             .at_most(killed, Cause::Disconnected)
             .map_err(anyhow::Error::msg)?;
     }
     let said = ended.said_with_candidates();
-    let is_alarming = |line: &&str| line.starts_with("refused ") || line.contains("panicked");
+    let is_alarming =
+        |line: &&str| line.starts_with("refused ") && !has_stale_copy || line.contains("panicked");
     said.lines()
         .find(is_alarming)
         .map_or(Ok(()), |line| Err(anyhow!("{line}")))

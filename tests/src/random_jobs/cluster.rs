@@ -1,8 +1,9 @@
 //! Runs the processes of a job, disturbs them as it has drawn, and restarts them as a supervisor would.
 
 use std::fs::File;
+use std::ops::Range;
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
 
 use anyhow::{Result, ensure};
@@ -16,11 +17,12 @@ use crate::network::Network;
 use crate::process::EXIT;
 use crate::run::Location;
 use crate::{
-    Ended, NO_TIMEOUTS, Run, TIMEOUT, coordinator, events, flag, kill, skip, terminate, within,
-    worker,
+    Ended, NO_TIMEOUTS, Run, TIMEOUT, Throttled, coordinator, events, flag, kill, pause, read,
+    skip, terminate, unpause, within, worker,
 };
 
-const EXTERNAL_WORKERS: usize = 2;
+/// The place of a worker that a disturbance adds. It has a host of its own.
+const ADDED: usize = 7;
 
 /// A plain worker or a launcher.
 struct Process {
@@ -35,7 +37,9 @@ impl Process {
     /// Returns whether a worker that was not killed may end with this `status`. An interrupt before training, or during
     /// trials, ends the workers with code 1.
     fn may_end_with(&self, status: ExitStatus) -> bool {
-        status.success() || self.outlives == Some(Signal::INT) && status.code() == Some(1)
+        self.place == ADDED
+            || status.success()
+            || self.outlives == Some(Signal::INT) && status.code() == Some(1)
     }
 }
 
@@ -48,6 +52,7 @@ pub(super) struct Cluster<'a> {
     processes: Vec<Process>,
     /// The plain worker or the worker of a launcher that was killed.
     killed: Option<u32>,
+    throttled: Option<Throttled>,
     has_resumed: bool,
 }
 
@@ -62,10 +67,11 @@ impl<'a> Cluster<'a> {
             gpu: None,
             processes: Vec::new(),
             killed: None,
+            throttled: None,
             has_resumed: false,
         };
         if let Some(external) = cluster.external() {
-            let network = Network::with_hosts(external.hosts)?;
+            let network = Network::with_hosts(cluster.host(ADDED) + 1)?;
             if let Some(megabits) = external.megabits
                 && !network.slow_down(1, megabits)
             {
@@ -85,6 +91,14 @@ impl<'a> Cluster<'a> {
         self.location.folder()
     }
 
+    /// Returns the working directory of the job's healthy processes.
+    pub(super) fn images(&self) -> PathBuf {
+        match self.job.has_corrupt_image {
+            true => self.folder().join("images"),
+            false => self.data.folder().to_owned(),
+        }
+    }
+
     pub(super) fn killed_workers(&self) -> usize {
         usize::from(self.killed.is_some())
     }
@@ -95,29 +109,36 @@ impl<'a> Cluster<'a> {
 
     /// Runs the job until its last coordinator has exited. Fails if it hangs, or a worker fails that was not killed.
     pub(super) fn run(&mut self) -> Result<Ended> {
-        let mut run = self.spawn_coordinator(self.first_command());
+        let command = self.first_command();
+        if self.job.has_corrupt_image {
+            self.data
+                .copy(&self.images(), 5..6, |bytes| bytes.truncate(100))?;
+        }
+        let mut run = self.spawn_coordinator(command);
+        if self.job.suffers(|what| what == Disturbance::StaleCopy) {
+            let darken = |bytes: &mut Vec<u8>| bytes[100..].fill(0);
+            self.data
+                .copy(&self.folder().join("stale"), 10..40, darken)?;
+            self.add_worker(&mut run)?;
+        }
         if let Some(external) = self.external() {
             let count = if external.has_launchers {
                 external.hosts
             } else {
-                EXTERNAL_WORKERS
+                external.workers
             };
             for place in 0..count {
                 self.spawn_worker(&run, place)?;
             }
         }
         if let Some((disturbance, moment)) = self.job.disturbance {
-            self.supervise(&mut run, |run| {
-                let directories = run_directories(&run.path());
-                directories
-                    .iter()
-                    .any(|directory| !events(directory, moment).is_empty())
-            })?;
+            self.supervise(&mut run, |run| has_event(run, moment))?;
             if !run.has_ended() {
                 run = self.disturb(run, disturbance)?;
             }
         }
         self.supervise(&mut run, |_| false)?;
+        self.throttled = None;
         Ok(run.wait())
     }
 
@@ -153,13 +174,20 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    /// Returns the host of the process at `place`.
+    fn host(&self, place: usize) -> usize {
+        let hosts = self.external().map_or(1, |external| external.hosts);
+        let first = usize::from(self.job.suffers(Disturbance::breaks_links));
+        first + if place == ADDED { hosts } else { place % hosts }
+    }
+
     fn first_command(&self) -> Command {
         let mut command = coordinator();
         command
             .args((self.job.kind == Kind::Sweep).then_some("sweep"))
             .args(self.data.flags(self.job))
-            .args(self.job.flags())
             .args(NO_TIMEOUTS)
+            .args(self.job.flags())
             .arg(flag("run-dir", self.location.run_dir()))
             .arg(if self.job.has_fake_gpus {
                 "--device=cuda"
@@ -170,9 +198,20 @@ impl<'a> Cluster<'a> {
             Placement::Spawned { workers, spares } => {
                 command.args([format!("--workers={workers}"), format!("--spares={spares}")])
             }
-            Placement::External(_) => command
+            Placement::External(External { workers, .. }) => command
                 .args(["--no-spawn", "--insecure"])
-                .arg(format!("--workers={EXTERNAL_WORKERS}"))
+                .arg(format!("--workers={workers}"))
+                .args(
+                    self.job
+                        .suffers(Disturbance::adds_a_worker)
+                        .then(|| format!("--max-workers={}", workers + 1)),
+                )
+                // The job ends if so many healthy workers reach each other.
+                .args(
+                    self.job
+                        .suffers(|what| what == Disturbance::BrokenLink)
+                        .then(|| format!("--min-workers={}", workers - 1)),
+                )
                 .arg(format!("--listen={}", address())),
         };
         command
@@ -180,7 +219,7 @@ impl<'a> Cluster<'a> {
 
     /// Gives a command its working directory, its host and its GPUs.
     fn placed(&self, mut command: Command, host: usize, gpus: &str) -> Command {
-        command.current_dir(self.data.folder());
+        command.current_dir(self.images());
         match &self.gpu {
             Some(gpu) => gpu.prepare_to_compute(&mut command, gpus),
             None => {
@@ -194,27 +233,30 @@ impl<'a> Cluster<'a> {
     }
 
     fn spawn_coordinator(&self, command: Command) -> Run {
-        let command = self.placed(command, 0, "0,1,2");
+        let command = self.placed(command, 0, "0,1,2,3,4,5");
         self.location.clone().spawn(command)
     }
 
     fn spawn_worker(&mut self, run: &Run, place: usize) -> Result<()> {
         let external = self.external().expect("the job has external workers");
         let mut command = worker(&format!("http://{}", address()));
-        if external.has_launchers {
-            let workers = EXTERNAL_WORKERS / external.hosts;
-            command.arg(format!("--nproc-per-node={workers}"));
-        }
-        if external.downloads {
+        let is_launcher = external.has_launchers && place != ADDED;
+        let gpus = match is_launcher {
+            true => Vec::from_iter((place..external.workers).step_by(external.hosts)),
+            false => vec![place],
+        };
+        command.args(is_launcher.then(|| format!("--nproc-per-node={}", gpus.len())));
+        let is_stale = place == ADDED && self.job.suffers(|what| what == Disturbance::StaleCopy);
+        if external.downloads && !is_stale {
             let cache = self.folder().join(format!("cache-{place}"));
             command.args(["--data=coordinator", &flag("cache-dir", cache)]);
         }
-        let gpus = if external.has_launchers && external.hosts == 1 {
-            "0,1".to_owned()
-        } else {
-            place.to_string()
-        };
-        let mut command = self.placed(command, place % external.hosts, &gpus);
+        let gpus = Vec::from_iter(gpus.iter().map(usize::to_string)).join(",");
+        let mut command = self.placed(command, self.host(place), &gpus);
+        if is_stale {
+            // `--data` is a relative path.
+            command.current_dir(self.folder().join("stale"));
+        }
         run.track(&mut command);
         let log = self.folder().join(format!("worker-{place}.log"));
         let log = File::options().create(true).append(true).open(log)?;
@@ -224,6 +266,16 @@ impl<'a> Cluster<'a> {
             outlives: None,
         });
         Ok(())
+    }
+
+    /// Starts the worker that a disturbance adds, and waits until it has reached the coordinator.
+    fn add_worker(&mut self, run: &mut Run) -> Result<()> {
+        let log = self.folder().join(format!("worker-{ADDED}.log"));
+        self.spawn_worker(run, ADDED)?;
+        self.supervise(run, |_| {
+            let said = read(&log);
+            said.contains("joined run") || said.contains("waiting for a candidate")
+        })
     }
 
     /// Looks after the workers until the coordinator has exited, or the job `is_there`.
@@ -259,12 +311,32 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    fn disturb(&mut self, run: Run, disturbance: Disturbance) -> Result<Run> {
+    fn disturb(&mut self, mut run: Run, disturbance: Disturbance) -> Result<Run> {
         let signal = match disturbance {
             Disturbance::KillWorker => {
-                self.kill_worker(&run);
+                self.killed = self.any_worker(&run);
+                self.killed.into_iter().for_each(kill);
                 return Ok(run);
             }
+            Disturbance::SlowWorker => {
+                self.throttled = self.any_worker(&run).map(Throttled::new);
+                return Ok(run);
+            }
+            Disturbance::BrokenLink => {
+                let last = self.host(ADDED) - 1;
+                self.break_links(last, last - 1..last);
+                return Ok(run);
+            }
+            Disturbance::FirewalledNewcomer => {
+                self.break_links(self.host(ADDED), 1..self.host(ADDED));
+                // The job is so short that it would otherwise end before the newcomer has started.
+                let workers = run.workers();
+                workers.iter().copied().for_each(pause);
+                let added = self.add_worker(&mut run);
+                workers.into_iter().for_each(unpause);
+                return added.map(|()| run);
+            }
+            Disturbance::StaleCopy => return Ok(run),
             Disturbance::KillCoordinator => Signal::KILL,
             Disturbance::InterruptCoordinator => Signal::INT,
         };
@@ -291,8 +363,13 @@ impl<'a> Cluster<'a> {
         Ok(self.spawn_coordinator(command))
     }
 
-    /// Kills a worker, but never a launcher. There may be none between two phases of the job.
-    fn kill_worker(&mut self, run: &Run) {
+    fn break_links(&self, host: usize, peers: Range<usize>) {
+        let network = self.network.as_ref().expect("the job has hosts");
+        peers.for_each(|peer| network.break_link(host, peer));
+    }
+
+    /// Returns a worker, but never a launcher. There may be none between two phases of the job.
+    fn any_worker(&self, run: &Run) -> Option<u32> {
         let has_launchers = self
             .external()
             .is_some_and(|external| external.has_launchers);
@@ -300,8 +377,7 @@ impl<'a> Cluster<'a> {
             let mut processes = self.processes.iter();
             has_launchers && processes.any(|process| process.child.id() == *pid)
         };
-        self.killed = run.workers().into_iter().find(|pid| !is_launcher(pid));
-        self.killed.into_iter().for_each(kill);
+        run.workers().into_iter().find(|pid| !is_launcher(pid))
     }
 }
 
@@ -321,4 +397,12 @@ impl Drop for Cluster<'_> {
 /// Returns the address of a coordinator with external workers.
 fn address() -> String {
     format!("{}:7000", Network::address(0))
+}
+
+/// Returns whether any journal of the job has an event of this kind.
+fn has_event(run: &Run, kind: &str) -> bool {
+    let directories = run_directories(&run.path());
+    directories
+        .iter()
+        .any(|directory| !events(directory, kind).is_empty())
 }

@@ -1,7 +1,9 @@
 //! The generated images of the random jobs, and the earlier runs that they start from.
 
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
+use std::process::Command;
 use std::sync::OnceLock;
 
 use safetensors::{SafeTensors, serialize_to_file};
@@ -55,6 +57,25 @@ impl Data {
 
     pub(super) fn folder(&self) -> &Path {
         self.folder.path()
+    }
+
+    /// Copies the folder to `copy`, and applies `change` to the bytes of each of the `images`.
+    pub(super) fn copy(
+        &self,
+        copy: &Path,
+        images: Range<usize>,
+        change: fn(&mut Vec<u8>),
+    ) -> anyhow::Result<()> {
+        let mut command = Command::new("cp");
+        let status = command.arg("-rT").arg(self.folder()).arg(copy).status()?;
+        anyhow::ensure!(status.success(), "cannot copy the images");
+        for image in images {
+            let path = copy.join(format!("{image}.ppm"));
+            let mut bytes = fs::read(&path)?;
+            change(&mut bytes);
+            fs::write(path, bytes)?;
+        }
+        Ok(())
     }
 
     /// Returns the flags that name the images and the initial weights of `job`.

@@ -97,9 +97,11 @@ pub enum Placement {
     External(External),
 }
 
-/// Two workers that the coordinator does not start.
+/// Workers that the coordinator does not start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct External {
+    pub workers: usize,
+    /// The number of hosts that have workers.
     pub hosts: usize,
     /// The bandwidth between two hosts in Mbit/s, if it is limited.
     pub megabits: Option<u32>,
@@ -114,6 +116,26 @@ pub enum Disturbance {
     KillWorker,
     KillCoordinator,
     InterruptCoordinator,
+    /// A worker runs only an eighth of the time.
+    SlowWorker,
+    /// The last two hosts no longer reach each other.
+    BrokenLink,
+    /// A further worker joins, which reaches only the coordinator.
+    FirewalledNewcomer,
+    /// A further worker is the first to join, with other pixels in files of the same sizes.
+    StaleCopy,
+}
+
+impl Disturbance {
+    /// Whether the job has more workers than its `--workers`.
+    pub(super) fn adds_a_worker(self) -> bool {
+        matches!(self, Self::FirewalledNewcomer | Self::StaleCopy)
+    }
+
+    /// Whether it cuts hosts off from each other, none of which may then have the coordinator.
+    pub(super) fn breaks_links(self) -> bool {
+        matches!(self, Self::BrokenLink | Self::FirewalledNewcomer)
+    }
 }
 
 /// The first event in any journal of the job after which it is disturbed.
@@ -125,6 +147,8 @@ pub struct Job {
     pub kind: Kind,
     pub placement: Placement,
     pub has_fake_gpus: bool,
+    /// Whether the job streams its images, of which one is truncated.
+    pub has_corrupt_image: bool,
     /// What happens to the job, and after which event.
     pub disturbance: Option<(Disturbance, &'static str)>,
     /// Whether a resume repeats the first command with `--resume-if-exists`, instead of using `--resume`.
@@ -154,6 +178,7 @@ impl Placement {
         };
         let megabits = pick(random, &[Some(50), Some(200), Some(1000), None]);
         Self::External(External {
+            workers: 2,
             hosts,
             megabits: megabits.filter(|_| hosts > 1),
             has_launchers: one_in(random, 3),
@@ -230,16 +255,96 @@ impl Job {
             settings.retain(|flags| !flags.starts_with("--epochs") && !PHASES.contains(flags));
             settings.push("--head=multilayer");
         }
-        Self {
+        let job = Self {
             task,
             kind,
             placement,
             has_fake_gpus,
+            has_corrupt_image: false,
             disturbance: is_disturbed.then_some((disturbance, moment)),
             repeats_command,
             settings,
             recipe,
+        };
+        job.with_cluster(random, moment)
+    }
+
+    /// Draws the number of workers, and the faults of a machine that is half broken.
+    fn with_cluster(mut self, random: &mut Rng, moment: &'static str) -> Self {
+        use Disturbance::{BrokenLink, FirewalledNewcomer, SlowWorker, StaleCopy};
+
+        let count = pick(
+            random,
+            &[
+                None,
+                None,
+                None,
+                Some(1),
+                Some(3),
+                Some(3),
+                Some(4),
+                Some(5),
+            ],
+        );
+        match (&mut self.placement, count) {
+            (Placement::Spawned { workers, .. }, Some(count)) => *workers = count,
+            (Placement::External(external), Some(count)) => {
+                (external.workers, external.hosts) = (count, external.hosts.min(count));
+                external.megabits = external.megabits.filter(|_| count > 1);
+            }
+            (_, None) => {}
         }
+        // A student reads the images of its teacher's run.
+        let has_own_images = self.kind != Kind::Student;
+        if one_in(random, 8) && has_own_images {
+            self.has_corrupt_image = true;
+            self.settings.push("--streaming=on");
+        }
+        let fault = pick(random, &[BrokenLink, FirewalledNewcomer, StaleCopy]);
+        match (&mut self.placement, self.disturbance) {
+            (_, Some(_)) => {}
+            _ if one_in(random, 8) => self.disturbance = Some((SlowWorker, moment)),
+            (Placement::External(external), None) if !one_in(random, 3) => {
+                if fault == BrokenLink {
+                    external.workers = external.workers.max(2);
+                    external.hosts = external.workers;
+                }
+                if fault.breaks_links() {
+                    // Only a timeout ends a collective whose packets are lost.
+                    self.settings
+                        .push("--collective-timeout=5 --rejoin-timeout=1");
+                }
+                self.disturbance =
+                    (fault != StaleCopy || has_own_images).then_some((fault, moment));
+            }
+            _ => {}
+        }
+        self
+    }
+
+    pub(super) fn suffers(&self, holds: impl Fn(Disturbance) -> bool) -> bool {
+        self.disturbance
+            .is_some_and(|(disturbance, _)| holds(disturbance))
+    }
+
+    /// Returns the same job without its disturbance, if that must end with the same weights, bit for bit. Otherwise the
+    /// number of ranks or a measured time may differ.
+    pub(super) fn undisturbed_twin(&self) -> Option<Self> {
+        let keeps_its_ranks = self.suffers(|what| !what.adds_a_worker() && !what.breaks_links());
+        let is_one_run = matches!(self.kind, Kind::Plain | Kind::Student | Kind::Continued);
+        let adapts = |flags: &&str| {
+            flags.starts_with("--max-time")
+                || ["--balance=auto", "--data-parallel=one-machine"].contains(flags)
+        };
+        let twin = Self {
+            disturbance: None,
+            ..self.clone()
+        };
+        // A student has the auto recipe, which times the network.
+        let times_network =
+            self.recipe.is_none() && matches!(self.placement, Placement::External(_));
+        (keeps_its_ranks && is_one_run && !times_network && !self.settings.iter().any(adapts))
+            .then_some(twin)
     }
 
     fn drawn_flags(&self) -> Vec<String> {
@@ -266,6 +371,9 @@ impl fmt::Display for Job {
         write!(f, "{:?}, {:?}, {:?}", self.task, self.kind, self.placement)?;
         if self.has_fake_gpus {
             f.write_str(", fake GPUs")?;
+        }
+        if self.has_corrupt_image {
+            f.write_str(", a corrupt image")?;
         }
         if let Some((disturbance, moment)) = self.disturbance {
             write!(f, ", {disturbance:?} after `{moment}`")?;

@@ -1,5 +1,5 @@
 //! Whole jobs that are drawn at random, and run with the real programs. Each must be refused before it trains, or else
-//! end, lose no healthy worker, run every scheduled phase, and export the model that it reports.
+//! end, lose no healthy worker, run every scheduled phase, export the model that it reports, and keep its bits through a kill.
 
 mod checks;
 mod cluster;
@@ -36,7 +36,7 @@ pub fn run(seed: u64, data: &Data) -> Outcome {
     let Some(mut cluster) = Cluster::new(&job, data) else {
         return Outcome::Skipped;
     };
-    let judged = caught(|| judge(&mut cluster, data).map_err(|error| error.to_string()));
+    let judged = caught(|| judge(&job, &mut cluster, data).map_err(|error| error.to_string()));
     judged.flatten().unwrap_or_else(|fault| {
         let kept = scratch().join(format!("random-job-{seed}"));
         // An earlier failure of this seed may have left the folder.
@@ -48,7 +48,7 @@ pub fn run(seed: u64, data: &Data) -> Outcome {
     })
 }
 
-fn judge(cluster: &mut Cluster<'_>, data: &Data) -> Result<Outcome> {
+fn judge(job: &Job, cluster: &mut Cluster<'_>, data: &Data) -> Result<Outcome> {
     let ended = cluster.run()?;
     let last_line = ended.output.lines().last().unwrap_or_default();
     let has_trained = run_directories(&ended.path())
@@ -59,9 +59,19 @@ fn judge(cluster: &mut Cluster<'_>, data: &Data) -> Result<Outcome> {
     }
     ensure!(ended.code == 0, "exit code {}: {last_line}", ended.code);
     cluster.await_workers()?;
-    checks::loses_no_healthy_worker(&ended, cluster.killed_workers())?;
+    let has_stale_copy = job.suffers(|what| what == Disturbance::StaleCopy);
+    checks::loses_no_healthy_worker(&ended, cluster.killed_workers(), has_stale_copy)?;
     checks::runs_every_phase(&ended)?;
-    checks::exports_what_it_reports(&ended, data.folder())?;
+    checks::exports_what_it_reports(&ended, &cluster.images())?;
+    if let Some(twin) = job.undisturbed_twin() {
+        let Some(mut undisturbed) = Cluster::new(&twin, data) else {
+            return Ok(Outcome::Skipped);
+        };
+        ensure!(
+            undisturbed.run()?.weights() == ended.weights(),
+            "the weights differ from those of an undisturbed run"
+        );
+    }
     Ok(Outcome::Passed)
 }
 

@@ -210,9 +210,10 @@ pub struct RunConfig {
         value_parser = whole::<u32>(1..), help_heading = RECIPE)]
     pub epochs: u32,
 
-    /// Time limit, such as `90s`, `10m` or `1h30m`. The run ends before an epoch that would exceed it,
-    /// judging by the epochs so far; the first epoch always runs. --epochs remains the maximum, and a cosine
-    /// schedule spans the epochs that fit. Time spent before a resume counts too
+    /// Time limit, such as `90s`, `10m` or `1h30m`. The run ends before an epoch that would exceed it, judging by
+    /// the epochs so far. An epoch that overruns it all the same, such as a long first one, is cut short and
+    /// validated. --epochs remains the maximum, and a cosine schedule spans the epochs that fit. Time spent waiting
+    /// for workers or before a resume counts too
     #[arg(long, value_name = "TIME|none", default_value = "none", value_parser = time, help_heading = RECIPE)]
     pub max_time: OrNone<Duration>,
 

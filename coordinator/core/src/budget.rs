@@ -12,7 +12,7 @@ use crate::event::FinishedEpoch;
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Budget {
     pub epochs: u32,
-    /// The time limit, including the time before any resume. The first epoch always runs to its end.
+    /// The time limit, including the time before any resume. An epoch that would overrun it is cut short.
     pub time: Option<Duration>,
 }
 

@@ -76,6 +76,7 @@ pub enum WarningKind {
     ExportedModel,
     Diverged,
     UnreachedPhase,
+    PartialEpoch,
     WorseThanEarlierModel,
     MirroredClasses,
     NotAboveBaseline,

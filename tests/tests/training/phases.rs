@@ -1,4 +1,4 @@
-//! Tests that early stopping waits for the phases that the settings schedule.
+//! Tests that early stopping waits for the phases that the settings schedule, and that the time limit does not.
 
 use integration_tests::{Ended, Run, assert_contains, assert_lacks, words};
 
@@ -37,4 +37,21 @@ fn a_run_whose_time_ends_before_a_phase_says_so_until_a_resume_reaches_it() {
     let resumed = ended.resume(&words(&flags)).finish();
     assert_eq!(backbone_rates(&resumed).last(), Some(&true));
     assert_lacks(&resumed.text("warnings.json"), &["unreached_phase"]);
+}
+
+#[test]
+fn the_time_limit_ends_a_long_first_epoch_with_a_validated_model() {
+    // The hundreds of steps of an epoch outlast the limit by far on any machine.
+    let flags = "--max-time=1s --limit-per-class=200 --global-batch=2 --image-size=224 --validation-fraction=0.01 \
+        --verify-every=1 --batch-norm=per-rank";
+    let ended = Run::small(2, &words(flags)).finish();
+    ended.assert_said(0, &["--max-time ended epoch 1 after"]);
+    assert_eq!(ended.events("ended")[0]["reason"], "max_time");
+    ended.lost_workers().assert_are(&[]);
+    let [epoch] = &ended.epochs()[..] else {
+        panic!("{}", ended.output);
+    };
+    assert!(epoch["images_per_second"].as_f64() > Some(0.0));
+    assert!(!ended.weights().is_empty());
+    assert_contains(&ended.text("warnings.json"), &["partial_epoch"]);
 }

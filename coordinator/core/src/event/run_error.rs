@@ -35,7 +35,7 @@ pub enum RunError {
     },
     /// The workers that training needs in order to start did not all join in time.
     #[error(
-        "{} of {} joined within --start-timeout {} s{}; check --workers and the logs of the missing workers{}",
+        "{} of {} joined within {flag} {} s{}; check --workers and the logs of the missing workers{}",
         .hosts.values().sum::<usize>(),
         count(*.required, "worker"),
         .timeout.as_secs(),
@@ -46,6 +46,8 @@ pub enum RunError {
         /// The number of workers that are present on each host.
         hosts: BTreeMap<String, usize>,
         required: usize,
+        /// The setting that has ended the wait, and its value.
+        flag: &'static str,
         timeout: Duration,
         last: Option<Box<Loss>>,
     },

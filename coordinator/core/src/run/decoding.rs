@@ -12,7 +12,7 @@ use crate::shard::Shares;
 
 impl Run {
     /// Returns whether all expected workers have reached `level`. A resumed run waits for the full number of
-    /// workers only until the rejoin timeout.
+    /// workers only until the rejoin timeout, and no run beyond its time limit.
     fn all_reached(&self, level: Readiness) -> bool {
         let staying = || self.members.values().filter(|member| !member.draining);
         let reached = staying().filter(|member| member.readiness >= level).count();
@@ -27,7 +27,8 @@ impl Run {
             let spares = if self.resumed { self.spec.spares } else { 0 };
             reached >= self.spec.workers + spares
         };
-        let waited = self.resumed && self.now >= self.spec.rejoin_timeout;
+        let waited =
+            self.resumed && self.now >= self.spec.rejoin_timeout || self.is_too_late_to_start();
         reached >= self.spec.min_workers && (all || waited && !staying().any(behind))
     }
 
@@ -48,12 +49,9 @@ impl Run {
         waits && !self.can_never_have_enough()
     }
 
-    /// Fails the run once external workers have been missing for the start timeout. The time that workers take to
+    /// Fails the run once external workers have been missing for the start timeout, or until the time limit. The time that workers take to
     /// list and decode their images does not count.
     pub(super) fn start_in_time(&mut self) {
-        let Some(timeout) = self.spec.start_timeout else {
-            return;
-        };
         let required = if self.resumed {
             self.spec.min_workers
         } else {
@@ -64,7 +62,22 @@ impl Run {
             || !self.waits_for_workers()
         {
             self.short_since = None;
-        } else if self.now >= *self.short_since.get_or_insert(self.now) + timeout {
+            return;
+        }
+        let waited = self.now - *self.short_since.get_or_insert(self.now);
+        let is_late = self.is_too_late_to_start()
+            && waited >= self.spec.grace
+            && self.members.len() < self.spec.min_workers;
+        let limit = match self.spec.start_timeout {
+            Some(timeout) if waited >= timeout => Some(("--start-timeout", timeout)),
+            _ => self
+                .spec
+                .budget
+                .time
+                .filter(|_| is_late)
+                .map(|time| ("--max-time", time)),
+        };
+        if let Some((flag, timeout)) = limit {
             let mut hosts = BTreeMap::new();
             for member in self.members.values() {
                 *hosts.entry(member.host.clone()).or_default() += 1;
@@ -73,6 +86,7 @@ impl Run {
             self.fail(RunError::StartTimeout {
                 hosts,
                 required,
+                flag,
                 timeout,
                 last,
             });

@@ -119,11 +119,12 @@ impl Run {
             self.notify(Fact::Limits(all));
         }
         self.send_ranks(&Command::EpochResult(result));
+        let is_cut = self.report_cut();
         self.position = Position::start_of(epoch + 1);
         if improved {
             self.note_holders_of_best(epoch);
         }
-        self.after_epoch(train_loss.is_finite() && loss.is_finite());
+        self.after_epoch(train_loss.is_finite() && loss.is_finite(), is_cut);
     }
 
     /// Records which members hold the weights of the new best `epoch`.
@@ -164,12 +165,17 @@ impl Run {
         ranks.sort_by_key(|assignment| assignment.rank);
         ranks
             .iter_mut()
-            .filter_map(|assignment| assignment.report.take())
+            .filter_map(|assignment| {
+                let mut report = assignment.report.take()?;
+                report.samples = report.samples.saturating_add(assignment.before_cut.samples);
+                report.phases.add(&assignment.before_cut.phases, 1.0);
+                Some(report)
+            })
             .collect()
     }
 
     /// Ends training, re-forms the process group with other members, or starts the next epoch.
-    fn after_epoch(&mut self, finite: bool) {
+    fn after_epoch(&mut self, finite: bool, is_cut: bool) {
         let saves = !(finite && self.skips_saving());
         if saves {
             self.ask_for_best();
@@ -179,8 +185,12 @@ impl Run {
             Some(Pause::Stop(reason)) => Some(reason),
             _ => None,
         };
+        let end = match self.history.end() {
+            None | Some(StopReason::MaxEpochs) if is_cut => Some(StopReason::MaxTime),
+            end => end,
+        };
         let broken = (!finite).then_some(StopReason::NonFiniteLoss);
-        if let Some(reason) = broken.or(self.history.end()).or(paused) {
+        if let Some(reason) = broken.or(end).or(paused) {
             if self.pause != Some(Pause::Stop(reason)) {
                 self.notify(Fact::Stopping(reason));
             }

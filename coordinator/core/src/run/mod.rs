@@ -40,6 +40,7 @@ mod spec;
 mod stall;
 mod streaming;
 mod threads;
+mod time_limit;
 mod timing;
 mod training;
 mod transport;
@@ -106,6 +107,8 @@ pub struct Run {
     /// The position at which the current generation started, or the next will start. All earlier epochs are
     /// validated.
     position: Position,
+    /// The position at which the time limit ends an epoch early.
+    cut: Option<Position>,
     /// The reason why no more steps are granted, if training is pausing.
     pause: Option<Pause>,
     /// Whether a training state exists or has existed, so that starting afresh would lose progress.
@@ -153,6 +156,7 @@ impl Run {
             timer: Timer::new(None, String::new()),
             generation: 0,
             position: Position::start_of(1),
+            cut: None,
             pause: None,
             initialized: false,
             stepped: false,
@@ -437,9 +441,16 @@ impl Run {
         (epoch == 1 && self.spec.schedule.probes_first).then_some(steps as u32)
     }
 
+    fn samples_of_this_epoch(&self) -> usize {
+        let cut = self
+            .cut_steps()
+            .map(|steps| steps as usize * self.spec.global_batch);
+        self.samples_unless_cut().min(cut.unwrap_or(usize::MAX))
+    }
+
     /// Returns the number of training samples in the current epoch. That of a linear probe ends with the last
     /// fitted image, unless a time limit needs its duration to plan further epochs, or a stored run is past that image.
-    fn samples_of_this_epoch(&self) -> usize {
+    fn samples_unless_cut(&self) -> usize {
         let (all, budget) = (self.samples_of_an_epoch(), self.spec.budget);
         let is_timed = budget.time.is_some() && budget.epochs > 1;
         match self.steps_of_probe(self.position.epoch) {

@@ -90,6 +90,8 @@ pub(super) struct Training {
     pub(super) awaits_checkpoint: bool,
     /// The time at which the first step was granted.
     pub(super) started: Now,
+    /// The duration of the latest step, or 0 until there is one after the first, which also warms up.
+    pub(super) step_seconds: f64,
     /// The ranks' state checksums, keyed by the step after which they were taken.
     pub(super) checksums: BTreeMap<u32, BTreeMap<WorkerId, u64>>,
     /// The time at which all ranks had completed the epoch's training steps.

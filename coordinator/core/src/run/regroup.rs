@@ -117,7 +117,8 @@ impl Run {
         }
         let since = self.now.saturating_sub(assembling.since);
         let restarting = self.peer_to_peer.restarting(self.now);
-        let waited = since >= self.spec.rejoin_timeout && !self.awoke_lately() && restarting == 0;
+        let is_late = since >= self.spec.rejoin_timeout || self.is_out_of_time();
+        let waited = is_late && !self.awoke_lately() && restarting == 0;
         // Do not wait indefinitely for an external client that never reports its data.
         let patience = self.spec.stall_timeout;
         let behind = |member: &&Member| {
@@ -136,8 +137,11 @@ impl Run {
             return Assembled::Ready(ready);
         }
         let others_start = missing > 0 || !self.local_workers.are_launched();
-        let may_reconnect = self.now < self.failures.reconnects_until;
-        if !enough && coming == 0 && !may_reconnect && (waited || !others_start) {
+        let gives_up = match self.is_out_of_time() {
+            true => waited && since >= self.spec.grace.min(self.spec.rejoin_timeout),
+            false => waited && self.now >= self.failures.reconnects_until,
+        };
+        if !enough && coming == 0 && (gives_up || !others_start) {
             return Assembled::TooFew;
         }
         let missing = missing.max(self.spec.min_workers.saturating_sub(ready.len()));

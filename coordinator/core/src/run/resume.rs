@@ -126,7 +126,8 @@ impl Run {
     pub fn normal(&self, position: Position) -> Position {
         let validated = position.epoch <= self.history.epochs();
         let ends_probe = self.steps_of_probe(position.epoch) == Some(position.completed);
-        if validated && (ends_probe || position.completed >= self.steps_of_an_epoch()) {
+        let is_cut = self.cut == Some(position);
+        if validated && (ends_probe || is_cut || position.completed >= self.steps_of_an_epoch()) {
             Position::start_of(position.epoch + 1)
         } else {
             position

@@ -28,8 +28,57 @@ fn with_logits(mut chunks: Vec<Chunk>, stored: &HashSet<u32>) -> Vec<Chunk> {
 }
 
 impl Run {
-    /// Sends each rank its plan for the rest of the epoch, starting at the run's position.
+    /// Starts the rest of the epoch, from the run's position.
     pub(super) fn start_epoch(&mut self) {
+        let (epoch, completed) = (self.position.epoch, self.position.completed);
+        let batch = self.spec.global_batch;
+        let steps = self.samples_of_this_epoch().div_ceil(batch) as u32;
+        let awaits_checkpoint = completed < steps && self.checkpoint_lags();
+        let ahead = u32::from(!awaits_checkpoint) * self.limits.steps_ahead();
+        let granted = steps.min(completed + ahead);
+        for (_, assignment) in self.members.assignments_mut() {
+            (assignment.stepped, assignment.before_cut) = Default::default();
+        }
+        self.send_plans(granted);
+        let lrs = self.spec.schedule.lrs(self.scheduled_epoch());
+        let world_size = self.members.world_size() as u32;
+        self.ledger.begin(self.generation, world_size, completed);
+        let slices = self.balance.shares().in_groups(self.spec.grouping);
+        self.notify(Fact::EpochStarted {
+            epoch,
+            epochs: self.history.expected(),
+            completed,
+            steps,
+            world_size,
+            slices: slices.counts(batch),
+            lrs: lrs.clone(),
+        });
+        let is_late = awaits_checkpoint && !self.probe_is_unsaved();
+        self.notify_all(is_late.then_some(Fact::AwaitingCheckpoint { epoch }));
+        self.phase = Phase::Training(Training {
+            steps,
+            granted,
+            lrs,
+            awaits_checkpoint,
+            started: self.now,
+            step_seconds: 0.0,
+            checksums: BTreeMap::new(),
+            trained: None,
+        });
+        self.checkpoints.resume_epoch(completed);
+    }
+
+    /// Returns the place of the current epoch in the learning rate schedule, which a cut does not change.
+    fn scheduled_epoch(&self) -> Epoch {
+        Epoch {
+            number: self.position.epoch,
+            total: self.history.expected(),
+            steps: self.samples_unless_cut().div_ceil(self.spec.global_batch) as u32,
+        }
+    }
+
+    /// Sends each rank its plan for the rest of the epoch, starting at the run's position.
+    pub(super) fn send_plans(&mut self, granted: u32) {
         let Some(split) = self.dataset.split() else {
             return;
         };
@@ -38,16 +87,7 @@ impl Run {
         let (batch, chunk) = (self.spec.global_batch, self.spec.validation_chunk);
         let steps = order.len().div_ceil(batch) as u32;
         let left = order.get(completed as usize * batch..).unwrap_or_default();
-        let awaits_checkpoint = completed < steps && self.checkpoint_lags();
-        let ahead = u32::from(!awaits_checkpoint) * self.limits.steps_ahead();
-        let granted = steps.min(completed + ahead);
-        let epochs = self.history.expected();
-        let schedule = &self.spec.schedule;
-        let scheduled = Epoch {
-            number: epoch,
-            total: epochs,
-            steps,
-        };
+        let (schedule, scheduled) = (&self.spec.schedule, self.scheduled_epoch());
         let lrs = schedule.lrs(scheduled);
         let lr_factors = (completed..steps).map(|step| schedule.step_factor(scheduled, step));
         let lr_factors: Vec<f64> = lr_factors.collect();
@@ -85,29 +125,6 @@ impl Run {
             };
             self.out.push(Action::Send(id, Command::Plan(plan)));
         }
-        let world_size = self.members.world_size() as u32;
-        self.ledger.begin(generation, world_size, completed);
-        self.notify(Fact::EpochStarted {
-            epoch,
-            epochs,
-            completed,
-            steps,
-            world_size,
-            slices: slices.counts(batch),
-            lrs: lrs.clone(),
-        });
-        let is_late = awaits_checkpoint && !self.probe_is_unsaved();
-        self.notify_all(is_late.then_some(Fact::AwaitingCheckpoint { epoch }));
-        self.phase = Phase::Training(Training {
-            steps,
-            granted,
-            lrs,
-            awaits_checkpoint,
-            started: self.now,
-            checksums: BTreeMap::new(),
-            trained: None,
-        });
-        self.checkpoints.resume_epoch(completed);
     }
 
     /// Returns the samples of the current epoch in their order. A learning rate sweep cycles through the `train` set
@@ -168,6 +185,7 @@ impl Run {
         match self.pause {
             Some(_) if self.validation_risks_the_state() => self.abort_generation(0),
             Some(pause) => self.pause_if_parked(pause),
+            None if self.would_overrun() => self.cut_if_parked(),
             None => self.grant(),
         }
     }
@@ -199,14 +217,17 @@ impl Run {
         match (self.pause, self.history.best()) {
             (Some(Pause::Stop(reason)), None) if done < total => self.close(Ok(reason), true),
             (Some(Pause::Stop(_)), _) => {}
-            _ => self.notify(Fact::Fitting { done, total }),
+            _ => {
+                self.notify(Fact::Fitting { done, total });
+                self.shorten_fit(done, total);
+            }
         }
     }
 
     pub(super) fn on_step(&mut self, worker: WorkerId, report: StepReport) {
         let local_rank = self.members.local_rank(worker);
         let assignment = self.members.assignment_mut(worker);
-        let (Phase::Training(training), Some(assignment)) = (&self.phase, assignment) else {
+        let (Phase::Training(training), Some(assignment)) = (&mut self.phase, assignment) else {
             return;
         };
         let current = report.generation == self.generation && report.epoch == self.position.epoch;
@@ -216,6 +237,11 @@ impl Run {
         }
         let steps = f64::from(report.completed - assignment.completed);
         assignment.completed = report.completed;
+        assignment.stepped.samples = assignment.stepped.samples.saturating_add(report.samples);
+        assignment.stepped.phases.add(&report.phases, 1.0);
+        if report.completed > self.position.completed + 1 {
+            training.step_seconds = report.seconds / steps;
+        }
         let (rank, finite) = (assignment.rank, report.loss_sum.is_finite());
         // The steps of a linear probe only compute a loss, and say nothing about the time of a training step.
         if !(self.spec.schedule.probes_first && report.epoch == 1) {

@@ -214,8 +214,16 @@ impl Cluster {
                     self.write(job);
                 }
                 self.check_end(&outcome);
-                if let Err(RunError::TestIncomplete { .. }) = outcome {
-                    self.count("tests missed");
+                let limit = self.scenario.spec.budget.time;
+                let is_late = limit.is_some_and(|limit| u128::from(self.now) >= limit.as_millis());
+                match outcome {
+                    Err(RunError::TestIncomplete { .. }) => self.count("tests missed"),
+                    Err(RunError::StartTimeout { .. } | RunError::TooFewWorkers { .. })
+                        if is_late =>
+                    {
+                        self.count("waits that ran out of time")
+                    }
+                    _ => {}
                 }
                 self.count(outcome.as_ref().map_or("failed", |reason| reason.label()));
                 self.outcome = Some(outcome);

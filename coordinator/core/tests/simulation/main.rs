@@ -162,7 +162,8 @@ fn undisturbed_schedules_end_as_they_should() {
 }
 
 /// Plays fault-free schedules with a pause of a minute: early, at a random event, and in the test phase if there is
-/// one. Each must complete without a resume. Returns the situations that occurred.
+/// one. Each must complete without a resume, unless its time limit passes while it has no workers.
+/// Returns the situations that occurred.
 fn play_with_pauses(target: Target, grace: u64, stall_timeout: u64) -> Tally {
     let mut total = Tally::new();
     for seed in 0..300 {
@@ -186,7 +187,13 @@ fn play_with_pauses(target: Target, grace: u64, stall_timeout: u64) -> Tally {
         let testing = undisturbed.testing_at.map(|event| event + 1);
         for before in [20 + seed, anywhere].into_iter().chain(testing) {
             let cluster = play(Some(before));
-            assert_eq!(cluster.incarnations, 1, "seed {seed}, event {before}");
+            let resumes = u32::from(cluster.tally.contains_key("waits that ran out of time"));
+            assert_eq!(
+                cluster.incarnations,
+                1 + resumes,
+                "seed {seed}, event {before}: {:?}",
+                cluster.tally
+            );
             *total.entry("pauses").or_default() += u64::from(cluster.pause.is_none());
             for (what, times) in cluster.tally {
                 *total.entry(what).or_default() += times;

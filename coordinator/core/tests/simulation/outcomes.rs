@@ -210,8 +210,11 @@ impl Cluster {
             RunError::Data(_) | RunError::Environment(_) | RunError::GroupsFailing { .. } => {
                 invariants.misconfigured
             }
+            RunError::StartTimeout { hosts, timeout, .. } => {
+                spec.budget.time == Some(*timeout)
+                    && hosts.values().sum::<usize>() < spec.min_workers
+            }
             RunError::Weights(_)
-            | RunError::StartTimeout { .. }
             | RunError::RunDirectory(_)
             | RunError::WorkerDefect { .. }
             | RunError::InconsistentEpoch { .. } => false,

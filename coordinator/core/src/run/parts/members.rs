@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::WorkerId;
-use crate::event::{EpochReport, Heartbeat, MemberInfo, Now, Position, Scan};
+use crate::event::{EpochReport, Heartbeat, MemberInfo, Now, Phases, Position, Scan};
 
 /// A member's progress from joining to being ready to train.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Default)]
@@ -77,8 +77,18 @@ pub(crate) struct Assignment {
     /// The number of steps that the rank has completed in the epoch.
     pub(crate) completed: u32,
     pub(crate) share: Share,
+    /// What the rank's steps of the epoch add up to.
+    pub(crate) stepped: Stepped,
+    /// The part of that which the rank's report lacks, because it has got a new plan in mid-epoch.
+    pub(crate) before_cut: Stepped,
     /// The rank's report of the finished epoch.
     pub(crate) report: Option<EpochReport>,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Stepped {
+    pub(crate) samples: u32,
+    pub(crate) phases: Phases,
 }
 
 #[derive(Debug, Default)]

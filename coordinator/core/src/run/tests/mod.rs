@@ -7,6 +7,7 @@ mod links;
 mod peer_to_peer;
 mod plans;
 mod search;
+mod time_limit;
 mod timing;
 mod workers;
 

@@ -25,6 +25,9 @@ const MEMORY_BYTES: u64 = 256 << 20;
 /// The size of the parts of a larger file. S3 and Google require at least 5 MiB.
 const PART_BYTES: u64 = 16 << 20;
 const PARTS_AT_ONCE: usize = 4;
+/// How often a request may fail before all parts are given up. `object_store` does not repeat a request that fails after
+/// its `retry_timeout`, which is shorter than the transfer of a part over a slow link.
+const ATTEMPTS: usize = 4;
 
 /// Limits the memory of all uploads: each holds one permit for every byte that it has read and not yet sent.
 static MEMORY: Semaphore = Semaphore::const_new(MEMORY_BYTES as usize);
@@ -74,12 +77,26 @@ impl Multipart {
         })
     }
 
+    /// Sends a request on which the parts that have arrived depend.
+    async fn send<T, F>(&self, request: impl Fn(Client) -> F) -> Result<T, Error>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        for _ in 1..ATTEMPTS {
+            match self.bucket.send(&self.name, &request).await {
+                Err(error) if error.kind == Kind::Unavailable => {}
+                result => return result,
+            }
+        }
+        self.bucket.send(&self.name, request).await
+    }
+
     async fn add(&self, index: usize, bytes: Vec<u8>) -> Result<PartId, Error> {
         let (key, id, bytes) = (&self.key, &self.id, &PutPayload::from(bytes));
         let put = |client: Client| async move {
             client.parts.put_part(key, id, index, bytes.clone()).await
         };
-        self.bucket.send(&self.name, put).await
+        self.send(put).await
     }
 
     async fn complete(mut self, parts: &[PartId]) -> Result<(), Error> {
@@ -90,7 +107,7 @@ impl Multipart {
                 .complete_multipart(key, id, parts.to_vec())
                 .await
         };
-        self.bucket.send(&self.name, complete).await?;
+        self.send(complete).await?;
         self.is_complete = true;
         Ok(())
     }

@@ -8,9 +8,9 @@ use protocol::warning::{Warning, WarningKind};
 use protocol::{
     Ablation, Activity, AspectRatios, Assignment, Backend, Checksum, Chunk, DataFile, Decoded,
     EarlierScore, EpochPlan, EpochReport, EpochResult, FailureKind, Finish, ImageSize, Link,
-    Locality, Origin, OutOfFold, OutputStats, Part, Phases, Position, Precision, Prepared,
-    ProbePlan, Processors, Report, Reversals, SaveState, StateChecksum, StepGrant, StepReport,
-    StepSeconds, Timing, TimingPlan, TrialScore, TrialSetup, ValidationSum,
+    Locality, NcclFeature, Origin, OutOfFold, OutputStats, Part, Phases, Position, Precision,
+    Prepared, ProbePlan, Processors, Report, Reversals, SaveState, StateChecksum, StepGrant,
+    StepReport, StepSeconds, Timing, TimingPlan, TrialScore, TrialSetup, ValidationSum,
 };
 use v1::worker_message::Message as Up;
 
@@ -50,7 +50,9 @@ same! {
     Position as Position { epoch, completed }
     ValidationChunk as Chunk { index, samples, with_logits }
     Processors as Processors { machine, threads, cgroup, quota; ; ids }
-    Locality as Locality { address, host_id, shm_device, p2p_disabled, shm_disabled, accessible_gpus }
+    Locality as Locality {
+        address, host_id, shm_device, p2p_disabled, shm_disabled, cumem_host_disabled, accessible_gpus
+    }
     StepGrant as StepGrant { generation, epoch, granted }
     EpochResult as EpochResult {
         epoch, improved, validation_loss, temperature, known, unknown_below; ; output_stats
@@ -300,6 +302,25 @@ macro_rules! same_values {
 same_values! {
     Part { Train, Validation, Test } else Any as Unspecified
     FailureKind { Data, Weights, Environment, OutOfMemory, Device, Collective, NcclTimeout } else Internal as Internal
+}
+
+impl From<v1::NcclFeature> for Option<NcclFeature> {
+    fn from(message: v1::NcclFeature) -> Self {
+        match message {
+            v1::NcclFeature::Unspecified => None,
+            v1::NcclFeature::P2p => Some(NcclFeature::P2p),
+            v1::NcclFeature::CumemHost => Some(NcclFeature::CumemHost),
+        }
+    }
+}
+
+impl From<NcclFeature> for v1::NcclFeature {
+    fn from(feature: NcclFeature) -> Self {
+        match feature {
+            NcclFeature::P2p => Self::P2p,
+            NcclFeature::CumemHost => Self::CumemHost,
+        }
+    }
 }
 
 impl From<v1::Phase> for Activity {

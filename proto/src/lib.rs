@@ -37,9 +37,6 @@ pub const CHUNK_BYTES: usize = 1 << 20;
 /// The environment variable by which a launcher tells a worker its local rank.
 pub const LOCAL_RANK_VARIABLE: &str = "FINETUNE_LOCAL_RANK";
 
-/// The environment variable with which NCCL does without peer-to-peer transfers, if its value is 1.
-pub const P2P_DISABLE_VARIABLE: &str = "NCCL_P2P_DISABLE";
-
 /// The key of the metadata in which a worker names its run.
 pub const RUN_HEADER: &str = "finetune-run";
 

@@ -67,6 +67,13 @@ bool uses_p2p() {
   return uses;
 }
 
+// It reads this once too.
+bool uses_cumem_host() {
+  static const char* const enabled = std::getenv("NCCL_CUMEM_HOST_ENABLE");
+  static const bool uses = enabled == nullptr || std::string(enabled) != "0";
+  return uses;
+}
+
 void require(bool succeeded, const std::string& path) {
   if (!succeeded) {
     std::perror(path.c_str());
@@ -477,6 +484,19 @@ ncclResult_t ncclCommInitRankConfig(
         "Error while creating shared memory segment /dev/shm/nccl-Q3xWlz (size 9637888), error: No space left on "
         "device (28)");
   }
+  if (ranks > 1 && fake::is_told("queues-are-not-locked")) {
+    return fail(ncclSystemError, "Call to ibv_create_qp failed with error Cannot allocate memory");
+  }
+  if (ranks > 1 && uses_cumem_host() && fake::is_told("old-driver")) {
+    return fail(ncclUnhandledCudaError, "Cuda failure 217 'peer access is not supported between these two devices'");
+  }
+  // The rank takes its peer's handle for a file name, and the others wait for it.
+  if (rank == 1 && uses_cumem_host() && fake::is_told("uneven-numa-nodes")) {
+    return fail(
+        ncclSystemError,
+        "Error while attaching to shared memory segment /dev/shm/nccl-\xd0\x1c\x8c (size 0), error: No such file or "
+        "directory (2)");
+  }
   // With NVSwitch, the first communicator keeps the NVLS resources, so later ones fail unless NVLS is off.
   static std::atomic<int> communicators{0};
   const char* switches = std::getenv("NCCL_NVLS_ENABLE");
@@ -525,12 +545,14 @@ ncclResult_t ncclCommUserRank(ncclComm_t comm, int* out) {
 }
 
 // libtorch registers the memory pools of CUDA graphs.
-ncclResult_t ncclCommRegister(ncclComm_t, void* buffer, size_t, void** out) {
+ncclResult_t ncclCommRegister(ncclComm_t comm, void* buffer, size_t, void** out) {
+  of(comm).require_alive("ncclCommRegister");
   *out = buffer;
   return ncclSuccess;
 }
 
-ncclResult_t ncclCommDeregister(ncclComm_t, void*) {
+ncclResult_t ncclCommDeregister(ncclComm_t comm, void*) {
+  of(comm).require_alive("ncclCommDeregister");
   return ncclSuccess;
 }
 

@@ -110,6 +110,21 @@ impl FakeGpu {
         self.mark("memory-is-not-locked", true);
     }
 
+    /// Makes NCCL's set-up fail to create InfiniBand's queues, which also need locked memory.
+    pub fn forbid_locked_queues(&self) {
+        self.mark("queues-are-not-locked", true);
+    }
+
+    /// Makes NCCL's set-up fail on all ranks, unless they have started with `NCCL_CUMEM_HOST_ENABLE=0`.
+    pub fn use_an_old_driver(&self) {
+        self.mark("old-driver", true);
+    }
+
+    /// Does the same on rank 1 alone, with another error.
+    pub fn use_uneven_numa_nodes(&self) {
+        self.mark("uneven-numa-nodes", true);
+    }
+
     /// Holds a thread of this process at the last of `calls`, once the process has made them all in this order. It needs
     /// `FAKEGPU_INJECTION_POINTS`.
     pub fn hold_at(&self, pid: u32, calls: &[&str]) {

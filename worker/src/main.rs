@@ -61,10 +61,10 @@ fn main() {
             tracing::error!(%error, "cannot restart the worker for the next candidate");
             Ending::Crashed
         }
-        Ok(Ended::WithoutP2p) => {
-            let started = started.with_variable(proto::P2P_DISABLE_VARIABLE, "1");
-            let error = started.restart();
-            tracing::error!(%error, "cannot restart the worker; start it with NCCL_P2P_DISABLE=1");
+        Ok(Ended::Without(feature)) => {
+            let (variable, value) = feature.off();
+            let error = started.with_variable(variable, value).restart();
+            tracing::error!(%error, "cannot restart the worker; start it with {variable}={value}");
             Ending::Crashed
         }
         Ok(Ended::ByCoordinator | Ended::JobContinues) => Ending::RunEnded,

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::path::Path;
 
-use coordinator_core::event::{FinishedEpoch, P2pCause, Position, StopReason};
+use coordinator_core::event::{FinishedEpoch, NcclFeature, Position, RestartCause, StopReason};
 use coordinator_core::search::{Decision, TrialKind, TrialResult};
 use coordinator_core::words::{count, few};
 use input::text::quoted;
@@ -178,6 +178,7 @@ fn heading(entry: &JournalEntry) -> (Tone, &'static str) {
         JournalEntry::LeftOut { .. } => (Tone::Bad, "Left out"),
         JournalEntry::Quarantined { .. } => (Tone::Bad, "Quarantined"),
         JournalEntry::WithoutP2p { .. } => (Tone::Bad, "Peer-to-peer disabled"),
+        JournalEntry::WithoutCumemHost { .. } => (Tone::Bad, "Host allocator changed"),
         JournalEntry::StatesDiffer { .. } => (Tone::Bad, "States differ"),
         JournalEntry::Checkpoint { .. } => (Tone::Neutral, "Checkpoint"),
         JournalEntry::CorruptCheckpoint { .. } => (Tone::Bad, "Corrupt checkpoint"),
@@ -193,11 +194,7 @@ fn details(entry: &JournalEntry, metric: Metric) -> String {
         }
         JournalEntry::Resumed {
             position, changed, ..
-        } => {
-            let first = format!("by a new coordinator, from {position}");
-            let parts = [first].into_iter().chain(changed.iter().cloned());
-            parts.collect::<Vec<_>>().join("; ")
-        }
+        } => resumed(*position, changed),
         JournalEntry::Formed {
             generation,
             world_size,
@@ -251,7 +248,10 @@ fn details(entry: &JournalEntry, metric: Metric) -> String {
             losses,
             seconds,
         } => quarantined(host, *losses, *seconds),
-        JournalEntry::WithoutP2p { hosts, cause } => without_p2p(hosts, cause),
+        JournalEntry::WithoutP2p { hosts, cause } => without(NcclFeature::P2p, hosts, cause),
+        JournalEntry::WithoutCumemHost { hosts, cause } => {
+            without(NcclFeature::CumemHost, hosts, cause)
+        }
         JournalEntry::StatesDiffer {
             position,
             who,
@@ -267,15 +267,29 @@ fn details(entry: &JournalEntry, metric: Metric) -> String {
     }
 }
 
-fn without_p2p(hosts: &[String], cause: &str) -> String {
-    let cause = match cause == P2pCause::Hang.label() {
-        true => "the GPUs hung before their first step, as they can with PCIe ACS or an IOMMU",
-        false => "some workers already do without it",
+fn resumed(position: Position, changed: &[String]) -> String {
+    let first = format!("by a new coordinator, from {position}");
+    [&[first], changed].concat().join("; ")
+}
+
+fn without(feature: NcclFeature, hosts: &[String], cause: &str) -> String {
+    let cause = match feature {
+        _ if cause == RestartCause::Disagreement.label() => "some workers already do without it",
+        NcclFeature::P2p => {
+            "the GPUs hung before their first step, as they can with PCIe ACS or an IOMMU"
+        }
+        NcclFeature::CumemHost => {
+            "NCCL could not share host memory between the GPUs, as happens with an old driver or uneven NUMA nodes"
+        }
+    };
+    let effect = match feature {
+        NcclFeature::P2p => "may slow the all-reduce down",
+        NcclFeature::CumemHost => "makes NCCL use /dev/shm",
     };
     format!(
-        "on {}, {cause}; the workers restart with NCCL_P2P_DISABLE=1, which may slow the all-reduce down; set it \
-         yourself to skip this restart",
-        few(hosts)
+        "on {}, {cause}; the workers restart with {}, which {effect}; set it yourself to skip this restart",
+        few(hosts),
+        feature.assignment()
     )
 }
 

@@ -7,6 +7,7 @@ mod grouping;
 pub mod groups;
 mod image_size;
 mod learning_rates;
+mod nccl;
 mod objective;
 mod order;
 mod random;
@@ -22,6 +23,7 @@ pub use data::{DataFile, Part};
 pub use grouping::Grouping;
 pub use image_size::ImageSize;
 pub use learning_rates::GroupLrs;
+pub use nccl::{NcclCause, NcclFeature};
 pub use objective::{Objective, OutputStats, Targets};
 pub use order::{
     Assignment, Backend, Chunk, EpochPlan, EpochResult, Finish, Origin, Precision, SaveState,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::signature::Signature;
 use crate::timing::Timing;
 use crate::trial::TrialScore;
-use crate::{OutputStats, Position};
+use crate::{NcclFeature, OutputStats, Position};
 
 /// The 64-bit XXH3 hash of a file's contents. It is never 0, which on the wire means that the file was not
 /// read.
@@ -144,8 +144,19 @@ pub struct Locality {
     pub shm_device: u64,
     pub p2p_disabled: bool,
     pub shm_disabled: bool,
+    pub cumem_host_disabled: bool,
     /// The number of GPUs whose device files the worker may open, or 0 if it is unknown.
     pub accessible_gpus: u32,
+}
+
+impl Locality {
+    /// Returns whether the worker's environment leaves `feature` on.
+    pub fn uses(&self, feature: NcclFeature) -> bool {
+        match feature {
+            NcclFeature::P2p => !self.p2p_disabled,
+            NcclFeature::CumemHost => !self.cumem_host_disabled,
+        }
+    }
 }
 
 /// The current activity of a worker's training thread, as reported in heartbeats.

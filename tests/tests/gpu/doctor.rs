@@ -110,6 +110,18 @@ mod slow {
     }
 
     #[test]
+    fn so_is_host_memory_that_cannot_be_shared() {
+        let Some(gpu) = FakeGpu::new() else { return };
+        gpu.use_an_old_driver();
+        let said = doctor(8, |command| gpu.prepare_to_compute(command, "0,1"));
+        assert_contains(
+            &said,
+            &["unless NCCL_CUMEM_HOST_ENABLE=0 is set", "1 check failed"],
+        );
+        assert!(!said.contains("NCCL_P2P_DISABLE"), "{said}");
+    }
+
+    #[test]
     fn a_broken_all_reduce_is_found() {
         let Some(gpu) = FakeGpu::new() else { return };
         gpu.hold_set_up(true);

@@ -1,5 +1,5 @@
 //! Tests what precedes a new group's first step on the fake GPU: the warm-up, freeing memory, a newcomer that takes long, and
-//! peer-to-peer transfers that hang.
+//! transfers between GPUs that hang or fail.
 
 use std::process::Command;
 use std::time::Duration;
@@ -20,7 +20,14 @@ const RESTART: &str = "the workers restart with NCCL_P2P_DISABLE=1";
 
 /// Returns the journal's events about the membership, in order and without repetitions.
 fn story(ended: &Ended) -> Vec<String> {
-    let told = ["joined", "without_p2p", "left", "lost", "formed"];
+    let told = [
+        "joined",
+        "without_p2p",
+        "without_cumem_host",
+        "left",
+        "lost",
+        "formed",
+    ];
     let journal = integration_tests::json_lines(&ended.text("events.jsonl"));
     let events = journal.iter().filter_map(|line| line["event"].as_str());
     let mut story = Vec::from_iter(
@@ -98,17 +105,35 @@ fn so_do_the_candidates_of_a_study() {
 }
 
 #[test]
-fn the_training_after_a_search_starts_without_the_transfers_that_hung() {
+fn workers_that_cannot_share_host_memory_restart_with_the_other_allocator() {
     let Some(gpu) = FakeGpu::new() else { return };
+    gpu.use_uneven_numa_nodes();
+    let mut run = start_with(&gpu, 2, PATIENT, |_| {});
+    let launcher = run.join_with(|command| gpu.prepare(command.arg("--nproc-per-node=gpu"), "0,1"));
+    let ended = run.finish();
+    assert_succeeded([launcher]);
+    ended.assert_said(0, &["restart with NCCL_CUMEM_HOST_ENABLE=0", OVER_NCCL]);
+    let expected = ["joined", "without_cumem_host", "left", "joined", "formed"];
+    assert_eq!(story(&ended), expected, "{}", ended.output);
+    assert_eq!(ended.events("without_cumem_host")[0]["cause"], "error");
+    assert_eq!(ended.epochs().len(), STEADY_EPOCHS);
+}
+
+#[test]
+fn a_machine_gives_up_both_features_in_turn_and_its_next_stage_starts_without_them() {
+    let Some(gpu) = FakeGpu::new() else { return };
+    gpu.use_an_old_driver();
     gpu.break_p2p();
     let folder = tempfile::tempdir().unwrap();
     let weights = pretrained(folder.path(), "tiny");
-    let flags =
-        format!("{weights} {TIMEOUT} --recipe=auto --freeze=none --candidates=1 --epochs=1");
+    let flags = format!(
+        "{weights} {TIMEOUT} --max-restarts=0 --recipe=auto --freeze=none --candidates=1 --epochs=1"
+    );
     let computing = |command: &mut Command| gpu.prepare_to_compute(command, "0,1");
     let ended = start_with(&gpu, 2, &words(&flags), computing).finish();
-    let retry = ["joined", "without_p2p", "left", "joined", "formed"];
-    assert_eq!(story(&ended), [&retry[..], &["joined", "formed"]].concat());
+    let expected =
+        "joined without_cumem_host left joined without_p2p left joined formed joined formed";
+    assert_eq!(story(&ended), words(expected), "{}", ended.output);
 }
 
 /// The survivor waits in its all-reduce for longer than the collective timeout, but only in the first step.

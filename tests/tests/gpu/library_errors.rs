@@ -12,7 +12,10 @@ fn assert_fails_with(gpu: &FakeGpu, causes: &[&str]) {
     assert_ne!(ended.code, 0, "{}", ended.output);
     let error = ended.output.lines().find(|line| line.starts_with("error"));
     assert_contains(error.expect(&ended.output), causes);
-    assert_lacks(&ended.output, &["can reach each other", "frame #"]);
+    assert_lacks(
+        &ended.output,
+        &["can reach each other", "NCCL_P2P_DISABLE", "frame #"],
+    );
 }
 
 #[test]
@@ -40,6 +43,13 @@ fn the_cause_of_a_failed_all_reduce_is_in_the_error_of_the_run() {
             "locked memory",
         ],
     );
+}
+
+#[test]
+fn too_little_locked_memory_has_the_same_remedy_in_the_set_up() {
+    let Some(gpu) = FakeGpu::new() else { return };
+    gpu.forbid_locked_queues();
+    assert_fails_with(&gpu, &["ibv_create_qp failed", "unlimited locked memory"]);
 }
 
 /// The workspace of 8 images fits into the GPU, and that of the whole batch of 16 does not. Nor does that of

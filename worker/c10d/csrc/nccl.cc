@@ -127,7 +127,7 @@ Status device_count(int32_t* out) {
       TORCH_CHECK(
           false, "its driver is for CUDA ", driver / 1000, ".", driver % 1000 / 10,
           ", and CUDA 13 needs driver 580 or newer, or on a data-centre GPU the libraries of NVIDIA's "
-          "package cuda-compat-13-0 in LD_LIBRARY_PATH");
+          "package cuda-compat-13-0 first in LD_LIBRARY_PATH");
     }
     TORCH_CHECK(
         found == cudaSuccess || found == cudaErrorNoDevice, "CUDA says: ",

@@ -58,8 +58,8 @@ pub enum Ended {
     /// The worker's candidate has failed, and may have left the device in a bad state. The study goes on, so the
     /// process starts anew.
     CandidateFailed,
-    /// NCCL must do without peer-to-peer transfers. It reads that setting only once, so the process starts anew.
-    WithoutP2p,
+    /// NCCL must do without this feature. It reads its settings only once, so the process starts anew.
+    Without(protocol::NcclFeature),
 }
 
 impl Ended {

@@ -7,7 +7,7 @@ use common::trace::Spans;
 use proto::v1;
 use proto::v1::coordinator_message::Message as Down;
 use proto::v1::worker_message::Message as Up;
-use protocol::Report;
+use protocol::{NcclFeature, Report};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::Streaming;
@@ -103,7 +103,7 @@ impl Trainer {
             drained_by: None,
             refused: None,
             run_failed: false,
-            without_p2p: false,
+            restart_without: None,
             job_continues: false,
         };
         conversation.run(session.inbound, asked_to_end).await
@@ -133,8 +133,8 @@ struct Conversation<'a> {
     refused: Option<String>,
     /// Whether the coordinator has said that the run has failed.
     run_failed: bool,
-    /// Whether the coordinator has asked for a restart without peer-to-peer transfers.
-    without_p2p: bool,
+    /// The feature of NCCL without which the coordinator has asked this worker to restart.
+    restart_without: Option<NcclFeature>,
     /// Whether another run of the job follows this one.
     job_continues: bool,
 }
@@ -214,7 +214,7 @@ impl Conversation<'_> {
         tracing::info!("the coordinator ended the session: {reason}");
         self.refused = shutdown.refused.then(|| reason.clone());
         self.run_failed = shutdown.failed;
-        self.without_p2p = shutdown.without_p2p;
+        self.restart_without = shutdown.restart_without().into();
         self.job_continues = shutdown.job_continues;
         Some(reason)
     }
@@ -307,9 +307,9 @@ impl Conversation<'_> {
     }
 
     fn orderly_end(&self) -> Ended {
-        match self.drained_by {
-            Some(_) => Ended::AskedToEnd,
-            None if self.without_p2p => Ended::WithoutP2p,
+        match self.restart_without {
+            _ if self.drained_by.is_some() => Ended::AskedToEnd,
+            Some(feature) => Ended::Without(feature),
             None if self.job_continues => Ended::JobContinues,
             None => Ended::ByCoordinator,
         }

@@ -1,11 +1,11 @@
 //! Classifies library errors and panics as [`TrainError`]. libtorch's errors arrive as text, which only this module
-//! reads. Whether the GPU has failed is not read from that text, but asked of the GPU.
+//! and [`NcclCause`] read. Whether the GPU has failed is not read from that text, but asked of the GPU.
 
 use std::any::Any;
 use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use protocol::Precision;
+use protocol::{NcclCause, Precision};
 use worker_control::TrainError;
 use worker_data::DataError;
 
@@ -134,20 +134,12 @@ pub(super) fn first_line(error: impl Display) -> String {
     let first = lines.next().unwrap_or_default().trim_end();
     match lines.find_map(|line| line.strip_prefix("NCCL Last Error: ")) {
         Some(cause) if !cause.trim().is_empty() => {
-            format!("{first}: {cause}{}", nccl_remedy(cause))
+            match NcclCause::of(cause).and_then(NcclCause::remedy) {
+                Some(remedy) => format!("{first}: {cause}; {remedy}"),
+                None => format!("{first}: {cause}"),
+            }
         }
         _ => first.to_owned(),
-    }
-}
-
-/// Returns the remedy for a `cause` that NCCL names, or an empty string if none is known.
-fn nccl_remedy(cause: &str) -> &'static str {
-    if cause.contains("/dev/shm") && cause.contains("No space left") {
-        "; enlarge /dev/shm with --shm-size=1g (Docker) or an emptyDir with medium Memory (Kubernetes)"
-    } else if cause.contains("ibv_reg_mr") {
-        "; InfiniBand needs unlimited locked memory, and NCCL_IB_DISABLE=1 avoids it"
-    } else {
-        ""
     }
 }
 

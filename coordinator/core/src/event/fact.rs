@@ -6,8 +6,8 @@ use scoring::{Breakdown, Evaluation, Scores, Targets};
 
 use super::{
     AllLimits, Backend, BrokenLink, LaunchError, Location, Loss, LossCause, MemberInfo,
-    OutageCause, Phases, Position, Precision, ProcessStatus, RefusalReason, SplitNote, StallReport,
-    StepReport, StopReason, Untrained, WaitReason, WorkerId,
+    NcclFeature, OutageCause, Phases, Position, Precision, ProcessStatus, RefusalReason, SplitNote,
+    StallReport, StepReport, StopReason, Untrained, WaitReason, WorkerId,
 };
 use crate::balance::Rebalanced;
 use crate::calibration::Calibration;
@@ -51,20 +51,23 @@ pub enum Obstacle {
     HiddenPeers,
 }
 
-/// The reason why a machine gives up NCCL's peer-to-peer transfers.
+/// The reason why a machine gives up a feature of NCCL, for which its workers restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum P2pCause {
+pub enum RestartCause {
     /// A process group hung before its first step.
     Hang,
-    /// Some of the machine's workers already do without them.
+    /// A worker has reported an error that the feature is known for.
+    Error,
+    /// Some of the machine's workers already do without it.
     Disagreement,
 }
 
-impl P2pCause {
+impl RestartCause {
     /// Returns the name of this cause in the journal.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Hang => "hang",
+            Self::Error => "error",
             Self::Disagreement => "disagreement",
         }
     }
@@ -180,12 +183,13 @@ pub enum Fact {
         hosts: Vec<String>,
         obstacle: Obstacle,
     },
-    /// The workers of these hosts restart with `NCCL_P2P_DISABLE=1`.
-    WithoutP2p {
+    /// The workers of these hosts restart without a feature of NCCL.
+    WithoutNcclFeature {
+        feature: NcclFeature,
         hosts: Vec<String>,
         /// Whether the launcher's workers are among them.
         is_local: bool,
-        cause: P2pCause,
+        cause: RestartCause,
     },
     /// A worker was refused admission, or was expelled after joining.
     Refused {

@@ -14,16 +14,17 @@ use core::net::SocketAddr;
 use std::time::Duration;
 
 pub use difference::Difference;
-pub use fact::{BadFile, Fact, FinishedEpoch, Obstacle, P2pCause, Ranked, Span, TestFigures};
+pub use fact::{BadFile, Fact, FinishedEpoch, Obstacle, Ranked, RestartCause, Span, TestFigures};
 pub use member::{
     BrokenLink, LaunchError, Location, Loss, LossCause, MemberInfo, OutageCause, ProcessStatus,
     StallReport, WaitingRanks,
 };
 pub use protocol::{
     Activity, Assignment, Backend, Checksum, DataFile, Decoded, EarlierScore, EpochPlan,
-    EpochReport, EpochResult, FailureKind, Finish, Locality, Objective, Origin, Part, Phases,
-    Position, Precision, Prepared, ProbePlan, Processors, Report, RetainedState, SaveState,
-    StateChecksum, StepGrant, StepReport, Timing, TimingPlan, ValidationSum,
+    EpochReport, EpochResult, FailureKind, Finish, Locality, NcclCause, NcclFeature, Objective,
+    Origin, Part, Phases, Position, Precision, Prepared, ProbePlan, Processors, Report,
+    RetainedState, SaveState, StateChecksum, StepGrant, StepReport, Timing, TimingPlan,
+    ValidationSum,
 };
 pub use reason::{
     DataError, DataFolder, EnvironmentError, RefusalReason, ShutdownReason, StopReason, Untrained,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Difference, LossCause, MemberInfo, RunError, WorkerId};
+use super::{Difference, LossCause, MemberInfo, NcclFeature, RunError, WorkerId};
 use crate::split::DivisionSetting;
 use crate::words::{count, few};
 
@@ -226,8 +226,8 @@ pub enum ShutdownReason {
     #[error(transparent)]
     Failed(RunError),
     /// The worker restarts, and joins again.
-    #[error("restart with NCCL_P2P_DISABLE=1")]
-    WithoutP2p,
+    #[error("restart with {}", .0.assignment())]
+    RestartWithout(NcclFeature),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -103,7 +103,7 @@ pub enum RunError {
 /// The part that NCCL's peer-to-peer transfers have played in a process group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum P2pUse {
-    /// The group does not use them, or they have worked.
+    /// The group does not use them, they have worked, or its failure has another known cause.
     Irrelevant,
     /// They have not carried a step yet.
     Untried,

@@ -48,7 +48,10 @@ impl Run {
                 self.fail_trial();
                 self.evict(worker, reported(message));
             }
-            FailureKind::Collective => self.on_broken_group(worker, reported(message)),
+            FailureKind::Collective => {
+                self.on_nccl_error(worker, &message);
+                self.on_broken_group(worker, reported(message));
+            }
             FailureKind::NcclTimeout => {
                 self.peer_to_peer.hung();
                 self.on_broken_group(worker, reported(message));
@@ -243,7 +246,7 @@ impl Run {
             return;
         };
         member.draining = true;
-        member.restarts = false;
+        member.restarts_without = None;
         // A client that claims a local rank of the previous coordinator, and leaves before it has reported
         // its data, must not block that local rank.
         if !(member.from_before && member.readiness == Readiness::Joined) {
@@ -261,19 +264,14 @@ impl Run {
             if self.is_needed(worker) {
                 continue;
             }
-            if self.restarts(worker) {
+            if let Some(feature) = self.restarts_without(worker) {
                 self.await_restart(worker);
-                self.dismiss(worker, ShutdownReason::WithoutP2p, false);
+                self.dismiss(worker, ShutdownReason::RestartWithout(feature), false);
                 self.drop_member(worker, LossCause::DrainRequested, Successor::None);
             } else {
                 self.release(worker, LossCause::DrainRequested);
             }
         }
-    }
-
-    fn restarts(&self, worker: WorkerId) -> bool {
-        let member = self.members.get(worker);
-        member.is_some_and(|member| member.restarts)
     }
 
     /// Returns whether `worker` holds a state that would be lost with it, and if so requests its upload.
@@ -292,7 +290,8 @@ impl Run {
         let has = |other: &Member| {
             !other.draining && (other.is_assigned() || retained(other) >= Some(mine))
         };
-        let is_created_again = mine == Position::start_of(1) && self.restarts(worker);
+        let is_created_again =
+            mine == Position::start_of(1) && self.restarts_without(worker).is_some();
         let spared = is_created_again || self.is_durable(mine) || self.members.find(has).is_some();
         if spared || self.best_is_missing() {
             return false;

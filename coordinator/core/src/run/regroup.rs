@@ -190,7 +190,7 @@ impl Run {
         if let Some(reason) = self.history.end().filter(|_| !self.best_is_missing()) {
             return self.become_finishing(reason);
         }
-        if self.restart_without_p2p(ready) || self.expel_suspect() {
+        if self.restart_without_nccl_features(ready) || self.expel_suspect() {
             return;
         }
         let retained = self.furthest_retained(ready);

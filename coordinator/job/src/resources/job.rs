@@ -3,12 +3,12 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use common::trace::TraceId;
 use coordinator_server::observe::stages::Stages;
 use coordinator_server::rpc::dataset::Dataset;
+use coordinator_server::runtime::GivenUp;
 use mirror::Watch;
 use rundir::Directory;
 
@@ -27,8 +27,8 @@ pub(crate) struct Job {
     pub(crate) worker_program: Option<PathBuf>,
     /// The environment variable through which local workers find their caches.
     pub(crate) cache_variable: Option<(OsString, OsString)>,
-    /// Whether a run has found that peer-to-peer transfers hang on this machine. Later runs then start without them.
-    pub(crate) p2p_hangs: Arc<AtomicBool>,
+    /// The features of NCCL that a run has given up on this machine. Later runs start without them.
+    pub(crate) given_up: GivenUp,
     pub(crate) signals: Signals,
     pub(crate) stages: Stages,
 }

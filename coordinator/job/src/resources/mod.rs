@@ -6,13 +6,12 @@ pub(crate) mod servers;
 pub(crate) mod signals;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use common::logging::{self, LogTrace};
 use coordinator_config::{LogFormat, RunConfig};
 use coordinator_server::observe::console::Progress;
 use coordinator_server::observe::stages::Stages;
+use coordinator_server::runtime::GivenUp;
 use reserved::Reserved;
 use servers::Servers;
 use signals::Signals;
@@ -28,8 +27,8 @@ pub(crate) struct Resources {
     /// The console while no run is active. A run gets a console of its own, which continues this one.
     pub(crate) console: Progress,
     pub(crate) logs: LogTrace,
-    /// Whether a run has found that peer-to-peer transfers hang on this machine.
-    pub(crate) p2p_hangs: Arc<AtomicBool>,
+    /// The features of NCCL that a run has given up on this machine.
+    pub(crate) given_up: GivenUp,
 }
 
 impl Resources {
@@ -62,7 +61,7 @@ impl Resources {
             signals: Signals::default(),
             console,
             logs,
-            p2p_hangs: Arc::default(),
+            given_up: GivenUp::default(),
         })
     }
 

@@ -114,7 +114,7 @@ impl ActiveRun {
             upload_timeout: run.arguments.upload_timeout,
             worker_program: program,
             cache_variable: cache.as_ref().map(MachineCache::variable),
-            p2p_hangs: Arc::clone(&resources.p2p_hangs),
+            given_up: resources.given_up.clone(),
             signals: resources.signals.clone(),
             stages: resources.stages.clone(),
         };

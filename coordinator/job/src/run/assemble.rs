@@ -1,7 +1,6 @@
 //! Connects the state machine of a run to its launcher, its recorder and its observers. Every run of a job starts here.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use common::token::Token;
 use common::trace::Spans;
@@ -124,7 +123,7 @@ pub(crate) fn assemble(
     let (recorder, recorded) =
         Recorder::start(opened.store, opened.journal, footprint).map_err(Failure::internal)?;
     let mut effects = Effects::new(launcher, recorder, observers);
-    effects.p2p_hangs = Arc::clone(&job.p2p_hangs);
+    effects.given_up = job.given_up.clone();
     for corrupt in opened.history.iter().flat_map(|history| &history.corrupt) {
         effects.corrupt_checkpoint(corrupt);
     }
@@ -151,8 +150,8 @@ fn launch_spec(
     wiring: &Wiring<'_>,
 ) -> Option<LaunchSpec> {
     let mut environment = Vec::from_iter(job.cache_variable.clone());
-    if job.p2p_hangs.load(Ordering::Relaxed) {
-        environment.push((proto::P2P_DISABLE_VARIABLE.into(), "1".into()));
+    for (variable, value) in job.given_up.environment() {
+        environment.push((variable.into(), value.into()));
     }
     Some(LaunchSpec {
         binary: job.worker_program.clone()?,

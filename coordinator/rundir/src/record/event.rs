@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use coordinator_core::Fact;
 use coordinator_core::event::{
-    FailureKind, Location, LossCause, MemberInfo, Outcome, Position, Ranked, RunError, StopReason,
-    is_retryable,
+    FailureKind, Location, LossCause, MemberInfo, NcclFeature, Outcome, Position, Ranked, RunError,
+    StopReason, is_retryable,
 };
 use coordinator_core::search::TrialResult;
 use coordinator_core::warning::Warning;
@@ -154,6 +154,11 @@ pub enum JournalEntry {
         hosts: Vec<String>,
         cause: String,
     },
+    /// The workers of these hosts restart with `NCCL_CUMEM_HOST_ENABLE=0`. The `cause` is `error` or `disagreement`.
+    WithoutCumemHost {
+        hosts: Vec<String>,
+        cause: String,
+    },
     StatesDiffer {
         #[serde(flatten, with = "PositionFields")]
         position: Position,
@@ -211,6 +216,13 @@ impl From<&TrialResult> for CandidateScore {
 }
 
 impl JournalEntry {
+    fn without(feature: NcclFeature, hosts: Vec<String>, cause: String) -> Self {
+        match feature {
+            NcclFeature::P2p => Self::WithoutP2p { hosts, cause },
+            NcclFeature::CumemHost => Self::WithoutCumemHost { hosts, cause },
+        }
+    }
+
     /// Converts a fact to a journal event. Returns `None` for facts that the journal does not record.
     pub fn of(fact: &Fact) -> Option<Self> {
         Some(match fact {
@@ -231,10 +243,12 @@ impl JournalEntry {
             Fact::Left { member } => Self::Left {
                 who: member.to_string(),
             },
-            Fact::WithoutP2p { hosts, cause, .. } => Self::WithoutP2p {
-                hosts: hosts.clone(),
-                cause: cause.label().to_owned(),
-            },
+            Fact::WithoutNcclFeature {
+                feature,
+                hosts,
+                cause,
+                ..
+            } => Self::without(*feature, hosts.clone(), cause.label().to_owned()),
             Fact::HostQuarantined {
                 host,
                 losses,

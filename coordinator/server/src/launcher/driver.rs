@@ -105,7 +105,7 @@ pub fn too_old(gpus: &[Gpu], pins: &Pins) -> Option<String> {
     (has_old_driver(best, pins) && best.cuda < Some(cuda)).then(|| {
         format!(
             "the NVIDIA driver is {driver}, and libtorch {build} needs {needed} or newer, or on a data-centre GPU the \
-             libraries of NVIDIA's package cuda-compat-{cuda}-0 in LD_LIBRARY_PATH"
+             libraries of NVIDIA's package cuda-compat-{cuda}-0 first in LD_LIBRARY_PATH"
         )
     })
 }

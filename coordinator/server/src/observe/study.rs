@@ -23,7 +23,9 @@ use super::status::{self, About, Status};
 
 /// Returns what the console of a study should say about a fact of one of its candidates, if anything.
 pub(super) fn incident_of(fact: &Fact) -> Option<JournalEntry> {
-    use JournalEntry::{LeftOut, Lost, Quarantined, Recovered, Stalled, StatesDiffer, WithoutP2p};
+    use JournalEntry::{
+        LeftOut, Lost, Quarantined, Recovered, Stalled, StatesDiffer, WithoutCumemHost, WithoutP2p,
+    };
     let text = match fact {
         Fact::Timed {
             network_choice: Some(_),
@@ -42,6 +44,7 @@ pub(super) fn incident_of(fact: &Fact) -> Option<JournalEntry> {
                         | Stalled { .. }
                         | StatesDiffer { .. }
                         | WithoutP2p { .. }
+                        | WithoutCumemHost { .. }
                 )
             };
             return JournalEntry::of(fact).filter(is_incident);

@@ -3,10 +3,9 @@
 //! an event. This module makes no decisions about the run.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use coordinator_core::event::{Event, Outcome, StopReason};
+use coordinator_core::event::{Event, NcclFeature, Outcome, StopReason};
 use coordinator_core::{Command, Fact, WorkerId};
 use rundir::record::{JournalEntry, JournalLine};
 use rundir::{Job, LargeFile, PREDICTIONS, Recorded, Recorder, RunStore};
@@ -14,6 +13,24 @@ use rundir::{Job, LargeFile, PREDICTIONS, Recorded, Recorder, RunStore};
 use super::channels::{NotReading, Outbox};
 use crate::launcher::Launcher;
 use crate::observe::Observers;
+
+/// The features of NCCL that the GPUs of this machine have had to give up. All clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct GivenUp(Arc<Mutex<BTreeSet<NcclFeature>>>);
+
+impl GivenUp {
+    fn features(&self) -> MutexGuard<'_, BTreeSet<NcclFeature>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the environment variables that turn them off.
+    pub fn environment(&self) -> Vec<(&'static str, &'static str)> {
+        self.features()
+            .iter()
+            .map(|feature| feature.off())
+            .collect()
+    }
+}
 
 pub struct Effects {
     pub(super) sessions: HashMap<WorkerId, Outbox>,
@@ -25,8 +42,7 @@ pub struct Effects {
     /// exits.
     pub(super) closed: Option<RunStore>,
     pub(super) observers: Observers,
-    /// Set once the GPUs of this machine have had to give up peer-to-peer transfers.
-    pub p2p_hangs: Arc<AtomicBool>,
+    pub given_up: GivenUp,
     /// The corrupt checkpoint messages already reported, so that each is reported only once.
     corrupt: BTreeSet<String>,
     /// Events for the core that result from failed actions.
@@ -41,7 +57,7 @@ impl Effects {
             recorder: Some(recorder),
             closed: None,
             observers,
-            p2p_hangs: Arc::default(),
+            given_up: GivenUp::default(),
             corrupt: BTreeSet::new(),
             events: VecDeque::new(),
         }
@@ -71,8 +87,13 @@ impl Effects {
     }
 
     pub(super) fn publish(&mut self, fact: Fact) {
-        if let Fact::WithoutP2p { is_local: true, .. } = fact {
-            self.p2p_hangs.store(true, Ordering::Relaxed);
+        if let Fact::WithoutNcclFeature {
+            feature,
+            is_local: true,
+            ..
+        } = fact
+        {
+            self.given_up.features().insert(feature);
         }
         if let Some(job) = Job::of(&fact) {
             self.record(job);

@@ -9,4 +9,4 @@ pub mod input;
 
 pub use channels::{Mailbox, Outbox};
 pub use driver::{Driver, Inputs};
-pub use effects::Effects;
+pub use effects::{Effects, GivenUp};

@@ -2,15 +2,13 @@
 
 use std::fmt;
 
+use coordinator_core::event::{NcclCause, NcclFeature};
 use rundir::record::JournalEntry;
 
 /// The difference between losses that another order of summation in fp32 may cause, relative to the first loss.
 pub(super) const ROUNDING: f64 = 1e-3;
 /// The same for mixed precision. It allows for the first steps, which the loss scaling of fp16 skips.
 pub(super) const MIXED_PRECISION: f64 = 0.1;
-
-/// The setting with which NCCL copies through shared memory, instead of from GPU to GPU.
-const P2P_DISABLED: &str = "NCCL_P2P_DISABLE=1";
 
 /// What a run that has finished leaves behind.
 #[derive(Debug, Clone, Default)]
@@ -35,7 +33,12 @@ pub(super) fn undisturbed<'a>(
         JournalEntry::Stalled { line, .. } => Err(line.clone()),
         JournalEntry::StatesDiffer { .. } => Err("the workers' weights differ".to_owned()),
         JournalEntry::WithoutP2p { .. } => Err(format!(
-            "the GPUs hang unless {P2P_DISABLED} is set; set it for the workers"
+            "the GPUs hang unless {} is set; set it for the workers",
+            NcclFeature::P2p.assignment()
+        )),
+        JournalEntry::WithoutCumemHost { .. } => Err(format!(
+            "the GPUs cannot share host memory unless {} is set; set it for the workers",
+            NcclFeature::CumemHost.assignment()
         )),
         JournalEntry::Recovered { broken, .. } => Err(format!("the process group broke: {broken}")),
         _ => Ok(()),
@@ -160,11 +163,16 @@ impl Check {
         Self { result, ..self }
     }
 
-    /// Adds the usual remedy to a failed all-reduce between GPUs, unless its cause names that already.
+    /// Adds the usual remedy to a failed all-reduce between GPUs, unless its cause names a remedy already.
     pub(super) fn suspecting_p2p(self) -> Self {
+        let has_remedy = |cause: &str| {
+            let is_named = |feature: &NcclFeature| cause.contains(&feature.assignment());
+            NcclFeature::ALL.iter().any(is_named)
+                || NcclCause::of(cause).and_then(NcclCause::remedy).is_some()
+        };
         match &self.result {
-            Err(cause) if !cause.contains(P2P_DISABLED) => {
-                self.advising(&format!("try {P2P_DISABLED}"))
+            Err(cause) if !has_remedy(cause) => {
+                self.advising(&format!("try {}", NcclFeature::P2p.assignment()))
             }
             _ => self,
         }

@@ -3,13 +3,17 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use protocol::Locality;
+use protocol::{Locality, NcclFeature};
 use rustix::fs::{Access, access};
 
 use crate::trainer::setup::AdvertisedAddress;
 
 pub(crate) fn of_this_process(address: &AdvertisedAddress) -> Locality {
     let variable = |name| std::env::var(name).unwrap_or_default();
+    let is_off = |feature: NcclFeature| {
+        let (name, value) = feature.off();
+        variable(name) == value
+    };
     Locality {
         address: match address.is_beside_coordinator {
             true => String::new(),
@@ -17,7 +21,8 @@ pub(crate) fn of_this_process(address: &AdvertisedAddress) -> Locality {
         },
         host_id: variable("NCCL_HOSTID"),
         shm_device: std::fs::metadata("/dev/shm").map_or(0, |found| found.dev()),
-        p2p_disabled: variable("NCCL_P2P_DISABLE") == "1",
+        p2p_disabled: is_off(NcclFeature::P2p),
+        cumem_host_disabled: is_off(NcclFeature::CumemHost),
         shm_disabled: variable("NCCL_SHM_DISABLE") == "1",
         accessible_gpus: accessible_gpus(Path::new("/dev")),
     }

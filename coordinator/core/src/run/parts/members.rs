@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::WorkerId;
-use crate::event::{EpochReport, Heartbeat, MemberInfo, Now, Phases, Position, Scan};
+use crate::event::{EpochReport, Heartbeat, MemberInfo, NcclFeature, Now, Phases, Position, Scan};
 
 /// A member's progress from joining to being ready to train.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Default)]
@@ -49,8 +49,8 @@ pub(crate) struct Member {
     /// Whether a broken link keeps the member out of the latest generation.
     pub(crate) is_left_out: bool,
     pub(crate) draining: bool,
-    /// Whether the member drains in order to restart without peer-to-peer transfers.
-    pub(crate) restarts: bool,
+    /// The feature of NCCL without which the member will restart, if it drains for that.
+    pub(crate) restarts_without: Option<NcclFeature>,
     /// The start time of the member's current activity, and its latest heartbeat.
     pub(crate) heartbeat: Option<(Now, Heartbeat)>,
     /// The arrival time of the member's latest heartbeat.

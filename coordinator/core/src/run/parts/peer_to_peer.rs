@@ -1,13 +1,13 @@
-//! Tracks the machines on which NCCL's peer-to-peer (P2P) transfers work, and those on which they hang.
+//! Tracks the machines on which the transfers between GPUs work, and those that must do without an [`NcclFeature`].
 //!
-//! With PCIe Access Control Services or an IOMMU, a driver may offer P2P although no transfer ever arrives. Only a
-//! completed step shows that it works.
+//! With PCIe Access Control Services or an IOMMU, a driver may offer peer-to-peer (P2P) transfers although none ever
+//! arrives. Only a completed step shows that they work.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Member;
 use crate::WorkerId;
-use crate::event::{Now, P2pUse, Scan};
+use crate::event::{NcclFeature, Now, P2pUse, Scan};
 
 /// The number of consecutive broken groups after which P2P is blamed in a group that spans machines. There, the network
 /// is the more likely cause.
@@ -52,7 +52,7 @@ struct Untried {
 #[derive(Debug, Default)]
 pub(crate) struct Restarts {
     pub(crate) workers: Vec<WorkerId>,
-    /// The hosts on which P2P is given up only now, because some of their workers already lack it.
+    /// The hosts on which the feature is given up only now, because some of their workers already lack it.
     pub(crate) disagreeing: BTreeSet<String>,
 }
 
@@ -60,8 +60,8 @@ pub(crate) struct Restarts {
 pub(crate) struct PeerToPeer {
     /// The UUIDs of the GPUs that have completed a step with P2P.
     proven: BTreeSet<String>,
-    /// The machines that do without P2P.
-    disabled: BTreeSet<String>,
+    /// The features that machines do without.
+    disabled: BTreeSet<(NcclFeature, String)>,
     /// The other GPUs that use P2P in the latest generation.
     untried: Vec<Untried>,
     spans_machines: bool,
@@ -69,6 +69,8 @@ pub(crate) struct PeerToPeer {
     is_retry: bool,
     /// Whether the latest generation has timed out.
     has_hung: bool,
+    /// Whether the latest generation has failed for a reason that has nothing to do with P2P.
+    is_explained: bool,
     /// The time until which each restarting external worker is awaited, oldest first. Any worker may take its place,
     /// because a study may give it to another candidate.
     restarting: Vec<Now>,
@@ -80,7 +82,10 @@ impl PeerToPeer {
         let mut machines = by_machine(ranks);
         self.spans_machines = machines.len() > 1;
         machines.retain(|_, gpus| gpus.len() > 1);
-        self.is_retry = machines.keys().any(|name| self.disabled.contains(*name));
+        self.is_retry = machines
+            .keys()
+            .any(|name| self.lacks(NcclFeature::P2p, name));
+        self.is_explained = false;
         self.has_hung = false;
         self.untried.clear();
         for (machine, gpus) in machines {
@@ -96,6 +101,10 @@ impl PeerToPeer {
         }
     }
 
+    fn lacks(&self, feature: NcclFeature, machine: &str) -> bool {
+        self.disabled.contains(&(feature, machine.to_owned()))
+    }
+
     /// Records that the generation has completed a step.
     pub(crate) fn stepped(&mut self) {
         let uuids = self.untried.drain(..).map(|gpu| gpu.uuid);
@@ -104,6 +113,10 @@ impl PeerToPeer {
 
     pub(crate) fn hung(&mut self) {
         self.has_hung = true;
+    }
+
+    pub(crate) fn explained(&mut self) {
+        self.is_explained = true;
     }
 
     /// Records the loss of a rank, which explains why the others have waited in vain.
@@ -119,26 +132,48 @@ impl PeerToPeer {
             return BTreeSet::new();
         }
         let machines = self.untried.iter().map(|gpu| gpu.machine.clone());
-        self.disabled.extend(machines);
+        self.disabled
+            .extend(machines.map(|machine| (NcclFeature::P2p, machine)));
         self.untried.drain(..).map(|gpu| gpu.host).collect()
     }
 
-    /// Returns those of the future `ranks` that still use P2P on a machine that does without. The ranks of a machine
+    /// Gives `feature` up on the machine of `worker`, if several of the `members` have a GPU there and one of them uses
+    /// it. Returns the hosts that this affects.
+    pub(crate) fn give_up<'a>(
+        &mut self,
+        feature: NcclFeature,
+        worker: WorkerId,
+        members: impl IntoIterator<Item = (WorkerId, &'a Member)>,
+    ) -> BTreeSet<String> {
+        for (machine, gpus) in by_machine(members) {
+            if gpus.len() > 1
+                && gpus.iter().any(|gpu| gpu.worker == worker)
+                && gpus.iter().any(|gpu| gpu.scan.locality.uses(feature))
+                && self.disabled.insert((feature, machine.to_owned()))
+            {
+                return gpus.iter().map(|gpu| gpu.host.to_owned()).collect();
+            }
+        }
+        BTreeSet::new()
+    }
+
+    /// Returns those of the future `ranks` that still use `feature` on a machine that does without. The ranks of a machine
     /// must agree, because each chooses the transport for its own end of a connection.
     pub(crate) fn restarts<'a>(
         &mut self,
+        feature: NcclFeature,
         ranks: impl IntoIterator<Item = (WorkerId, &'a Member)>,
     ) -> Restarts {
         let mut restarts = Restarts::default();
         for (machine, gpus) in by_machine(ranks) {
-            let has_p2p = |gpu: &&Gpu<'_>| !gpu.scan.locality.p2p_disabled;
-            let enabled = Vec::from_iter(gpus.iter().filter(has_p2p));
+            let uses_it = |gpu: &&Gpu<'_>| gpu.scan.locality.uses(feature);
+            let enabled = Vec::from_iter(gpus.iter().filter(uses_it));
             let disagrees = (1..gpus.len()).contains(&enabled.len());
-            if disagrees && self.disabled.insert(machine.to_owned()) {
+            if disagrees && self.disabled.insert((feature, machine.to_owned())) {
                 let hosts = gpus.iter().map(|gpu| gpu.host.to_owned());
                 restarts.disagreeing.extend(hosts);
             }
-            if gpus.len() > 1 && self.disabled.contains(machine) {
+            if gpus.len() > 1 && self.lacks(feature, machine) {
                 let workers = enabled.iter().map(|gpu| gpu.worker);
                 restarts.workers.extend(workers);
             }
@@ -149,6 +184,7 @@ impl PeerToPeer {
     /// Returns the part that P2P has played in the latest generation.
     pub(crate) fn usage(&self) -> P2pUse {
         match (self.untried.is_empty(), self.is_retry) {
+            _ if self.is_explained => P2pUse::Irrelevant,
             (false, _) => P2pUse::Untried,
             (true, true) => P2pUse::GivenUp,
             (true, false) => P2pUse::Irrelevant,

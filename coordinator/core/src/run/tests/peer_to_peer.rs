@@ -1,7 +1,7 @@
-//! Tests of groups of GPUs before their first step: the longer timeout, and the retry without peer-to-peer transfers.
+//! Tests of groups of GPUs before their first step: the longer timeout, and the retry without a feature of NCCL.
 
 use super::*;
-use crate::event::{P2pCause, ShutdownReason};
+use crate::event::{NcclFeature, RestartCause, ShutdownReason};
 
 fn gpu(id: u64, machine: &str, p2p_disabled: bool) -> Scan {
     let mut scan = scan();
@@ -30,9 +30,13 @@ fn forming(machines: &[&str]) -> Bench {
 
 /// Breaks the group with an error of this `kind`, and lets all ranks leave it.
 fn break_group(bench: &mut Bench, kind: FailureKind) -> Vec<Action> {
+    break_group_with(bench, kind, "it broke")
+}
+
+fn break_group_with(bench: &mut Bench, kind: FailureKind, error: &str) -> Vec<Action> {
     let ranks = Vec::from_iter(bench.run.members.assigned_ids());
     let position = bench.run.position;
-    let mut actions = bench.fail(ranks[0].0, kind, "it broke");
+    let mut actions = bench.fail(ranks[0].0, kind, error);
     for rank in ranks {
         actions.extend(bench.leave_group(rank.0, position));
     }
@@ -40,8 +44,12 @@ fn break_group(bench: &mut Bench, kind: FailureKind) -> Vec<Action> {
 }
 
 fn restarted(actions: &[Action]) -> Vec<u64> {
+    restarted_without(NcclFeature::P2p, actions)
+}
+
+fn restarted_without(feature: NcclFeature, actions: &[Action]) -> Vec<u64> {
     let restart = Command::Shutdown {
-        reason: ShutdownReason::WithoutP2p,
+        reason: ShutdownReason::RestartWithout(feature),
         abort: false,
     };
     let sent = sent(actions).into_iter();
@@ -49,9 +57,9 @@ fn restarted(actions: &[Action]) -> Vec<u64> {
         .collect()
 }
 
-fn causes(actions: &[Action]) -> Vec<P2pCause> {
+fn causes(actions: &[Action]) -> Vec<RestartCause> {
     let cause = |action: &Action| match action {
-        Action::Notify(Fact::WithoutP2p { cause, .. }) => Some(*cause),
+        Action::Notify(Fact::WithoutNcclFeature { cause, .. }) => Some(*cause),
         _ => None,
     };
     actions.iter().filter_map(cause).collect()
@@ -61,7 +69,7 @@ fn causes(actions: &[Action]) -> Vec<P2pCause> {
 fn a_group_that_hangs_restarts_once_and_then_fails_with_the_variable_named() {
     let mut bench = forming(&["one", "one"]);
     let actions = break_group(&mut bench, FailureKind::NcclTimeout);
-    assert_eq!(causes(&actions), [P2pCause::Hang]);
+    assert_eq!(causes(&actions), [RestartCause::Hang]);
     assert_eq!(restarted(&actions), [0, 1]);
     // The run has no worker now, for longer than its rejoin timeout.
     assert_eq!(outcome(&bench.tick_after(6)), None);
@@ -98,6 +106,55 @@ fn other_errors_restart_nobody_but_the_last_one_names_the_variable() {
     }
 }
 
+const NO_PEER_ACCESS: &str =
+    "Cuda failure 217 'peer access is not supported between these two devices'";
+
+#[test]
+fn unshared_host_memory_restarts_the_gpus_of_that_machine_at_once() {
+    for (machines, expected) in [
+        (&["one", "one", "two", "two"][..], &[0, 1][..]),
+        (&["one", "two", "two"], &[]),
+    ] {
+        let actions = break_group_with(
+            &mut forming(machines),
+            FailureKind::Collective,
+            NO_PEER_ACCESS,
+        );
+        assert_eq!(
+            restarted_without(NcclFeature::CumemHost, &actions),
+            expected
+        );
+        assert_eq!(
+            causes(&actions) == [RestartCause::Error],
+            !expected.is_empty()
+        );
+        assert!(restarted(&actions).is_empty());
+    }
+}
+
+/// The transport for peer-to-peer transfers can fail with the same words.
+#[test]
+fn that_error_restarts_nobody_who_already_does_without_cumem() {
+    let mut scans = [0, 1].map(|id| gpu(id, "one", false));
+    scans[0].locality.cumem_host_disabled = true;
+    let (_, actions) = gathered(&scans);
+    assert_eq!(causes(&actions), [RestartCause::Disagreement]);
+    assert_eq!(restarted_without(NcclFeature::CumemHost, &actions), [1]);
+
+    scans[1].locality.cumem_host_disabled = true;
+    let (mut bench, mut actions) = gathered(&scans);
+    while outcome(&actions).is_none() {
+        actions.extend(break_group_with(
+            &mut bench,
+            FailureKind::Collective,
+            NO_PEER_ACCESS,
+        ));
+    }
+    assert!(causes(&actions).is_empty());
+    let error = outcome(&actions).unwrap().clone().unwrap_err().to_string();
+    assert!(error.contains("set NCCL_P2P_DISABLE=1"), "{error}");
+}
+
 #[test]
 fn a_timeout_is_not_blamed_on_transfers_that_have_worked_or_if_a_rank_was_lost() {
     let mut bench = forming(&["one", "one"]);
@@ -130,7 +187,7 @@ fn across_machines_only_the_third_hang_restarts_the_gpus_that_share_one() {
 fn ranks_that_not_even_the_watchdog_frees_are_reported_at_once() {
     let mut bench = forming(&["one", "one"]);
     bench.listen(0);
-    assert_eq!(causes(&bench.tick_after(10)), [P2pCause::Hang]);
+    assert_eq!(causes(&bench.tick_after(10)), [RestartCause::Hang]);
 }
 
 #[test]
@@ -141,7 +198,7 @@ fn the_workers_of_a_machine_are_made_to_agree() {
         gpu(2, "two", false),
     ];
     let (_, actions) = gathered(&scans);
-    assert_eq!(causes(&actions), [P2pCause::Disagreement]);
+    assert_eq!(causes(&actions), [RestartCause::Disagreement]);
     assert_eq!(restarted(&actions), [1]);
 }
 

@@ -44,6 +44,7 @@ impl Progress {
             | JournalEntry::LeftOut { .. }
             | JournalEntry::Quarantined { .. }
             | JournalEntry::WithoutP2p { .. }
+            | JournalEntry::WithoutCumemHost { .. }
             | JournalEntry::StatesDiffer { .. }
             | JournalEntry::Timed { .. }
             | JournalEntry::Rebalanced { .. }

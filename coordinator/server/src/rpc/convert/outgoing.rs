@@ -201,7 +201,10 @@ pub fn message(
             abort,
             job_continues: wire.job_continues
                 && matches!(reason, ShutdownReason::Ended(reason) if reason.is_complete()),
-            without_p2p: matches!(reason, ShutdownReason::WithoutP2p),
+            restart_without: match reason {
+                ShutdownReason::RestartWithout(feature) => v1::NcclFeature::from(feature).into(),
+                _ => v1::NcclFeature::Unspecified.into(),
+            },
             refused: matches!(reason, ShutdownReason::Refused(_)),
             failed: matches!(reason, ShutdownReason::Failed(_))
                 || abort && matches!(reason, ShutdownReason::Ended(_)),

@@ -50,15 +50,6 @@ python-lint: $(if $(PYTHON),,$(PYTHON_STAMP)) ## Lint and type-check the Python 
 
 ##@ Tests of results
 
-# RELEASED=DIR has binaries of the baseline revision; without it they are built from git, once. Their results are
-# cached below target/compat. ONLY= is a part of the name of a case.
-.PHONY: compat
-compat: setup seaweedfs ## Compare checkpoints and ONNX files with the baseline revision, bit for bit (ONLY= RELEASED=)
-	$(BUILD)
-	WEED="$(WEED)" $(TOOLS) PYTHONPATH="$(CURDIR)/tests:$(CURDIR)/tests/bucket" \
-	    python3 tests/compat/compare.py --programs $(TARGET)/release --state $(TARGET)/compat \
-	    $(if $(RELEASED),--released "$(RELEASED)") $(if $(ONLY),--only "$(ONLY)")
-
 AARCH64 := aarch64-unknown-linux-gnu
 AARCH64_SITE := $(abspath $(TARGET))/aarch64-libtorch
 AARCH64_STAMP := $(AARCH64_SITE)/$(PINS_SUM).stamp
@@ -285,8 +276,8 @@ LINTED := benchmarks/speed/inference.py benchmarks/speed/input_pipeline.py bench
     benchmarks/speed/host.py benchmarks/speed/host_peers.py benchmarks/speed/large_job.py \
     worker/data/tests/fixtures/record_warp.py \
     tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py tests/aarch64.py
-# Their module `machine` is that of tests/bucket, and not that of tests/deploy/engine, so mypy checks them separately.
-LINTED_WITH_BUCKET := benchmarks/bucket tests/compat
+# Its module `machine` is that of tests/bucket, and not that of tests/deploy/engine, so mypy checks it separately.
+LINTED_WITH_BUCKET := benchmarks/bucket
 # Tests that are linted only.
 LINTED_TESTS := tests/deploy/check/compiler_wrapper.py tests/export/awkward.py tests/export/contract.py \
     tests/export/tasks.py tests/bucket tests/deploy/study.py tests/deploy/fine_tuning.py docs/examples

@@ -50,23 +50,3 @@ jobs:
           PROGRAMS_ONLY: ${{ matrix.programs-only }}
           SLOW_TESTS: 1
         run: .ci/run
-
-  compat:
-    name: Compare results with the last release
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    permissions:
-      contents: read
-    steps:
-      - uses: actions/checkout@df4cb1c069e1874edd31b4311f1884172cec0e10 # v6.0.3
-        with:
-          persist-credentials: false
-          # The released revision is built from the history.
-          fetch-depth: 0
-      - name: Install Rust
-        run: |
-          rust=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-          rustup toolchain install "$rust" --profile minimal
-          rustup default "$rust"
-      - name: Compare results with the last release
-        run: make compat

@@ -1,19 +1,24 @@
-//! Tests that the files of format version 1 give the results that they gave in the release f9b7219a.
+//! Tests that the files of format version 1 give the results that they gave in the releases that wrote them.
 //!
-//! That release exported the small model in `released/f9b7219a`, and was killed in each of the runs beside it, so the
+//! The release f9b7219a exported the small model in `released/f9b7219a`, and was killed in each of the runs beside it, so the
 //! weights and checkpoints are its own. It also wrote `RUN.prediction.json` for [`IMAGE`], and `RUN.resumed.jsonl`,
 //! the metrics after it resumed a copy of the run. The runs in `released/a872324b` are of the same model, and were killed
 //! while `--recipe auto` fine-tuned, and after that had lost to the probe. `resumed.jsonl` is of an undisturbed one.
+//!
+//! `released/b5617620` has jobs of that model too. `first` and `sweep` have finished, and the others were killed.
+//! `decisions.csv` is about a review of `first`, `corrected` trains with it, and `student` learns from `first`. They name
+//! their inputs below [`RECORDED_IN`], so the tests open a project that has moved.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use integration_tests::{coordinator, copied, events, json_lines, printed, words};
+use integration_tests::{coordinator, copied, events, json_lines, printed, sorted, words};
 use serde_json::Value;
 
 /// These runs were killed in their second epoch. `single-label` has `--recipe auto`.
 const RUNS: [&str; 3] = ["single-label", "multi-label", "regression"];
 const IMAGE: &str = "shapes/circle/image_0001.jpg";
+const RECORDED_IN: &str = "/srv/project";
 
 /// A temporary copy of the released files, with the images that they were trained on.
 struct Project(tempfile::TempDir);
@@ -21,7 +26,7 @@ struct Project(tempfile::TempDir);
 impl Project {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        for release in ["f9b7219a", "a872324b"] {
+        for release in ["f9b7219a", "a872324b", "b5617620"] {
             let files = Path::new(env!("CARGO_MANIFEST_DIR"))
                 .join("tests/project/released")
                 .join(release);
@@ -30,7 +35,15 @@ impl Project {
                 0,
             );
         }
-        std::fs::rename(copied(&[12; 4]).keep(), folder.path().join("shapes")).unwrap();
+        let shapes = folder.path().join("shapes");
+        std::fs::rename(copied(&[14; 4]).keep(), &shapes).unwrap();
+        for class in sorted(&shapes) {
+            let inbox = folder.path().join("inbox").join(class.file_name().unwrap());
+            std::fs::create_dir_all(&inbox).unwrap();
+            for image in &sorted(&class)[12..] {
+                std::fs::rename(image, inbox.join(image.file_name().unwrap())).unwrap();
+            }
+        }
         Self(folder)
     }
 
@@ -41,8 +54,47 @@ impl Project {
         stdout
     }
 
+    fn path(&self, file: &str) -> PathBuf {
+        self.0.path().join(file)
+    }
+
+    fn text(&self, file: &str) -> String {
+        std::fs::read_to_string(self.path(file)).unwrap()
+    }
+
+    fn json(&self, file: &str) -> Value {
+        serde_json::from_str(&self.text(file)).unwrap()
+    }
+
     fn lines(&self, file: &str) -> Vec<Value> {
-        json_lines(&std::fs::read_to_string(self.0.path().join(file)).unwrap())
+        json_lines(&self.text(file))
+    }
+
+    fn assert_predicts_the_same(&self, run: &str, image: &str) {
+        let actual = &json_lines(&self.run(&format!("predict {run} {image} --json")))[0];
+        let expected = &self.json(&format!("{run}.prediction.json"));
+        assert!(
+            agrees(actual, expected, 1e-4),
+            "{actual} instead of {expected}"
+        );
+    }
+
+    /// The model's activations are smooth, so other kernels change its losses only by rounding.
+    fn assert_resumes_the_same(&self, run: &str, flags: &str, epoch: u32) {
+        self.run(&format!("--resume {run} {flags}"));
+        let resumed = events(&self.path(run), "resumed");
+        assert_eq!(resumed[0]["epoch"], epoch, "{run}");
+        let actual = self.lines(&format!("{run}/metrics.jsonl"));
+        let expected = self.lines(&format!("{run}.resumed.jsonl"));
+        assert_eq!(actual.len(), expected.len(), "{run}");
+        for (actual, expected) in actual.iter().zip(&expected) {
+            for key in ["train_loss", "validation_loss", "learning_rates"] {
+                assert!(
+                    agrees(&actual[key], &expected[key], 1e-4),
+                    "{key} of {run}: {actual} instead of {expected}"
+                );
+            }
+        }
     }
 }
 
@@ -68,42 +120,96 @@ fn agrees(actual: &Value, expected: &Value, tolerance: f64) -> bool {
 fn the_best_weights_of_each_task_predict_the_same() {
     let project = Project::new();
     for run in RUNS {
-        let actual = &json_lines(&project.run(&format!("predict {run} {IMAGE} --json")))[0];
-        let expected = &project.lines(&format!("{run}.prediction.json"))[0];
-        assert!(
-            agrees(actual, expected, 1e-4),
-            "{actual} instead of {expected}"
-        );
+        project.assert_predicts_the_same(run, IMAGE);
     }
 }
 
-/// The model's activations are smooth, so other kernels change its losses only by rounding.
 #[test]
 fn the_checkpoint_of_each_task_resumes_with_the_same_losses() {
     let project = Project::new();
     for run in RUNS {
-        project.run(&format!("--resume {run}"));
-        let resumed = events(&project.0.path().join(run), "resumed");
-        assert_eq!(resumed[0]["epoch"], 2, "{run}");
-        let actual = project.lines(&format!("{run}/metrics.jsonl"));
-        let expected = project.lines(&format!("{run}.resumed.jsonl"));
-        assert_eq!(actual.len(), expected.len(), "{run}");
-        for (actual, expected) in actual.iter().zip(&expected) {
-            for key in ["train_loss", "validation_loss", "learning_rates"] {
-                assert!(
-                    agrees(&actual[key], &expected[key], 1e-4),
-                    "{key} of {run}: {actual} instead of {expected}"
-                );
-            }
-        }
+        project.assert_resumes_the_same(run, "", 2);
     }
+}
+
+#[test]
+fn a_run_keeps_its_bands_and_their_range() {
+    let project = Project::new();
+    project.assert_predicts_the_same("bands", "arrays/field/0.npy");
+    project.assert_resumes_the_same("bands", "", 2);
+}
+
+#[test]
+fn a_student_goes_on_without_its_teacher() {
+    let project = Project::new();
+    std::fs::remove_dir_all(project.path("first")).unwrap();
+    project.assert_predicts_the_same("student", IMAGE);
+    project.assert_resumes_the_same("student", "--unlabelled=inbox", 3);
+}
+
+#[test]
+fn a_corrected_run_goes_on_without_its_decisions() {
+    let project = Project::new();
+    std::fs::remove_file(project.path("decisions.csv")).unwrap();
+    project.assert_resumes_the_same("corrected", "--unlabelled=inbox", 3);
+}
+
+/// The decisions confirm, correct, remove and add images.
+#[test]
+fn the_decisions_of_a_review_give_the_same_labels_and_sets() {
+    let project = Project::new();
+    project.run(
+        "--config=first/config.toml --corrections=decisions.csv --unlabelled=inbox --epochs=1 --run-dir=second",
+    );
+    let [actual, expected] =
+        ["second", "corrected"].map(|run| project.json(&format!("{run}/split.json")));
+    for key in ["classes", "labels", "train", "validation", "test"] {
+        assert_eq!(actual[key], expected[key], "{key}");
+    }
+    assert_eq!(project.json("second/comparison.json")["images"], 12);
+}
+
+#[test]
+fn a_finished_sweep_predicts_with_its_ensemble_and_takes_a_further_value() {
+    let project = Project::new();
+    project.assert_predicts_the_same("sweep", IMAGE);
+
+    // A sweep grows only while its pretrained weights are at the stored path.
+    for file in ["sweep/config.toml", "sweep/study.json"] {
+        let text = project.text(file);
+        let moved = text.replace(RECORDED_IN, &project.0.path().to_string_lossy());
+        std::fs::write(project.path(file), moved).unwrap();
+    }
+    std::fs::remove_file(project.path("sweep/checksums.json")).unwrap();
+    project.run("sweep --resume sweep --vary=seed=5,6,7");
+    assert_eq!(started_candidates(&project.path("sweep")), [1, 2, 3]);
+    assert!(project.json("sweep/study.json")["winner"].is_u64());
+}
+
+#[test]
+fn a_study_that_was_killed_in_its_second_candidate_trains_only_the_rest() {
+    let project = Project::new();
+    let journal = project.text("auto/candidates/1/events.jsonl");
+    project.run("--resume auto");
+    assert_eq!(project.text("auto/candidates/1/events.jsonl"), journal);
+    let resumed = events(&project.path("auto/candidates/2"), "resumed");
+    assert!(resumed[0]["epoch"].as_u64() >= Some(2), "{resumed:?}");
+    assert!(project.json("auto/study.json")["winner"].is_u64());
+    assert_eq!(project.json("auto/test.json")["samples"], 10);
+}
+
+/// Returns the number of each candidate that the study in `run` has started, in order.
+fn started_candidates(run: &Path) -> Vec<Value> {
+    let mut started = events(run, "candidate");
+    started.retain(|event| event["state"] == "started");
+    Vec::from_iter(started.iter().map(|event| event["number"].clone()))
 }
 
 /// The choice may differ from the release's, because `--recipe auto` is free to improve.
 #[test]
 fn a_run_that_was_killed_during_its_trials_chooses_a_recipe_and_ends() {
     let project = Project::new();
-    let run = project.0.path().join("trials");
+    let run = project.path("trials");
     assert_eq!(events(&run, "trial").len(), 1);
     project.run("--resume trials");
     let chosen = events(&run, "recipe_chosen").pop().expect("a choice");
@@ -125,7 +231,7 @@ fn runs_that_stopped_around_the_fallback_end_with_the_probe_of_the_release() {
             Value::from_iter(epochs.iter().map(|epoch| epoch["validation_loss"].clone()))
         };
         assert!(agrees(&losses(actual), &losses(expected), 1e-4), "{run}");
-        assert!(!project.0.path().join(run).join("fallback.toml").exists());
+        assert!(!project.path(run).join("fallback.toml").exists());
     }
     let fine_tuned = project.lines("provisional/candidates/1/metrics.jsonl");
     assert_eq!(

@@ -24,6 +24,10 @@ pub enum Readout {
 impl Readout {
     /// The entry in the metadata of weights that have a multilayer head. Other weights lack its key.
     pub const METADATA: (&str, &str) = ("head", "multilayer");
+    /// The most images that span the basis of a multilayer head's fit. Its time grows with the cube of this number.
+    pub const BASIS_IMAGES: usize = 2048;
+    /// The most validation images that the refit of a multilayer head adds.
+    pub const MAX_REFITTED_IMAGES: usize = 10_000;
 
     /// Returns the readout of the weights whose metadata `entry` looks up.
     pub fn from_metadata<T: AsRef<str>>(entry: impl FnOnce(&str) -> Option<T>) -> Self {
@@ -101,6 +105,19 @@ impl Architecture {
         groups.map(FeatureGroup::width).sum()
     }
 
+    /// Estimates the bytes of host memory in which each worker fits a multilayer head with so many `outputs` to the
+    /// `training` images, and then to the `refitted` validation images too.
+    pub fn multilayer_fit_bytes(&self, training: usize, refitted: usize, outputs: usize) -> u64 {
+        let images =
+            protocol::steps_of_head(training, 1) + refitted.min(Readout::MAX_REFITTED_IMAGES);
+        let (basis, features) = (images.min(Readout::BASIS_IMAGES), self.classifier_inputs());
+        // The factors count the float32 copies of each matrix that exist at the same time.
+        let throughout = basis * features + 12 * basis * basis;
+        let to_span = basis * features + self.feature_groups().len() * basis * basis;
+        let to_solve = 4 * images * basis + 9 * images * outputs + 4 * features * outputs;
+        (size_of::<f32>() * (throughout + to_span.max(to_solve))) as u64
+    }
+
     /// Returns a tap for each residual branch. A block of a transformer has two, and is a stage of its own. The number
     /// of its blocks is a multiple of [`TAPS`], so only the second branch of a block is ever tapped.
     fn blocks(&self, input: InputShape) -> Vec<Tap> {
@@ -152,6 +169,25 @@ mod tests {
         ];
         assert_eq!(taps, expected);
         assert_eq!(architecture.classifier_inputs(), 768 + 19 * 2208);
+    }
+
+    #[test]
+    fn the_memory_of_a_fit_grows_with_the_fitted_images_times_the_outputs() {
+        let architecture = multilayer("convnext_tiny", 128);
+        let gigabytes = |images, refitted, outputs| {
+            architecture.multilayer_fit_bytes(images, refitted, outputs) / 1_000_000_000
+        };
+        assert_eq!(
+            [gigabytes(40_000, 0, 10), gigabytes(50_000, 0, 10_000)],
+            [1, 27]
+        );
+        assert_eq!(
+            [
+                gigabytes(900_000, 0, 10_000),
+                gigabytes(900_000, 90_000, 10_000)
+            ],
+            [27, 30]
+        );
     }
 
     #[test]

@@ -3,7 +3,9 @@
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::tasks::{IMAGES, LISTS, coloured};
-use integration_tests::{Ended, METRICS, Run, assert_contains, assert_lacks, flag, words};
+use integration_tests::{
+    Ended, METRICS, Run, assert_contains, assert_lacks, flag, read, sorted, words,
+};
 use models::Model;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -46,6 +48,29 @@ fn neither_the_number_of_workers_nor_a_kill_changes_a_bit_of_the_head() {
     let whole = start(&folder, &format!("{DEMO} --global-batch=23")).finish();
     assert_eq!(resumed.weights(), whole.weights());
     assert_eq!(alone.tensor("conv1.weight"), whole.tensor("conv1.weight"));
+}
+
+#[test]
+fn an_interrupt_does_not_wait_for_the_fit() {
+    let folder = tempfile::tempdir().unwrap();
+    for image in 0..2400_u64 {
+        let class = folder.path().join(format!("images/{}", image % 2));
+        std::fs::create_dir_all(&class).unwrap();
+        let pixels = (1..=48_u64).map(|at| (((image + 1) * at * at * 2_654_435_761) >> 13) as u8);
+        let bytes = Vec::from_iter(b"P6\n4 4\n255\n".iter().copied().chain(pixels));
+        std::fs::write(class.join(format!("{image}.ppm")), bytes).unwrap();
+    }
+    let mut run = start(&folder, "--data=images --split=random");
+    let fits = |worker: u32| {
+        let threads = sorted(format!("/proc/{worker}/task").as_ref());
+        threads
+            .iter()
+            .any(|thread| read(thread.join("comm")) == "fit\n")
+    };
+    run.until("the fit", |run| run.worker(0).is_some_and(fits));
+    // The steps that follow a fit would have left a checkpoint.
+    let ended = run.interrupt();
+    assert!(ended.events("checkpoint").is_empty(), "{}", ended.output);
 }
 
 #[test]

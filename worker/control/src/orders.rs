@@ -34,7 +34,7 @@ pub enum Order {
 pub struct Prepare {
     /// The indices of the images to decode.
     pub samples: Vec<u32>,
-    /// Whether the run streams: `samples` is empty, and images are decoded when a batch needs them.
+    /// Whether the run streams: `samples` is at most a spot check, and images are decoded when a batch needs them.
     pub streams: bool,
     /// Whether the run searches for duplicates, and needs the signatures of `samples`.
     pub signatures: bool,

@@ -11,8 +11,8 @@ use worker_data::Batches;
 use super::activity::ActivityTracker;
 use super::best::profile::InputProfile;
 use super::data::Data;
-use super::failure::weights_failure;
-use super::link::{Download, Link, Outgoing, Scanned};
+use super::failure::{collective, weights_failure};
+use super::link::{Download, Link, Outgoing, Scanned, SharedInbox};
 use super::machine::device::{self, Compute};
 use super::machine::threads::side_by_side;
 use super::machine::{locality, processors};
@@ -24,6 +24,7 @@ use crate::model::weights::Pretrained;
 pub(super) struct Context<'a> {
     pub(super) setup: &'a Setup,
     pub(super) settings: &'a Settings,
+    inbox: &'a SharedInbox,
     pub(super) link: &'a Link,
     pub(super) activity: &'a ActivityTracker,
     pub(super) compute: Compute,
@@ -37,6 +38,7 @@ impl<'a> Context<'a> {
     /// Selects the device, which loads the libraries of a GPU, and meanwhile opens the data set.
     pub(super) fn open(
         setup: &'a Setup,
+        inbox: &'a SharedInbox,
         link: &'a Link,
         activity: &'a ActivityTracker,
     ) -> Result<Self, TrainError> {
@@ -53,6 +55,7 @@ impl<'a> Context<'a> {
         Ok(Self {
             setup,
             settings: &setup.settings,
+            inbox,
             link,
             activity,
             compute,
@@ -60,6 +63,16 @@ impl<'a> Context<'a> {
             profile: InputProfile::default(),
             downloads: RefCell::default(),
         })
+    }
+
+    /// Records progress in a long computation. Fails like an aborted collective if the coordinator has ended the
+    /// generation.
+    pub(super) fn proceed(&self) -> Result<(), TrainError> {
+        self.activity.enter(Activity::Forward);
+        match self.inbox.is_cancelled() {
+            true => Err(collective("the computation was cancelled")),
+            false => Ok(()),
+        }
     }
 
     pub(super) fn report_scan(&self, retained: RetainedState) {

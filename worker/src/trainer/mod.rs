@@ -66,7 +66,7 @@ pub fn run(
 ) -> Result<(), TrainError> {
     let settings = &setup.settings;
     let mut worker = Worker {
-        context: Context::open(setup, link, activity)?,
+        context: Context::open(setup, inbox, link, activity)?,
         inbox,
         spans,
         feature_cache: FeatureCache::default(),
@@ -293,7 +293,7 @@ impl Worker<'_> {
 
     fn probe(&mut self, plan: &ProbePlan) -> Result<Done<Replica>, TrainError> {
         let precision = state(&mut self.control)?.precision();
-        let trial = Trial::new(&self.context, self.inbox, precision, &plan.setup)?;
+        let trial = Trial::new(&self.context, precision, &plan.setup)?;
         let score = no_grad(|| trial.probe(rank(&mut self.rank)?, plan))?;
         rank(&mut self.rank)?.end_first_step()?;
         Ok(score.map_or(Done::Plain, Done::TrialEnded))

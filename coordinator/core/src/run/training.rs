@@ -190,11 +190,20 @@ impl Run {
         }
     }
 
-    /// Returns whether every rank might exit before validation ends, which would lose the epoch's training.
+    /// Returns whether the ranks or the coordinator might be killed before validation ends, which would lose the epoch's
+    /// training.
     fn validation_risks_the_state(&self) -> bool {
-        let is_late = |trained| self.now >= trained + DRAINING_VALIDATION;
-        matches!(&self.phase, Phase::Training(training) if training.trained.is_some_and(is_late))
-            && self.members.draining_ranks() == self.members.world_size()
+        let Phase::Training(training) = &self.phase else {
+            return false;
+        };
+        let only_validates = self.position.completed >= training.steps;
+        let trained = training
+            .trained
+            .or(only_validates.then_some(training.started));
+        let lasts = |limit| trained.is_some_and(|trained| self.now >= trained + limit);
+        let is_interrupted = self.pause == Some(Pause::Stop(StopReason::Interrupted));
+        lasts(DRAINING_VALIDATION) && self.members.draining_ranks() == self.members.world_size()
+            || is_interrupted && lasts(self.spec.grace / 2)
     }
 
     /// Returns whether the membership must change: a rank is draining, or a ready worker fits into the
@@ -204,7 +213,7 @@ impl Run {
     }
 
     /// Handles the progress of fitting the head, `done` batches so far. Fitting can take minutes and produces
-    /// nothing that a checkpoint would keep, so a stop does not wait for it.
+    /// nothing that a checkpoint would keep, so neither a stop nor a rank that must leave waits for it.
     pub(super) fn on_fitting(&mut self, done: usize) {
         let Phase::Training(training) = &self.phase else {
             return;
@@ -216,7 +225,9 @@ impl Run {
         let done = done.min(total);
         match (self.pause, self.history.best()) {
             (Some(Pause::Stop(reason)), None) if done < total => self.close(Ok(reason), true),
+            (Some(Pause::Stop(_)), _) if done < total => self.abort_generation(0),
             (Some(Pause::Stop(_)), _) => {}
+            _ if done < total && self.members.draining_ranks() > 0 => self.abort_generation(0),
             _ => {
                 self.notify(Fact::Fitting { done, total });
                 self.shorten_fit(done, total);

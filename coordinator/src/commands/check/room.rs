@@ -11,6 +11,7 @@ use dataset::memory::available_memory;
 use rundir::Checkpoints;
 use rundir::space::{Footprint, free_at};
 use serde::Serialize;
+use settings::training::Head;
 
 use super::data::Found;
 
@@ -23,6 +24,8 @@ pub(super) struct Resources {
     pub(super) images_in: String,
     /// The size limit of the local workers' image cache.
     pub(super) images_limit: Option<u64>,
+    /// The memory in which each worker fits a multilayer head, if the job has one.
+    pub(super) head_fit: Option<u64>,
     pub(super) shared_memory_free: u64,
     pub(super) memory_free: Option<u64>,
     pub(super) checkpoint: Option<u64>,
@@ -56,6 +59,7 @@ pub(super) fn of(config: &RunConfig, found: Option<&Found>) -> Result<Resources,
         images_at: config.copies().collect(),
         images_in: images_in.to_owned(),
         images_limit: (!config.no_spawn).then(|| machine_cache::size_limit(config.cache_size)),
+        head_fit: found.and_then(|found| head_fit(config, found)),
         shared_memory_free: free_at(Path::new("/dev/shm")).unwrap_or(0),
         memory_free: available_memory(),
         checkpoint: needs.map(|needs| needs.checkpoint),
@@ -65,6 +69,25 @@ pub(super) fn of(config: &RunConfig, found: Option<&Found>) -> Result<Resources,
         disk_free: free_at(folder),
         folder: folder.display().to_string(),
     })
+}
+
+/// Returns the memory of the largest multilayer head that the job may fit.
+fn head_fit(config: &RunConfig, found: &Found) -> Option<u64> {
+    let candidates = config.selection.iter().flat_map(|open| &open.candidates);
+    let constraints = config.selection.as_ref().and_then(|open| open.constraints);
+    let is_tried = constraints.is_some_and(|constraints| constraints.tries_multilayer);
+    let bytes = |config: &RunConfig| {
+        let (mut training, split) = (config.training.clone(), &found.split);
+        if is_tried {
+            training.head = Head::Multilayer;
+        }
+        let refitted = usize::from(training.refit) * split.validation.len();
+        let architecture = training.architecture(config.preprocessing.input_shape());
+        (training.head == Head::Multilayer).then(|| {
+            architecture.multilayer_fit_bytes(split.train.len(), refitted, found.classes.len())
+        })
+    };
+    candidates.chain([config]).filter_map(bytes).max()
 }
 
 #[cfg(test)]
@@ -88,6 +111,21 @@ mod tests {
         assert_eq!(room.checkpoint, Some(3 * best));
         assert_eq!((room.kept, room.disk), (2, Some(11 * best)));
         assert!(room.disk_free.is_some_and(|free| free > 0));
+        assert_eq!(room.head_fit, None);
+        for recipe in ["probe", "auto"] {
+            let flags = format!("data = 'photos'\nhead = 'multilayer'\nrecipe = '{recipe}'");
+            let sources = coordinator_config::Sources {
+                flags: toml::from_str(&flags).unwrap(),
+                root: root.path().to_owned(),
+                shared_weights: Some(root.path().join("weights")),
+                ..Default::default()
+            };
+            let multilayer = RunConfig::load(&sources).unwrap().config;
+            assert!(
+                of(&multilayer, Some(&found)).unwrap().head_fit > Some(0),
+                "{recipe}"
+            );
+        }
         let unknown = of(&config(root.path(), "no-spawn = true"), None).unwrap();
         assert_eq!((unknown.images, unknown.disk), (None, None));
         assert_eq!(unknown.images_in, "each worker");

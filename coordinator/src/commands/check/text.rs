@@ -235,6 +235,14 @@ fn room(room: &Resources) -> String {
         images += &format!("; {limit} fit the cache, and the rest are decoded in each epoch");
     }
     line(&mut text, "decoded images", images);
+    if room.head_fit.is_some() {
+        let [fit, free] = [room.head_fit, room.memory_free].map(or_unknown);
+        line(
+            &mut text,
+            "multilayer head",
+            format!("about {fit} in each worker, {free} free on this machine"),
+        );
+    }
     let disk = format!("{disk} at most in {}, {free} free", room.folder);
     line(&mut text, "disk", disk);
     text

@@ -4,7 +4,7 @@
 //! features ─▶ basis ─▶ coordinates ─▶ ridge ─▶ calibration ─▶ outputs
 //! ```
 //!
-//! The first [`BASIS_SAMPLES`] samples span the [`basis`], so up to that number the regression is exact. Further samples
+//! The first [`Readout::BASIS_IMAGES`] samples span the [`basis`], so up to that number the regression is exact. Further samples
 //! are projected onto it, which is the Nyström method (Williams and Seeger, 2001), and their cost grows only linearly.
 //! The exact out-of-fold outputs of the [`ridge`] regression choose its penalty and the [`calibration`].
 //!
@@ -20,22 +20,19 @@ use std::collections::BTreeMap;
 
 use basis::Basis;
 use calibration::Calibration;
-use models::FeatureGroup;
+use models::{FeatureGroup, Readout};
 use protocol::{MIN_UNSEEN_IMAGES, Objective};
 use ridge::Ridge;
 use tch::kind::FLOAT_CPU;
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
-/// The most samples that span the basis. Its time grows with the cube of this number.
-const BASIS_SAMPLES: usize = 2048;
 /// The most samples that choose the penalty and the calibration.
 const MAX_SCORED: usize = 4096;
 /// The L2 penalties that are tried. The coordinates of a sample have a mean squared length of 1.
 const PENALTIES: [f64; 8] = [0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0];
 
-/// A function that is called between the steps of a fit, equally often for equal numbers of samples and equal targets.
-/// An error ends the fit.
+/// A function that is called between the steps of a fit. An error ends the fit.
 pub(crate) type Proceed<'a> = &'a dyn Fn() -> Result<(), TrainError>;
 
 /// What the outputs are fitted to.
@@ -56,10 +53,9 @@ pub(crate) struct HeldOut {
 }
 
 /// Collects the samples of a multilayer head, and fits it.
-pub(crate) struct MultilayerFit<'a> {
+pub(crate) struct MultilayerFit {
     groups: Vec<FeatureGroup>,
     basis_samples: usize,
-    proceed: Proceed<'a>,
     /// The basis, once enough samples have arrived to fix it.
     basis: Option<Basis>,
     /// The features of the samples, batch by batch. Once there is a basis, they are its coordinates.
@@ -78,12 +74,11 @@ pub(crate) struct Fitted {
     pub(crate) out_of_fold: Tensor,
 }
 
-impl<'a> MultilayerFit<'a> {
-    pub(crate) fn new(groups: Vec<FeatureGroup>, proceed: Proceed<'a>) -> Self {
+impl MultilayerFit {
+    pub(crate) fn new(groups: Vec<FeatureGroup>) -> Self {
         Self {
             groups,
-            basis_samples: BASIS_SAMPLES,
-            proceed,
+            basis_samples: Readout::BASIS_IMAGES,
             basis: None,
             rows: Vec::new(),
             targets: Vec::new(),
@@ -99,8 +94,24 @@ impl<'a> MultilayerFit<'a> {
         }
     }
 
+    /// Returns whether adding so many `samples` fixes the basis, which takes long.
+    pub(crate) fn spans_with(&self, samples: usize) -> bool {
+        let count = || {
+            self.rows
+                .iter()
+                .map(|rows| rows.size()[0] as usize)
+                .sum::<usize>()
+        };
+        self.basis.is_none() && count() + samples >= self.basis_samples
+    }
+
     /// Adds samples that were [encoded](Self::encode) since the last call, with their `targets`, `[n, outputs]`.
-    pub(crate) fn add(&mut self, encoded: &Tensor, targets: &Tensor) -> Result<(), TrainError> {
+    pub(crate) fn add(
+        &mut self,
+        encoded: &Tensor,
+        targets: &Tensor,
+        proceed: Proceed<'_>,
+    ) -> Result<(), TrainError> {
         if !encoded.sum(Kind::Double).double_value(&[]).is_finite() {
             let cause = "the backbone's features are not finite, so no head can be fitted to them";
             return Err(TrainError::Weights(cause.to_owned()));
@@ -111,11 +122,10 @@ impl<'a> MultilayerFit<'a> {
             return Ok(());
         }
         self.rows.push(encoded.shallow_clone());
-        let count: i64 = self.rows.iter().map(|rows| rows.size()[0]).sum();
         let needed = self.basis_samples as i64;
-        if count >= needed {
+        if self.spans_with(0) {
             let all = Tensor::cat(&std::mem::take(&mut self.rows), 0);
-            let (basis, coordinates) = self.span(all.narrow(0, 0, needed))?;
+            let (basis, coordinates) = self.span(all.narrow(0, 0, needed), proceed)?;
             let further = basis.inner_products(&all.slice(0, needed, None, 1));
             self.rows = vec![coordinates, basis.coordinates(&further)];
             self.basis = Some(basis);
@@ -124,19 +134,24 @@ impl<'a> MultilayerFit<'a> {
     }
 
     /// Returns the basis that these `features` of the first samples span, and their coordinates.
-    fn span(&self, features: Tensor) -> Result<(Basis, Tensor), TrainError> {
+    fn span(&self, features: Tensor, proceed: Proceed<'_>) -> Result<(Basis, Tensor), TrainError> {
         let targets = Tensor::cat(&self.targets, 0).narrow(0, 0, features.size()[0]);
-        Basis::new(features, &self.groups, &targets, self.proceed)
+        Basis::new(features, &self.groups, &targets, proceed)
     }
 
     /// Fits the samples so far, each of which has an entry in `plan`.
-    pub(crate) fn fit(&self, problem: Problem<'_>, plan: &[HeldOut]) -> Result<Fitted, TrainError> {
+    pub(crate) fn fit(
+        &self,
+        problem: Problem<'_>,
+        plan: &[HeldOut],
+        proceed: Proceed<'_>,
+    ) -> Result<Fitted, TrainError> {
         let (rows, targets) = (Tensor::cat(&self.rows, 0), Tensor::cat(&self.targets, 0));
         let spanned;
         let (basis, coordinates) = match &self.basis {
             Some(basis) => (basis, &rows),
             None => {
-                spanned = self.span(rows)?;
+                spanned = self.span(rows, proceed)?;
                 (&spanned.0, &spanned.1)
             }
         };
@@ -149,9 +164,14 @@ impl<'a> MultilayerFit<'a> {
             let (known, columns) = (Tensor::from_slice(&known), Tensor::from_slice(&columns));
             let own = targets.index_select(0, &known).index_select(1, &columns);
             let inputs = coordinates.index_select(0, &known);
-            let ridge = Ridge::new(inputs, &own, &folds, self.proceed)?;
-            let (solution, calibration) =
-                self.best_penalty(&ridge, problem.objective, &own, &scored_rows(&plan))?;
+            let ridge = Ridge::new(inputs, &own, &folds, proceed)?;
+            let (solution, calibration) = Self::best_penalty(
+                &ridge,
+                problem.objective,
+                &own,
+                &scored_rows(&plan),
+                proceed,
+            )?;
             let _ = weights.index_copy_(1, &columns, &(solution.weights * calibration.scale));
             let _ = bias.index_copy_(0, &columns, &calibration.apply(&solution.bias));
             let cells = [Some(known.unsqueeze(1)), Some(columns)];
@@ -175,15 +195,15 @@ impl<'a> MultilayerFit<'a> {
 
     /// Returns the solution whose calibrated out-of-fold outputs have the lowest loss in the `scored` rows.
     fn best_penalty(
-        &self,
         ridge: &Ridge,
         objective: Objective,
         targets: &Tensor,
         scored: &Tensor,
+        proceed: Proceed<'_>,
     ) -> Result<(ridge::Solution, Calibration), TrainError> {
         let targets = targets.index_select(0, scored);
         let solve = |penalty| {
-            let solution = ridge.solve(penalty, self.proceed)?;
+            let solution = ridge.solve(penalty, proceed)?;
             let outputs = solution.out_of_fold.index_select(0, scored);
             let calibration = Calibration::fit(objective, &outputs, &targets);
             Ok::<_, TrainError>((solution, calibration))

@@ -26,17 +26,17 @@ fn fit(problem: Problem<'_>, features: &Tensor, targets: &Tensor, basis_samples:
     let groups = GROUPS.map(|(rows, channels)| FeatureGroup { rows, channels });
     let mut fit = MultilayerFit {
         basis_samples,
-        ..MultilayerFit::new(groups.into(), PROCEED)
+        ..MultilayerFit::new(groups.into())
     };
     for (features, targets) in features.split(7, 0).iter().zip(targets.split(7, 0)) {
-        fit.add(&fit.encode(features), &targets).unwrap();
+        fit.add(&fit.encode(features), &targets, PROCEED).unwrap();
     }
     let alone = |fold| HeldOut {
         fold,
         is_scored: true,
     };
     let plan = Vec::from_iter((0..features.size()[0]).map(alone));
-    fit.fit(problem, &plan).unwrap()
+    fit.fit(problem, &plan, PROCEED).unwrap()
 }
 
 fn unweighted(objective: Objective) -> Problem<'static> {
@@ -66,7 +66,12 @@ fn the_logits_are_those_of_kernel_ridge_regression() {
     let (features, targets) = samples(62);
     let [known, new] = [0..60, 60..62].map(|rows| features.slice(0, rows.start, rows.end, 1));
     let problem = unweighted(Objective::SingleLabel);
-    let fitted = fit(problem, &known, &targets.narrow(0, 0, 60), BASIS_SAMPLES);
+    let fitted = fit(
+        problem,
+        &known,
+        &targets.narrow(0, 0, 60),
+        Readout::BASIS_IMAGES,
+    );
     let found = Tensor::cat(
         &[
             fitted.out_of_fold.narrow(0, 0, 2),
@@ -145,7 +150,7 @@ fn a_number_is_fitted_to_the_samples_for_which_it_is_known() {
         unweighted(Objective::Regression),
         &features,
         &targets,
-        BASIS_SAMPLES,
+        Readout::BASIS_IMAGES,
     );
     assert!(distance(&fitted.out_of_fold.narrow(1, 0, 2), &truth) < 0.1);
     assert_eq!(
@@ -162,7 +167,7 @@ fn the_probability_of_a_label_matches_its_frequency_unless_it_is_weighted() {
             objective: Objective::MultiLabel,
             class_weights,
         };
-        let fitted = fit(problem, &features, &targets, BASIS_SAMPLES);
+        let fitted = fit(problem, &features, &targets, Readout::BASIS_IMAGES);
         Vec::<f32>::try_from(fitted.out_of_fold.sigmoid().mean_dim(0, false, Kind::Float)).unwrap()
     };
     let (plain, weighted) = (mean_probability(&[]), mean_probability(&[1.0, 9.0, 1.0]));
@@ -184,7 +189,12 @@ fn constant_features_or_targets_give_finite_weights() {
         (&features, &targets.zeros_like()),
     ] {
         for objective in Objective::ALL {
-            let fitted = fit(unweighted(objective), features, targets, BASIS_SAMPLES);
+            let fitted = fit(
+                unweighted(objective),
+                features,
+                targets,
+                Readout::BASIS_IMAGES,
+            );
             let [weight, bias] = &fitted.head;
             let sum = weight.sum(Kind::Float)
                 + bias.sum(Kind::Float)

@@ -8,7 +8,10 @@ mod multilayer;
 pub(super) mod out_of_fold;
 mod probe;
 
-use protocol::{Activity, EpochPlan};
+use std::cell::Cell;
+use std::time::Instant;
+
+use protocol::EpochPlan;
 use settings::training::Head;
 use tch::Tensor;
 use worker_control::TrainError;
@@ -20,6 +23,7 @@ use super::data::feature_cache::FeatureCache;
 use super::data::frozen;
 use super::failure::{collective, internal, loading};
 use super::link::Outgoing;
+use super::machine::threads::PULSE;
 use super::replica::Replica;
 use super::step::epoch::batches;
 use crate::model::no_grad;
@@ -39,10 +43,28 @@ pub(super) struct HeadFit<'a> {
     pub(super) cache: &'a mut FeatureCache,
 }
 
-impl HeadFit<'_> {
+impl<'a> HeadFit<'a> {
+    /// Returns the all-reduce for the work after the last batch. It notices an abort even without peers, and keeps telling
+    /// the coordinator that the fit goes on, which a stop therefore does not wait for.
+    fn all_reduce(&self) -> impl Fn(&mut Tensor) -> Result<(), TrainError> + use<'a> {
+        let (context, rank) = (self.context, self.rank);
+        let (last, reported) = (
+            steps_of_head(self.plan).saturating_sub(1),
+            Cell::new(Instant::now()),
+        );
+        move |sum| {
+            context.proceed()?;
+            if rank.rank == 0 && reported.get().elapsed() >= PULSE {
+                reported.set(Instant::now());
+                context.link.send(Outgoing::Preparing(last as u32));
+            }
+            rank.all_reduce()(sum)
+        }
+    }
+
     /// Fits the rows of the classes whose weights are zero.
     pub(super) fn fit_empty_rows(mut self, kind: Head) -> Result<(), TrainError> {
-        let (plan, data, all_reduce) = (self.plan, &self.context.data, self.rank.all_reduce());
+        let (plan, data, all_reduce) = (self.plan, &self.context.data, self.all_reduce());
         let [weight, bias] = self.replica.model.head();
         let per_class = weight.count_nonzero(1);
         let kept = match per_class.count_nonzero(None).int64_value(&[]) {
@@ -135,7 +157,7 @@ impl HeadFit<'_> {
         let batches = self.context.batches(self.replica, samples.clone())?;
         for (batch, samples) in batches.zip(&samples) {
             self.report_fitting(steps.len());
-            self.context.activity.enter(Activity::Forward);
+            self.context.proceed()?;
             let batch = batch.map_err(loading)?;
             steps.push(features(self.cache, self.replica, samples, &batch.images)?);
             // This acts as a barrier. A rank that ran far ahead would otherwise exceed the collective

@@ -7,7 +7,6 @@
 //! With `--refit`, a second classifier is fitted to the validation images too, with the same L2 penalty. The replica
 //! keeps it beside the first, so that it survives a failure like the rest of the state.
 
-use protocol::Activity;
 use tch::Tensor;
 use worker_control::TrainError;
 
@@ -27,7 +26,7 @@ impl HeadFit<'_> {
         let features = self.features_of_steps(frozen::features)?;
         let own = self.without_placeholders(features.iter().map(Tensor::shallow_clone));
         let mut samples = plan.samples[..own.size()[0] as usize].to_vec();
-        let (all_reduce, classes) = (self.rank.all_reduce(), self.replica.classes());
+        let (all_reduce, classes) = (self.all_reduce(), self.replica.classes());
         let training = data.probe_samples(plan, &samples, own.shallow_clone())?;
         let regression = LinearProbe::new(training, classes, &all_reduce)?;
         let search = regression.cross_validate()?;
@@ -73,9 +72,8 @@ impl HeadFit<'_> {
         let (context, replica) = (self.context, &*self.replica);
         let batches = context.batches(replica, lists.clone().map(Vec::from).collect())?;
         let mut batches = batches.zip(lists);
-        let (mut features, all_reduce) = (Vec::new(), self.rank.all_reduce());
+        let (mut features, all_reduce) = (Vec::new(), self.all_reduce());
         loop {
-            context.activity.enter(Activity::Forward);
             let next = batches.next();
             let mut busy_ranks =
                 Tensor::from_slice(&[i64::from(next.is_some())]).to_device(replica.device());

@@ -18,8 +18,7 @@ use worker_control::TrainError;
 use worker_data::{Augmentation, Augmented, Cache, Loader, Transform};
 
 use super::context::Context;
-use super::failure::{collective, internal, loading};
-use super::link::SharedInbox;
+use super::failure::{internal, loading};
 use super::replica::Replica;
 use super::setup::Settings;
 use crate::objective::Subset;
@@ -32,7 +31,6 @@ const HIDES_BLUR: u32 = 2;
 
 pub(super) struct Trial<'a> {
     context: &'a Context<'a>,
-    inbox: &'a SharedInbox,
     setup: &'a TrialSetup,
     settings: Settings,
     replica: Replica,
@@ -45,7 +43,6 @@ pub(super) struct Trial<'a> {
 impl<'a> Trial<'a> {
     pub(super) fn new(
         context: &'a Context<'a>,
-        inbox: &'a SharedInbox,
         precision: Precision,
         setup: &'a TrialSetup,
     ) -> Result<Self, TrainError> {
@@ -81,22 +78,12 @@ impl<'a> Trial<'a> {
         });
         Ok(Self {
             context,
-            inbox,
             setup,
             settings,
             replica,
             images,
             subset,
         })
-    }
-
-    /// Records progress. Fails like an aborted collective if the coordinator has ended the generation.
-    fn proceed(&self) -> Result<(), TrainError> {
-        self.context.activity.enter(Activity::Forward);
-        match self.inbox.is_cancelled() {
-            true => Err(collective("the trial was cancelled")),
-            false => Ok(()),
-        }
     }
 
     /// Returns a loader of `batches`, which scales the cached images down to the trial's size.

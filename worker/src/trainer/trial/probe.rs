@@ -120,7 +120,7 @@ impl Trial<'_> {
         variants: Vec<Tensor>,
     ) -> Result<(TrialScore, Vec<f64>), TrainError> {
         let (sound, samples) = self.labelled(&self.setup.train, features)?;
-        let alone = |_: &mut Tensor| self.proceed();
+        let alone = |_: &mut Tensor| self.context.proceed();
         let mut probe = LinearProbe::new(samples, self.replica.classes(), &alone)?;
         let search = probe.cross_validate()?;
         let means = (search.loss, search.accuracy);
@@ -187,7 +187,7 @@ impl Trial<'_> {
         lists.insert(0, warm_up.to_vec());
         let mut batches = self.load(lists.clone(), augmentation)?.zip(&lists);
         let mut next = || -> Result<Option<Tensor>, TrainError> {
-            self.proceed()?;
+            self.context.proceed()?;
             let features = batches
                 .next()
                 .map(|(batch, samples)| extract(samples, &batch.map_err(loading)?.images));

@@ -93,7 +93,7 @@ impl Trial<'_> {
             has_classes,
         };
         let measured = |reversal: Result<f64, TchError>| {
-            self.proceed()?;
+            self.context.proceed()?;
             reversal.map(rounded).map_err(internal)
         };
         Ok(Some(TrialScore {

@@ -61,6 +61,34 @@ fn an_interrupt_does_not_wait_until_the_head_is_fitted() {
     assert_ends(&told, StopReason::Interrupted);
 }
 
+#[test]
+fn a_rank_that_must_leave_does_not_wait_until_the_head_is_fitted() {
+    let mut bench = Bench::training(spec(2, 0));
+    bench.drain(1);
+    let worker = WorkerId(0);
+    let told = bench.tell(Event::Preparing { worker, done: 1 });
+    assert!(matches!(
+        sent(&told)[0],
+        (0, Command::AbortGeneration { .. })
+    ));
+}
+
+#[test]
+fn an_interrupt_waits_for_a_validation_for_half_of_the_grace_period() {
+    let mut bench = Bench::training(spec(1, 0));
+    (1..=3).for_each(|completed| drop(bench.step(0, completed)));
+    bench.tell(Event::Interrupt);
+    assert_eq!(sent(&bench.tick_after(4)), []);
+    assert!(matches!(
+        sent(&bench.tick_after(1))[..],
+        [(0, Command::AbortGeneration { .. })]
+    ));
+    assert!(asks_for(
+        &bench.leave_group(0, at(1, 3)),
+        SaveState::Checkpoint
+    ));
+}
+
 /// Returns an interrupted run whose ranks have all completed the two steps granted before the interrupt.
 fn interrupted(workers: usize) -> Bench {
     let mut bench = Bench::training(spec(workers, 0));

@@ -182,6 +182,19 @@ impl StoredRun {
         Ok(files::read(&self.path)?.unwrap_or_default())
     }
 
+    /// Returns the paths of the files that the run could not decode.
+    pub fn bad_files(&self) -> Result<HashSet<String>, StoreError> {
+        let listed = self.file(crate::BAD_FILES)?.unwrap_or_default();
+        let path = |line| {
+            let record: serde_json::Value = serde_json::from_slice(line).ok()?;
+            Some(record["path"].as_str()?.to_owned())
+        };
+        Ok(listed
+            .split(|byte| *byte == b'\n')
+            .filter_map(path)
+            .collect())
+    }
+
     /// Returns the images of the runs that trained the initial weights, or `None` if the run has recorded none.
     pub fn lineage(&self) -> Result<Option<Lineage>, StoreError> {
         self.parsed(INHERITED)

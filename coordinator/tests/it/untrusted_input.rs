@@ -117,7 +117,7 @@ fn valid_messages() -> Vec<Up> {
                 sample: 1,
                 reason: "empty".to_owned(),
             }],
-            checksums: vec![1, 0, u64::MAX],
+            checksums: vec![1, 0, u64::MAX - 1],
             signatures: vec![vec![7; Signature::BYTES], Vec::new()],
             step_seconds: 1.5,
             original_width: 640,

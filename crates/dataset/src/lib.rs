@@ -8,6 +8,7 @@ pub mod image_file;
 pub mod machine_cache;
 pub mod manifest;
 pub mod memory;
+pub mod patience;
 pub mod storage;
 
 pub use archive::ArchiveError;

@@ -14,6 +14,9 @@ use crate::{NcclFeature, OutputStats, Position};
 /// read.
 pub type Checksum = NonZeroU64;
 
+/// What a worker reports as the checksum of a file whose size has changed since it was listed.
+pub const RESIZED: Checksum = Checksum::MAX;
+
 /// A report from a worker's training thread.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Report {

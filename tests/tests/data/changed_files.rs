@@ -1,8 +1,11 @@
-//! Tests that a run detects image files whose content changed at the same size.
+//! Tests that a run detects image files that have changed, also at the same size, and stale copies of them.
 
 use std::path::Path;
 
-use integration_tests::{Ended, Run, flag, json_lines, sorted, two_classes};
+use integration_tests::{
+    Ended, Run, assert_contains, assert_succeeded, copied, flag, json_lines, printed, sorted,
+    two_classes, worker,
+};
 
 /// Flips a bit near the end of a JPEG, so that it still decodes. Returns its path relative to `root`.
 fn change(root: &Path) -> String {
@@ -80,4 +83,48 @@ fn hosts_of_a_run_must_have_the_same() {
     }
     assert_named(&ended, &path);
     assert!(ended.output.contains("workers have different data"));
+}
+
+#[test]
+fn the_coordinators_copy_decides_and_workers_with_another_are_refused() {
+    let (current, incomplete, rewritten) = (copied(&[8; 3]), two_classes(), copied(&[8; 3]));
+    let path = change(rewritten.path());
+    let data = flag("data", current.path());
+    for streaming in ["--streaming=off", "--streaming=on"] {
+        let mut run = Run::small(1, &["--no-spawn", "--epochs=1", &data, streaming]);
+        for (copy, difference) in [(&incomplete, "8 removed"), (&rewritten, &*path)] {
+            let mut stale = worker(&run.url());
+            let [_, said] = printed(stale.arg(flag("data", copy.path())), 1);
+            assert_contains(
+                &said,
+                &[
+                    "refused this worker",
+                    "differs from the coordinator's",
+                    difference,
+                ],
+            );
+        }
+        assert!(run.events("formed").is_empty());
+        let trains = run.join(&[]);
+        let ended = run.finish();
+        assert_succeeded([trains]);
+        assert_eq!(ended.text("labels.txt").lines().count(), 3);
+        assert!(list(&ended).iter().all(|file| file["xxh3"].is_string()));
+        let mut resumed = ended.resume(&["--epochs=2"]);
+        let trains = resumed.join(&[]);
+        resumed.finish();
+        assert_succeeded([trains]);
+    }
+}
+
+#[test]
+fn a_worker_does_not_take_its_earlier_download_for_a_changed_file() {
+    let (root, cache) = (two_classes(), tempfile::tempdir().unwrap());
+    let data = flag("data", root.path());
+    for _ in 0..2 {
+        let mut run = Run::small(1, &["--no-spawn", "--epochs=1", &data]);
+        assert_succeeded([run.join(&["--data=coordinator", &flag("cache-dir", cache.path())])]);
+        run.finish();
+        change(root.path());
+    }
 }

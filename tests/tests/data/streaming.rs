@@ -1,10 +1,11 @@
 //! Tests of runs that decode their images on demand, with a cache that holds only some of them.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use integration_tests::baseline::Baseline;
 use integration_tests::{
-    ENDLESS, KEPT, RECIPE, Run, STEADY, copied, flag, json_lines, read, sorted,
+    ENDLESS, KEPT, RECIPE, Run, SMALL, STEADY, assert_lacks, copied, flag, json_lines, read, sorted,
 };
 
 /// At 64 pixels, this cache holds 85 images, or 37 with the larger copies for random crops.
@@ -65,6 +66,15 @@ fn corrupt_images_that_are_met_late_are_skipped_and_reported() {
 
     let strict = Run::small(1, &[&flags[..], &["--strict-data"]].concat()).wait();
     strict.assert_said(3, &["--strict-data", "train/"]);
+
+    let sweep = [
+        &data,
+        "--workers=1",
+        "--epochs=1",
+        "--vary=weight-decay=0,0.1",
+        "--ensemble=2",
+    ];
+    Run::start(&[&["sweep"], SMALL, STREAMING, &sweep].concat()).finish();
 }
 
 #[test]
@@ -84,5 +94,38 @@ fn a_file_that_changes_while_the_run_streams_ends_it() {
     std::fs::rename(changed, &file).expect("a new name");
     let name = file.file_name().expect("a name").to_string_lossy();
     let ended = run.wait().left_no_process();
-    ended.assert_said(3, &["different content", &name]);
+    ended.assert_said(3, &["changed during the run", "different content", &name]);
+}
+
+#[test]
+fn a_folder_that_is_away_is_waited_for_and_a_truncated_file_can_be_restored() {
+    let (root, elsewhere) = (
+        copied(&[50, 50]),
+        tempfile::tempdir().expect("a temporary folder"),
+    );
+    let data = flag("data", root.path());
+    let all = [&data, "--limit-per-class=50"];
+    let mut run = Run::small(1, &[STREAMING, SIZE, ENDLESS, &all].concat());
+    run.until("an epoch", |run| run.epochs() > 0);
+    let (class, away) = (
+        sorted(root.path()).remove(1),
+        elsewhere.path().join("class"),
+    );
+    std::fs::rename(&class, &away).expect("a new name");
+    std::thread::sleep(Duration::from_secs(1));
+    std::fs::rename(&away, &class).expect("a new name");
+    let epochs = run.epochs();
+    run.until("a whole epoch more", |run| run.epochs() > epochs + 1);
+    run.lost_workers().assert_are(&[]);
+
+    let file = sorted(&class).pop().expect("an image");
+    let bytes = std::fs::read(&file).expect("an image");
+    std::fs::write(&file, &bytes[..bytes.len() / 2]).expect("a file");
+    let ended = run.wait().left_no_process();
+    ended.assert_said(3, &["changed during the run", "restore the files"]);
+    assert_lacks(&ended.output, &["another worker", "same size"]);
+    std::fs::write(&file, bytes).expect("a file");
+    let epochs = ended.two_more_epochs();
+    let resumed = ended.resume(&[&epochs]).finish();
+    assert!(!resumed.path().join("bad-files.jsonl").exists());
 }

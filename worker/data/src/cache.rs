@@ -8,16 +8,17 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs::File;
-use std::io::ErrorKind;
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use dataset::image_file::ReadError;
 use dataset::manifest::ManifestError;
+use dataset::patience::{Patience, is_outage};
 use dataset::storage::{REQUESTS_AT_ONCE, read_each};
 use models::preprocessing::Preprocessing;
-use protocol::{Decoded, ImageSize};
+use protocol::{Decoded, ImageSize, RESIZED};
 use tch::{Device, Tensor};
 
 use super::decode::{self, DecodeError, Transform};
@@ -35,6 +36,11 @@ const BATCHES_AHEAD: usize = 2;
 /// With small batches, more are prefetched: up to this many images per thread, and [`BYTES_AHEAD`] in all.
 const IMAGES_AHEAD: usize = 64;
 const BYTES_AHEAD: usize = 128 << 20;
+const PATIENCE: Duration = if cfg!(test) {
+    Duration::ZERO
+} else {
+    Patience::USUAL
+};
 
 /// The surroundings of on-demand decoding. The loader's threads call both methods.
 pub trait OnDemand: Debug + Send + Sync {
@@ -64,6 +70,7 @@ struct Shared {
     /// and their limits add up to more than the machine has.
     min_free_memory: u64,
     on_demand: Box<dyn OnDemand>,
+    patience: Patience,
     /// Whether the coordinator has been told each sample's checksum.
     reported: Vec<AtomicBool>,
     /// The samples that this process has failed to decode.
@@ -119,6 +126,7 @@ impl Cache {
             manifest,
             transform,
             on_demand,
+            patience: Patience::new(PATIENCE),
             bad: Mutex::default(),
         };
         Self {
@@ -199,7 +207,7 @@ impl Cache {
         let shared = &self.shared;
         in_range(samples, self.images())?;
         shared.on_demand.fetch(samples)?;
-        let read = |sample: &u32| read(shared.manifest.read(*sample).ok()?);
+        let read = |sample: &u32| read(shared.read_file(*sample).ok()?);
         let results = match shared.manifest.is_in_bucket() {
             true => read_each(samples, read),
             false => samples.iter().map(read).collect(),
@@ -273,7 +281,7 @@ impl Cache {
         mut consume: impl FnMut(&[u32], Vec<T>) -> Result<bool, DataError>,
     ) -> Result<(), DataError> {
         self.read(batches, larger, process, |reads, images| {
-            self.shared.report(&reads)?;
+            self.shared.report(&reads);
             let samples = Vec::from_iter(reads.iter().map(|read| read.sample));
             consume(&samples, images)
         })
@@ -315,7 +323,7 @@ impl Cache {
                 1
             },
             ahead: BATCHES_AHEAD.max(images / largest),
-            read: &|file: Missing| Source::File(file, shared.manifest.read(file.sample)),
+            read: &|file: Missing| Source::File(file, shared.read_file(file.sample)),
             decode: &decode,
         };
         pipeline.run(batches.iter().map(|batch| shared.find(batch)), |loaded| {
@@ -323,6 +331,7 @@ impl Cache {
                 let (reads, images): (Vec<Read>, _) = batch?.into_iter().unzip();
                 if reads.iter().any(|read| read.error.is_some()) {
                     shared.check_bucket()?;
+                    shared.check_reachable(&reads)?;
                 }
                 if !consume(reads, images)? {
                     break;
@@ -349,6 +358,14 @@ impl Shared {
         }));
         self.on_demand.fetch(&missing)?;
         Ok(work)
+    }
+
+    fn read_file(&self, sample: u32) -> Result<Vec<u8>, ReadError> {
+        let is_bad = self.bad().contains(&sample);
+        match is_bad {
+            true => self.manifest.read(sample),
+            false => self.patience.read(&self.manifest, sample),
+        }
     }
 
     fn get(&self, sample: u32) -> Option<(Read, Vec<u8>)> {
@@ -378,9 +395,18 @@ impl Shared {
             false => Transform::plain(self.transform.preprocessing.at(size)),
         };
         let bytes = bytes.map_err(DecodeError::from);
-        let checksum = bytes.as_deref().ok().map(checksum::of);
+        let listed = self.manifest.files[file.sample as usize].size;
+        let checksum =
+            bytes
+                .as_deref()
+                .ok()
+                .map(|bytes| match listed > 0 && bytes.len() as u64 != listed {
+                    true => RESIZED,
+                    false => checksum::of(bytes),
+                });
+        let stores = file.stores && checksum != Some(RESIZED);
         let mut pixels = bytes.and_then(|bytes| decode::decode_bytes(&bytes, transform));
-        if let (Ok(record), Some(checksum), true) = (&mut pixels, checksum, file.stores) {
+        if let (Ok(record), Some(checksum), true) = (&mut pixels, checksum, stores) {
             record.reserve_exact(CHECKSUM_BYTES);
             record.extend(checksum.get().to_le_bytes());
             // An image that cannot be stored is decoded again when it is needed.
@@ -400,21 +426,23 @@ impl Shared {
         (read, image)
     }
 
-    /// Reports the images that a batch had to decode, and the cached ones that have not been reported yet.
-    fn report(&self, batch: &[Read]) -> Result<(), DataError> {
+    /// Fails if a file is out of reach, as on a lost mount, which must not pass for a corrupt image.
+    fn check_reachable(&self, batch: &[Read]) -> Result<(), DataError> {
         for read in batch {
             let file = &self.manifest.files[read.sample as usize];
-            // A list may name a file that does not exist, which the manifest gives the size 0. Any other I/O
-            // error, such as a lost mount, must not pass for a corrupt image.
-            if let Some(DecodeError::Read(ReadError::Io(error))) = &read.error
-                && file.size > 0
-                && error.kind() != ErrorKind::PermissionDenied
+            if let Some(DecodeError::Read(error @ ReadError::Io(cause))) = &read.error
+                && is_outage(error, file.size)
                 && !self.bad().contains(&read.sample)
             {
-                let (path, reason) = (file.path.clone(), error.to_string());
+                let (path, reason) = (file.path.clone(), cause.to_string());
                 return Err(DataError::Unreadable { path, reason });
             }
         }
+        Ok(())
+    }
+
+    /// Reports the images that a batch had to decode, and the cached ones that have not been reported yet.
+    fn report(&self, batch: &[Read]) {
         let mut new = Decoded::default();
         for read in batch {
             if !read.was_cached || !self.reported[read.sample as usize].load(Ordering::Relaxed) {
@@ -424,7 +452,6 @@ impl Shared {
         if !new.samples.is_empty() {
             self.on_demand.decoded(new);
         }
-        Ok(())
     }
 
     /// Adds an image's checksum and error to a report, and remembers whether it is bad.

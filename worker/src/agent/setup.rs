@@ -144,14 +144,18 @@ async fn list(cli: &Cli, session: &Session) -> Result<Manifest, AgentError> {
         if part.files.is_empty() {
             break;
         }
+        listed.revision = part.revision;
         listed.classes.extend(part.classes);
         listed.files.extend(part.files);
     }
     check_download(cli, &listed)?;
-    // Each data set gets its own directory, named after its fingerprint.
+    // Each revision of a data set gets its own directory, named after both.
+    let revision = listed.revision;
     let folder = |print: &str| {
-        let short = print.get(..16).unwrap_or(print);
-        cli.cache_dir.join("images").join(short)
+        let short = u64::from_str_radix(print.get(..16).unwrap_or(print), 16).unwrap_or_default();
+        cli.cache_dir
+            .join("images")
+            .join(format!("{:016x}", short ^ revision))
     };
     let files = listed.files.into_iter().map(Into::into).collect();
     Manifest::listed(listed.classes, files, folder)

@@ -13,6 +13,7 @@ pub struct Difference {
     removed: Paths,
     resized: Paths,
     rewritten: Paths,
+    changed: Paths,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -33,7 +34,7 @@ impl Difference {
             added: Paths::of(files.keys().filter(|path| !known.contains_key(*path))),
             removed: Paths::of(known.keys().filter(|path| !files.contains_key(*path))),
             resized: Paths::of(resized.map(|(path, _)| path)),
-            rewritten: Paths::default(),
+            ..Self::default()
         }
     }
 
@@ -41,6 +42,14 @@ impl Difference {
     pub fn rewritten(paths: &[String]) -> Self {
         Self {
             rewritten: Paths::of(paths),
+            ..Self::default()
+        }
+    }
+
+    /// Returns a difference in which the files at `paths` changed their content, and perhaps their size.
+    pub fn changed(paths: &[String]) -> Self {
+        Self {
+            changed: Paths::of(paths),
             ..Self::default()
         }
     }
@@ -79,6 +88,7 @@ impl Display for Difference {
             ("removed", &self.removed),
             ("with a different size", &self.resized),
             ("with the same size but different content", &self.rewritten),
+            ("with different content", &self.changed),
         ];
         let mut separator = "";
         for (what, Paths { count, first }) in kinds {

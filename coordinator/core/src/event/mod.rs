@@ -58,6 +58,10 @@ pub enum Event {
     },
     /// A worker reported its data set and its device.
     Scanned { worker: WorkerId, scan: Box<Scan> },
+    /// The coordinator has listed its own copy of the data. This precedes the reports of all external workers.
+    Listed(Listing),
+    /// A part of the answer to [`Action::ReadFiles`]: samples with their checksums, or `None` for an unreadable file.
+    FilesRead(Vec<(u32, Option<Checksum>)>),
     /// A worker has decoded `done` images. If the worker has a rank, `done` counts the batches used to fit
     /// the head.
     Preparing { worker: WorkerId, done: u32 },
@@ -128,6 +132,8 @@ pub enum Action {
     Notify(Fact),
     /// Start a worker process, after terminating any process that still runs with this local rank.
     Launch { local_rank: u32 },
+    /// Compute the checksums of these samples in the coordinator's own copy of the data, in order.
+    ReadFiles(Vec<u32>),
     /// Find the newest valid checkpoint, once all pending writes have completed.
     FindCheckpoint,
     /// End the run with this outcome. No further action follows.
@@ -142,7 +148,7 @@ pub enum Command {
     /// Decode the given samples into the image cache.
     Prepare {
         samples: Vec<u32>,
-        /// Whether the run streams: `samples` is empty, and images are decoded when a batch needs them.
+        /// Whether the run streams: `samples` is at most a spot check, and images are decoded when a batch needs them.
         streams: bool,
         /// Whether the run searches for duplicates, and needs the signatures of `samples`.
         signatures: bool,
@@ -175,6 +181,16 @@ pub enum Command {
         /// Whether the worker's process must exit with an error.
         abort: bool,
     },
+}
+
+/// The coordinator's own copy of the data set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listing {
+    pub fingerprint: String,
+    /// The path and the size of each file.
+    pub files: Vec<(String, u64)>,
+    /// Whether reading a file means downloading it.
+    pub is_in_bucket: bool,
 }
 
 /// A worker's description of its data set and its device.

@@ -72,6 +72,23 @@ pub enum DataError {
         /// The differences of `other` from `known`.
         difference: Box<Difference>,
     },
+    /// A worker's copy differs from the one that the coordinator has at `--data`.
+    #[error(
+        "the data on {host} differs from the coordinator's: {difference}; copy the coordinator's data to \
+         that host, or start its workers with --data coordinator"
+    )]
+    Stale {
+        host: String,
+        difference: Box<Difference>,
+    },
+    /// Files are no longer what they were when the same host listed or read them.
+    #[error(
+        "the data on {host} has changed during the run: {difference}; restore the files, and resume the run"
+    )]
+    Changed {
+        host: String,
+        difference: Box<Difference>,
+    },
     /// Two workers have files with the same path and size, but different contents.
     #[error(
         "workers have different data: compared with another worker, {host} has {difference}; \

@@ -1,13 +1,16 @@
 //! Divides the image decoding among the workers, and then splits the decodable images into sets.
 //!
-//! Workers that share an image cache each decode a part of the images. A run that streams decodes nothing here:
-//! see `streaming`.
+//! Workers that share an image cache each decode a part of the images. A run that streams decodes only a spot
+//! check of each external worker's copy here: see `streaming`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::copies::Conflict;
 use super::parts::{Decoding, Member, Readiness};
 use super::{Phase, Run, Scope, Work};
-use crate::event::{Action, Command, Fact, Prepared, RefusalReason, RunError, WorkerId};
+use crate::event::{
+    Action, Command, Decoded, Fact, Prepared, RefusalReason, Report, RunError, WorkerId,
+};
 use crate::shard::Shares;
 
 impl Run {
@@ -126,10 +129,17 @@ impl Run {
 
     /// Returns the samples that the workers of `cache` still have to decode before they can train.
     fn not_decoded(&self, cache: u64) -> Vec<u32> {
-        if self.streams() {
-            return Vec::new();
+        if !self.streams() {
+            return self.dataset.not_decoded(cache);
         }
-        self.dataset.not_decoded(cache)
+        let is_local =
+            |member: &Member| member.cache() == Some(cache) && member.local_rank.is_some();
+        let is_comparable =
+            self.resumed || self.dataset.own_copy.is_listed() || self.spec.max_workers > 1;
+        match is_comparable && self.members.find(is_local).is_none() {
+            true => self.dataset.spot_check(cache),
+            false => Vec::new(),
+        }
     }
 
     /// Returns the samples that are missing from the cache of a worker that joins late.
@@ -153,6 +163,7 @@ impl Run {
 
     pub(super) fn order_decoding(&mut self, worker: WorkerId, samples: Vec<u32>) {
         let (threads, streams) = (self.threads_to_decode(worker), self.streams());
+        self.read_own_copy(worker, &samples);
         let signatures = self.dataset.needs_signatures(&self.spec);
         let Some(member) = self.members.get_mut(worker) else {
             return;
@@ -162,6 +173,7 @@ impl Run {
             samples: samples.clone(),
             done: 0,
             reported: self.now,
+            is_held: false,
         });
         let command = Command::Prepare {
             samples,
@@ -199,35 +211,55 @@ impl Run {
     pub(super) fn on_prepared(&mut self, worker: WorkerId, prepared: Prepared) {
         self.limits.expect_step(prepared.step);
         let member = self.members.get(worker);
-        let Some(member) = member.filter(|member| member.readiness == Readiness::Preparing) else {
+        let member = member.filter(|member| member.readiness == Readiness::Preparing);
+        let Some(samples) =
+            member.and_then(|member| Some(member.decoding.as_ref()?.samples.clone()))
+        else {
             return;
         };
-        let decoding = member.decoding.as_ref();
-        let decoded = decoding.map_or(&[][..], |decoding| &decoding.samples);
-        let changed = self.dataset.checksums.learn(decoded, &prepared.checksums);
-        if !changed.is_empty() {
-            return self.on_changed_files(worker, changed);
+        let awaited = self.read_own_copy(worker, &samples);
+        if let Some(decoding) = self
+            .members
+            .get_mut(worker)
+            .and_then(|member| member.decoding.as_mut())
+        {
+            decoding.is_held = awaited.is_some();
         }
-        // Every member must be able to decode every sample of the split.
-        if let Err(error) = self.dataset.check_usable(&prepared.bad) {
-            return self.expel(worker, RefusalReason::Data(error));
+        if let Some(awaited) = awaited {
+            return self
+                .dataset
+                .own_copy
+                .hold(awaited, worker, Report::Prepared(prepared));
         }
-        if self.dataset.needs_signatures(&self.spec) {
-            self.dataset.learn_signatures(decoded, prepared.signatures);
-        }
-        // Only the worker with the first image counts, so that the order of the reports does not matter.
-        if decoded.first() == Some(&0) && !prepared.original_size.contains(&0) {
-            self.notify(Fact::OriginalSize(prepared.original_size));
-        }
-        if let Some(member) = self.members.get_mut(worker) {
-            member.readiness = Readiness::Ready;
-            if let (Some(cache), Some(decoding)) = (member.cache(), &member.decoding) {
-                self.dataset.decoded(cache, &decoding.samples);
+        let read = Decoded {
+            samples,
+            checksums: prepared.checksums,
+            bad: prepared.bad,
+        };
+        let Some(cache) = self.accept_files(worker, &read) else {
+            return;
+        };
+        if self.streams() {
+            self.dataset.pass_spot_check(cache, &read.samples);
+            // The spot check of a newcomer defines no file, and training finds the corrupt ones.
+            if self.dataset.split().is_none() {
+                self.dataset.checksums.learn(cache, &read);
             }
+        } else {
+            self.dataset.checksums.learn(cache, &read);
+            if self.dataset.needs_signatures(&self.spec) {
+                self.dataset
+                    .learn_signatures(&read.samples, prepared.signatures);
+            }
+            // Only the worker with the first image counts, so that the order of the reports does not matter.
+            if read.samples.first() == Some(&0) && !prepared.original_size.contains(&0) {
+                self.notify(Fact::OriginalSize(prepared.original_size));
+            }
+            self.dataset.decoded(cache, &read.samples);
+            self.dataset.bad.extend(read.bad);
         }
         let caches = self.members.values().filter_map(Member::cache).collect();
         self.dataset.forget_caches_except(&caches);
-        self.dataset.bad.extend(prepared.bad);
         // Training may have started without this worker, and without the one that it left a part to.
         if !matches!(self.phase, Phase::Preparing) {
             let left = self.left_to_decode(worker);
@@ -237,22 +269,44 @@ impl Run {
         }
     }
 
-    /// Handles a worker whose file checksums differ from the run's. Before training starts this fails the
-    /// run, once all files are read, so that the error counts every changed file. The worker is only expelled
-    /// if training has started, if a member retains a state, or if it is an external worker of a resumed run.
-    fn on_changed_files(&mut self, worker: WorkerId, changed: Vec<u32>) {
-        let Some(member) = self.members.get_mut(worker) else {
+    /// Makes a worker ready if it has `read` the run's files, and then returns the id of its image cache.
+    fn accept_files(&mut self, worker: WorkerId, read: &Decoded) -> Option<u64> {
+        self.members.get_mut(worker)?.readiness = Readiness::Ready;
+        let member = self.members.get(worker)?;
+        if let Some(conflict) = self.conflict(member, read) {
+            self.on_other_files(worker, conflict);
+            return None;
+        }
+        let is_judged = member.local_rank.is_none() && self.dataset.own_copy.is_listed();
+        let usable = match self.dataset.unreadable(read).filter(|_| is_judged) {
+            Some((_, error)) => Err(error),
+            None if self.streams() => Ok(()),
+            // Every member must be able to decode every sample of the split.
+            None => self.dataset.check_usable(&read.bad),
+        };
+        if let Err(error) = usable {
+            self.expel(worker, RefusalReason::Data(error));
+            return None;
+        }
+        member.cache()
+    }
+
+    /// Refuses a worker that has decoded other files than the run's. If that fails a run before training, it does so
+    /// once all files are read, so that the error counts every one that differs.
+    fn on_other_files(&mut self, worker: WorkerId, conflict: Conflict) {
+        let Some(member) = self.members.get(worker) else {
             return;
         };
-        let (host, is_local) = (member.host.clone(), member.local_rank.is_some());
-        member.readiness = Readiness::Ready;
         let retained = self.members.find(|member| member.retained.is_some());
         let begins = matches!(self.phase, Phase::Preparing) && retained.is_none();
-        if begins && (!self.resumed || is_local) {
-            return self.dataset.checksums.note(&host, changed);
+        match (
+            begins && self.fails_with_data_of(member),
+            conflict.is_change,
+        ) {
+            (true, true) => self.fail(conflict.error.into()),
+            (true, false) => self.dataset.checksums.note(&member.host, conflict.samples),
+            (false, _) => self.expel(worker, RefusalReason::Data(conflict.error)),
         }
-        let error = self.dataset.changed(&host, changed.into_iter());
-        self.expel(worker, RefusalReason::Data(error));
     }
 
     /// Splits the decodable images into training, validation and test sets, once all workers have finished
@@ -280,6 +334,10 @@ impl Run {
         });
         if let Some((worker, left)) = unfinished {
             return self.order_decoding(worker, left);
+        }
+        if self.streams() && self.dataset.split().is_none() {
+            // The split must not depend on whether there was a spot check.
+            self.dataset.checksums.forget_all();
         }
         let files = self.dataset.new_files();
         self.notify_all(files);

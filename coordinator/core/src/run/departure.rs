@@ -29,8 +29,10 @@ impl Run {
             return;
         };
         let is_dispensable = self.is_dispensable(worker);
-        let others_can =
-            self.stepped || is_dispensable || self.initialized && !member.is_assigned();
+        let others_can = self.stepped
+            || is_dispensable
+            || self.initialized && !member.is_assigned()
+            || kind == FailureKind::Data && self.has_data_without(worker);
         let (member, local_rank) = (member.info(worker), member.local_rank);
         let reported = |message| LossCause::Reported { kind, message };
         let is_candidate = self.spec.scope == Scope::Candidate && !is_dispensable;
@@ -209,6 +211,17 @@ impl Run {
     pub(super) fn release(&mut self, worker: WorkerId, cause: LossCause) {
         self.dismiss(worker, ShutdownReason::Removed(cause.clone()), false);
         self.drop_member(worker, cause, Successor::None);
+    }
+
+    /// Refuses a member that turns out to have other files while it trains, and does not wait for a replacement.
+    pub(super) fn refuse_files(&mut self, worker: WorkerId, error: DataError) {
+        let (kind, message) = (FailureKind::Data, error.to_string());
+        self.dismiss(worker, ShutdownReason::Refused(error.into()), false);
+        self.drop_member(
+            worker,
+            LossCause::Reported { kind, message },
+            Successor::None,
+        );
     }
 
     /// Handles a process group that broke although all its members are alive.

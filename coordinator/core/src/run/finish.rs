@@ -112,6 +112,7 @@ impl Run {
         if let Phase::Finishing(finishing) = &self.phase
             && finishing.waits.as_ref().is_some_and(BTreeMap::is_empty)
             && !self.expects_a_tester(finishing)
+            && (finishing.deadline.is_some() || !self.dataset.own_copy.holds_reports())
         {
             self.close_finished(false);
         }

@@ -3,8 +3,8 @@
 use super::parts::{Exit, Member, Readiness};
 use super::{Phase, Quarantine, Run, Work};
 use crate::event::{
-    Command, DataError, DataFolder, EnvironmentError, Fact, Loss, LossCause, MemberInfo, Precision,
-    RefusalReason, Scan, ShutdownReason, WaitReason, WorkerId,
+    Command, EnvironmentError, Fact, Loss, LossCause, MemberInfo, Precision, RefusalReason, Scan,
+    ShutdownReason, WaitReason, WorkerId,
 };
 
 const SLOW_FP16: &str = "--precision fp16 is meant for GPUs, and far slower than fp32 on most CPUs";
@@ -93,6 +93,8 @@ impl Run {
             return;
         };
         let (host, is_local) = (member.host.clone(), member.local_rank.is_some());
+        let is_newcomer = !matches!(self.phase, Phase::Gathering);
+        let needs_its_data = self.fails_with_data_of(member) && (is_local || !is_newcomer);
         let joined = member.joined;
         self.measure(Work::Start, joined);
         let accepted = self.compare(&host, &scan);
@@ -103,11 +105,13 @@ impl Run {
                 self.notify(split);
             }
             Err(reason) => {
-                // Before the split exists, a mismatch fails the run. The exception is an external worker that
-                // joins a resumed run.
-                let decides = self.dataset.split().is_none() && (!self.resumed || is_local);
+                // Only a run that has no split yet can fail by a mismatch.
+                let begins = self.dataset.split().is_none();
+                let decides = begins && (!self.resumed && !is_newcomer || is_local);
                 return match reason {
-                    RefusalReason::Data(error) if decides => self.fail(error.into()),
+                    RefusalReason::Data(error) if begins && needs_its_data => {
+                        self.fail(error.into())
+                    }
                     RefusalReason::Environment(error)
                         if decides && !self.is_dispensable(worker) =>
                     {
@@ -118,6 +122,7 @@ impl Run {
                 };
             }
         }
+        self.dataset.has_newcomer |= is_newcomer;
         if self.spec.precision == Some(Precision::Bf16) && !scan.native_bf16 {
             scan.warnings.push(SLOW_BF16.to_owned());
         }
@@ -205,21 +210,8 @@ impl Run {
             }
             .into());
         }
-        let Some(known) = self.dataset.differs(&scan.fingerprint) else {
-            return Ok(());
-        };
-        let error = DataError::Mismatch {
-            known: DataFolder {
-                host: other.map(|(host, _)| host.clone()),
-                fingerprint: known.to_owned(),
-            },
-            other: DataFolder {
-                host: Some(host.to_owned()),
-                fingerprint: scan.fingerprint.clone(),
-            },
-            difference: Box::new(self.dataset.difference(&scan.files)),
-        };
-        Err(error.into())
+        let other_host = other.map(|(host, _)| host);
+        Ok(self.dataset.check_listing(host, scan, other_host)?)
     }
 
     /// Reports a refusal and shuts down the worker, which must not be a member at this point.

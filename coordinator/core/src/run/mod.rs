@@ -20,6 +20,7 @@
 //! event handlers (`on_…`) record what happened and answer the worker. Phase transitions are decided in
 //! `Run::advance`, which calls one method per phase.
 
+mod copies;
 mod decoding;
 mod departure;
 mod durability;
@@ -221,9 +222,10 @@ impl Run {
                 event,
                 Event::Heartbeat { .. } | Event::Reported(_, Report::Step(_) | Report::Decoded(_))
             );
-            let before = (self.ledger.end(), self.pause);
+            let state = |run: &Self| (run.ledger.end(), run.pause, run.members.len());
+            let before = state(self);
             self.on_event(event);
-            if !is_routine || before != (self.ledger.end(), self.pause) {
+            if !is_routine || before != state(self) {
                 self.advance();
             }
         }
@@ -291,6 +293,8 @@ impl Run {
                 local_rank,
             } => self.on_joined(worker, (host, pid, instance), local_rank),
             Event::Scanned { worker, scan } => self.on_scanned(worker, *scan),
+            Event::Listed(listing) => self.dataset.list(listing),
+            Event::FilesRead(read) => self.on_files_read(&read),
             Event::Preparing { worker, done } => self.on_preparing(worker, done),
             Event::StoreListening {
                 worker,

@@ -6,7 +6,8 @@
 //! which rank, it is found.
 
 use super::Run;
-use crate::event::{DataError, Decoded, Fact, RunError, WorkerId};
+use super::copies::Conflict;
+use crate::event::{Decoded, Fact, Report, RunError, WorkerId};
 
 /// The number of corrupt files that are reported one by one. Later ones are reported at the end of the epoch.
 const REPORTED_AT_ONCE: usize = 10;
@@ -16,20 +17,38 @@ impl Run {
         self.dataset.len() >= self.spec.streams_from
     }
 
-    /// Records the checksums and the corrupt files of a batch. A file that has changed fails the run, because
-    /// the rank may already have trained on it.
+    /// Records the checksums and the corrupt files of a batch, if its files are the run's.
     pub(super) fn on_decoded(&mut self, worker: WorkerId, decoded: Decoded) {
+        if !self.is_member(worker) {
+            return;
+        }
+        if let Some(awaited) = self.read_own_copy(worker, &decoded.samples) {
+            return self
+                .dataset
+                .own_copy
+                .hold(awaited, worker, Report::Decoded(decoded));
+        }
         let Some(member) = self.members.get(worker) else {
             return;
         };
-        let checksums = &mut self.dataset.checksums;
-        let changed = checksums.learn(&decoded.samples, &decoded.checksums);
-        if !changed.is_empty() {
-            let error = self.dataset.changed(&member.host, changed.into_iter());
-            return self.fail(RunError::Data(error));
+        let cache = member.cache().unwrap_or_default();
+        let unreadable = || {
+            let (sample, error) = self.dataset.unreadable(&decoded)?;
+            Some(Conflict {
+                samples: vec![sample],
+                is_change: self.dataset.has_read(cache, sample),
+                error,
+            })
+        };
+        if let Some(conflict) = self.conflict(member, &decoded).or_else(unreadable) {
+            return self.on_other_files_in_training(worker, cache, conflict);
         }
-        if let Err(error) = self.skip(decoded) {
-            return self.fail(RunError::Data(error));
+        self.dataset.checksums.learn(cache, &decoded);
+        self.dataset.decoded(cache, &decoded.samples);
+        for (sample, error) in decoded.bad {
+            if let Err(error) = self.dataset.skip(sample, error, self.spec.strict_data) {
+                return self.fail(RunError::Data(error));
+            }
         }
         if self.dataset.bad.len() <= REPORTED_AT_ONCE {
             let bad = self.dataset.new_bad_files();
@@ -37,15 +56,23 @@ impl Run {
         }
     }
 
-    fn skip(&mut self, decoded: Decoded) -> Result<(), DataError> {
-        for (sample, error) in decoded.bad {
-            let at = decoded.samples.iter().position(|other| *other == sample);
-            let is_read =
-                at.is_some_and(|at| decoded.checksums.get(at).is_some_and(Option::is_some));
-            self.dataset
-                .skip(sample, error, is_read, self.spec.strict_data)?;
+    /// Refuses a worker that has read other files than the run's. The run fails instead if these are the coordinator's
+    /// files, or if they have changed under its only worker.
+    fn on_other_files_in_training(&mut self, worker: WorkerId, cache: u64, conflict: Conflict) {
+        let is_local = self.members.local_rank(worker).is_some();
+        if is_local || conflict.is_change && self.members.len() == 1 {
+            return self.fail(RunError::Data(conflict.error));
         }
-        Ok(())
+        if let Some(sample) = conflict.samples.first() {
+            self.dataset.dispute(*sample);
+        }
+        if self.streams() && !conflict.is_change {
+            // No copy would match a list with checksums of two, so the run could not be resumed.
+            self.dataset.checksums.forget_from(cache);
+            let files = self.dataset.new_files();
+            self.notify_all(files);
+        }
+        self.refuse_files(worker, conflict.error);
     }
 
     /// Reports what on-demand decoding has found since the last call: corrupt files, and checksums to store.
@@ -60,7 +87,14 @@ impl Run {
     /// Reports duplicates between the sets, and classes whose images are all corrupt, once the first epoch of a run
     /// that streams has read their files.
     pub(super) fn report_on_split(&mut self) {
-        if self.streams() && self.position.epoch == 1 {
+        self.dataset.own_copy.owes_warnings |= self.streams() && self.position.epoch == 1;
+        self.warn_of_split();
+    }
+
+    /// Gives the warnings that the first epoch owes, once the coordinator has read its files too.
+    pub(super) fn warn_of_split(&mut self) {
+        let own_copy = &mut self.dataset.own_copy;
+        if !own_copy.holds_reports() && std::mem::take(&mut own_copy.owes_warnings) {
             self.notify_all(self.dataset.duplicates());
             self.notify_all(self.dataset.conflicts(None));
             self.notify_all(self.dataset.undecodable_classes());

@@ -208,6 +208,7 @@ impl Cluster {
             }
             Action::Notify(notice) => self.observe(&notice),
             Action::Launch { local_rank } => return Some(self.launch(local_rank)),
+            Action::ReadFiles(_) => unreachable!("the simulated coordinator has no data"),
             Action::FindCheckpoint => self.order(Job::Find),
             Action::End(outcome) => {
                 for job in self.jobs.take() {

@@ -129,6 +129,13 @@ fn split_of(run: &StoredRun, is_data_named: bool) -> Result<rundir::Split, Failu
     let mut split = split.ok_or_else(|| FindError::NoWeights {
         run: run.path.clone(),
     })?;
+    if !is_data_named {
+        // A run that streams keeps corrupt files in its split, and scores none of them.
+        let bad = run.bad_files()?;
+        for set in [&mut split.train, &mut split.validation, &mut split.test] {
+            set.retain(|path| !bad.contains(path));
+        }
+    }
     let model = run.path.join(run.delivered().file());
     if is_data_named && (weight_files::metadata(&model, "refit").is_some() || run.joins_folds()) {
         split.train.append(&mut split.validation);
@@ -462,6 +469,15 @@ mod tests {
         let gone = images(None, None).unwrap_err().to_string();
         let said = "1 image of the run cannot be found in";
         assert!(gone.starts_with(said), "{gone}");
+        // A file that the run has skipped is neither needed nor evaluated.
+        fs::write(
+            run.join(rundir::BAD_FILES),
+            "{\"path\":\"a/2.jpg\"}\n{\"path\":\"b/1.jpg\"}\n",
+        )
+        .unwrap();
+        for chosen in [None, Some(SplitChoice::Train)] {
+            assert_eq!(images(None, chosen).unwrap().0, 1);
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use rundir::Directory;
 use super::admission::Admission;
 use super::blobs::Blobs;
 use super::convert::MessageContext;
-use super::dataset::Dataset;
+use super::dataset::{Dataset, OwnCopy};
 use super::limits::UPLOAD_STALL_LIMIT;
 use super::session::Sessions;
 use crate::runtime::Mailbox;
@@ -39,6 +39,7 @@ impl RunService {
                 mailbox: mailbox.clone(),
                 wire: Arc::new(wire),
                 lists: Arc::default(),
+                own_copy: Arc::new(OwnCopy::new(Arc::clone(&dataset))),
             }),
             blobs: Blobs {
                 admission: admission.clone(),

@@ -115,6 +115,7 @@ impl Trainer for TrainerService {
                 _ => Vec::new(),
             },
             files: proto::file_entries(&manifest.files, first as usize),
+            revision: run.dataset.revision().await?,
         }))
     }
 

@@ -19,6 +19,7 @@ use tonic::{Request, Status, Streaming};
 
 use super::admission::{Admission, Permit};
 use super::convert::{self, MessageContext};
+use super::dataset::OwnCopy;
 use super::file_lists::{FileLists, Part};
 use super::limits::{REGISTER_TIMEOUT, SESSION_DRAIN_TIMEOUT, within};
 use super::validate;
@@ -33,6 +34,7 @@ pub(super) struct Sessions {
     pub(super) mailbox: Mailbox,
     pub(super) wire: Arc<MessageContext>,
     pub(super) lists: Arc<FileLists>,
+    pub(super) own_copy: Arc<OwnCopy>,
 }
 
 impl From<RunOver> for Status {
@@ -78,6 +80,7 @@ impl Sessions {
             inbound,
         } = registering;
         let registration = convert::registration(register);
+        let (own_copy, local_rank) = (Arc::clone(&self.own_copy), registration.local_rank);
         let (outbox, Commands { commands, evicted }) = Outbox::new();
         let (reply, name) = oneshot::channel();
         let input = DriverInput::Register {
@@ -101,6 +104,7 @@ impl Sessions {
             drop(starting);
             // Sending fails if the client has disconnected, which the first read also detects.
             let _ = admit.send(worker);
+            own_copy.announce(local_rank, &mailbox).await;
             let reader = Reader {
                 worker,
                 host: host.unwrap_or_else(|| "127.0.0.1".to_owned()),

@@ -191,6 +191,7 @@ impl Driver {
                     Action::Send(worker, command) => self.effects.send(worker, command),
                     Action::Notify(fact) => self.effects.publish(fact),
                     Action::Launch { local_rank } => self.effects.launch(local_rank),
+                    Action::ReadFiles(samples) => self.effects.read_files(samples),
                     Action::FindCheckpoint => self.effects.record(Job::FindCheckpoint),
                     Action::End(outcome) => self.outcome = Some(outcome),
                 }
@@ -229,6 +230,10 @@ impl Driver {
                     _ => {}
                 }
                 Some(event)
+            }
+            DriverInput::Listed { listing, reader } => {
+                self.effects.reader = Some(reader);
+                Some(Event::Listed(listing))
             }
             DriverInput::Upload { worker, upload } => self.keep(worker, upload),
             DriverInput::Download { worker, reply } => {

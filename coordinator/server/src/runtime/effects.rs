@@ -9,6 +9,7 @@ use coordinator_core::event::{Event, NcclFeature, Outcome, StopReason};
 use coordinator_core::{Command, Fact, WorkerId};
 use rundir::record::{JournalEntry, JournalLine};
 use rundir::{Job, LargeFile, PREDICTIONS, Recorded, Recorder, RunStore};
+use tokio::sync::mpsc;
 
 use super::channels::{NotReading, Outbox};
 use crate::launcher::Launcher;
@@ -36,6 +37,8 @@ pub struct Effects {
     pub(super) sessions: HashMap<WorkerId, Outbox>,
     /// The launcher of the local workers, which may outlive the run, or `None` if they are started externally.
     pub(super) launcher: Option<Launcher>,
+    /// The task that reads the coordinator's own copy of the data, once that is listed.
+    pub(super) reader: Option<mpsc::UnboundedSender<Vec<u32>>>,
     /// The recorder, or `None` once the run is over.
     recorder: Option<Recorder>,
     /// The store that the recorder returns on closing, which keeps the run directory locked until the process
@@ -54,6 +57,7 @@ impl Effects {
         Self {
             sessions: HashMap::new(),
             launcher,
+            reader: None,
             recorder: Some(recorder),
             closed: None,
             observers,
@@ -119,6 +123,13 @@ impl Effects {
         if let Err(error) = recorder.hand_over(job) {
             let error = error.to_string();
             self.events.push_back(Event::StoreFailed { error });
+        }
+    }
+
+    pub(super) fn read_files(&self, samples: Vec<u32>) {
+        if let Some(reader) = &self.reader {
+            // Sending fails only once the run is over.
+            let _ = reader.send(samples);
         }
     }
 

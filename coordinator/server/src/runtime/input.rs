@@ -1,10 +1,10 @@
 //! The inputs that sessions and file transfers send to the driver: plain values and reply channels.
 
-use coordinator_core::event::Position;
+use coordinator_core::event::{Listing, Position};
 use coordinator_core::{Event, WorkerId};
 use rundir::Blob;
 use rundir::checkpoints::StagedState;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use super::Outbox;
 use crate::observe::Predictions;
@@ -18,6 +18,11 @@ pub enum DriverInput {
         reply: oneshot::Sender<WorkerId>,
     },
     Event(Event),
+    /// The coordinator has a copy of the data. It computes the checksums of the samples that are sent to `reader`.
+    Listed {
+        listing: Listing,
+        reader: mpsc::UnboundedSender<Vec<u32>>,
+    },
     Upload {
         worker: WorkerId,
         upload: Upload,

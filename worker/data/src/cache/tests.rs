@@ -170,7 +170,26 @@ fn a_file_that_has_vanished_is_an_error_and_not_a_corrupt_image() {
         error.starts_with("`b/3.jpg` can no longer be read"),
         "{error}"
     );
+    assert!(cache.fill(&[0, 2], |_| ()).is_err());
     assert!(heard.take().1.is_empty() && !cache.is_bad(2));
+}
+
+#[test]
+fn a_file_of_another_size_than_listed_is_reported_as_such_and_not_stored() {
+    let (dir, manifest) = manifest();
+    let (cache, _) = open(&file(3, SMALL), "run", &manifest, SMALL);
+    let path = dir.path().join("b/3.jpg");
+    let bytes = fs::read(&path).unwrap();
+    for (now, expected) in [
+        (&[&bytes[..], &[0]].concat(), RESIZED),
+        (&bytes, checksum::of(&bytes)),
+    ] {
+        fs::write(&path, now).unwrap();
+        assert_eq!(
+            cache.fill(&[2], |_| ()).unwrap().0.checksums,
+            [Some(expected)]
+        );
+    }
 }
 
 #[test]

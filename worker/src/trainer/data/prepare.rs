@@ -47,6 +47,10 @@ pub(crate) fn prepare(
         // On a CPU, decoding would distort the time of the warm-up.
         None => decode().inspect(|_| warm_up(context))?,
     };
+    if order.streams {
+        // The coordinator keeps no checksum of a spot check.
+        cache.report_again();
+    }
     context.data.reset_location(order.streams);
     if setup.settings.training.frozen_stages(1) > 0 {
         *feature_cache = FeatureCache::of_model(

@@ -1,8 +1,10 @@
 //! The checksums of the data set's files, which reveal files that differ between hosts or change over time.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use crate::event::{Checksum, DataFile, Fact, ListedFile, SplitNote};
+use protocol::RESIZED;
+
+use crate::event::{Checksum, DataFile, Decoded, Fact, ListedFile, SplitNote};
 use crate::split::{Groups, Pair, Split};
 
 /// The checksums of the files' contents, indexed by sample.
@@ -10,12 +12,14 @@ use crate::split::{Groups, Pair, Split};
 pub(crate) struct Checksums {
     pub(super) known: Vec<Option<Checksum>>,
     /// Whether some checksums were loaded from the run directory.
-    pub(super) stored: bool,
+    pub(crate) stored: bool,
     /// Whether some checksums have not been written to the run directory yet.
     pub(super) unsaved: bool,
     /// The samples whose checksum differs from the known one. `host` is the first host that reported any.
     pub(super) changed: BTreeSet<u32>,
     pub(super) host: String,
+    /// For each image cache, the samples whose checksums its workers were the first to report.
+    first_read: BTreeMap<u64, Vec<u32>>,
 }
 
 impl Checksums {
@@ -34,25 +38,46 @@ impl Checksums {
         }
     }
 
-    /// Records the checksums that a worker `read` for `samples`, and returns the samples that conflict with
-    /// known checksums. If any conflict, nothing is recorded.
-    pub(crate) fn learn(&mut self, samples: &[u32], read: &[Option<Checksum>]) -> Vec<u32> {
-        let read = || samples.iter().copied().zip(read.iter().copied());
-        let differs =
-            |(sample, read): (u32, Option<_>)| (self.of(sample)? != read?).then_some(sample);
-        let changed: Vec<u32> = read().filter_map(differs).collect();
-        if changed.is_empty() {
-            for (sample, read) in read() {
-                if let Some(known) = self.known.get_mut(sample as usize)
-                    && known.is_none()
-                    && read.is_some()
-                {
-                    *known = read;
-                    self.unsaved = true;
-                }
+    /// Returns the samples of which a worker has `read` other contents than the run knows.
+    pub(crate) fn differing(&self, read: &Decoded) -> Vec<u32> {
+        let differs = |(sample, read): (&u32, &Option<Checksum>)| {
+            let read = (*read)?;
+            (read == RESIZED || self.of(*sample)? != read).then_some(*sample)
+        };
+        let read = read.samples.iter().zip(&read.checksums);
+        read.filter_map(differs).collect()
+    }
+
+    /// Records the checksums that the run lacks, of those that a worker of `cache` has `read`.
+    pub(crate) fn learn(&mut self, cache: u64, read: &Decoded) {
+        for (sample, checksum) in read.samples.iter().zip(&read.checksums) {
+            if self.record(*sample, *checksum) {
+                self.first_read.entry(cache).or_default().push(*sample);
             }
         }
-        changed
+    }
+
+    /// Records the `checksum` of a sample that has none. Returns whether it is new.
+    pub(super) fn record(&mut self, sample: u32, checksum: Option<Checksum>) -> bool {
+        match self.known.get_mut(sample as usize) {
+            Some(known @ None) if checksum.is_some() => {
+                (*known, self.unsaved) = (checksum, true);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Forgets the checksums that came from the workers of `cache`.
+    pub(crate) fn forget_from(&mut self, cache: u64) {
+        for sample in self.first_read.remove(&cache).unwrap_or_default() {
+            (self.known[sample as usize], self.unsaved) = (None, true);
+        }
+    }
+
+    pub(crate) fn forget_all(&mut self) {
+        self.known.fill(None);
+        self.first_read.clear();
     }
 
     /// Records samples that differ on `host`, so that the run can fail once all files are read.

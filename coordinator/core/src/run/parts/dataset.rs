@@ -1,5 +1,7 @@
 //! The run's data set: its files, their checksums, which of them can be decoded, and the split.
 
+mod comparison;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use protocol::MIN_UNSEEN_IMAGES;
@@ -8,13 +10,14 @@ use scoring::Evaluator;
 
 use super::checksums::Checksums;
 use super::inherited::EarlierSets;
+use super::own_copy::OwnCopy;
 use super::related::{RelatedImages, given_groups_across};
 use super::sets::Files;
 use crate::RunSpec;
 use crate::class_weights::{ClassWeights, balanced};
 use crate::event::{
-    BadFile, DataError, DataFile, DataFolder, Difference, EpochReport, Fact, ListedFile, Objective,
-    Scan, SplitNote, SplitOrigin,
+    BadFile, DataError, DataFile, EpochReport, Fact, ListedFile, Objective, Scan, SplitNote,
+    SplitOrigin,
 };
 use crate::known::ClassCentroids;
 use crate::search::{Strategy, sample};
@@ -38,6 +41,13 @@ pub(crate) struct Dataset {
     /// Whether the file list has been handed to the run directory.
     listed: bool,
     pub(crate) checksums: Checksums,
+    pub(crate) own_copy: OwnCopy,
+    /// A sample for each worker that was refused for its contents. Later workers read these first.
+    disputed: BTreeSet<u32>,
+    /// For each image cache, the samples of the spot check that its workers have passed.
+    spot_checked: BTreeMap<u64, BTreeSet<u32>>,
+    /// Whether a worker has reported its data after the first ones had begun to decode.
+    pub(crate) has_newcomer: bool,
     /// The signatures of the decoded images, indexed by sample. Empty until a worker has sent some, and once
     /// the split exists.
     signatures: Vec<Option<Signature>>,
@@ -65,11 +75,6 @@ pub struct SplitPaths {
     pub flipped_classes: Vec<FlippedClasses>,
 }
 
-fn sizes(files: &[DataFile]) -> Vec<(String, u64)> {
-    let files = files.iter();
-    files.map(|file| (file.path.clone(), file.size)).collect()
-}
-
 impl Dataset {
     /// Creates the data set of a resumed run from the records in its run directory.
     pub(crate) fn remembered(
@@ -82,29 +87,6 @@ impl Dataset {
             former_split: Some(split),
             former_files: files,
             ..Self::default()
-        }
-    }
-
-    /// Returns the run's fingerprint if it is known and differs from `other`.
-    pub(crate) fn differs(&self, other: &str) -> Option<&str> {
-        let known = self.fingerprint.as_deref()?;
-        (known != other).then_some(known)
-    }
-
-    /// Returns the differences between a worker's `files` and the run's files.
-    pub(crate) fn difference(&self, files: &[DataFile]) -> Difference {
-        let files = sizes(files);
-        match (&self.former_files, &self.former_split) {
-            (Some(known), _) => {
-                let known = known.iter().map(|file| (file.path.clone(), file.size));
-                Difference::between(&known.collect::<Vec<_>>(), &files)
-            }
-            (None, Some(split)) if self.files.is_empty() => {
-                let train = split.train.iter();
-                let all = train.chain(&split.validation).chain(&split.test);
-                Difference::missing(all, &files)
-            }
-            _ => Difference::between(&sizes(&self.files), &files),
         }
     }
 
@@ -122,31 +104,6 @@ impl Dataset {
         })
     }
 
-    pub(crate) fn noted_changes(&self) -> Option<DataError> {
-        let Checksums { changed, host, .. } = &self.checksums;
-        (!changed.is_empty()).then(|| self.changed(host, changed.iter().copied()))
-    }
-
-    /// Returns the error for a host on which the `changed` samples have different contents.
-    pub(crate) fn changed(&self, host: &str, changed: impl Iterator<Item = u32>) -> DataError {
-        let paths: Vec<String> = changed.map(|sample| self.path_of(sample)).collect();
-        let difference = Box::new(Difference::rewritten(&paths));
-        let host = host.to_owned();
-        if !self.checksums.stored {
-            return DataError::Unequal { host, difference };
-        }
-        let fingerprint = self.fingerprint.clone().unwrap_or_default();
-        let folder = |host| DataFolder {
-            host,
-            fingerprint: fingerprint.clone(),
-        };
-        DataError::Mismatch {
-            known: folder(None),
-            other: folder(Some(host)),
-            difference,
-        }
-    }
-
     /// Takes the file list out of `scan`, and adopts it and the classes if this is the first scan. For a
     /// resumed run, this also restores the split and returns its fact.
     pub(crate) fn adopt(
@@ -161,6 +118,9 @@ impl Dataset {
         self.restore_split(&files)?;
         let stored = self.former_files.as_deref();
         self.checksums = Checksums::new(files.iter().map(|file| file.path.as_str()), stored);
+        if let Some(listing) = &mut self.own_copy.listing {
+            listing.files = Vec::new();
+        }
         self.objective = objective;
         self.files = files;
         self.classes.clone_from(&scan.classes);
@@ -206,7 +166,10 @@ impl Dataset {
     pub(crate) fn decoded(&mut self, cache: u64, samples: &[u32]) {
         for sample in samples {
             let decoded = self.decoded.entry(cache);
-            decoded.or_insert_with(|| vec![false; self.files.len()])[*sample as usize] = true;
+            let decoded = decoded.or_insert_with(|| vec![false; self.files.len()]);
+            if let Some(is_decoded) = decoded.get_mut(*sample as usize) {
+                *is_decoded = true;
+            }
         }
     }
 
@@ -245,27 +208,23 @@ impl Dataset {
 
     pub(crate) fn forget_caches_except(&mut self, caches: &BTreeSet<u64>) {
         self.decoded.retain(|cache, _| caches.contains(cache));
+        self.spot_checked.retain(|cache, _| caches.contains(cache));
     }
 
-    /// Records a sample that a worker could not decode during training. `is_read` says whether it could read
-    /// the file.
+    /// Records a sample that a worker could not decode during training.
     ///
     /// # Errors
-    /// Fails if the run is `strict`, or if a file that was read before is unreadable now.
+    /// Fails if the run is `strict`.
     pub(crate) fn skip(
         &mut self,
         sample: u32,
         error: String,
-        is_read: bool,
         strict: bool,
     ) -> Result<(), DataError> {
         if self.bad.contains_key(&sample) || sample as usize >= self.files.len() {
             return Ok(());
         }
         let path = self.path_of(sample);
-        if !is_read && self.checksums.of(sample).is_some() {
-            return Err(DataError::Undecodable { path, error });
-        }
         if strict {
             let files = 1;
             return Err(DataError::Strict { path, error, files });

@@ -65,6 +65,8 @@ pub(crate) struct Decoding {
     pub(crate) done: u32,
     /// The time of the last progress report, or of the command if there has been no report.
     pub(crate) reported: Now,
+    /// Whether the member is done, and its report waits until the coordinator has read the same files.
+    pub(crate) is_held: bool,
 }
 
 #[derive(Debug, Default)]

@@ -9,6 +9,7 @@ mod links;
 mod local_workers;
 mod losses;
 mod members;
+mod own_copy;
 mod peer_to_peer;
 mod progress;
 mod related;

@@ -5,8 +5,8 @@ use super::*;
 use crate::event::{Processors, RefusalReason, WaitReason};
 use crate::schedule::SWEEP_STEPS;
 
-const SAME: [u64; 8] = [1, 2, 3, 4, 5, 6, 7, 8];
-const OTHER: [u64; 8] = [9, 2, 3, 4, 5, 6, 7, 8];
+pub(super) const SAME: [u64; 8] = [1, 2, 3, 4, 5, 6, 7, 8];
+pub(super) const OTHER: [u64; 8] = [9, 2, 3, 4, 5, 6, 7, 8];
 
 /// Returns the file list of a run directory with these checksums. A checksum of 0 means that none is
 /// recorded.
@@ -31,14 +31,14 @@ fn gathered(local_ranks: u32, files: Option<Vec<ListedFile>>) -> Bench {
     bench
 }
 
-fn error(actions: &[Action]) -> String {
+pub(super) fn error(actions: &[Action]) -> String {
     match outcome(actions) {
         Some(Err(error @ RunError::Data(_))) => error.to_string(),
         other => panic!("{other:?}"),
     }
 }
 
-fn refused(actions: &[Action]) -> String {
+pub(super) fn refused(actions: &[Action]) -> String {
     let refused = actions.iter().find_map(|action| match action {
         Action::Notify(Fact::Refused { reason, .. }) => Some(reason),
         _ => None,
@@ -114,7 +114,7 @@ fn a_run_that_can_go_on_without_a_worker_refuses_it() {
 }
 
 /// Returns the samples that `actions` tell each worker to decode.
-fn to_decode(actions: &[Action]) -> Vec<(u64, Vec<u32>)> {
+pub(super) fn to_decode(actions: &[Action]) -> Vec<(u64, Vec<u32>)> {
     let order = |action: &Action| match action {
         Action::Send(worker, Command::Prepare { samples, .. }) => Some((worker.0, samples.clone())),
         _ => None,
@@ -154,7 +154,7 @@ fn streaming() -> Bench {
     bench
 }
 
-fn decoded(sample: u32, checksum: u64, error: Option<&str>) -> Report {
+pub(super) fn decoded(sample: u32, checksum: u64, error: Option<&str>) -> Report {
     Report::Decoded(protocol::Decoded {
         samples: vec![sample],
         checksums: vec![Checksum::new(checksum)],

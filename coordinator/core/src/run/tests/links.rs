@@ -213,7 +213,9 @@ fn a_worker_that_the_run_does_not_need_cannot_end_it_before_training() {
             ..scan()
         };
         assert_eq!(outcome(&bench.join_with(3, None, on_gpu)), None);
-        assert!(outcome(&bench.fail(1, kind, "")).is_some(), "{kind:?}");
+        // The run needs this one, but it waits for another copy of data that a worker has listed.
+        let ends = outcome(&bench.fail(1, kind, "")).is_some();
+        assert_eq!(ends, kind != FailureKind::Data, "{kind:?}");
     }
 }
 

@@ -1,6 +1,7 @@
 //! Unit tests of the run's state machine, for rules that the simulation's invariants do not cover.
 
 mod checkpoints;
+mod copies;
 mod data;
 mod end;
 mod links;

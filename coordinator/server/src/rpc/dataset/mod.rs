@@ -1,17 +1,24 @@
 //! Serves the data set to workers that have no local copy: the image list and the unmodified files, limited
 //! to `--data-bandwidth`. The data is only read.
 
+mod own_copy;
 mod pace;
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::os::unix::fs::MetadataExt;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use common::blob;
 use coordinator_config::RunConfig;
+use coordinator_core::event::Checksum;
 use dataset::image_file::ReadError;
 use dataset::manifest::{Manifest, Source};
+use dataset::patience::Patience;
 use dataset::storage::REQUESTS_AT_ONCE;
 use futures_util::{StreamExt, stream};
 use input::text::printable;
+pub(super) use own_copy::OwnCopy;
 use pace::RateLimiter;
 use proto::v1;
 use tokio::sync::{OnceCell, Semaphore, mpsc};
@@ -36,6 +43,13 @@ pub struct Dataset {
     /// The fingerprint of the data set with which a resumed run started. Empty for a new run.
     known_files: String,
     listed: OnceCell<Arc<Manifest>>,
+    revision: OnceCell<u64>,
+    /// The number of workers that the coordinator starts itself.
+    local_workers: usize,
+    /// The checksums of the files that any run of the job has had read.
+    checksums: Mutex<HashMap<u32, Checksum>>,
+    /// How long a read that fails is repeated.
+    patience: Duration,
     streams: Semaphore,
     limiter: RateLimiter,
     metrics: Metrics,
@@ -48,6 +62,10 @@ impl Dataset {
             source: config.source(),
             known_files,
             listed: OnceCell::new(),
+            revision: OnceCell::new(),
+            local_workers: config.local_workers(),
+            checksums: Mutex::default(),
+            patience: Patience::USUAL,
             streams: Semaphore::new(STREAMS),
             limiter: RateLimiter::new(config.data_bandwidth),
             metrics,
@@ -72,6 +90,28 @@ impl Dataset {
         self.listed.get_or_try_init(scan).await.cloned()
     }
 
+    /// Returns a hash of the times at which the files, or their archives, were last written. It keeps a worker from taking
+    /// its earlier downloads for files that have changed at the same size.
+    pub async fn revision(&self) -> Result<u64, Status> {
+        let manifest = self.list().await?;
+        let hash = move || {
+            let written = |sample| {
+                let path = manifest.location(sample)?;
+                let file = path.ancestors().find_map(|path| path.metadata().ok())?;
+                file.is_file()
+                    .then(|| ((file.mtime() << 30) | file.mtime_nsec()) as u64)
+            };
+            let times = (0..manifest.files.len() as u32).filter_map(written);
+            times.fold(0, |hash: u64, time| {
+                hash.wrapping_mul(31).wrapping_add(time)
+            })
+        };
+        self.revision
+            .get_or_try_init(|| off_runtime(hash))
+            .await
+            .copied()
+    }
+
     /// Streams the images with the indices `samples`, one blob each. If a file is unreadable or its size has
     /// changed since the scan, the stream ends with `DATA_LOSS`.
     pub async fn images(self: &Arc<Self>, samples: Vec<u32>) -> Result<Images, Status> {
@@ -93,7 +133,9 @@ impl Dataset {
             } else {
                 1
             };
-            let reads = stream::iter(samples).map(|sample| dataset.read(&manifest, sample));
+            let patience = Patience::new(dataset.patience);
+            let reads = stream::iter(samples)
+                .map(|sample| dataset.read(&manifest, sample, patience.clone()));
             let mut reads = reads.buffered(at_once);
             while let Some(read) = reads.next().await {
                 let chunks = match read {
@@ -117,11 +159,12 @@ impl Dataset {
         &self,
         manifest: &Arc<Manifest>,
         sample: u32,
+        patience: Patience,
     ) -> Result<impl Iterator<Item = v1::Chunk> + use<>, Status> {
         let entry = &manifest.files[sample as usize];
         let lost = |what: String| Status::data_loss(format!("{}: {what}", entry.path));
         let listed = Arc::clone(manifest);
-        let bytes = match off_runtime(move || listed.read(sample)).await? {
+        let bytes = match off_runtime(move || patience.read(&listed, sample)).await? {
             Ok(bytes) => bytes,
             Err(ReadError::Io(error)) => {
                 return Err(lost(format!(

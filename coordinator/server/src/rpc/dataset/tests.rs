@@ -12,7 +12,10 @@ fn dataset(data: &Path) -> Dataset {
     let data = format!("data = {:?}", data.display().to_string());
     let config = RunConfig::with(&data).unwrap().config;
     let metrics = Metrics::new(&Registry::new(), &config).unwrap();
-    Dataset::new(&config, String::new(), metrics)
+    Dataset {
+        patience: Duration::ZERO,
+        ..Dataset::new(&config, String::new(), metrics)
+    }
 }
 
 fn folder() -> tempfile::TempDir {

@@ -31,7 +31,7 @@ fn data_that_changed_since_the_run_is_not_taken_for_the_runs() {
     dataset
         .adopt(&mut changed, Objective::SingleLabel)
         .unwrap_err();
-    assert_eq!(dataset.differs("same"), None);
+    assert_eq!(dataset.fingerprint.as_deref(), Some("same"));
     let adopted = dataset.adopt(&mut scan("same", paths), Objective::SingleLabel);
     assert!(matches!(adopted, Ok(Some(Fact::SplitReady { .. }))));
     assert_eq!(dataset.duplicate_pairs, [(0, 1)]);

@@ -32,8 +32,46 @@ impl Run {
         self.dataset.own_copy.awaited(samples)
     }
 
+    /// Like [`Self::read_own_copy`], for what `worker` has `read`. The coordinator also reads a file on which two workers
+    /// disagree, because of a bucket it has read only a few.
+    pub(super) fn check_with_own_copy(&mut self, worker: WorkerId, read: &Decoded) -> Option<u32> {
+        self.read_own_copy(worker, &read.samples).or_else(|| {
+            let sample = self.dataset.contested(read)?;
+            if self.dataset.own_copy.request(sample) {
+                self.out.push(Action::ReadFiles(vec![sample]));
+            }
+            self.dataset.own_copy.awaited(&[sample])
+        })
+    }
+
+    /// Refuses the workers of `cache`, whose file of `sample` has turned out not to be the coordinator's.
+    fn refuse_copy(&mut self, cache: u64, sample: u32) {
+        self.dataset.dispute(sample);
+        if self.dataset.split().is_some() {
+            let files = self.dataset.new_files();
+            self.notify_all(files);
+        }
+        while let Some(worker) = self.members.find(|member| member.cache() == Some(cache))
+            && let Some(member) = self.members.get(worker)
+        {
+            if member.local_rank.is_some() {
+                return self.fail(self.dataset.changed(&member.host, &[sample]).into());
+            }
+            let error = self.dataset.other_contents(&member.host, &[sample]);
+            match member.is_assigned() {
+                true => self.refuse_files(worker, error),
+                false => self.expel(worker, error.into()),
+            }
+        }
+    }
+
     pub(super) fn on_files_read(&mut self, read: &[(u32, Option<Checksum>)]) {
-        self.dataset.learn_own(read);
+        for (cache, sample) in self.dataset.learn_own(read) {
+            self.refuse_copy(cache, sample);
+            if matches!(self.phase, Phase::Closed) {
+                return;
+            }
+        }
         // A worker that has decoded all its images, and waits for the coordinator, is not stalled.
         let decodes = self
             .members

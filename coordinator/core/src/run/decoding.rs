@@ -217,7 +217,12 @@ impl Run {
         else {
             return;
         };
-        let awaited = self.read_own_copy(worker, &samples);
+        let read = Decoded {
+            samples,
+            checksums: prepared.checksums.clone(),
+            bad: prepared.bad.clone(),
+        };
+        let awaited = self.check_with_own_copy(worker, &read);
         if let Some(decoding) = self
             .members
             .get_mut(worker)
@@ -231,11 +236,6 @@ impl Run {
                 .own_copy
                 .hold(awaited, worker, Report::Prepared(prepared));
         }
-        let read = Decoded {
-            samples,
-            checksums: prepared.checksums,
-            bad: prepared.bad,
-        };
         let Some(cache) = self.accept_files(worker, &read) else {
             return;
         };

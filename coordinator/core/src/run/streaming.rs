@@ -22,7 +22,7 @@ impl Run {
         if !self.is_member(worker) {
             return;
         }
-        if let Some(awaited) = self.read_own_copy(worker, &decoded.samples) {
+        if let Some(awaited) = self.check_with_own_copy(worker, &decoded) {
             return self
                 .dataset
                 .own_copy

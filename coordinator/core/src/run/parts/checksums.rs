@@ -68,6 +68,25 @@ impl Checksums {
         }
     }
 
+    /// Returns the cache whose workers are the only source of the checksum of `sample`.
+    pub(super) fn first_reader(&self, sample: u32) -> Option<u64> {
+        let mut caches = self.first_read.iter();
+        caches.find_map(|(cache, read)| read.contains(&sample).then_some(*cache))
+    }
+
+    /// Records the `checksum` of the coordinator's own file. Returns the cache whose workers have reported another.
+    pub(super) fn confirm(&mut self, sample: u32, checksum: Checksum) -> Option<u64> {
+        let reader = self.of(sample).and_then(|_| self.first_reader(sample));
+        let stale = reader.filter(|_| self.of(sample) != Some(checksum));
+        if let Some(cache) = stale {
+            self.forget_from(cache);
+        } else if let Some(read) = reader.and_then(|cache| self.first_read.get_mut(&cache)) {
+            read.retain(|other| *other != sample);
+        }
+        self.record(sample, Some(checksum));
+        stale
+    }
+
     /// Forgets the checksums that came from the workers of `cache`.
     pub(crate) fn forget_from(&mut self, cache: u64) {
         for sample in self.first_read.remove(&cache).unwrap_or_default() {

@@ -24,7 +24,7 @@ impl OwnCopy {
     }
 
     /// Returns whether the file of `sample` has yet to be requested. It then counts as requested.
-    pub(super) fn request(&mut self, sample: u32) -> bool {
+    pub(crate) fn request(&mut self, sample: u32) -> bool {
         !self.unreadable.contains(&sample) && self.pending.insert(sample)
     }
 

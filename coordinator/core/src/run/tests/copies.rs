@@ -9,12 +9,16 @@ const MANY: u32 = 512;
 
 /// Returns a run for up to three external workers, whose coordinator has these many `files`.
 fn listed(workers: usize, files: u32) -> Bench {
+    listed_in(workers, files, false)
+}
+
+fn listed_in(workers: usize, files: u32, is_in_bucket: bool) -> Bench {
     let mut bench = unlisted(workers);
     let files = scan_of(files).files.into_iter();
     bench.tell(Event::Listed(Listing {
         fingerprint: "same".to_owned(),
         files: files.map(|file| (file.path, file.size)).collect(),
-        is_in_bucket: false,
+        is_in_bucket,
     }));
     bench
 }
@@ -161,6 +165,21 @@ fn a_rank_that_streams_another_file_is_refused_and_fails_its_next_spot_check() {
             .1
             .contains(&5)
     );
+}
+
+#[test]
+fn a_bucket_decides_between_two_workers_whichever_has_read_first() {
+    for order in [[(0, 6), (1, 99)], [(1, 99), (0, 6)]] {
+        let mut bench = stream(listed_in(2, MANY, true));
+        let [first, second] = order.map(|(id, sum)| bench.report(id, decoded(5, sum, None)));
+        assert_eq!(
+            (first, &second),
+            (vec![], &vec![Action::ReadFiles(vec![5])])
+        );
+        let answered = answer(&mut bench, &second);
+        assert_left_out(&mut bench, &answered, 1, "differs from the coordinator's");
+        assert_eq!(bench.report(0, decoded(5, 6, None)), []);
+    }
 }
 
 #[test]

@@ -113,12 +113,23 @@ impl Dataset {
         samples.iter().copied().filter(is_new).collect()
     }
 
-    /// Records the checksums that the coordinator has `read` in its own copy.
-    pub(crate) fn learn_own(&mut self, read: &[(u32, Option<Checksum>)]) {
-        for (sample, checksum) in read {
+    /// Returns a sample in which what a worker has `read` contradicts only another worker, so that the coordinator's file
+    /// must decide.
+    pub(crate) fn contested(&self, read: &Decoded) -> Option<u32> {
+        let sample = *self.checksums.differing(read).first()?;
+        let is_contested =
+            self.own_copy.is_listed() && self.checksums.first_reader(sample).is_some();
+        is_contested.then_some(sample)
+    }
+
+    /// Records the checksums that the coordinator has `read` in its own copy. Returns the caches whose workers have
+    /// reported others, each with such a sample.
+    pub(crate) fn learn_own(&mut self, read: &[(u32, Option<Checksum>)]) -> Vec<(u64, u32)> {
+        let learn = |(sample, checksum): &(u32, Option<Checksum>)| {
             self.own_copy.answer(*sample, checksum.is_some());
-            self.checksums.record(*sample, *checksum);
-        }
+            Some((self.checksums.confirm(*sample, (*checksum)?)?, *sample))
+        };
+        read.iter().filter_map(learn).collect()
     }
 
     /// Returns a sample that a worker has failed to `read`, although the run has read its file, with the error.

@@ -133,8 +133,19 @@ fn a_run_that_has_ended_does_not_answer_for_other_data() {
     std::fs::copy(file, class.join("new.jpg")).unwrap();
     refuses(&[], "1 added (");
     std::fs::remove_dir_all(root.path()).unwrap();
-    refuses(&[], "cannot be read now");
+    assert_one_line(&repeat(&ended, &[], 3), "cannot check that the run");
     assert!(records(&ended) == before, "a refusal changed the run");
+}
+
+#[test]
+fn a_supervisor_need_not_repeat_what_a_manual_resume_has_added() {
+    let run = Run::small(1, &["--epochs=1"]).finish();
+    printed(
+        coordinator().args([&flag("resume", run.path()), "--epochs=3", "--patience=7"]),
+        0,
+    );
+    let unchanged = [SMALL, &["--workers=1", "--epochs=3"]].concat();
+    assert_one_line(&repeat(&run, &unchanged, 0), "has ended");
 }
 
 #[test]

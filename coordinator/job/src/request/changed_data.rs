@@ -17,14 +17,18 @@ pub(crate) enum Comparison {
     Same,
     /// The text says how.
     Different(String),
+    /// The data cannot be listed, for this reason.
+    Unreadable(String),
     /// There is nothing to compare: the data is the demo set or only on the workers' machines, or the run has no split yet.
     Unknown,
 }
 
 /// Returns a warning if the data that `config` names is not that of the `run`.
 pub(crate) fn warning(run: &StoredRun, config: &RunConfig) -> Option<String> {
-    let Comparison::Different(cause) = compare(run, config) else {
-        return None;
+    let cause = match compare(run, config) {
+        Comparison::Different(cause) => cause,
+        Comparison::Unreadable(error) => format!("it cannot be read now: {error}"),
+        Comparison::Same | Comparison::Unknown => return None,
     };
     Some(format!(
         "warning: the data has changed since the run: {cause}; to train on it, start a new run with another \
@@ -43,7 +47,7 @@ pub(crate) fn compare(run: &StoredRun, config: &RunConfig) -> Comparison {
     }
     let manifest = match source.read_known(&split.fingerprint) {
         Ok(manifest) => manifest,
-        Err(error) => return Comparison::Different(format!("it cannot be read now: {error}")),
+        Err(error) => return Comparison::Unreadable(error.to_string()),
     };
     let known = run.files().unwrap_or_default();
     let difference = if manifest.fingerprint() == split.fingerprint {

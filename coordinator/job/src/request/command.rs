@@ -93,6 +93,10 @@ impl Command {
             if request.ended.is_some() {
                 return Ok(());
             }
+            if !must_match {
+                // A supervisor's command must not have to repeat what a manual resume has added.
+                asked.retain(|key, _| earlier.contains_key(key));
+            }
             if !must_match || earlier.contains_key(key::PRETRAINED) {
                 // A resume takes its weights from a checkpoint.
                 asked.retain(|key, _| key != key::PRETRAINED && key != WEIGHTS_SHA256);
@@ -143,6 +147,13 @@ impl Command {
                 )
             }
             Comparison::Different(cause) => cause,
+            Comparison::Unreadable(error) => {
+                let line = format!(
+                    "cannot check that the run in {} is for this data: {error}",
+                    place(now)
+                );
+                return Err(Failure::new(ExitCode::Data, line));
+            }
             Comparison::Unknown if has_moved && !will_compare => {
                 "the images are at another path, and cannot be compared with the run's".to_owned()
             }
@@ -215,12 +226,13 @@ impl Command {
     }
 }
 
-/// Returns the checksum of a file of `weights`, with the key of its state dict. Random weights have none, because each
-/// export draws new ones.
+/// Returns the checksum of a file of `weights`, with the key of its state dict. A file with random weights has none,
+/// because each export draws new ones.
 fn sha256(weights: &str) -> Option<String> {
     let (file, state_dict) = weight_files::named(weights);
     let mut hasher = Sha256::new();
-    if !file.is_file() || weight_files::is_untrained(file) {
+    let is_partly_random = || !weight_files::listed(file, "untrained_groups").is_empty();
+    if !file.is_file() || weight_files::is_untrained(file) || is_partly_random() {
         return None;
     }
     std::io::copy(&mut File::open(file).ok()?, &mut hasher).ok()?;

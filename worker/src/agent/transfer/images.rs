@@ -1,6 +1,8 @@
 //! Downloads images from the coordinator, verifying each one and writing it atomically.
 
+use std::fs::DirBuilder;
 use std::io::Write;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use common::blob::{Assembly, BlobError};
@@ -64,15 +66,33 @@ pub(super) async fn fetch(
 }
 
 /// Writes an image atomically, because other workers may read or write it at the same time. Unlike the files of
-/// `atomic-file`, it is readable only by its owner.
+/// `atomic-file`, it is readable only by its owner, and so are the folders that show its name.
 fn put(path: &Path, bytes: &[u8]) -> Result<(), String> {
     let folder = path.parent().unwrap_or(Path::new("."));
     let write = || -> std::io::Result<()> {
-        std::fs::create_dir_all(folder)?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(folder)?;
         let mut file = tempfile::NamedTempFile::new_in(folder)?;
         file.write_all(bytes)?;
         file.persist(path)?;
         Ok(())
     };
     write().map_err(|error| format!("cannot write `{}`: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    #[test]
+    fn only_its_owner_sees_a_downloaded_image_or_its_name() {
+        let cache = tempfile::tempdir().unwrap();
+        let image = cache.path().join("images/patient/scan.png");
+        super::put(&image, b"pixels").unwrap();
+        for path in image.ancestors().take(3) {
+            assert_eq!(path.metadata().unwrap().mode() & 0o077, 0, "{path:?}");
+        }
+    }
 }

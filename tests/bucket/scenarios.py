@@ -227,7 +227,7 @@ class Faulty(Scenario):
     def test_kills_while_requests_fail(self) -> None:
         self.kill_at_random(JOB, KILLS // 4, failing=0.1)
 
-    @unittest.skipUnless(PRETRAINED.exists(), "needs `coordinator fetch weights --model mobilenetv3_large_100`")
+    @unittest.skipUnless(PRETRAINED.exists(), "needs `coordinator fetch weights --model mobilenetv3_large_100 --data-dir data`")
     @mostly_waits
     def test_kills_under_the_auto_recipe(self) -> None:
         self.kill_at_random(AUTO, KILLS // 4)

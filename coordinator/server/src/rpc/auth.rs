@@ -26,7 +26,8 @@ pub(super) fn refusal(policy: CallPolicy) -> Option<&'static str> {
              with a join token, start it with --token-file",
         ),
         CallPolicy::RequireToken => Some(
-            "this run requires a join token: give the worker the --token-file of the coordinator",
+            "this run requires a join token: give the worker the --token-file of the coordinator, \
+             and upgrade the worker if it has that file",
         ),
         CallPolicy::RequireGeneratedToken => Some(
             "this run accepts only workers that can read the join token generated for its user; \

@@ -54,6 +54,8 @@ fn stream(mut bench: Bench) -> Bench {
         );
     }
     bench.form_group();
+    let (generation, timing) = (bench.run.generation, Default::default());
+    bench.report(0, Report::Timed { generation, timing });
     assert!(
         matches!(bench.run.phase, Phase::Training(_)),
         "{:?}",

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use integration_tests::{ENDLESS, Run, SMALL, coordinator, flag, pause, printed, sorted, unpause};
+use integration_tests::{
+    ENDLESS, Run, SMALL, coordinator, flag, pause, printed, sorted, unpause, worker,
+};
 
 fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
@@ -36,4 +38,20 @@ fn a_job_whose_directory_is_removed_leaves_its_successor_alone() {
     let old = old.wait();
     old.assert_said(6, &["has been removed, renamed or replaced"]);
     assert!(contents(&name) == before, "{:?}", sorted(&name));
+}
+
+#[test]
+fn a_worker_whose_coordinator_died_while_it_started_does_not_call_the_successor() {
+    let folder = tempfile::tempdir().unwrap();
+    let socket = folder.path().join("socket");
+    let successor = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+    successor.set_nonblocking(true).unwrap();
+    // Its standard input has ended, as it does with the coordinator.
+    let mut orphan = worker(&format!("unix://{}", socket.display()));
+    let said = printed(orphan.env(proto::LOCAL_RANK_VARIABLE, "0"), 1).concat();
+    assert!(
+        said.contains("that started this worker has exited"),
+        "{said}"
+    );
+    assert!(successor.accept().is_err(), "the orphan has connected");
 }

@@ -16,7 +16,7 @@ use common::token::{self, Token, generated};
 use hyper_util::rt::TokioIo;
 use proto::v1::trainer_client::TrainerClient;
 use proto::{MAX_MESSAGE_BYTES, RUN_HEADER};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -381,10 +381,14 @@ fn tls_files(cli: &Cli) -> Result<Option<TlsFiles>, AgentError> {
 }
 
 /// Waits until the coordinator that launched this worker has exited. It holds the other end of the standard input
-/// open, which nothing else may read.
+/// open, which nothing else may read. If it has exited already, the first poll says so.
 pub(crate) async fn parent_exited() {
-    let (mut pipe, mut buffer) = (tokio::io::stdin(), [0; 64]);
-    while pipe.read(&mut buffer).await.is_ok_and(|read| read > 0) {}
+    use rustix::io::{Errno, ioctl_fionbio, read};
+    let pipe = std::io::stdin();
+    let read = || ioctl_fionbio(&pipe, true).and_then(|()| read(&pipe, &mut [0; 64]));
+    while matches!(read(), Ok(1..) | Err(Errno::AGAIN)) {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 }
 
 #[cfg(test)]

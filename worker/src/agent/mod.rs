@@ -102,8 +102,10 @@ async fn join(
     let coordinator = Coordinator::of(cli, launched)?;
     let cache = setup::cache(cli)?;
     let mut next = tokio::select! {
-        first = session::open(&coordinator, who, None, patience) => first?,
+        // An orphan must not register with its coordinator's successor, only to leave at once.
+        biased;
         () = parent_exited(), if launched => return Err(AgentError::Broken(ORPHANED.to_owned())),
+        first = session::open(&coordinator, who, None, patience) => first?,
         () = asked_to_end.recv() => return Ok(Ended::AskedToEnd),
     };
     while let Some(session) = next {

@@ -31,9 +31,9 @@ impl std::fmt::Debug for Token {
 }
 
 impl Token {
-    /// Parses a token, ignoring surrounding whitespace. The error says what is wrong with it.
+    /// Parses a token, ignoring a byte order mark and surrounding whitespace. The error says what is wrong with it.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
-        let text = text.trim();
+        let text = text.trim_start_matches('\u{feff}').trim();
         let reason = if text.len() < MIN_TOKEN_BYTES {
             "is shorter than 16 bytes; `openssl rand -hex 32` makes a good one"
         } else if text.len() > MAX_TOKEN_BYTES {
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_token_is_trimmed_and_what_is_none_is_refused_without_showing_it() {
-        let token = Token::parse("  0123456789abcdef\n").unwrap();
+        let token = Token::parse("\u{feff}  0123456789abcdef\n").unwrap();
         assert_eq!(token, Token::parse("0123456789abcdef").unwrap());
         assert!(!format!("{token:?}").contains("0123"));
         let folder = tempfile::tempdir().unwrap();

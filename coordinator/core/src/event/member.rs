@@ -20,7 +20,7 @@ pub struct MemberInfo {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{from} ({source_ip}) cannot connect to {to} ({destination}); workers must reach each other on all TCP ports, \
-     so check the firewalls and --advertise"
+     with one version of IP, so check the firewalls and --advertise"
 )]
 pub struct BrokenLink {
     pub from: MemberInfo,

@@ -42,9 +42,25 @@ impl Run {
         }
     }
 
+    /// Returns whether Gloo would have to connect IPv4 with IPv6, which it refuses even where TCP would work.
+    fn mixes_families(&self, (from, to): Pair) -> bool {
+        let is_ipv4 = |id| {
+            let scan = self
+                .members
+                .get(id)?
+                .scan
+                .as_ref()
+                .filter(|scan| !scan.on_gpu)?;
+            Some(scan.link_address?.is_ipv4())
+        };
+        is_ipv4(from)
+            .zip(is_ipv4(to))
+            .is_some_and(|(one, other)| one != other)
+    }
+
     pub(super) fn on_links_checked(&mut self, worker: WorkerId, reached: Vec<(WorkerId, bool)>) {
         for (peer, works) in reached {
-            if works {
+            if works && !self.mixes_families((worker, peer)) {
                 self.links.works((worker, peer));
             } else {
                 self.links.fails((worker, peer), self.now);

@@ -78,6 +78,27 @@ fn left_out(actions: &[Action]) -> Vec<(u64, String)> {
 }
 
 #[test]
+fn a_worker_on_ipv6_is_left_out_among_those_on_ipv4() {
+    let mut bench = Bench::across_machines(elastic(2, 3));
+    let link_address = "[fd00::2]:1".parse().ok();
+    let mut actions = bench.join_with(
+        2,
+        None,
+        Scan {
+            link_address,
+            ..scan()
+        },
+    );
+    actions.extend(bench.read(2, &[]));
+    actions.extend(bench.check(&[]));
+    let [(2, link)] = &left_out(&actions)[..] else {
+        panic!("{actions:?}");
+    };
+    assert!(link.contains("[fd00::2]"), "{link}");
+    assert_eq!(bench.run.pause, None);
+}
+
+#[test]
 fn a_newcomer_waits_outside_until_its_links_work() {
     let mut bench = Bench::across_machines(elastic(2, 3));
     let arrival = bench.arrive(2);

@@ -270,8 +270,7 @@ pub struct StateChecksum {
     pub generation: u64,
     pub epoch: u32,
     pub completed: u32,
-    /// The checksum of the parameters, the optimizer state and the buffers. If BatchNorm statistics are per
-    /// rank, buffers are included only after the epoch's last step.
+    /// The checksum of the parameters, the optimizer state and the buffers.
     pub checksum: u64,
 }
 

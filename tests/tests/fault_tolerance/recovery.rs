@@ -101,6 +101,11 @@ fn three_workers_keep_every_bit_through_a_kill_and_a_resume() {
 }
 
 #[test]
+fn the_running_statistics_of_each_rank_survive_a_kill_and_a_resume() {
+    assert_equal_bits_after_a_kill_and_a_resume(3, &["--batch-norm=per-rank", "--image-size=36"]);
+}
+
+#[test]
 fn five_workers_keep_every_bit_through_a_kill_and_a_resume() {
     let flags = ["--layer-lr=uniform=1e-3", "--micro-batch=2"];
     assert_equal_bits_after_a_kill_and_a_resume(5, &flags);

@@ -81,8 +81,10 @@ fn assert_steady(workers: usize, further: &[&str], launches: usize, copies_on_de
     };
     // Several ranks vote on the step: each waits for its collectives, all-reduces a ballot, and waits for the sum.
     let votes = usize::from(workers > 1);
+    // They also concatenate, scale, all-reduce and store BatchNorm's running statistics.
+    let statistics = 4 * votes;
     let step = Counts {
-        launches: launches + votes,
+        launches: launches + votes + statistics,
         copies_to_device: votes,
         copies_to_host: 1 + votes,
         copies_on_device,

@@ -223,7 +223,7 @@ fn a_t4_trains_in_fp16_and_its_loss_scale_survives_a_kill_and_a_resume() {
 fn kill_and_resume_in_fp16(model: &str) {
     let Some(gpu) = FakeGpu::new() else { return };
     // The flags in `model` must make some scaled gradients overflow. A full batch has one ghost BatchNorm group for
-    // each rank. With per-rank BatchNorm, the kill would change the running statistics.
+    // each rank.
     let flags = demo(&format!(
         "--workers=2 --min-workers=2 --precision=auto --clip-grad-norm=0.5 --verify-every=1 --lr-schedule=constant \
          --limit-per-class=21 --validation-fraction=0.2 --global-batch=32 --batch-norm=ghost {model}",

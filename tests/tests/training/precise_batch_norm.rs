@@ -55,7 +55,6 @@ fn equal_weights_get_the_same_bits_with_any_workers_and_in_any_mode() {
     assert_eq!(of(2, &["--batch-norm=sync", "--ema=0.8"]), alone);
 }
 
-/// Without precise BN, the statistics of `per-rank` depend on the step at which a worker is lost.
 #[test]
 fn a_kill_and_a_resume_change_no_bit_with_an_ema_and_frozen_stages() {
     let further = words("--batch-norm=per-rank --epochs=5 --unfreeze-epoch=5 --ema=0.8");

@@ -67,13 +67,8 @@ pub enum Task {
         /// The index of the step in the plan, counted from 0.
         index: usize,
     },
-    /// Average the BatchNorm running statistics across ranks.
-    AverageBatchNorm,
     /// Compute the checksum of the training state. Returns [`Done::Checksum`].
-    Checksum {
-        /// Whether the checksum includes the BatchNorm running statistics.
-        statistics: bool,
-    },
+    Checksum,
     /// Add one ghost group of the plan's `batch_norm_samples` to the statistics that are validated and saved. It needs
     /// no other rank, and leaves the training state as it is. Returns [`Done::Validated`] without sums.
     RecomputeBatchNorm {

@@ -38,7 +38,6 @@ enum Activity {
     /// Running a trial, or timing steps, in the given generation.
     Scoring(u64),
     Training(Progress),
-    Averaging(Progress),
     Checking(Progress),
     Validating(Progress),
     Copying(EpochResult),
@@ -81,8 +80,6 @@ impl Progress {
 /// The training thread's state machine. It owns the training state and the best weights.
 #[derive(Debug)]
 pub struct Control<S: State> {
-    /// Whether an epoch ends with [`Task::AverageBatchNorm`].
-    averages: bool,
     /// The interval, in steps, between checksum comparisons; 0 compares only at the end of an epoch.
     check_every: u32,
     /// Whether the image cache is known to be complete: the worker has joined a process group since it
@@ -100,12 +97,10 @@ pub struct Control<S: State> {
 }
 
 impl<S: State> Control<S> {
-    /// Creates a state machine without a training state. With `averages`, ranks average their BatchNorm
-    /// statistics at the end of each epoch. Checksums of the state are compared every `check_every` steps (0
-    /// disables this), and always at the end of an epoch.
-    pub fn new(averages: bool, check_every: u32) -> Self {
+    /// Creates a state machine without a training state. Checksums of the state are compared every `check_every` steps
+    /// (0 disables this), and always at the end of an epoch.
+    pub fn new(check_every: u32) -> Self {
         Self {
-            averages,
             check_every,
             prepared: false,
             state: None,
@@ -212,7 +207,6 @@ impl<S: State> Control<S> {
             (Activity::Training(progress), Done::Stepped(results)) => {
                 self.stepped(progress, results);
             }
-            (Activity::Averaging(progress), _) => self.check(progress),
             (Activity::Checking(progress), Done::Checksum(checksum)) => {
                 self.checked(progress, checksum);
             }

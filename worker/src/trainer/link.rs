@@ -248,7 +248,7 @@ mod tests {
         let (idle, is_idle) = std::sync::mpsc::channel();
         let waiting = inbox.clone();
         let thread = std::thread::spawn(move || {
-            let mut control = Control::<Nothing>::new(false, 0);
+            let mut control = Control::<Nothing>::new(0);
             waiting.next(&mut control, || idle.send(()).unwrap())
         });
         is_idle.recv().unwrap();

@@ -45,7 +45,7 @@ use recovery::warm_up::WarmUp;
 use recovery::{checkpoint, form};
 use replica::Replica;
 pub use replica::{ema, optimizer};
-use setup::{BatchNorm, DeviceChoice, Setup};
+use setup::{DeviceChoice, Setup};
 use step::epoch::EpochRun;
 use step::{Step, Stepper};
 use tch::Device;
@@ -76,10 +76,7 @@ pub fn run(
         stepper: Stepper::new(settings),
         epoch: None,
         best: None,
-        control: Control::new(
-            settings.training.batch_norm == BatchNorm::PerRank,
-            settings.verify_every,
-        ),
+        control: Control::new(settings.verify_every),
     };
     // Between tasks, the control flow undoes a failed step, which uses the GPU too.
     let result = catching(|| worker.perform_all()).map_err(|error| diagnose(error, worker.gpu()));
@@ -151,10 +148,7 @@ impl Worker<'_> {
     /// aborts the generation.
     fn perform_in_memory(&mut self, task: Task) -> Result<Done<Replica>, TrainError> {
         // These tasks only read local state, so they can be retried without the other ranks.
-        let copies = matches!(
-            task,
-            Task::Upload(_) | Task::CopyWeights | Task::Checksum { .. }
-        );
+        let copies = matches!(task, Task::Upload(_) | Task::CopyWeights | Task::Checksum);
         let again = copies.then(|| task.clone());
         match (self.attempt(task), again) {
             (Err(TrainError::OutOfMemory(error)), again) if self.free_memory(&error)? => {
@@ -243,15 +237,7 @@ impl Worker<'_> {
                     .map(Done::Timed);
             }
             Task::Step { plan, index } => return self.step(&plan, index),
-            Task::Checksum { statistics } => {
-                return state(control)?.checksum(statistics).map(Done::Checksum);
-            }
-            Task::AverageBatchNorm => {
-                context.activity.enter(Activity::Validation);
-                if let Some(group) = rank(&mut self.rank)?.group() {
-                    state(control)?.average_batch_norm(group)?;
-                }
-            }
+            Task::Checksum => return state(control)?.checksum().map(Done::Checksum),
             Task::RecomputeBatchNorm { plan, index } => {
                 return self.recompute_batch_norm(&plan, index);
             }

@@ -116,7 +116,7 @@ impl Cluster {
                     "threads that hang in rendezvous"
                 }
                 Doing::Computing | Doing::Reducing => "threads that hang in a step",
-                Doing::Averaging | Doing::Validating => "threads that hang in validation",
+                Doing::Validating => "threads that hang in validation",
                 _ => "threads that hang at the end",
             });
             self.invariants.losses += 1;

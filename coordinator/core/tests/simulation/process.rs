@@ -31,7 +31,6 @@ pub(super) enum Doing {
     Timing,
     Computing,
     Reducing,
-    Averaging,
     Validating,
     Predicting,
     Testing,
@@ -99,8 +98,8 @@ impl Process {
 
     /// Whether the process waits in a collective.
     pub(super) fn is_blocked(&self) -> bool {
-        use Doing::{Averaging, Broadcasting, Reducing, Rendezvous};
-        matches!(self.doing, Averaging | Broadcasting | Reducing | Rendezvous)
+        use Doing::{Broadcasting, Reducing, Rendezvous};
+        matches!(self.doing, Broadcasting | Reducing | Rendezvous)
     }
 
     pub(super) fn activity(&self) -> Activity {
@@ -112,9 +111,7 @@ impl Process {
             }
             Doing::Computing => Activity::DataWait,
             Doing::Reducing => Activity::Backward,
-            Doing::Averaging | Doing::Validating | Doing::Predicting | Doing::Testing => {
-                Activity::Validation
-            }
+            Doing::Validating | Doing::Predicting | Doing::Testing => Activity::Validation,
         }
     }
 }
@@ -145,7 +142,7 @@ impl Cluster {
             breaks: 0,
             link: None,
             inbox: Inbox::default(),
-            control: Control::new(self.scenario.averages, self.scenario.check_every),
+            control: Control::new(self.scenario.check_every),
             task: Task::Wait,
             doing: Doing::Idle,
             uploads: 0,

@@ -44,7 +44,6 @@ pub(super) enum Part {
     Broadcast(Option<State>),
     /// A step's all-reduce, with the position and mark before the step, and the rank's samples.
     Step(Position, u64, Vec<u32>),
-    Average(Position),
     Ballot,
 }
 
@@ -68,7 +67,6 @@ impl Ring {
     fn close(&mut self, parts: Vec<Part>) -> bool {
         let same = parts.windows(2).all(|pair| match (&pair[0], &pair[1]) {
             (Part::Step(a, m, _), Part::Step(b, n, _)) => (a, m) == (b, n),
-            (Part::Average(a), Part::Average(b)) => a == b,
             (a, b) => std::mem::discriminant(a) == std::mem::discriminant(b),
         });
         if matches!(parts[0], Part::Step(..)) {

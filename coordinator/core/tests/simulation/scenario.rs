@@ -19,8 +19,6 @@ pub(super) struct Scenario {
     /// The indices of the files that fail to decode.
     pub(super) bad: Vec<u32>,
     pub(super) reference: Reference,
-    /// Whether ranks average their BatchNorm statistics after each epoch, which adds a collective.
-    pub(super) averages: bool,
     /// The number of steps between comparisons of the ranks' state checksums, or 0 for once per epoch.
     pub(super) check_every: u32,
     /// Whether devices are asynchronous, and return the result of a step or chunk after the next has begun.
@@ -67,7 +65,6 @@ impl Scenario {
         spec.streams_from = if streams { 0 } else { usize::MAX };
         let usable = (0..count).filter(|n| streams || !bad.contains(n));
         let usable: Vec<Labelled> = usable.map(|n| (n, 0)).collect();
-        let averages = between(0, 1) == 0;
         let check_every = between(0, 3) as u32;
         let results_come_late = between(0, 1) == 0;
         let redelivers = !quiet && between(0, 3) == 0;
@@ -110,7 +107,6 @@ impl Scenario {
             spec,
             files,
             bad,
-            averages,
             check_every,
             results_come_late,
             redelivers,

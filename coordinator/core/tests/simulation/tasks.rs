@@ -154,7 +154,7 @@ impl Cluster {
         let has_wrong_data = self.processes[pid].has_wrong_data;
         let state = self.processes[pid].control.state_mut();
         match (doing, state, &self.rings[ring].shared) {
-            (Doing::Broadcasting | Doing::Averaging | Doing::Reducing, ..) if has_wrong_data => {
+            (Doing::Broadcasting | Doing::Reducing, ..) if has_wrong_data => {
                 self.fail("no rank keeps wrong data from a collective", (pid, doing));
             }
             (Doing::Broadcasting, Some(state), Some(shared)) => state.clone_from(shared),

@@ -97,10 +97,6 @@ impl Cluster {
                     self.processes[pid].step = Some((plan, index));
                     return self.busy(pid, Doing::Computing, 3, 60);
                 }
-                Task::AverageBatchNorm => {
-                    let at = self.processes[pid].place.1;
-                    return self.collective(pid, Doing::Averaging, Part::Average(at));
-                }
                 Task::Validate { .. } => return self.busy(pid, Doing::Validating, 1, 40),
                 Task::RecomputeBatchNorm { .. } => Done::Validated {
                     sums: Vec::new(),
@@ -120,7 +116,7 @@ impl Cluster {
                 Task::Create { pretrained: true } => Done::Created(State::fresh()),
                 Task::Create { pretrained: false } => Done::Created(State::blank()),
                 Task::CopyWeights => Done::Copied(self.state(pid).map_or(0, |state| state.mark)),
-                Task::Checksum { .. } => Done::Checksum(self.state(pid).map_or(0, State::checksum)),
+                Task::Checksum => Done::Checksum(self.state(pid).map_or(0, State::checksum)),
                 Task::Time(_) => return self.busy(pid, Doing::Timing, 5, 200),
                 Task::Probe(_) => unreachable!("simulated runs name their model"),
                 Task::Compare(_) => unreachable!("simulated runs start from no earlier run"),

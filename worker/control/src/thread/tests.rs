@@ -82,25 +82,25 @@ fn what_is_not_held_is_an_error_that_names_it() {
         (SaveState::Best(3), "the best weights of epoch 3"),
         (SaveState::Checkpoint, "a checkpoint"),
     ] {
-        let mut control = Control::new(false, 0);
+        let mut control = Control::new(0);
         let text = message(perform(&mut control, Order::SaveState(what), nothing));
         assert!(text.contains(name), "{text}");
     }
     let order = Order::Assign(assignment(Origin::Retained, at(1, 0)));
-    let text = message(perform(&mut Control::new(false, 0), order, nothing));
+    let text = message(perform(&mut Control::new(0), order, nothing));
     assert!(text.contains("does not have"), "{text}");
 }
 
 #[test]
 fn a_generation_that_begins_elsewhere_than_its_state_is_an_error() {
     let order = Order::Assign(assignment(Origin::Fresh, at(1, 4)));
-    let text = message(perform(&mut Control::new(false, 0), order, nothing));
+    let text = message(perform(&mut Control::new(0), order, nothing));
     assert!(text.contains("generation 7"), "{text}");
 }
 
 #[test]
 fn a_state_that_was_never_complete_is_dropped_with_its_group() {
-    let mut control = Control::new(false, 0);
+    let mut control = Control::new(0);
     let order = || Order::Assign(assignment(Origin::Fresh, at(1, 0)));
     let share = |task: &Task| matches!(task, Task::Broadcast(_));
     assert!(share(&perform(&mut control, order(), share)));
@@ -116,7 +116,7 @@ fn a_state_that_was_never_complete_is_dropped_with_its_group() {
 
 #[test]
 fn a_checkpoint_is_loaded_before_any_rank_waits_for_it_and_once() {
-    let mut control = Control::new(false, 0);
+    let mut control = Control::new(0);
     let order = || Order::Assign(assignment(Origin::Checkpoint, at(1, 0)));
     let joins = |task: &Task| matches!(task, Task::Rendezvous(_));
     let loads = |task: &Task| matches!(task, Task::LoadCheckpoint(_) | Task::Rendezvous(_));
@@ -131,7 +131,7 @@ fn a_checkpoint_is_loaded_before_any_rank_waits_for_it_and_once() {
 
 #[test]
 fn any_other_error_ends_the_thread_whatever_was_to_follow() {
-    let mut control = Control::<Marker>::new(false, 0);
+    let mut control = Control::<Marker>::new(0);
     let prepare = Order::Prepare(Prepare {
         samples: vec![0],
         streams: false,

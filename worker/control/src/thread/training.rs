@@ -16,12 +16,8 @@ impl<S: State> Control<S> {
         let settled = progress.steps == index;
         let ended = index == progress.plan.local_counts.len();
         if ended && settled {
-            if !self.averages {
-                self.check(progress);
-                return self.queue.pop_front();
-            }
-            self.doing = Activity::Averaging(progress);
-            return Some(Task::AverageBatchNorm);
+            self.check(progress);
+            return self.queue.pop_front();
         }
         let completed = progress.plan.completed + index as u32;
         let due = self.check_every > 0 && completed.is_multiple_of(self.check_every);
@@ -60,10 +56,8 @@ impl<S: State> Control<S> {
 
     /// Queues a checksum of the training state, which the coordinator compares between ranks.
     pub(super) fn check(&mut self, progress: Progress) {
-        let ended = progress.steps == progress.plan.local_counts.len();
-        let statistics = ended || !self.averages;
         self.doing = Activity::Checking(progress);
-        self.queue.push_back(Task::Checksum { statistics });
+        self.queue.push_back(Task::Checksum);
     }
 
     pub(super) fn checked(&mut self, mut progress: Progress, checksum: u64) {

@@ -122,9 +122,9 @@ mod tests {
     #[test]
     fn a_replica_is_as_fresh_after_it() {
         let mut replica = Replica::new(&settings(), 3, Device::Cpu);
-        let fresh = replica.checksum(true).unwrap();
+        let fresh = replica.checksum().unwrap();
         compute(&mut replica, 48.into(), Precision::Bf16).unwrap();
-        assert_eq!(replica.checksum(true).unwrap(), fresh);
+        assert_eq!(replica.checksum().unwrap(), fresh);
         assert_eq!(replica.precision(), Precision::Fp32);
         let mut parameters = replica.optimizer.trained().iter();
         assert!(parameters.all(|parameter| !parameter.grad().defined()));

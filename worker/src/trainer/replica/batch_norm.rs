@@ -8,19 +8,21 @@ use crate::model::{MOMENTUM, no_grad};
 use crate::trainer::failure::{collective, internal};
 
 impl Replica {
-    /// Averages BatchNorm's running statistics over all ranks, so that they evaluate and save the same model.
-    pub(in crate::trainer) fn average_batch_norm(
-        &mut self,
-        group: &c10d::ProcessGroup,
+    /// Averages the running statistics that each rank has updated from its own samples, which are `share` of all. So no
+    /// rank has a state that would be lost with it. The step must be undone unless the group then confirms the all-reduce.
+    pub(in crate::trainer) fn average_statistics(
+        &self,
+        group: Option<&c10d::ProcessGroup>,
+        share: f64,
     ) -> Result<(), TrainError> {
-        let world_size = group.world_size();
-        let Some(mut joined) = self.flat_statistics() else {
+        let Some((group, mut mean)) =
+            group.and_then(|group| Some((group, self.flat_statistics()?)))
+        else {
             return Ok(());
         };
-        no_grad(|| group.all_reduce_sum(&mut joined)).map_err(collective)?;
-        group.confirm().map_err(collective)?;
-        self.set_statistics(&(joined / f64::from(world_size)));
-        Ok(())
+        mean *= share;
+        group.all_reduce_sum(&mut mean).map_err(collective)?;
+        self.copy_statistics(&mean)
     }
 
     /// Updates the running statistics with the mean over all ghost groups of the step. The forward pass has left the
@@ -38,11 +40,14 @@ impl Replica {
             mean *= share;
             group.all_reduce_sum(&mut mean).map_err(collective)?;
         }
+        self.copy_statistics(&before.lerp(&mean, MOMENTUM))
+    }
+
+    fn copy_statistics(&self, flat: &Tensor) -> Result<(), TrainError> {
         let own = self.model.batch_norm_statistics(self.frozen_stages());
         let sizes = Vec::from_iter(own.iter().map(|tensor| tensor.numel() as i64));
-        let updated = before.lerp(&mean, MOMENTUM).split_with_sizes(sizes, 0);
         // Interpolating all the way copies all tensors in one kernel launch.
-        kernels::lerp(&own, &updated, 1.0).map_err(internal)
+        kernels::lerp(&own, &flat.split_with_sizes(sizes, 0), 1.0).map_err(internal)
     }
 
     /// Concatenates the running statistics of the unfrozen stages. Returns `None` if there are none, as when

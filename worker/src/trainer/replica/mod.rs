@@ -461,11 +461,9 @@ impl Replica {
     }
 
     /// Returns a checksum of the training state. It is equal on ranks with bitwise identical state, and any
-    /// single flipped bit changes it. It excludes `num_batches_tracked`, and includes BatchNorm's running
-    /// statistics only with `statistics`.
-    pub(super) fn checksum(&self, statistics: bool) -> Result<u64, TrainError> {
-        let is_common = |spec: &TensorSpec| statistics || spec.role != Role::RunningStatistic;
-        let model = self.select(self.model.state(), is_common);
+    /// single flipped bit changes it. It excludes `num_batches_tracked`.
+    pub(super) fn checksum(&self) -> Result<u64, TrainError> {
+        let model = self.select(self.model.state(), |_| true);
         let others = self.optimizer.state().into_iter().chain(self.averages());
         let tensors = model.chain(others).chain(self.optimizer.scaler.state());
         hash(tensors, self.device)

@@ -30,6 +30,8 @@ pub(crate) struct StepKind {
     pub(crate) updates_statistics: bool,
     /// Whether BatchNorm normalizes ghost groups.
     pub(crate) is_ghost: bool,
+    /// Whether BatchNorm normalizes the samples of each rank.
+    pub(crate) is_per_rank: bool,
 }
 
 impl StepKind {
@@ -40,19 +42,15 @@ impl StepKind {
         frozen_stages: usize,
         batch_norm: BatchNorm,
     ) -> Self {
-        let updates_statistics = match batch_norm {
-            BatchNorm::PerRank => local > 0,
-            BatchNorm::Ghost | BatchNorm::Sync => true,
-            BatchNorm::Frozen => false,
-        };
         Self {
             local,
             global,
             width,
             frozen_stages,
             is_cached: false,
-            updates_statistics,
+            updates_statistics: batch_norm != BatchNorm::Frozen,
             is_ghost: batch_norm == BatchNorm::Ghost,
+            is_per_rank: batch_norm == BatchNorm::PerRank,
         }
     }
 
@@ -69,7 +67,7 @@ impl StepKind {
     /// `ranks` is given for synchronized BatchNorm.
     pub(crate) fn statistics(self, first: i64, ranks: Option<&Ranks>) -> Statistics<'_> {
         match ranks {
-            _ if !self.updates_statistics || self.is_ghost && self.local == 0 => {
+            _ if !self.updates_statistics || self.local == 0 && ranks.is_none() => {
                 Statistics::Running
             }
             _ if self.is_ghost => Statistics::Ghost {

@@ -259,7 +259,7 @@ struct Commit {
 /// Decides whether a step commits, as `should_commit` does in torchft. It is called once between the backward pass and
 /// the update, with this rank's part of the loss.
 ///
-/// It issues every collective that the step still needs: those of the gradients and the loss, of ghost BatchNorm's
+/// It issues every collective that the step still needs: those of the gradients and the loss, of BatchNorm's running
 /// statistics, and of the gradient norm. The ranks then [confirm](c10d::ProcessGroup::confirm) all of them at once. If
 /// that succeeds, every rank has received the data of all others, and the caller must update the parameters. If it
 /// fails, only BatchNorm's running statistics have changed, and [`undo_step`](worker_control::State::undo_step) restores
@@ -276,6 +276,8 @@ fn decide_commit(
     let mean_loss = rank.reduction(replica, kind.global)?.reduce(own_loss)?;
     if kind.is_ghost {
         replica.update_ghost_statistics(rank.group(), kind.share_of_groups())?;
+    } else if kind.is_per_rank {
+        replica.average_statistics(rank.group(), kind.share() * f64::from(kind.local))?;
     }
     rank.broadcast_grad_norm(&mut replica.optimizer)?;
     rank.confirm()?;

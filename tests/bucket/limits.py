@@ -61,9 +61,18 @@ class ShortLimits(Scenario):
             killed_in.add(directories().stage())
             if moment in lost_at:
                 machine.lose()
+            if moment == "after the teaching" and run == self.url:
+                self.take_back_uploads()
         self.assertLessEqual(set(STAGES), killed_in)
         start(machine, run)
         machine.ends()
+
+    def take_back_uploads(self) -> None:
+        """Leaves the bucket as a kill does that comes between the student's lease and its first upload."""
+        index = json.loads(store().request("GET", f"{self.key}/mirror.json"))
+        for name in store().names(self.key):
+            store().request("DELETE", f"{self.key}/{name}")
+        store().request("PUT", f"{self.key}/mirror.json", json.dumps(index | {"files": {}}).encode())
 
     def test_kills_change_no_bit_and_one_address_shows_every_stage(self) -> None:
         reference = self.machine()

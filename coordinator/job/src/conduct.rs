@@ -15,7 +15,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use coordinator_config::{RunConfig, TrainArgs};
+use coordinator_config::{RunConfig, TrainArgs, key};
 use coordinator_core::event::StopReason;
 use coordinator_core::plan::{Plan, Subject, Task};
 use coordinator_server::observe::stages::Stages;
@@ -34,6 +34,7 @@ use crate::resources::Resources;
 use crate::run::active::{ActiveRun, Next};
 use crate::stages::teaching::Student;
 use crate::stages::{ensemble, export, paired, test};
+use crate::stored::location::stored_run;
 use crate::stored::remote;
 use crate::stored::run_change::OwnedRun;
 
@@ -238,13 +239,23 @@ impl Conductor {
         &mut self,
         teach: impl FnOnce(&Output) -> Result<(RunArguments, String), Failure> + Send + 'static,
     ) -> Result<ExitCode, Failure> {
-        let Some((mut student, result)) = self.in_background(teach).await? else {
+        let teach = |output: &Output| {
+            let (mut student, result) = teach(output)?;
+            // A run that has appeared under the name of a new student belongs to another job. A working copy that has not
+            // reached its bucket is not such a run, but what a kill has left of this job.
+            if let (Some(_), Some(name)) = (
+                &student.taught,
+                student.arguments.settings.text(key::RUN_DIR),
+            ) {
+                student.arguments.resume_if_exists &= stored_run(name.as_ref())?.is_none();
+            }
+            Ok((student, result))
+        };
+        let Some((student, result)) = self.in_background(teach).await? else {
             return Ok(ExitCode::Interrupted);
         };
         self.stages.change(|plan| plan.finish(result));
         self.work = Work::Nothing;
-        // A run that has appeared under the name of a new student belongs to another job.
-        student.arguments.resume_if_exists &= student.taught.is_none();
         self.open(student).await?;
         Ok(ExitCode::Success)
     }

@@ -399,10 +399,11 @@ fn address() -> String {
     format!("{}:7000", Network::address(0))
 }
 
-/// Returns whether any journal of the job has an event of this kind.
+/// Returns whether any journal of the job has an event of this kind, or any run an `epoch`.
 fn has_event(run: &Run, kind: &str) -> bool {
     let directories = run_directories(&run.path());
-    directories
-        .iter()
-        .any(|directory| !events(directory, kind).is_empty())
+    directories.iter().any(|directory| match kind {
+        "epoch" => !read(directory.join("metrics.jsonl")).is_empty(),
+        _ => !events(directory, kind).is_empty(),
+    })
 }

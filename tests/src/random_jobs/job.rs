@@ -138,8 +138,9 @@ impl Disturbance {
     }
 }
 
-/// The first event in any journal of the job after which it is disturbed.
-const MOMENTS: [&str; 3] = ["joined", "formed", "checkpoint"];
+/// The first event in any journal of the job after which it is disturbed, or the end of its first `epoch`. A short job
+/// has often finished training by the time of its first checkpoint.
+const MOMENTS: [&str; 4] = ["joined", "formed", "epoch", "checkpoint"];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Job {

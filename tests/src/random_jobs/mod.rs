@@ -67,9 +67,11 @@ fn judge(job: &Job, cluster: &mut Cluster<'_>, data: &Data) -> Result<Outcome> {
         let Some(mut undisturbed) = Cluster::new(&twin, data) else {
             return Ok(Outcome::Skipped);
         };
+        // The best weights may be older than the disturbance, and the losses are not.
+        let bits = |run: &crate::Ended| (run.weights(), run.column("validation_loss"));
         ensure!(
-            undisturbed.run()?.weights() == ended.weights(),
-            "the weights differ from those of an undisturbed run"
+            bits(&undisturbed.run()?) == bits(&ended),
+            "the weights or the losses differ from those of an undisturbed run"
         );
     }
     Ok(Outcome::Passed)

@@ -31,7 +31,7 @@ const FOLDERS: usize = 64;
 /// more readable than some data.
 #[derive(Debug)]
 pub struct Destination {
-    /// The nearest folder that exists. Whoever cannot reach it cannot read the copies either.
+    /// The destination, or its nearest existing parent. A user who cannot enter it cannot read the files below it.
     folder: PathBuf,
     /// The group of new files there.
     group: u32,

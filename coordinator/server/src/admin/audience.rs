@@ -39,7 +39,7 @@ pub(super) enum Audience {
 }
 
 impl Audience {
-    /// Returns the audience of a request for `path`.
+    /// Returns who asks for `path`: the owner if it begins with the `secret`, and otherwise the public.
     pub(super) fn of(path: &str, secret: &str) -> Self {
         let first = path.split('/').nth(1).unwrap_or_default();
         match first.as_bytes().ct_eq(secret.as_bytes()).into() {

@@ -59,7 +59,7 @@ impl OwnCopy {
             requests,
             mailbox.clone(),
         ));
-        // Sending fails if the run is over.
+        // This fails only if the run has ended, and then nothing needs the listing.
         let _ = mailbox
             .send(DriverInput::Listed { listing, reader }, 0)
             .await;

@@ -48,8 +48,7 @@ nav:
           - guides/more-labels.md
           - guides/large-data.md
       - Training:
-          - guides/multi-label.md
-          - guides/regression.md
+          - guides/multi-label-and-regression.md
           - guides/own-models.md
           - guides/sweeps.md
           - guides/resuming.md
@@ -70,7 +69,6 @@ nav:
           - guides/troubleshooting.md
   - Concepts:
       - concepts/auto-recipe.md
-      - concepts/studies.md
       - concepts/splits.md
       - concepts/fault-tolerance.md
       - concepts/reproducibility.md

@@ -199,6 +199,14 @@ pub struct RunConfig {
     #[setting(on_resume = OnResume::Fixed("the candidates were planned with it"), is_shared)]
     pub candidates: Option<usize>,
 
+    /// Train only models that timm loads. --recipe auto then leaves out the multilayer head, which also has no heat
+    /// maps and no HTML export
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
+        action = ArgAction::Set, default_missing_value = "true", default_value = "false",
+        help_heading = RECIPE)]
+    #[setting(on_resume = OnResume::Fixed("it decides which models the job may train"), is_shared)]
+    pub timm_compatible: bool,
+
     /// Knowledge distillation: a finished run whose model or ensemble teaches this smaller one [default: none]
     ///
     /// The student takes the teacher's data and split, and also trains on the images of --unlabelled. By default, it is

@@ -231,6 +231,32 @@ fn only_a_verbose_run_stores_that_key_and_a_resume_may_change_it() {
 }
 
 #[test]
+fn timm_compatible_refuses_other_models_and_stays_on_a_resume() {
+    let multilayer =
+        "data = 'images'\npretrained = 'a.pth'\nmodel = 'resnet18'\nhead = 'multilayer'";
+    let exported = concat!(
+        "model = '",
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../benchmarks/own-models/residual.safetensors'"
+    );
+    for (file, flags, advice) in [
+        (multilayer, "", "use --head probe"),
+        (multilayer, "--recipe auto", "use --head probe"),
+        (exported, "", "name one with --model"),
+    ] {
+        Case::with(&[]).load(Some(file), flags).unwrap();
+        let message = refusal(Some(file), &format!("{flags} --timm-compatible"));
+        assert!(message.contains(advice), "{file} {flags}: {message}");
+    }
+
+    let off = config("data = 'demo'");
+    let on = assert_repeats(&config("data = 'demo'\ntimm-compatible = true"));
+    assert!(on.timm_compatible && !off.timm_compatible);
+    let refused = off.check_continues(&on).unwrap_err().to_string();
+    assert!(refused.contains("timm-compatible is true"), "{refused}");
+}
+
+#[test]
 fn slices_are_balanced_only_where_results_do_not_depend_on_them() {
     let case = Case::with(&[]);
     for (flags, balances) in [

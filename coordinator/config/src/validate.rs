@@ -27,6 +27,7 @@ impl RunConfig {
         self.check_membership(&mut broken);
         self.check_training(&mut broken);
         self.check_multilayer_head(&mut broken);
+        self.check_timm_compatible(&mut broken);
         self.check_task(&mut broken);
         self.check_image_sizes(&mut broken);
         self.check_bands(&mut broken);
@@ -108,6 +109,18 @@ impl RunConfig {
         rule!(broken, [key::HEAD, key::PRECISION], self.precision == Precision::Fp32 =>
             "head multilayer computes only in fp32, because its sums have tens of thousands of terms: leave out \
              precision");
+    }
+
+    fn check_timm_compatible(&self, broken: &mut Vec<BrokenRule>) {
+        if !self.timm_compatible {
+            return;
+        }
+        let training = &self.training;
+        rule!(broken, [key::TIMM_COMPATIBLE, key::HEAD], training.head != Head::Multilayer =>
+            "timm cannot load head multilayer: use --head probe, or leave out timm-compatible");
+        rule!(broken, [key::TIMM_COMPATIBLE, key::MODEL], training.model.graph().is_none() =>
+            "timm-compatible needs a built-in model, not the exported model {}: name one with --model, or leave \
+             out timm-compatible", training.model.title());
     }
 
     fn check_task(&self, broken: &mut Vec<BrokenRule>) {

@@ -43,8 +43,8 @@ pub struct Training {
     #[setting(on_resume = OnResume::Fixed("the cached images depend on it"), is_of_steps, is_shared, affects_speed)]
     pub augment: Augment,
 
-    /// Where images are cropped, flipped and rotated. On a GPU, `device` frees the CPU cores of that work. It uses the
-    /// same random draws as `host`, but interpolates once instead of twice. --recipe auto uses `auto`
+    /// Where images are cropped, flipped and rotated. On a GPU, `device` frees the CPU cores of that work. It makes
+    /// the images of `host`, apart from rounding. --recipe auto uses `auto`
     #[arg(long, value_name = "PLACE", default_value = "host")]
     #[setting(is_of_steps, is_shared)]
     pub augment_on: AugmentOn,

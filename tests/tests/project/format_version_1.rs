@@ -15,7 +15,8 @@ use std::process::Command;
 use integration_tests::{coordinator, copied, events, json_lines, printed, sorted, words};
 use serde_json::Value;
 
-/// These runs were killed in their second epoch. `single-label` has `--recipe auto`.
+/// These runs were killed in their second epoch. `single-label` has `--recipe auto`, and so affine transforms. The release
+/// b5617620 wrote its `resumed.jsonl` with `--augment-on device`, because its host interpolated them twice.
 const RUNS: [&str; 3] = ["single-label", "multi-label", "regression"];
 const IMAGE: &str = "shapes/circle/image_0001.jpg";
 const RECORDED_IN: &str = "/srv/project";
@@ -128,7 +129,12 @@ fn the_best_weights_of_each_task_predict_the_same() {
 fn the_checkpoint_of_each_task_resumes_with_the_same_losses() {
     let project = Project::new();
     for run in RUNS {
-        project.assert_resumes_the_same(run, "", 2);
+        let flags = if run == "single-label" {
+            "--augment-on=device"
+        } else {
+            ""
+        };
+        project.assert_resumes_the_same(run, flags, 2);
     }
 }
 

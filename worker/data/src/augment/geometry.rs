@@ -17,21 +17,23 @@ pub(super) struct Geometry {
 }
 
 impl Geometry {
-    /// Transforms each layer of an image of the size `from` on the host, into one of the size `to`.
-    pub(super) fn apply(&self, mut image: Vec<u8>, from: ImageSize, to: ImageSize) -> Vec<u8> {
+    /// Crops and flips each layer of an image of the size `from` on the host, into one of the size `to`. Without a
+    /// rotation, that is faster than a warp.
+    pub(super) fn crop_and_flip(
+        &self,
+        mut image: Vec<u8>,
+        from: ImageSize,
+        to: ImageSize,
+    ) -> Vec<u8> {
         if from != to || self.crop != Region::whole(from) {
             image = crop::resized(&image, from, self.crop, to);
         }
-        let mut scratch = Vec::new();
         for layer in image.chunks_exact_mut(3 * to.area()) {
             if self.flips[0] {
                 flip(layer, to.width as usize);
             }
             if self.flips[1] {
                 flip_vertically(layer, to.width as usize);
-            }
-            if let Some(affine) = self.affine {
-                affine.apply(layer, to, &mut scratch);
             }
         }
         image

@@ -3,6 +3,7 @@
 //! Validation images are not augmented.
 
 mod affine;
+mod bilinear;
 mod crop;
 mod gather;
 mod geometry;
@@ -23,6 +24,7 @@ use random::Random;
 use settings::augment::Augment;
 use settings::training::Training;
 pub(crate) use warp::Resampler;
+use warp::Warp;
 
 use crate::Transform;
 
@@ -154,7 +156,20 @@ impl Augmentation {
             self.source(transform),
             self.smaller.unwrap_or(transform.size()),
         );
-        let mut image = self.geometry(sample, from, size).apply(image, from, size);
+        let geometry = self.geometry(sample, from, size);
+        let warped = |image, crop, from| {
+            let warp = Warp::new(&Geometry { crop, ..geometry }, from, size);
+            bilinear::warped(image, &warp, from, size)
+        };
+        let mut image = match (geometry.affine, self.smaller) {
+            (None, _) => geometry.crop_and_flip(image, from, size),
+            (Some(_), None) => warped(image, geometry.crop, from),
+            // A warp has no antialiasing.
+            (Some(_), Some(_)) => {
+                let resized = crop::resized(&image, from, geometry.crop, size);
+                warped(resized, Region::whole(size), size)
+            }
+        };
         if self.kind == Augment::Randaugment {
             let mut scratch = Vec::new();
             for layer in image.chunks_exact_mut(3 * size.area()) {

@@ -1,8 +1,5 @@
-//! Crops, flips and affine transforms on the device. All three are affine maps, so one call of `grid_sample` does them
-//! for a whole batch, as in fastai. The host only draws ten numbers for each image.
-//!
-//! The result is that of the host's transforms, except that the image is interpolated once instead of twice, and is
-//! not rounded to 8 bits.
+//! Crops, flips and affine transforms are all affine maps, so they compose into one [`Warp`], as in fastai. On the device,
+//! one call of `grid_sample` applies it to a whole batch, and the host only draws ten numbers for each image.
 
 use models::ImageSize;
 use tch::{Device, Kind, TchError, Tensor};
@@ -22,7 +19,7 @@ pub(super) struct Warp {
     per_row: [f32; 2],
     /// The position of the output's centre.
     centre: [f32; 2],
-    /// The corners of the box to which positions are clamped. That repeats the border of the crop, as the host does.
+    /// The corners of the box to which positions are clamped. That repeats the border of the crop.
     low: [f32; 2],
     high: [f32; 2],
 }
@@ -69,6 +66,17 @@ impl Warp {
             low: pair(3),
             high: pair(4),
         }
+    }
+
+    /// Returns the fields for each axis, in the pixels of a source of the size `from`.
+    pub(super) fn in_pixels(&self, from: ImageSize) -> [[f32; 5]; 2] {
+        [(0, from.width as f32), (1, from.height as f32)].map(|(axis, side)| {
+            let step = |field: [f32; 2]| field[axis] * side / 2.0;
+            let place = |field| step(field) + (side - 1.0) / 2.0;
+            let [low, high] = [self.low, self.high].map(|end| place(end).clamp(0.0, side - 1.0));
+            let centre = place(self.centre);
+            [step(self.per_column), step(self.per_row), centre, low, high]
+        })
     }
 
     /// Returns the warps as float32 `[B, 5, 2]` in host memory, in the order of the fields.

@@ -1,14 +1,17 @@
-//! Compares the crops, flips and affine transforms of the device with torchvision's, as recorded by
-//! `tests/fixtures/record_warp.py`, and with those of the host.
+//! Compares the warps of the host and the device with each other, and with torchvision's transforms, as recorded by
+//! `tests/fixtures/record_warp.py`.
 
 use models::ImageSize;
 use models::bands::Bands;
+use proptest::prelude::*;
 use settings::augment::Augment;
 use tch::{Device, Kind, Tensor};
 
 use super::super::affine::Affine;
+use super::super::bilinear::warped;
 use super::super::geometry::Geometry;
 use super::super::part::Region;
+use super::super::random::Random;
 use super::super::warp::{Resampler, Warp};
 use crate::cache::batch_shape;
 use crate::finisher::{Finisher, RawBatch};
@@ -18,10 +21,21 @@ const RECORDED: &[u8] = include_bytes!("../../../tests/fixtures/warp.bin");
 const SOURCE: u32 = 36;
 const OUTPUT: u32 = 32;
 
-/// Returns the pixels of a square as float32 `[1, 3, side, side]`.
-fn levels(pixels: &[u8], side: u32) -> Tensor {
-    let image = Tensor::from_slice(pixels).view([1, side.into(), side.into(), 3]);
+/// Returns RGB pixels as float32 `[1, 3, height, width]`.
+fn levels(pixels: &[u8], size: ImageSize) -> Tensor {
+    let image = Tensor::from_slice(pixels).view([1, size.height.into(), size.width.into(), 3]);
     image.permute([0, 3, 1, 2]).to_kind(Kind::Float)
+}
+
+/// Returns the levels of a transformed `picture` from the host, and from the device.
+fn transformed(picture: &[u8], geometry: &Geometry, from: ImageSize, to: ImageSize) -> [Tensor; 2] {
+    let warp = Warp::new(geometry, from, to);
+    let warps = Warp::stack([warp].into_iter()).unwrap();
+    let resampler = Resampler::new(to, Device::Cpu, Kind::Float).unwrap();
+    [
+        levels(&warped(picture.to_vec(), &warp, from, to), to),
+        resampler.apply(&levels(picture, from), &warps).unwrap(),
+    ]
 }
 
 /// Returns the mean and the largest absolute difference.
@@ -31,14 +45,14 @@ fn differences(one: &Tensor, other: &Tensor) -> [f64; 2] {
 }
 
 #[test]
-fn the_device_is_within_a_few_levels_of_torchvision_and_the_host_within_one() {
+fn the_host_and_the_device_are_within_a_few_levels_of_torchvision() {
     let (picture, cases) = RECORDED.split_at((3 * SOURCE * SOURCE) as usize);
     let cases = cases.chunks_exact(48 + (3 * OUTPUT * OUTPUT) as usize);
     assert_eq!(cases.len(), 4);
     let (from, to) = (ImageSize::square(SOURCE), ImageSize::square(OUTPUT));
     for case in cases {
         let (words, expected) = case.split_at(48);
-        let (words, expected) = (words.as_chunks().0, levels(expected, OUTPUT));
+        let (words, expected) = (words.as_chunks().0, levels(expected, to));
         let [left, top, width, height, hflip, vflip] =
             std::array::from_fn(|at| u32::from_le_bytes(words[at]));
         let row = |first: usize| std::array::from_fn(|at| f32::from_le_bytes(words[first + at]));
@@ -47,17 +61,50 @@ fn the_device_is_within_a_few_levels_of_torchvision_and_the_host_within_one() {
             flips: [hflip == 1, vflip == 1],
             affine: Some(Affine([row(6), row(9)])),
         };
-        let on_host = levels(&geometry.apply(picture.to_vec(), from, to), OUTPUT);
-        assert!(differences(&on_host, &expected)[1] <= 1.0, "{geometry:?}");
+        for ours in transformed(picture, &geometry, from, to) {
+            let [mean, largest] = differences(&ours, &expected);
+            assert!(
+                mean < 1.5 && largest < 6.0,
+                "{mean} and {largest} levels for {geometry:?}"
+            );
+        }
+    }
+}
 
-        let warps = Warp::stack([Warp::new(&geometry, from, to)].into_iter()).unwrap();
-        let resampler = Resampler::new(to, Device::Cpu, Kind::Float).unwrap();
-        let on_device = resampler.apply(&levels(picture, SOURCE), &warps).unwrap();
-        let [mean, largest] = differences(&on_device, &expected);
-        assert!(
-            mean < 1.5 && largest < 6.0,
-            "{mean} and {largest} levels for {geometry:?}"
+proptest! {
+    #[test]
+    fn the_host_only_rounds_what_the_device_computes(
+        width in 1_u32..70, height in 1_u32..20, affine_degrees in 0.1..180.0, seed: u64,
+    ) {
+        let (to, kind) = (ImageSize { width, height }, Augment::Standard);
+        let (from, mut random) = (kind.larger(to).unwrap(), Random::of(seed, 1, 0, "noise"));
+        let noise = Vec::from_iter((0..3 * from.area()).map(|_| random.below(256) as u8));
+        let augmentation = Augmentation { kind, affine_degrees, vflip: 0.5, seed, ..super::PLAIN };
+        let [on_host, on_device] = transformed(&noise, &augmentation.geometry(0, from, to), from, to);
+        prop_assert!(differences(&on_host, &on_device)[1] < 0.51);
+    }
+}
+
+#[test]
+fn pixels_are_interpolated_around_the_centre_and_the_border_is_repeated() {
+    let (image, size) = ([0, 100, 40, 200].map(|grey| [grey; 3]), 2.into());
+    for (rows, expected) in [
+        ([[1.0, 0.0, 0.0], [0.0, 1.0, 0.0]], [0, 100, 40, 200]),
+        ([[0.0, -1.0, 0.0], [1.0, 0.0, 0.0]], [100, 200, 0, 40]),
+        ([[1.0, 0.0, 0.25], [0.0, 1.0, 0.5]], [53, 150, 80, 200]),
+    ] {
+        let geometry = Geometry {
+            crop: Region::whole(size),
+            flips: [false; 2],
+            affine: Some(Affine(rows)),
+        };
+        let ours = warped(
+            image.concat(),
+            &Warp::new(&geometry, size, size),
+            size,
+            size,
         );
+        assert_eq!(ours, expected.map(|grey| [grey; 3]).concat());
     }
 }
 
@@ -131,7 +178,7 @@ fn the_device_applies_the_draws_of_the_host_to_rectangles_and_layers() {
         // The standard deviations are about 57 levels.
         let [mean, largest] = differences(&on_device, &on_host).map(|apart| 57.0 * apart);
         assert!(
-            mean < 1.0 && largest < 6.0,
+            mean < 0.3 && largest < 0.6,
             "{mean} and {largest} levels for {kind:?}, {bands}"
         );
     }

@@ -26,6 +26,8 @@ pub struct AxisFilter {
     /// For each output pixel, its first input pixel and the end of its range in `weights`.
     windows: Vec<(usize, usize)>,
     weights: Vec<i32>,
+    /// Whether this horizontal pass stands for the vertical one of an upright image.
+    is_transposed: bool,
 }
 
 impl AxisFilter {
@@ -56,6 +58,32 @@ impl AxisFilter {
             scaled: scaled as usize,
             windows,
             weights,
+            is_transposed: false,
+        }
+    }
+
+    /// Returns the filter for an axis that is stored backwards. Its output is backwards too, with the same values.
+    #[must_use]
+    pub fn mirrored(&self) -> Self {
+        let (mut windows, mut weights) = (Vec::new(), Vec::new());
+        for (first, own) in Vec::from_iter(self.windows()).into_iter().rev() {
+            weights.extend(own.iter().rev());
+            windows.push((self.length - first - own.len(), weights.len()));
+        }
+        Self {
+            windows,
+            weights,
+            ..*self
+        }
+    }
+
+    /// Makes this vertical filter the horizontal one of an image whose rows are stored as columns. The two passes keep
+    /// their order, and so their rounding.
+    #[must_use]
+    pub fn transposed(self) -> Self {
+        Self {
+            is_transposed: true,
+            ..self
         }
     }
 
@@ -78,7 +106,11 @@ impl AxisFilter {
     /// Returns whether this vertical pass runs before the horizontal one. The order affects rounding.
     fn goes_first(&self, across: &Self) -> bool {
         let fewer = |side: &Self| side.length as i64 - side.scaled as i64;
-        fewer(self) > 0 && fewer(self) > 2 * fewer(across)
+        let leads = |down: &Self, across: &Self| fewer(down) > 0 && fewer(down) > 2 * fewer(across);
+        match across.is_transposed {
+            true => !leads(across, self),
+            false => leads(self, across),
+        }
     }
 }
 

@@ -11,12 +11,15 @@ use models::preprocessing::{BitDepth, Preprocessing, Transparency};
 
 use super::alpha::composite;
 use super::depth::Shifts;
-use super::{DecodeError, ExifOrientation, Image, MAX_PIXELS, check_size, gif, orientation, tiff};
+use super::{
+    DecodeError, ExifOrientation, Image, MAX_PIXELS, Original, Stored, check_size, gif,
+    orientation, tiff,
+};
 
 /// The memory limit of one decoder: twice the size of the largest 16-bit RGBA image.
 const MAX_MEMORY: u64 = 16 * MAX_PIXELS;
 
-pub(super) fn decode(bytes: &[u8], preprocessing: Preprocessing) -> Result<Image, DecodeError> {
+pub(super) fn decode(bytes: &[u8], preprocessing: Preprocessing) -> Result<Original, DecodeError> {
     if let Some(other) = not_an_image(bytes) {
         return Err(DecodeError::UnknownFormat(other));
     }
@@ -26,8 +29,8 @@ pub(super) fn decode(bytes: &[u8], preprocessing: Preprocessing) -> Result<Image
         _ => image::guess_format(bytes).map_err(|error| refused(&error))?,
     };
     match format {
-        ImageFormat::Tiff => tiff::decode(bytes, preprocessing),
-        ImageFormat::Gif => gif::decode(bytes, preprocessing.transparency),
+        ImageFormat::Tiff => tiff::decode(bytes, preprocessing).map(Original::from),
+        ImageFormat::Gif => gif::decode(bytes, preprocessing.transparency).map(Original::from),
         format => by_image(bytes, format, preprocessing),
     }
 }
@@ -36,7 +39,7 @@ fn by_image(
     bytes: &[u8],
     format: ImageFormat,
     preprocessing: Preprocessing,
-) -> Result<Image, DecodeError> {
+) -> Result<Original, DecodeError> {
     let mut reader = ImageReader::with_format(Cursor::new(bytes), format);
     let mut limits = Limits::no_limits();
     limits.max_alloc = Some(MAX_MEMORY);
@@ -64,7 +67,11 @@ fn by_image(
         _ => preprocessing.transparency,
     };
     let rgb = to_rgb(image, depth, transparency);
-    Ok(orientation::turn(Image { rgb, width, height }, orientation))
+    let stored = Stored::Rgb(Image { rgb, width, height });
+    Ok(Original {
+        stored,
+        orientation,
+    })
 }
 
 fn refused(error: &ImageError) -> DecodeError {

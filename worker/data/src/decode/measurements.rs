@@ -17,10 +17,7 @@ pub(super) fn has_deep_samples(file: &[u8]) -> bool {
 
 pub(super) fn of_photograph(image: Original) -> Raster {
     let size = image.size();
-    let rgb = match image {
-        Original::Rgb(image) => image.rgb,
-        Original::Planes(planes, ..) => planes.to_rgb(),
-    };
+    let rgb = image.into_upright().rgb;
     Raster::interleaved(
         [size.height as usize, size.width as usize, 3],
         SampleType::U8,
@@ -34,7 +31,7 @@ pub(super) fn layers(
     preprocessing: &Preprocessing,
 ) -> Result<Vec<Original>, DecodeError> {
     let layer = |rgb| {
-        Original::Rgb(Image {
+        Original::from(Image {
             rgb,
             width: raster.width,
             height: raster.height,

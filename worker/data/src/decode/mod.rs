@@ -20,6 +20,7 @@ mod transform;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use dataset::image_file::{ImageFile, ReadError};
+use image::metadata::Orientation;
 use models::ImageSize;
 use models::preprocessing::{ExifOrientation, Preprocessing, Resize};
 use raster::Raster;
@@ -77,17 +78,46 @@ struct Image {
     height: u32,
 }
 
-/// The input of resizing.
-enum Original {
+/// The pixels of an image as its file stores them.
+enum Stored {
     Rgb(Image),
     /// A JPEG with its width and height. Each row is converted to RGB as it is resized, within the CPU's cache.
     Planes(kernels::jpeg::Planes, u32, u32),
 }
 
+/// The input of resizing. Only the result is turned upright, which has far fewer pixels than a photograph.
+struct Original {
+    stored: Stored,
+    orientation: Orientation,
+}
+
+impl From<Image> for Original {
+    fn from(upright: Image) -> Self {
+        Self {
+            stored: Stored::Rgb(upright),
+            orientation: Orientation::NoTransforms,
+        }
+    }
+}
+
 impl Original {
+    /// Returns the size of the upright image.
     fn size(&self) -> ImageSize {
-        let (Self::Rgb(Image { width, height, .. }) | Self::Planes(_, width, height)) = *self;
-        ImageSize::new(height, width)
+        let (Stored::Rgb(Image { width, height, .. }) | Stored::Planes(_, width, height)) =
+            self.stored;
+        orientation::upright(ImageSize::new(height, width), self.orientation)
+    }
+
+    fn into_upright(self) -> Image {
+        let image = match self.stored {
+            Stored::Rgb(image) => image,
+            Stored::Planes(planes, width, height) => Image {
+                rgb: planes.to_rgb(),
+                width,
+                height,
+            },
+        };
+        orientation::turn(image, self.orientation)
     }
 }
 
@@ -181,7 +211,7 @@ fn photograph(bytes: &[u8], preprocessing: Preprocessing) -> Result<Original, De
     } else if bytes.starts_with(&jpeg::START_OF_IMAGE) {
         jpeg::decode(bytes, preprocessing)
     } else {
-        catch_panic(|| formats::decode(bytes, preprocessing)).map(Original::Rgb)
+        catch_panic(|| formats::decode(bytes, preprocessing))
     }
 }
 

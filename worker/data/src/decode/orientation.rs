@@ -3,6 +3,7 @@
 
 use image::metadata::Orientation;
 use image::{DynamicImage, RgbImage};
+use models::ImageSize;
 
 use super::Image;
 
@@ -45,6 +46,39 @@ fn in_xmp(xmp: &[u8]) -> Option<Orientation> {
         value.filter(|_| name == NAME)?.first().copied()
     });
     Orientation::from_exif(value?.wrapping_sub(b'0'))
+}
+
+/// How a file's axes relate to those of the upright image.
+pub(super) struct Axes {
+    /// Whether the file's rows are the image's columns.
+    pub(super) are_swapped: bool,
+    /// Whether the file's horizontal and vertical axes run backwards.
+    pub(super) are_mirrored: [bool; 2],
+}
+
+pub(super) fn axes(orientation: Orientation) -> Axes {
+    let (are_swapped, are_mirrored) = match orientation {
+        Orientation::NoTransforms => (false, [false, false]),
+        Orientation::FlipHorizontal => (false, [true, false]),
+        Orientation::FlipVertical => (false, [false, true]),
+        Orientation::Rotate180 => (false, [true, true]),
+        Orientation::Rotate90FlipH => (true, [false, false]),
+        Orientation::Rotate270 => (true, [true, false]),
+        Orientation::Rotate90 => (true, [false, true]),
+        Orientation::Rotate270FlipH => (true, [true, true]),
+    };
+    Axes {
+        are_swapped,
+        are_mirrored,
+    }
+}
+
+/// Returns the size that an image of the `stored` size has once it is turned.
+pub(super) fn upright(stored: ImageSize, orientation: Orientation) -> ImageSize {
+    match axes(orientation).are_swapped {
+        true => ImageSize::new(stored.width, stored.height),
+        false => stored,
+    }
 }
 
 pub(super) fn turn(image: Image, orientation: Orientation) -> Image {

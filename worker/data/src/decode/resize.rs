@@ -5,7 +5,7 @@ use kernels::resize::AxisFilter;
 use models::ImageSize;
 use models::preprocessing::FILL;
 
-use super::{Original, Resize};
+use super::{Image, Original, Resize, Stored, orientation};
 
 pub(super) fn resize(image: &Original, size: ImageSize, how: Resize) -> Vec<u8> {
     let original = image.size();
@@ -20,8 +20,8 @@ pub(super) fn resize(image: &Original, size: ImageSize, how: Resize) -> Vec<u8> 
         };
         scale(
             image,
-            &axis(original.width, scaled.width, kept.width),
-            &axis(original.height, scaled.height, kept.height),
+            axis(original.width, scaled.width, kept.width),
+            axis(original.height, scaled.height, kept.height),
         )
     };
     match how {
@@ -34,17 +34,30 @@ pub(super) fn resize(image: &Original, size: ImageSize, how: Resize) -> Vec<u8> 
     }
 }
 
-fn scale(image: &Original, across: &AxisFilter, down: &AxisFilter) -> Vec<u8> {
-    let mut scaled = vec![0; 3 * across.kept() * down.kept()];
-    match image {
-        Original::Rgb(image) => {
-            kernels::resize::resize(&image.rgb, image.width as usize, across, down, &mut scaled)
-        }
-        Original::Planes(planes, ..) => {
-            kernels::resize::resize_rows(planes.rows(), across, down, &mut scaled)
+/// Applies the filters of the upright image to its stored pixels, and turns the result.
+fn scale(image: &Original, across: AxisFilter, down: AxisFilter) -> Vec<u8> {
+    let axes = orientation::axes(image.orientation);
+    let mut filters = match axes.are_swapped {
+        true => [down.transposed(), across],
+        false => [across, down],
+    };
+    for (filter, is_mirrored) in filters.iter_mut().zip(axes.are_mirrored) {
+        if is_mirrored {
+            *filter = filter.mirrored();
         }
     }
-    scaled
+    let [across, down] = &filters;
+    let mut rgb = vec![0; 3 * across.kept() * down.kept()];
+    match &image.stored {
+        Stored::Rgb(image) => {
+            kernels::resize::resize(&image.rgb, image.width as usize, across, down, &mut rgb)
+        }
+        Stored::Planes(planes, ..) => {
+            kernels::resize::resize_rows(planes.rows(), across, down, &mut rgb)
+        }
+    }
+    let (width, height) = (across.kept() as u32, down.kept() as u32);
+    orientation::turn(Image { rgb, width, height }, image.orientation).rgb
 }
 
 /// Returns the offset that centres `inner` in `outer`. torchvision and Pillow round it half to even.
@@ -70,7 +83,7 @@ pub(crate) fn padded(image: &[u8], size: ImageSize, frame: ImageSize, fill: [u8;
 mod tests {
     use settings::augment::Augment;
 
-    use super::super::{Image, MAX_SIDE};
+    use super::super::{MAX_SIDE, Orientation};
     use super::*;
 
     #[test]
@@ -80,10 +93,34 @@ mod tests {
     }
 
     #[test]
+    fn turning_after_resizing_gives_the_pixels_of_turning_first() {
+        for (width, height) in [(97, 61), (40, 301), (301, 40), (9, 14)] {
+            let stored = || Image {
+                rgb: Vec::from_iter((0..3 * width * height).map(|at| ((at * at) >> 5) as u8)),
+                width,
+                height,
+            };
+            for orientation in (1..=8).filter_map(Orientation::from_exif) {
+                let late = Original {
+                    stored: Stored::Rgb(stored()),
+                    orientation,
+                };
+                let early = Original::from(orientation::turn(stored(), orientation));
+                for how in [Resize::Squash, Resize::Crop, Resize::Letterbox] {
+                    for size in [ImageSize::square(32), ImageSize::new(21, 50)] {
+                        let same = resize(&late, size, how) == resize(&early, size, how);
+                        assert!(same, "{width}x{height}, {orientation:?}, {how:?}, {size}");
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
     fn a_panorama_of_one_row_fits_into_the_square() {
         for (width, height) in [(65_535, 1), (1, 65_535), (65_535, 2), (3, 7), (1, 1)] {
             let rgb = vec![9; 3 * width as usize * height as usize];
-            let image = Original::Rgb(Image { rgb, width, height });
+            let image = Original::from(Image { rgb, width, height });
             for size in [32, 224, 4096] {
                 let [fitted_height, fitted_width] = image.size().within(size.into()).sides();
                 assert_eq!(fitted_width.max(fitted_height), size);

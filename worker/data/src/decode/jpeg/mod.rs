@@ -11,7 +11,7 @@ use models::preprocessing::Preprocessing;
 
 use super::colour::cmyk_to_rgb;
 use super::orientation::EXIF;
-use super::{DecodeError, ExifOrientation, Image, Original, check_size, orientation};
+use super::{DecodeError, ExifOrientation, Image, Original, Stored, check_size, orientation};
 
 /// The marker at the start of every JPEG file.
 pub(super) const START_OF_IMAGE: [u8; 2] = [0xFF, 0xD8];
@@ -41,18 +41,18 @@ pub(super) fn decode(jpeg: &[u8], preprocessing: Preprocessing) -> Result<Origin
         ExifOrientation::Apply => orientation::wanted(metadata(jpeg, EXIF), metadata(jpeg, XMP)),
     };
     let (pixels, (width, height)) = opened.decode(preprocessing.jpeg_draft)?;
-    let rgb = match pixels {
-        JpegPixels::Planes(planes) if orientation == Orientation::NoTransforms => {
-            return Ok(Original::Planes(planes, width, height));
-        }
-        JpegPixels::Planes(planes) => planes.to_rgb(),
-        JpegPixels::Rgb(rgb) => rgb,
+    let of_rgb = |rgb| Stored::Rgb(Image { rgb, width, height });
+    let stored = match pixels {
+        JpegPixels::Planes(planes) => Stored::Planes(planes, width, height),
+        JpegPixels::Rgb(rgb) => of_rgb(rgb),
         JpegPixels::Cmyk(pixels) => {
             // Adobe software writes inverted CMYK, and Pillow assumes that convention for every file.
             let rgb = |pixel: &[u8; 4]| cmyk_to_rgb(pixel.map(|value| 255 - value));
-            pixels.as_chunks().0.iter().flat_map(rgb).collect()
+            of_rgb(pixels.as_chunks().0.iter().flat_map(rgb).collect())
         }
     };
-    let image = Image { rgb, width, height };
-    Ok(Original::Rgb(orientation::turn(image, orientation)))
+    Ok(Original {
+        stored,
+        orientation,
+    })
 }

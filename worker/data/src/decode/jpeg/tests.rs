@@ -25,10 +25,7 @@ fn pixels(jpeg: &[u8], jpeg_draft: u32) -> Result<Vec<u8>, DecodeError> {
         jpeg_draft,
         ..Preprocessing::TORCHVISION
     };
-    Ok(match decode(jpeg, preprocessing)? {
-        Original::Rgb(image) => image.rgb,
-        Original::Planes(planes, ..) => planes.to_rgb(),
-    })
+    Ok(decode(jpeg, preprocessing)?.into_upright().rgb)
 }
 
 #[test]

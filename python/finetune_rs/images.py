@@ -10,6 +10,9 @@ from . import paths
 from .buckets import checked, is_url
 from .errors import DataError, SettingsError
 
+# The number of the EXIF tag.
+_ORIENTATION = 0x0112
+
 
 def is_single(images: Any) -> bool:
     """Returns whether this is one image, as opposed to a collection or a batch of them."""
@@ -99,17 +102,20 @@ def _write_pil(image: Any, stem: Path) -> str:
     if image.mode in ("CMYK", "YCbCr", "HSV"):
         image = image.convert("RGB")
     image.load()  # This rotates a TIFF image, and removes its orientation.
-    exif, orientation = image.getexif(), 0x0112
-    if image.mode in ("RGB", "L") and exif.get(orientation, 1) == 1 and "transparency" not in image.info:
-        return _write_ppm(image.tobytes(), image.width, image.height, stem)
-    # These formats are slower, but keep the orientation, the transparency and the bit depth.
+    exif = image.getexif()
+    if image.mode in ("RGB", "L") and "transparency" not in image.info:
+        orientation = exif[_ORIENTATION] if exif.get(_ORIENTATION) in range(9) else 1
+        return _write_ppm(image.tobytes(), image.width, image.height, stem, orientation)
+    # These formats are slower, but keep the transparency and the bit depth.
     path = f"{stem}.tiff" if image.mode in ("I", "F") else f"{stem}.png"
     image.save(path, exif=exif, compress_level=0)
     return path
 
 
-def _write_ppm(pixels: bytes, width: int, height: int, stem: Path) -> str:
+def _write_ppm(pixels: bytes, width: int, height: int, stem: Path, orientation: int = 1) -> str:
     magic = b"P5" if len(pixels) == width * height else b"P6"
     path = stem.with_suffix(".ppm")
-    path.write_bytes(b"%b %d %d 255\n%b" % (magic, width, height, pixels))
+    with path.open("wb") as file:
+        file.write(b'%b\n# tiff:Orientation="%d"\n%d %d 255\n' % (magic, orientation, width, height))
+        file.write(pixels)
     return str(path)

@@ -54,7 +54,12 @@ fn by_image(
             let exif = decoder.exif_metadata().ok().flatten();
             let xmp = decoder.xmp_metadata().ok().flatten();
             let in_png = || (format == ImageFormat::Png).then(|| orientation::png_exif(bytes))?;
-            orientation::wanted(exif.as_deref().or_else(in_png), xmp.as_deref())
+            let in_pnm =
+                || (format == ImageFormat::Pnm).then(|| orientation::pnm_comment(bytes))?;
+            orientation::wanted(
+                exif.as_deref().or_else(in_png),
+                xmp.as_deref().or_else(in_pnm),
+            )
         }
     };
     let image = DynamicImage::from_decoder(decoder).map_err(|error| refused(&error))?;

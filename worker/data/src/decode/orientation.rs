@@ -35,6 +35,12 @@ pub(super) fn png_exif(png: &[u8]) -> Option<&[u8]> {
     }
 }
 
+/// Returns the comment on the second line of a PPM or PGM file. The Python client puts an image's orientation there.
+pub(super) fn pnm_comment(pnm: &[u8]) -> Option<&[u8]> {
+    let comment = pnm.get(2..)?.strip_prefix(b"\n#")?;
+    comment.split(|byte| *byte == b'\n').next()
+}
+
 /// Returns the value of the first `tiff:Orientation` attribute or element.
 fn in_xmp(xmp: &[u8]) -> Option<Orientation> {
     const NAME: &[u8] = b"tiff:Orientation";

@@ -162,6 +162,13 @@ impl Cache {
         self.shared.transform
     }
 
+    /// Returns the pixels of `sample` at the cache's size, if it has them.
+    pub fn cached(&self, sample: u32) -> Option<Vec<u8>> {
+        let (_, mut pixels) = self.shared.get(sample)?;
+        pixels.truncate(self.transform().preprocessing.bytes_at(self.size()));
+        Some(pixels)
+    }
+
     /// Returns whether a batch has found that `sample` cannot be decoded.
     pub fn is_bad(&self, sample: u32) -> bool {
         self.shared.bad().contains(&sample)

@@ -5,7 +5,7 @@ use kernels::resize::{AxisFilter, resize};
 use models::ImageSize;
 use models::preprocessing::{Preprocessing, Resize};
 
-use crate::decode::{self, DecodeError, decode_bytes, padded};
+use crate::decode::{DecodeError, Unresized, padded};
 use crate::{Augmentation, Transform};
 
 /// The number of images that [`inputs`] should show.
@@ -46,7 +46,8 @@ pub fn whole(
     frame: ImageSize,
     max_bytes: usize,
 ) -> Option<Vec<u8>> {
-    let original = decode::size(file, preprocessing).ok()?;
+    let image = Unresized::decode(file, preprocessing).ok()?;
+    let original = image.size();
     let longer_side = original.height.max(original.width);
     let mut size = original.within(frame.map(|side| side.min(longer_side)));
     let preprocessing = Preprocessing {
@@ -54,7 +55,7 @@ pub fn whole(
         ..preprocessing
     };
     loop {
-        let pixels = decode_bytes(file, Transform::plain(preprocessing.at(size))).ok()?;
+        let pixels = image.resized(Transform::plain(preprocessing.at(size)));
         let mut jpeg = Vec::new();
         let encoder = Encoder::new(&mut jpeg, QUALITY);
         encoder
@@ -116,13 +117,14 @@ fn row(
     cell: ImageSize,
 ) -> Result<[Vec<u8>; 4], DecodeError> {
     let (preprocessing, size) = (transform.preprocessing, transform.size());
-    let fitted = decode::size(file, preprocessing)?.within(cell);
+    let image = Unresized::decode(file, preprocessing)?;
+    let fitted = image.size().within(cell);
     let whole = Preprocessing {
         resize: Resize::Squash,
         ..preprocessing.at(fitted)
     };
-    let original = decode_bytes(file, Transform::plain(whole))?;
-    let copies = decode_bytes(file, transform)?;
+    let original = image.resized(Transform::plain(whole));
+    let copies = image.resized(transform);
     let (plain, larger) = copies.split_at(preprocessing.bytes_at(size));
     let augmented = |epoch| {
         let source = if larger.is_empty() { plain } else { larger };
@@ -146,6 +148,7 @@ mod tests {
     use settings::augment::Augment;
 
     use super::*;
+    use crate::decode::{self, decode_bytes};
 
     #[test]
     fn a_picture_is_as_sharp_as_its_file_unless_that_takes_too_many_bytes() {

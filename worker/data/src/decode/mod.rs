@@ -129,8 +129,25 @@ pub fn decode_file(file: &ImageFile, transform: Transform) -> Result<Vec<u8>, De
 
 /// Like [`decode_file`], for a file that is already in memory.
 pub fn decode_bytes(bytes: &[u8], transform: Transform) -> Result<Vec<u8>, DecodeError> {
-    let layers = original(bytes, transform.preprocessing)?.0;
-    Ok(resized(&layers, transform))
+    Ok(Unresized::decode(bytes, transform.preprocessing)?.resized(transform))
+}
+
+/// The layers of a decoded image, from which several sizes can be made.
+pub(crate) struct Unresized(Vec<Original>);
+
+impl Unresized {
+    pub(crate) fn decode(bytes: &[u8], preprocessing: Preprocessing) -> Result<Self, DecodeError> {
+        Ok(Self(original(bytes, preprocessing)?.0))
+    }
+
+    pub(crate) fn size(&self) -> ImageSize {
+        self.0[0].size()
+    }
+
+    /// Applies the sizes and the resizing of `transform`, and none of its other settings.
+    pub(crate) fn resized(&self, transform: Transform) -> Vec<u8> {
+        resized(&self.0, transform)
+    }
 }
 
 /// Like [`decode_bytes`], but also returns what is compared with the profile of a model's training images.
@@ -143,17 +160,34 @@ pub fn decode_and_observe(
     let pixels = resized(&layers, transform);
     let observation = match raster {
         Some(raster) => Observation::of_raster(file, &raster, &pixels, preprocessing),
-        None => {
-            let is_deep = measurements::has_deep_samples(file);
-            Observation::of_photograph(Photograph { file, is_deep }, &pixels, preprocessing)
-        }
+        None => observe_photograph(file, &pixels, preprocessing),
     };
     Ok((pixels, observation))
 }
 
-/// Returns the size that an image file has before it is resized.
+/// Returns the observation of [`decode_and_observe`]. A photograph needs no decoding if its `pixels` are known.
+pub fn observe(
+    file: &[u8],
+    pixels: Option<Vec<u8>>,
+    preprocessing: Preprocessing,
+) -> Result<Observation, DecodeError> {
+    match pixels.filter(|_| is_read_as_photograph(file, preprocessing)) {
+        Some(pixels) => Ok(observe_photograph(file, &pixels, &preprocessing)),
+        None => Ok(decode_and_observe(file, Transform::plain(preprocessing))?.1),
+    }
+}
+
+fn observe_photograph(file: &[u8], pixels: &[u8], preprocessing: &Preprocessing) -> Observation {
+    let is_deep = measurements::has_deep_samples(file);
+    Observation::of_photograph(Photograph { file, is_deep }, pixels, preprocessing)
+}
+
+/// Returns the size that an image file has before it is resized. The header of a JPEG suffices for that.
 pub(crate) fn size(bytes: &[u8], preprocessing: Preprocessing) -> Result<ImageSize, DecodeError> {
-    Ok(original(bytes, preprocessing)?.0[0].size())
+    match bytes.starts_with(&jpeg::START_OF_IMAGE) && preprocessing.jpeg_draft == 0 {
+        true => jpeg::size(bytes, preprocessing),
+        false => Ok(Unresized::decode(bytes, preprocessing)?.size()),
+    }
 }
 
 fn resized(layers: &[Original], transform: Transform) -> Vec<u8> {
@@ -178,15 +212,7 @@ fn original(
     bytes: &[u8],
     preprocessing: Preprocessing,
 ) -> Result<(Vec<Original>, Option<Raster>), DecodeError> {
-    // A DICOM file may be a TIFF file too.
-    let is_tiff = bytes.starts_with(b"II*\0") || bytes.starts_with(b"MM\0*");
-    let is_photograph =
-        is_tiff || raster::Format::of(bytes).is_none_or(raster::Format::holds_photographs);
-    let has_rows_as_pages = || {
-        preprocessing.declarations.has_masks()
-            && raster::tiff::Contents::of(bytes).is_ok_and(|tiff| tiff.shape_of_rows().is_some())
-    };
-    if is_photograph && !preprocessing.reads_measurements() && !has_rows_as_pages() {
+    if is_read_as_photograph(bytes, preprocessing) {
         let image = photograph(bytes, preprocessing)?;
         return Ok((vec![image], None));
     }
@@ -203,6 +229,18 @@ fn original(
     };
     check_size(raster.width as usize, raster.height as usize)?;
     Ok((measurements::layers(&raster, &preprocessing)?, Some(raster)))
+}
+
+fn is_read_as_photograph(bytes: &[u8], preprocessing: Preprocessing) -> bool {
+    // A DICOM file may be a TIFF file too.
+    let is_tiff = bytes.starts_with(b"II*\0") || bytes.starts_with(b"MM\0*");
+    let is_photograph =
+        is_tiff || raster::Format::of(bytes).is_none_or(raster::Format::holds_photographs);
+    let has_rows_as_pages = || {
+        preprocessing.declarations.has_masks()
+            && raster::tiff::Contents::of(bytes).is_ok_and(|tiff| tiff.shape_of_rows().is_some())
+    };
+    is_photograph && !preprocessing.reads_measurements() && !has_rows_as_pages()
 }
 
 fn photograph(bytes: &[u8], preprocessing: Preprocessing) -> Result<Original, DecodeError> {

@@ -66,9 +66,12 @@ pub(super) fn to_file(
         (*weight, *bias) = (weight.detach().copy(), bias.detach().copy());
         supervision.unstandardize_head([weight.shallow_clone(), bias.shallow_clone()]);
     }
-    let profile = context
-        .profile
-        .deferred(context.setup, context.link, &context.data.manifest);
+    let profile = context.profile.deferred(
+        context.setup,
+        context.link,
+        &context.data.manifest,
+        context.data.cache.clone(),
+    );
     Ok(LazyFile::new(move || {
         metadata.extend(profile().map(|json| (Profile::METADATA_KEY.to_owned(), json)));
         weights::SafetensorsFile::new(&weights, &metadata).map_err(internal)

@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 use dataset::storage::read_each;
 use protocol::Part;
 use raster::profile::Profile;
-use worker_data::decode::decode_and_observe;
-use worker_data::{DataFile, Manifest, OnDemand, Transform};
+use worker_data::decode::observe;
+use worker_data::{Cache, DataFile, Manifest, OnDemand};
 
 use crate::trainer::data::images::ImageLink;
 use crate::trainer::link::Link;
@@ -33,10 +33,10 @@ impl InputProfile {
         setup: &Setup,
         link: &Link,
         manifest: &Arc<Manifest>,
+        cache: Cache,
     ) -> impl FnOnce() -> Option<String> + use<> {
         let known = Arc::clone(&self.0);
         let manifest = Arc::clone(manifest);
-        let transform = Transform::plain(setup.settings.transform.preprocessing);
         let samples = match known.get() {
             Some(_) => Vec::new(),
             None => sample(&manifest.files),
@@ -49,7 +49,7 @@ impl InputProfile {
         // The agent may be waiting for the upload, and would then not answer a request from it.
         let fetched = link.fetch(&samples);
         move || match fetched {
-            Ok(()) => (known.get_or_init(|| compute(&manifest, &samples, transform))).clone(),
+            Ok(()) => (known.get_or_init(|| compute(&manifest, &samples, &cache))).clone(),
             Err(error) => {
                 tracing::warn!(%error, "cannot profile the training images for these weights");
                 None
@@ -68,10 +68,12 @@ fn sample(files: &[DataFile]) -> Vec<u32> {
     Vec::from_iter((0..count).map(|at| candidates[at * candidates.len() / count].0))
 }
 
-fn compute(manifest: &Manifest, samples: &[u32], transform: Transform) -> Option<String> {
+fn compute(manifest: &Manifest, samples: &[u32], cache: &Cache) -> Option<String> {
     let at_once = if manifest.is_in_bucket() { REQUESTS } else { 1 };
     let read = |samples: &[u32]| read_each(samples, |sample| manifest.read(*sample).ok());
-    let files = samples.chunks(at_once).flat_map(read).flatten();
-    let observations = files.filter_map(|file| Some(decode_and_observe(&file, transform).ok()?.1));
+    let files = samples.iter().zip(samples.chunks(at_once).flat_map(read));
+    let preprocessing = cache.transform().preprocessing;
+    let observations = files
+        .filter_map(|(sample, file)| observe(&file?, cache.cached(*sample), preprocessing).ok());
     Some(Profile::of(&Vec::from_iter(observations))?.to_json())
 }

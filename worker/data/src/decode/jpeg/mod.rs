@@ -7,6 +7,7 @@ mod tests;
 use header::{XMP, metadata};
 use image::metadata::Orientation;
 use kernels::jpeg::{Jpeg, JpegError, JpegPixels};
+use models::ImageSize;
 use models::preprocessing::Preprocessing;
 
 use super::colour::cmyk_to_rgb;
@@ -26,7 +27,8 @@ impl From<JpegError> for DecodeError {
     }
 }
 
-pub(super) fn decode(jpeg: &[u8], preprocessing: Preprocessing) -> Result<Original, DecodeError> {
+/// Reads and checks the header, and finds the orientation to apply.
+fn open(jpeg: &[u8], preprocessing: Preprocessing) -> Result<(Jpeg<'_>, Orientation), DecodeError> {
     // libjpeg would fill a truncated image with grey. Like Pillow, reject a file without an end-of-image
     // marker, and ignore any bytes after the marker.
     let scans = header::scans(jpeg).ok_or(DecodeError::Truncated)?;
@@ -40,6 +42,21 @@ pub(super) fn decode(jpeg: &[u8], preprocessing: Preprocessing) -> Result<Origin
         ExifOrientation::Ignore => Orientation::NoTransforms,
         ExifOrientation::Apply => orientation::wanted(metadata(jpeg, EXIF), metadata(jpeg, XMP)),
     };
+    Ok((opened, orientation))
+}
+
+/// Returns the full size of the upright image.
+pub(super) fn size(jpeg: &[u8], preprocessing: Preprocessing) -> Result<ImageSize, DecodeError> {
+    let (opened, orientation) = open(jpeg, preprocessing)?;
+    let (width, height) = opened.size();
+    Ok(orientation::upright(
+        ImageSize::new(height, width),
+        orientation,
+    ))
+}
+
+pub(super) fn decode(jpeg: &[u8], preprocessing: Preprocessing) -> Result<Original, DecodeError> {
+    let (opened, orientation) = open(jpeg, preprocessing)?;
     let (pixels, (width, height)) = opened.decode(preprocessing.jpeg_draft)?;
     let of_rgb = |rgb| Stored::Rgb(Image { rgb, width, height });
     let stored = match pixels {

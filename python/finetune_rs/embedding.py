@@ -1,4 +1,4 @@
-"""Computes embeddings with `coordinator embed`."""
+"""Computes embeddings with `coordinator embed`, or joins those of a worker that is kept."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from . import forks, inputs
+from .errors import DataError
 from .keywords import ModelEmbedOptions
+from .predictor import Features
 from .process import Command
 from .programs import StrPath, switches
 from .signatures import with_keywords
@@ -46,3 +48,22 @@ def features(
             warnings.warn(command.notes, stacklevel=3)
         with array.with_suffix(".csv").open(encoding="utf-8", newline="") as file:
             return numpy.load(array), [row["path"] for row in csv.DictReader(file)]
+
+
+def stacked(results: Sequence[Any]) -> tuple[NDArray[Any], list[str]]:
+    """Returns the rows and the paths of the readable images among a worker's `results`."""
+    import numpy
+
+    rows, names, skipped = [], [], []
+    for number, result in enumerate(results):
+        name = result.path or f"image {number}"
+        if isinstance(result, Features):
+            rows.append(numpy.frombuffer(result.row, "<f4"))
+            names.append(name)
+        else:
+            skipped.append(f"skipped {name}: {result.error}")
+    if not rows:
+        raise DataError("no image can be read")
+    if skipped:
+        warnings.warn("\n".join(skipped), stacklevel=3)
+    return numpy.stack(rows), names

@@ -1,5 +1,6 @@
-"""Keeps a `worker predict` process, which holds the model between calls."""
+"""Keeps a `worker predict` or `worker embed` process, which holds the model between calls."""
 
+import base64
 import contextlib
 import itertools
 import json
@@ -72,6 +73,14 @@ class RegressionPrediction(_Result):
 
 
 @dataclass(frozen=True)
+class Features(_Result):
+    """The embedding of one image, as little-endian float32."""
+
+    row: bytes
+    path: str | None
+
+
+@dataclass(frozen=True)
 class UnreadableImage:
     """With `allow_unreadable`, this takes the place of the prediction for an image that cannot be read."""
 
@@ -92,7 +101,9 @@ def prediction(
         cause = f"image {number} ({path or 'in memory'}): {answer['error']}"
         raise DataError(f"{cause}; pass allow_unreadable=True to go on without it")
     result: _Result
-    if "labels" in answer:
+    if "row" in answer:
+        result = Features(base64.b64decode(answer["row"]), path)
+    elif "labels" in answer:
         probabilities = {read(name): probability for name, probability in answer["probabilities"].items()}
         result = MultiLabelPrediction(list(map(read, answer["labels"])), probabilities, path=path)
     elif "values" in answer:
@@ -132,7 +143,7 @@ class Predictor:
             (their_requests, self._requests), (self._answers, their_answers) = _pipe(), _pipe()
             with their_requests, their_answers:
                 self._process = subprocess.Popen(
-                    [program, "predict", *arguments],
+                    [program, *arguments],
                     stdin=their_requests,
                     stdout=their_answers,
                     stderr=self._log,

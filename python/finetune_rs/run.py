@@ -7,7 +7,7 @@ import json
 import os
 import re
 import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, overload
 
@@ -49,6 +49,12 @@ INPUTS = ".inputs"
 _COMMAND_OPTIONS = ("path_column", "workers", "worker_binary")
 
 
+def _needs_command(images: Any, options: Mapping[str, Any]) -> bool:
+    """Returns whether only the coordinator can list these images or obey these options, and no worker that is kept."""
+    has_options = any(options.get(key) is not None for key in _COMMAND_OPTIONS)
+    return has_options or inputs.is_data_set(images) or bool(inputs.urls_of(images))
+
+
 class Run:
     """A run in a directory, from Python or from the command line. `"latest"` is the newest run in `runs/`.
 
@@ -67,8 +73,8 @@ class Run:
         if not (self._records() / "config.toml").is_file():
             raise FinetuneError(f"{self.path} is not a run directory: it has no config.toml")
         self._module: Module | None = None
-        self._predictor: Predictor | None = None
-        self._loaded: object = None
+        # The worker of each command, and what it has loaded.
+        self._workers: dict[str, tuple[Predictor, object]] = {}
         self._lock = forks.ProcessLock()
 
     @property
@@ -222,7 +228,11 @@ class Run:
         self, images: Any, output: StrPath | None = None, **options: Unpack[EmbedOptions]
     ) -> tuple[NDArray[Any], list[str]]:
         """Returns the pooled features of a data set or of images, and the path of each row. See `coordinator embed`."""
-        return embedding.features([str(self.path)], images, output, options, self._takes_arrays())
+        images = read(inputs.with_names(images))
+        given = {key for key, value in options.items() if value is not None}
+        if output is not None or given - {"device", "allow_unreadable"} or _needs_command(images, options):
+            return embedding.features([str(self.path)], images, output, options, self._takes_arrays())
+        return embedding.stacked(self._ask_worker("embed", [images] if is_single(images) else images, dict(options)))
 
     def torch_model(self, module: Module | None = None) -> Module:
         """Returns the best model in eval mode. It takes normalized images.
@@ -234,10 +244,10 @@ class Run:
         return models.load(self._weights(), self._module if module is None else module)
 
     def close(self) -> None:
-        """Ends the process that `predict` keeps, which frees its memory. The run remains usable."""
+        """Ends the processes that `predict` and `embed` keep, which frees their memory. The run remains usable."""
         with self._lock.current():
-            if self._predictor is not None:
-                self._predictor.close()
+            for worker, _ in self._workers.values():
+                worker.close()
 
     def _records(self) -> Path:
         return buckets.download(self.url, "records") if self.url else self.path
@@ -266,31 +276,37 @@ class Run:
         return inputs.with_data_files(settings, parent / INPUTS, usage)
 
     def _predict(self, images: Any, options: dict[str, Any]) -> Any:
-        is_data_set = inputs.is_data_set(images)
-        if is_data_set or inputs.urls_of(images) or any(options.get(key) is not None for key in _COMMAND_OPTIONS):
+        is_one = is_single(images) and not inputs.is_data_set(images)
+        if _needs_command(images, options):
             predictions = self._predict_with_command(images, options)
-            return predictions[0] if is_single(images) and not is_data_set else predictions
-        weights, is_one = self._weights(), is_single(images)
+        else:
+            predictions = self._ask_worker("predict", [images] if is_one else images, options)
+        return predictions[0] if is_one else predictions
+
+    def _ask_worker(self, command: str, images: Iterable[Any], options: dict[str, Any]) -> list[object]:
+        weights = self._weights()
         ensemble, key = weights.with_name("ensemble.safetensors"), "validation_loss"
         # An ensemble counts only as long as it contains the best weights.
-        if ensemble.is_file() and models.metadata(ensemble).get(key) == models.metadata(weights).get(key):
+        has_ensemble = command == "predict" and ensemble.is_file()
+        if has_ensemble and models.metadata(ensemble).get(key) == models.metadata(weights).get(key):
             weights = ensemble
         allow_unreadable = bool(options.pop("allow_unreadable", False))
-        arguments = switches({"weights": weights, "threads": len(os.sched_getaffinity(0)), **options})
+        arguments = [command, *switches({"weights": weights, "threads": len(os.sched_getaffinity(0)), **options})]
         status = weights.stat()
         # A copy can keep the inode and the time of modification, but not the time of the last change.
         wanted = (arguments, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
         with self._lock.current():
-            if self._predictor is None or self._loaded != wanted or not self._predictor.is_running():
-                self.close()
+            worker, loaded = self._workers.get(command, (None, None))
+            if worker is None or loaded != wanted or not worker.is_running():
+                if worker is not None:
+                    worker.close()
                 # The credentials beside a local run are not meant for it, and a script around the worker may need them.
                 environment = programs.environment()
                 if self.url:
                     environment = buckets.without_credentials(environment)
-                self._predictor, self._loaded = Predictor(arguments, environment, self._takes_arrays()), wanted
-            batch = [images] if is_one else images
-            predictions = self._predictor.predict(batch, allow_unreadable, labels.reader(self.path))
-        return predictions[0] if is_one else predictions
+                worker = Predictor(arguments, environment, self._takes_arrays())
+                self._workers[command] = worker, wanted
+            return worker.predict(images, allow_unreadable, labels.reader(self.path))
 
     def _predict_with_command(self, images: Any, options: Mapping[str, Any]) -> list[object]:
         allow_unreadable = bool(options.get("allow_unreadable"))

@@ -32,7 +32,7 @@ def test_every_call_reports_its_own_doubtful_images():
         assert "stack" in run.predict(slices(3)).warnings[0]
         assert "stack" in str(caught[-1].message)
         assert run.predict([sound + 1024], workers=1)[0].warning_records[0].kind == "input_values"
-        with pytest.warns(UserWarning, match="unexpected values in 1 of 2 images"):
+        with pytest.warns(ft.ResultWarning, match=r"^image 1 .*\(1 of 2 images\)"):
             run.embed([sound, sound + 1024])
 
 

@@ -89,6 +89,21 @@ def test_an_unreadable_image_can_keep_its_place(run, photo):
         assert run.embed("folder", allow_unreadable=True)[1] == [str(paths[0]), str(paths[2])]
 
 
+def test_embed_keeps_its_worker_and_agrees_with_the_command(run, photo, tmp_path):
+    broken = tmp_path / "broken.jpg"
+    broken.write_bytes(b"no image")
+    expected, paths = run.embed([photo], workers=1)
+    np.testing.assert_allclose(run.embed(photo)[0], expected, atol=1e-5)
+    worker, _ = run._workers["embed"]
+    run.predict(photo)
+    with pytest.warns(UserWarning, match="skipped .*broken.jpg"):
+        features, names = run.embed([broken, photo, Image.open(photo)], allow_unreadable=True)
+    np.testing.assert_allclose(features, expected.repeat(2, 0), atol=1e-5)
+    assert names == [*paths, "image 2"] and run._workers["embed"][0] is worker
+    run.close()
+    assert not worker.is_running()
+
+
 def test_pil_images_keep_orientation_transparency_and_bit_depth(photos, photo):
     image, exif = Image.open(photo), Image.Exif()
     exif[0x0112] = 6

@@ -18,7 +18,7 @@ FORK = """
 import os, signal, sys, threading, finetune_rs as ft
 run, image = ft.Run(sys.argv[1]), open(sys.argv[2], "rb").read()
 expected, answers, inside, forked = run.predict(image), [], threading.Event(), threading.Event()
-worker = run._predictor._process.pid
+worker = run._workers['predict'][0]._process.pid
 
 def images():
     yield from [image] * 40
@@ -37,7 +37,7 @@ forked.set()
 thread.join()
 assert status == 0
 assert [answer.label for answer in answers] == [expected.label] * 41
-assert run._predictor._process.pid == worker and run._predictor.is_running()
+assert run._workers['predict'][0]._process.pid == worker and run._workers['predict'][0].is_running()
 """
 
 

@@ -472,7 +472,7 @@ assert several == [one], (one, several)
 urls = [one.path, "{STORE.URL}/data/{self.name}/photo.jfif", one.path]
 assert [prediction.path for prediction in run.predict(urls)] == urls
 assert run.predict(urls[1]) == one
-print(open(f"/proc/{{run._predictor._process.pid}}/environ").read())
+print(open(f"/proc/{{run._workers['predict'][0]._process.pid}}/environ").read())
 """
         # The output has the environment of the predictor, and every output is searched for the keys.
         variables = {"PYTHONPATH": str(ROOT / "python")}

@@ -106,7 +106,7 @@ impl Trained {
             transform.preprocessing.input_shape(),
             classes.len(),
             device,
-            0,
+            None,
         );
         model.load(entries)?;
         Ok(Self {

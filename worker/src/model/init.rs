@@ -5,7 +5,8 @@ use tch::{Device, Kind, Tensor};
 
 use super::random::Generator;
 
-pub(super) fn create(spec: &TensorSpec, draws: &mut Generator, device: Device) -> Tensor {
+/// Without `draws`, a tensor that would be random is zero.
+pub(super) fn create(spec: &TensorSpec, draws: Option<&mut Generator>, device: Device) -> Tensor {
     let shape: Vec<i64> = spec.shape.iter().map(|size| *size as i64).collect();
     if spec.role == Role::BatchCounter {
         // Keep the counter on the CPU: no GPU kernel reads it, and each increment would be a kernel launch.
@@ -14,10 +15,11 @@ pub(super) fn create(spec: &TensorSpec, draws: &mut Generator, device: Device) -
     if spec.role == Role::IntegerBuffer {
         return Tensor::zeros(shape, (Kind::Int64, device));
     }
-    let values = match spec.init {
-        Init::Constant(value) => Tensor::full(&shape, value, (Kind::Float, device)),
-        Init::Normal(deviation) => draws.normal(&shape, deviation),
-        Init::Uniform(bound) => draws.uniform(&shape, bound),
+    let values = match (spec.init, draws) {
+        (Init::Constant(value), _) => Tensor::full(&shape, value, (Kind::Float, device)),
+        (Init::Normal(deviation), Some(draws)) => draws.normal(&shape, deviation),
+        (Init::Uniform(bound), Some(draws)) => draws.uniform(&shape, bound),
+        (_, None) => Tensor::zeros(&shape, (Kind::Float, device)),
     };
     let [_, input, height, width] = shape[..] else {
         return values.to_device(device);

@@ -71,24 +71,25 @@ impl Network {
             input.into(),
             classes,
             device,
-            seed,
+            Some(seed),
         )
     }
 
-    /// Like [`new`](Self::new), for a classifier that reads these layers.
+    /// Like [`new`](Self::new), for a classifier that reads these layers. Without a `seed`, no weights are drawn, which
+    /// saves time if all are loaded next.
     pub fn with_readout(
         model: Model,
         readout: Readout,
         input: InputShape,
         classes: usize,
         device: Device,
-        seed: u64,
+        seed: Option<u64>,
     ) -> Self {
         let architecture = model.architecture(input).with_readout(readout, input);
         let (mut state, mut tensors, mut parameters) = (Vec::new(), HashMap::new(), Vec::new());
-        let mut draws = Generator::new(seed);
+        let mut draws = seed.map(Generator::new);
         for spec in architecture.tensors(classes) {
-            let tensor = init::create(&spec, &mut draws, device);
+            let tensor = init::create(&spec, draws.as_mut(), device);
             if spec.role.is_parameter() {
                 parameters.push(Parameter {
                     name: spec.name.clone(),
@@ -174,7 +175,7 @@ impl Network {
     pub fn new_like(&self) -> Self {
         let [_, bias] = self.head();
         let (classes, device) = (bias.numel(), bias.device());
-        Self::with_readout(self.model, self.readout(), self.input, classes, device, 0)
+        Self::with_readout(self.model, self.readout(), self.input, classes, device, Some(0))
             .with_convolution(self.convolution)
     }
 

@@ -64,7 +64,8 @@ fn main() -> Result<(), Box<dyn Error>> {
                     targets: Vec::new(),
                     groups,
                 };
-                let outputs = labelled.second_opinion(&rows_of(&features, &rows))?;
+                let own = rows_of(&features, &rows);
+                let outputs = labelled.second_opinion(&labelled.first_opinion(&own)?)?;
                 by_decreasing(&labelled.doubts(&outputs))
                     .into_iter()
                     .map(|at| rows[at])

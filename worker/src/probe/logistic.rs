@@ -179,25 +179,13 @@ impl<'a> LinearProbe<'a> {
     /// Finds the L2 penalty with the lowest loss on held-out samples. All folds are fitted at once,
     /// and each penalty is warm-started from the previous one's weights.
     pub(crate) fn cross_validate(&self) -> Result<Search, TrainError> {
-        let options = (Kind::Float, self.inputs.device());
-        let folds = Tensor::arange(FOLDS, (Kind::Int64, options.1));
-        let trains = self.samples.folds.unsqueeze(1).ne_tensor(&folds);
-        let shares = trains * self.samples.weights.unsqueeze(1) / self.total;
         let search = |inverse_penalty, start: &Tensor| {
-            let weights = self.solve(start.copy(), &shares, inverse_penalty, EVALUATIONS[0])?;
-            let (loss, accuracy) = self.held_out(&weights)?;
-            Ok::<_, TrainError>(Search {
-                inverse_penalty,
-                loss,
-                accuracy,
-                weights,
-            })
+            self.fit_folds(start.copy(), inverse_penalty, EVALUATIONS[0])
         };
         let is_ridge = matches!(self.samples.elementwise, Some(Elementwise::SquaredError));
         let [strongest, others @ ..] =
             INVERSE_PENALTIES.map(|c| if is_ridge { c * RIDGE } else { c });
-        let zeros = Tensor::zeros([FOLDS, self.classes, self.inputs.size()[1]], options);
-        let mut best = search(strongest, &zeros)?;
+        let mut best = search(strongest, &self.zeros(FOLDS))?;
         for inverse_penalty in others {
             match search(inverse_penalty, &best.weights)? {
                 next if next.loss < best.loss => best = next,
@@ -205,6 +193,36 @@ impl<'a> LinearProbe<'a> {
             }
         }
         Ok(best)
+    }
+
+    /// Cross-validates with the penalty that a search on similar samples has found.
+    pub(crate) fn cross_validate_with(&self, inverse_penalty: f64) -> Result<Search, TrainError> {
+        self.fit_folds(self.zeros(FOLDS), inverse_penalty, EVALUATIONS[1])
+    }
+
+    fn fit_folds(
+        &self,
+        start: Tensor,
+        inverse_penalty: f64,
+        evaluations: usize,
+    ) -> Result<Search, TrainError> {
+        let folds = Tensor::arange(FOLDS, (Kind::Int64, self.inputs.device()));
+        let trains = self.samples.folds.unsqueeze(1).ne_tensor(&folds);
+        let shares = trains * self.samples.weights.unsqueeze(1) / self.total;
+        let weights = self.solve(start, &shares, inverse_penalty, evaluations)?;
+        let (loss, accuracy) = self.held_out(&weights)?;
+        Ok(Search {
+            inverse_penalty,
+            loss,
+            accuracy,
+            weights,
+        })
+    }
+
+    /// Returns the weights from which so many `classifiers` start.
+    fn zeros(&self, classifiers: i64) -> Tensor {
+        let shape = [classifiers, self.classes, self.inputs.size()[1]];
+        Tensor::zeros(shape, (Kind::Float, self.inputs.device()))
     }
 
     /// Returns the out-of-fold loss of `search` if the samples have these other `features`, such as those of their
@@ -245,9 +263,31 @@ impl<'a> LinearProbe<'a> {
     /// for the original features.
     pub(crate) fn fit(&self, search: &Search) -> Result<[Tensor; 2], TrainError> {
         let start = search.weights.mean_dim([0].as_slice(), true, Kind::Float);
+        self.fit_from(start, search.inverse_penalty, EVALUATIONS[1])
+    }
+
+    /// Like [`fit`](Self::fit), for one of several folds of the same data. Only the first searches for the `inverse_penalty`.
+    pub(crate) fn fit_sharing(
+        &self,
+        inverse_penalty: &mut Option<f64>,
+    ) -> Result<[Tensor; 2], TrainError> {
+        if let Some(known) = *inverse_penalty {
+            return self.fit_from(self.zeros(1), known, 2 * EVALUATIONS[1]);
+        }
+        let search = self.cross_validate()?;
+        *inverse_penalty = Some(search.inverse_penalty);
+        self.fit(&search)
+    }
+
+    fn fit_from(
+        &self,
+        start: Tensor,
+        inverse_penalty: f64,
+        evaluations: usize,
+    ) -> Result<[Tensor; 2], TrainError> {
         let shares = self.samples.weights.unsqueeze(1) / self.total;
         let fitted = self
-            .solve(start, &shares, search.inverse_penalty, EVALUATIONS[1])?
+            .solve(start, &shares, inverse_penalty, evaluations)?
             .get(0);
         let features = self.mean.size()[1];
         let weight = fitted.narrow(1, 0, features) / &self.deviation;

@@ -28,15 +28,32 @@ pub struct Labelled {
     pub groups: Vec<u32>,
 }
 
+/// The out-of-fold outputs of a probe that learns from all labels. The further probes on its features take its penalty.
+pub struct FirstOpinion<'a> {
+    features: &'a Tensor,
+    outputs: Tensor,
+    inverse_penalty: f64,
+}
+
 impl Labelled {
-    /// Predicts each image with a probe that has seen neither its group nor the labels that a first probe doubts most.
-    pub fn second_opinion(&self, features: &Tensor) -> Result<Tensor, TrainError> {
+    pub fn first_opinion<'a>(&self, features: &'a Tensor) -> Result<FirstOpinion<'a>, TrainError> {
+        let probe = self.probe(features, &vec![true; self.labels.len()])?;
+        let search = probe.cross_validate()?;
+        Ok(FirstOpinion {
+            features,
+            outputs: self.unstandardized(&probe.out_of_fold(&search)),
+            inverse_penalty: search.inverse_penalty,
+        })
+    }
+
+    /// Predicts each image with a probe that has seen neither its group nor the labels that the `first` doubts most.
+    pub fn second_opinion(&self, first: &FirstOpinion<'_>) -> Result<Tensor, TrainError> {
         let mut teaches = vec![true; self.labels.len()];
-        let suspects = by_decreasing(&self.doubts(&self.out_of_fold(features, &teaches)?));
+        let suspects = by_decreasing(&self.doubts(&first.outputs));
         for at in &suspects[..(DISTRUSTED * suspects.len() as f64) as usize] {
             teaches[*at] = false;
         }
-        self.out_of_fold(features, &teaches)
+        self.out_of_fold(first, &teaches)
     }
 
     /// Returns how strongly the `outputs` contradict each image's label. A value is positive if they dispute it.
@@ -63,7 +80,7 @@ impl Labelled {
     /// Scores all images with probes that learn from a quarter, a half and all of the groups.
     pub(super) fn learning_curve(
         &self,
-        features: &Tensor,
+        first: &FirstOpinion<'_>,
     ) -> Result<Option<LearningCurve>, TrainError> {
         let mut groups = self.groups.clone();
         groups.sort_unstable();
@@ -77,11 +94,11 @@ impl Labelled {
             let teaches = |group: &u32| {
                 ranks[groups.partition_point(|other| other < group)].is_multiple_of(parts)
             };
-            self.out_of_fold(features, &Vec::from_iter(self.groups.iter().map(teaches)))
+            self.out_of_fold(first, &Vec::from_iter(self.groups.iter().map(teaches)))
         };
         let half = with_one_in(2)?;
         let first_doubling = self.difference(&with_one_in(4)?, &half);
-        let last_doubling = self.difference(&half, &with_one_in(1)?);
+        let last_doubling = self.difference(&half, &first.outputs);
         Ok(
             (first_doubling.is_defined() && last_doubling.is_defined()).then_some(LearningCurve {
                 labels: self.labels.len(),
@@ -109,7 +126,26 @@ impl Labelled {
     }
 
     /// Returns the out-of-fold logits or numbers of all images, from probes that learn only where an image `teaches`.
-    fn out_of_fold(&self, features: &Tensor, teaches: &[bool]) -> Result<Tensor, TrainError> {
+    fn out_of_fold(
+        &self,
+        first: &FirstOpinion<'_>,
+        teaches: &[bool],
+    ) -> Result<Tensor, TrainError> {
+        let probe = self.probe(first.features, teaches)?;
+        let search = probe.cross_validate_with(first.inverse_penalty)?;
+        Ok(self.unstandardized(&probe.out_of_fold(&search)))
+    }
+
+    fn unstandardized(&self, outputs: &Tensor) -> Tensor {
+        let [mean, deviation] = self.scale();
+        outputs * deviation + mean
+    }
+
+    fn probe(
+        &self,
+        features: &Tensor,
+        teaches: &[bool],
+    ) -> Result<LinearProbe<'static>, TrainError> {
         let [mean, deviation] = self.scale();
         let targets = match self.objective.has_classes() {
             true => self.classes(),
@@ -124,8 +160,7 @@ impl Labelled {
             &[],
         );
         samples.weights = Tensor::from_slice(teaches).to_kind(Kind::Float);
-        let probe = LinearProbe::new(samples, self.outputs as i64, ALONE)?;
-        Ok(probe.out_of_fold(&probe.cross_validate()?) * deviation + mean)
+        LinearProbe::new(samples, self.outputs as i64, ALONE)
     }
 
     /// Returns the mean and the standard deviation of each regression target, and otherwise 0 and 1.
@@ -194,7 +229,8 @@ mod tests {
         labels[17] = 0;
         for objective in Objective::ALL {
             let images = labelled(objective, 2, labels.clone());
-            let doubts = images.doubts(&images.second_opinion(&features).unwrap());
+            let first = images.first_opinion(&features).unwrap();
+            let doubts = images.doubts(&images.second_opinion(&first).unwrap());
             let order = by_decreasing(&doubts);
             assert!(
                 order[0] == 17 && doubts[17] > 0.0 && doubts[order[1]] < 0.0,
@@ -214,7 +250,7 @@ mod tests {
                 (0..120).map(|at| at % classes).collect(),
             );
             images
-                .learning_curve(&features)
+                .learning_curve(&images.first_opinion(&features).unwrap())
                 .unwrap()
                 .unwrap()
                 .last_doubling

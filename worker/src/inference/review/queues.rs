@@ -53,13 +53,15 @@ impl Evidence<'_> {
     pub(super) fn queues(&self, count: usize) -> Result<Queues> {
         let labelled = self.labelled(&self.pooled);
         let own = rows_of(&self.extracted.features, &self.pooled);
-        let mut outputs = labelled.second_opinion(&own)?;
+        let first = labelled.first_opinion(&own)?;
+        let mut outputs = labelled.second_opinion(&first)?;
         let curve = match &self.pretrained {
-            PretrainedFeatures::Own => labelled.learning_curve(&own)?,
+            PretrainedFeatures::Own => labelled.learning_curve(&first)?,
             PretrainedFeatures::Other(features) => {
                 // A fine-tuned backbone knows the domain better, but has also learned some of the wrong labels.
-                outputs = (outputs + labelled.second_opinion(features)?) / 2.0;
-                labelled.learning_curve(features)?
+                let first = labelled.first_opinion(features)?;
+                outputs = (outputs + labelled.second_opinion(&first)?) / 2.0;
+                labelled.learning_curve(&first)?
             }
             PretrainedFeatures::Unavailable => None,
         };

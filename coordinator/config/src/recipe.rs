@@ -95,6 +95,10 @@ fn default(config: &mut RunConfig) {
     } else {
         BatchNorm::Frozen
     };
+    // On a CPU, MobileNetV3 and EfficientNet train over twice as fast with the fused kernels as with libtorch's in bf16.
+    if training.model.has_batch_norm() && !training.model.is_resnet() {
+        training.convolution = Convolution::Fused;
+    }
     if config.layout.objective().has_classes() {
         training.label_smoothing = 0.1;
     }
@@ -172,6 +176,10 @@ fn probe(config: &mut RunConfig) {
     freeze(config, usize::MAX);
     config.training.head = Head::Probe;
     config.training.batch_norm = BatchNorm::Frozen;
+    // A CPU then folds BatchNorm into fp32 convolutions. In bf16, it would compute in batches of four.
+    if config.training.model.has_batch_norm() {
+        config.training.convolution = Convolution::Fused;
+    }
     config.global_batch = batch::SMALLEST;
     config.epochs = 1;
 }

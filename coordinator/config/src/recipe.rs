@@ -90,11 +90,11 @@ fn default(config: &mut RunConfig) {
     let training = &mut config.training;
     training.head = Head::Soft;
     // In a short run, the running statistics lag behind the weights, which harms the other families far more than a ResNet.
-    training.batch_norm = if training.model.is_resnet() {
-        BatchNorm::Ghost
+    if training.model.is_resnet() {
+        (training.batch_norm, training.precise_batch_norm) = (BatchNorm::Ghost, 256);
     } else {
-        BatchNorm::Frozen
-    };
+        training.batch_norm = BatchNorm::Frozen;
+    }
     // On a CPU, MobileNetV3 and EfficientNet train over twice as fast with the fused kernels as with libtorch's in bf16.
     if training.model.has_batch_norm() && !training.model.is_resnet() {
         training.convolution = Convolution::Fused;

@@ -107,6 +107,9 @@ class Settings(TypedDict, total=False):
     candidates: int | None
     """Number of models that --recipe auto trains and compares. Command-line default: by the trials and --effort, and
     more for idle workers."""
+    timm_compatible: bool | None
+    """Train only models that timm loads. --recipe auto then leaves out the multilayer head, which also has no heat maps
+    and no HTML export. Command-line default: `false`."""
     teacher: StrPath | None
     """Knowledge distillation: a finished run whose model or ensemble teaches this smaller one. Command-line default:
     none."""
@@ -220,7 +223,7 @@ class Settings(TypedDict, total=False):
     """The statistics that BatchNorm uses in training. Command-line default: `ghost`; `per-rank` with random weights."""
     precise_batch_norm: int | None
     """Precise BN: before each validation, recompute BatchNorm's statistics from up to N training images, as
-    torch.optim.swa_utils.update_bn; 0 disables it. Command-line default: `0`."""
+    torch.optim.swa_utils.update_bn; 0 disables it. Command-line default: `256`; `0` with random weights."""
     convolution: Literal["auto", "direct", "fused"] | None
     """The algorithms for convolutions and for inference in fp32 on a CPU. Command-line default: `auto`."""
     gradient_compression: Literal["none", "bf16"] | None

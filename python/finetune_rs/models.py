@@ -63,7 +63,10 @@ def load(weights: Path, module: Module | None) -> Module:
         return restore.load(weights, module)
     if metadata(weights).get("head") == "multilayer":
         card = weights.with_name("model-card.md")
-        raise ExportError(f"timm's models have no multilayer head; {card} has the lines that load it beside timm")
+        raise ExportError(
+            f"timm's models have no multilayer head: train with timm_compatible=True, or see {card} for the lines"
+            " that load it beside timm"
+        )
     if module is not None:
         raise ExportError(f"the run in {weights.parent} trained a built-in model; call torch_model() without a module")
     file = weights.with_name("config.json")

@@ -3,8 +3,8 @@
 
 use coordinator_core::scaling::{Exchange, ExchangeConstraints};
 use coordinator_core::search::{
-    Augmentations, Choice, Constraints, Effort, FineTuning, LARGE_DATA, MAX_EPOCHS, PAPER_RECIPES,
-    PaperRecipe,
+    Augmentations, Choice, Constraints, Effort, FineTuning, LARGE_DATA, MAX_EPOCHS, Multilayer,
+    PAPER_RECIPES, PaperRecipe,
 };
 use declaration::Settings;
 use models::Model;
@@ -123,8 +123,8 @@ pub(super) fn load(
             .map(|()| backbones(&asked, effort, facts.images))?,
     };
     // The multilayer head is one candidate among others, which get the recipe's heads.
-    let tries_multilayer = asked.has_multilayer_head();
-    if tries_multilayer {
+    let asks_for_multilayer = asked.has_multilayer_head();
+    if asks_for_multilayer {
         load(as_probe(&asked, models[0]))?;
         asked.training.head = None;
     }
@@ -138,15 +138,19 @@ pub(super) fn load(
         load(asked)
     };
     let mut loaded = load_candidates(asked.clone(), &models, RECIPE_AUTO, longest)?;
-    let suits_probe =
-        load(as_probe(&asked, loaded.config.training.model)).is_ok() && suit_probe(&facts.weights);
-    let constraints = constraints(&asked, &loaded.config, effort, suits_probe);
+    let mut probe = as_probe(&asked, loaded.config.training.model);
+    let suits_probe = load(probe.clone()).is_ok() && suit_probe(&facts.weights);
+    let mut constraints = constraints(&asked, &loaded.config, effort, suits_probe);
+    // A limit rules out a multilayer head, because it is checked before the trials for the size of an ordinary one.
+    let is_allowed = probe.training.head.replace(Head::Multilayer).is_none() && !asked.has_limits();
+    if asks_for_multilayer {
+        constraints.multilayer = Multilayer::Always;
+    } else if is_allowed && constraints.may_probe && load(probe).is_ok() {
+        constraints.multilayer = Multilayer::IfCheap;
+    }
     if let Some(selection) = &mut loaded.config.selection {
-        selection.constraints = Some(Constraints {
-            tries_multilayer,
-            ..constraints
-        });
-        if tries_multilayer {
+        selection.constraints = Some(constraints);
+        if asks_for_multilayer {
             selection.asked.training.head = Some(Head::Multilayer);
         }
     }
@@ -216,6 +220,7 @@ fn constraints(
     let has_crops =
         own.augment.is_some() || own.crop_scale.is_some() || own.affine_degrees.is_some();
     Constraints {
+        chooses_only_model: false,
         effort,
         image_size: has_size.then_some(config.preprocessing.image_size),
         tunes_resize: asked.preprocessing.resize.is_none() && config.preprocessing.jpeg_draft == 0,
@@ -223,7 +228,7 @@ fn constraints(
         min_epochs: (1..config.epochs).find(is_enough).unwrap_or(config.epochs),
         may_probe: may_probe || only_probes,
         may_fine_tune: !only_probes,
-        tries_multilayer: false,
+        multilayer: Multilayer::Never,
         candidates: config.candidates,
         // `--ensemble` is not among the stored settings, so `JobRequest::run_spec` sets this.
         wants_ensemble: false,
@@ -274,6 +279,7 @@ pub(super) fn apply(choice: &Choice, asked: &mut Asked, origins: &mut Origins) {
         );
     } else {
         chosen.training.freeze = Some(recipe::stages(model));
+        chosen.training.head = choice.is_multilayer.then_some(Head::Multilayer);
     }
     chosen.training.model = Some(model.into());
     chosen.preprocessing.image_size = Some(choice.image_size);

@@ -90,7 +90,7 @@ pub(super) fn why_idle(config: &RunConfig, key: &str) -> Option<Idle> {
         ));
     }
     let search = config.selection.as_ref().and_then(|open| open.constraints);
-    if key == key::REFIT && search.is_some_and(|open| open.may_probe || open.tries_multilayer) {
+    if key == key::REFIT && search.is_some_and(|open| open.may_probe) {
         return None;
     }
     if let Some((_, other, needed)) = need

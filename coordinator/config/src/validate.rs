@@ -103,7 +103,8 @@ impl RunConfig {
             "head multilayer needs the blocks of a built-in model: name one with --model, or use --head probe");
         rule!(broken, [key::HEAD, key::FREEZE, key::EPOCHS], is_frozen && self.epochs == 1 =>
             "head multilayer is fitted to a frozen backbone in one epoch, and cannot be trained further: use \
-             --recipe probe without --freeze and --epochs, or fine-tune with another --head");
+             --recipe probe without --freeze and --epochs, or fine-tune with another --head. --timm-compatible keeps \
+             --recipe auto from choosing it");
         rule!(broken, [key::HEAD, key::LR_FINDER], !self.lr_finder =>
             "head multilayer has no learning rate: leave out lr-finder");
         rule!(broken, [key::HEAD, key::PRECISION], self.precision == Precision::Fp32 =>
@@ -117,7 +118,8 @@ impl RunConfig {
         }
         let training = &self.training;
         rule!(broken, [key::TIMM_COMPATIBLE, key::HEAD], training.head != Head::Multilayer =>
-            "timm cannot load head multilayer: use --head probe, or leave out timm-compatible");
+            "timm cannot load head multilayer: use --head probe, or --recipe auto without --head and --config, or leave \
+             out timm-compatible");
         rule!(broken, [key::TIMM_COMPATIBLE, key::MODEL], training.model.graph().is_none() =>
             "timm-compatible needs a built-in model, not the exported model {}: name one with --model, or leave \
              out timm-compatible", training.model.title());

@@ -160,7 +160,7 @@ display_as_word!(Streaming, Device, Precision, LogFormat);
 pub enum Preset {
     /// Fine-tune all layers of one model, with layer-wise learning rates and early stopping
     Default,
-    /// Try several models, and keep the best. It chooses the backbone, the image size, a linear probe or fine-tuning,
+    /// Try several models, and keep the best. It chooses the backbone, the image size, a linear head or fine-tuning,
     /// and the hyperparameters, by trials and by comparing finished models. Whatever you set stays as you set it
     Auto,
     /// Train only a linear classifier (fastest). This linear probe of the frozen backbone has a cross-validated L2 penalty

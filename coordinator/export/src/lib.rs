@@ -39,6 +39,10 @@ pub enum ExportError {
     #[error("cannot be exported as HTML: the page does not implement {layer}; use --format onnx")]
     UnsupportedInHtml { layer: String },
     #[error(
+        "cannot be exported as HTML: the page does not implement a multilayer head; use --format onnx, or train with --timm-compatible"
+    )]
+    MultilayerInHtml,
+    #[error(
         "cannot be exported as HTML: a browser does not read the bands and the intensity range of its files; use --format onnx"
     )]
     MeasurementsInHtml,

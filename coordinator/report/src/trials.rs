@@ -72,14 +72,6 @@ pub fn overview(overview: &Overview) -> String {
     format!("plan: {task}; about {}", duration(overview.seconds.round()))
 }
 
-/// Names `--head multilayer`, if it would save minutes.
-pub fn multilayer_hint(overview: &Overview) -> Option<String> {
-    let time = duration(overview.multilayer_seconds?.round());
-    Some(format!(
-        "hint: --head multilayer would take about {time}, but timm cannot load that head"
-    ))
-}
-
 /// Describes a choice, such as `a linear probe of convnext_tiny at 224 px`.
 pub fn choice(choice: &Choice) -> String {
     let Some(tuning) = choice.fine_tuning else {

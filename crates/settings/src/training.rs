@@ -184,8 +184,8 @@ pub struct Training {
 
     /// Precise BN: before each validation, recompute BatchNorm's statistics from up to N training images, as
     /// torch.optim.swa_utils.update_bn; 0 disables it. They are validated and saved in place of the running statistics,
-    /// which lag behind the weights in a short run. Training itself does not change. N is at least 32, and --recipe auto
-    /// uses 256. With a fitted head, it starts after 30 steps
+    /// which lag behind the weights in a short run. Training itself does not change. N is at least 32.
+    /// With a fitted head, it starts after 30 steps
     #[arg(long, value_name = "N", default_value = "0", value_parser = precise_images)]
     #[setting(is_of_steps, is_shared)]
     pub precise_batch_norm: u32,
@@ -316,7 +316,7 @@ pub enum Head {
     /// A linear probe with a cross-validated L2 penalty. It counts as epoch 1 and is validated like any
     /// epoch, so fine-tuning is kept only if it lowers the validation loss
     Probe,
-    /// A ridge regression on six blocks of a frozen backbone, for --recipe probe and --recipe auto. On CPUs, it
+    /// A ridge regression on six blocks of a frozen backbone, which --recipe auto tries unasked. On CPUs, it
     /// often replaces fine-tuning, in far less time. timm cannot load this head
     Multilayer,
 }

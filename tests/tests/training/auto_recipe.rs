@@ -184,6 +184,22 @@ fn a_run_whose_probe_wins_equals_one_that_trains_only_that_probe_despite_kills()
 }
 
 #[test]
+fn a_multilayer_head_is_tried_unasked_unless_timm_must_load_the_model() {
+    let folder = Folder::new("tiny");
+    let flags = words("--limit-per-class=10 --workers=2 --freeze=stem,layer1,layer2,layer3,layer4");
+    let has_tried = |ended: &Ended| {
+        (ended.events("trial").iter()).any(|trial| trial["choice"]["multilayer"] == true)
+    };
+    let unasked = folder.start(&flags).finish();
+    unasked.assert_said(0, &["chose a multilayer head", "--timm-compatible"]);
+    let plain = folder
+        .start(&[&flags[..], &["--timm-compatible"]].concat())
+        .finish();
+    plain.assert_said(0, &["chose a linear probe"]);
+    assert_eq!([has_tried(&unasked), has_tried(&plain)], [true, false]);
+}
+
+#[test]
 fn remote_workers_follow_the_run_through_its_trials_and_its_study() {
     let folder = Folder::new("tiny");
     let mut run = folder.start(&[PROBE_WINS, &["--workers=2", "--no-spawn"]].concat());
@@ -263,7 +279,8 @@ fn a_time_limit_too_short_for_fine_tuning_gets_a_probe_of_a_backbone_whose_weigh
 fn a_refit_changes_only_the_saved_head_and_no_figure_uses_it_on_validation_images() {
     let folder = Folder::new("tiny");
     let flags = words(
-        "--limit-per-class=10 --validation-fraction=0.5 --workers=2 --freeze=stem,layer1,layer2,layer3,layer4",
+        "--limit-per-class=10 --validation-fraction=0.5 --workers=2 --freeze=stem,layer1,layer2,layer3,layer4 \
+         --timm-compatible",
     );
     let train = |more: &[&str]| folder.start(&[&flags, more].concat()).finish();
     let (plain, refitted) = (train(&["--refit=false"]), train(&[]));

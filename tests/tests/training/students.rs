@@ -441,6 +441,8 @@ fn a_limit_trains_a_teacher_and_its_student_and_resumes_in_either() {
             weights.as_str(),
             "--epochs=8",
             "--effort=quick",
+            // The teacher then fine-tunes. Its random features would take all unlabelled images for unknown ones.
+            "--timm-compatible",
             "--limit-per-class=12",
             "--max-latency=1e5",
         ],

@@ -175,8 +175,15 @@ impl Network {
     pub fn new_like(&self) -> Self {
         let [_, bias] = self.head();
         let (classes, device) = (bias.numel(), bias.device());
-        Self::with_readout(self.model, self.readout(), self.input, classes, device, Some(0))
-            .with_convolution(self.convolution)
+        Self::with_readout(
+            self.model,
+            self.readout(),
+            self.input,
+            classes,
+            device,
+            Some(0),
+        )
+        .with_convolution(self.convolution)
     }
 
     /// Returns float32 logits `[B, classes]` for normalized images `[B, C, H, W]` on the model's device. It

@@ -73,7 +73,9 @@ fn a_flag_closes_only_its_own_part_of_the_search() {
     check("image-size = 112", |open| {
         open.image_size = Some(112.into())
     });
-    check("epochs = 4", |open| open.epochs = Some(4));
+    check("epochs = 4", |open| {
+        (open.epochs, open.multilayer) = (Some(4), Multilayer::Never)
+    });
     check("layer-lr = 1e-4", |open| open.tunes_lr = false);
     check("vflip = 0", |open| open.tunes.vflip = false);
     check("affine-degrees = 5", |open| {
@@ -84,9 +86,11 @@ fn a_flag_closes_only_its_own_part_of_the_search() {
         (open.tunes, open.tunes_crops) = (Augmentations::default(), false);
     });
     check("warmup-epochs = 4", |open| open.min_epochs = 5);
-    check("freeze = 'none'", |open| open.may_probe = false);
+    check("freeze = 'none'", |open| {
+        (open.may_probe, open.multilayer) = (false, Multilayer::Never)
+    });
     check("head = 'random'", |open| {
-        (open.may_probe, open.tunes_head) = (false, false)
+        (open.may_probe, open.tunes_head, open.multilayer) = (false, false, Multilayer::Never)
     });
     check("candidates = 5", |open| open.candidates = Some(5));
     let frozen = constraints("model = 'resnet18'\nfreeze = 'stem,layer1,layer2,layer3,layer4'");
@@ -330,7 +334,7 @@ fn precise_batch_norm_is_stored_from_the_start_and_an_older_run_goes_without() {
 fn a_multilayer_head_is_one_candidate_among_others() {
     let settings = "head = 'multilayer'";
     let expected = Constraints {
-        tries_multilayer: true,
+        multilayer: Multilayer::Always,
         ..constraints("")
     };
     assert_eq!(constraints(settings), expected);
@@ -359,6 +363,30 @@ fn a_multilayer_head_is_one_candidate_among_others() {
         (Head::Random, false),
     ];
     assert_eq!(heads, expected);
+}
+
+#[test]
+fn a_multilayer_head_is_tried_unasked_unless_a_setting_rules_it_out() {
+    assert_eq!(constraints("").multilayer, Multilayer::IfCheap);
+    for settings in [
+        "timm-compatible = true",
+        "head = 'probe'",
+        "epochs = 5",
+        "precision = 'bf16'",
+        "max-model-size = 500",
+    ] {
+        let open = constraints(settings);
+        assert_eq!(
+            (open.multilayer, open.may_probe),
+            (Multilayer::Never, true),
+            "{settings}"
+        );
+    }
+    let chosen = choice(None).map(|probe| Choice {
+        is_multilayer: true,
+        ..probe
+    });
+    assert_eq!(config("", chosen).training.head, Head::Multilayer);
 }
 
 #[test]

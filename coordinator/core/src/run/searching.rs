@@ -47,12 +47,13 @@ impl Run {
         }
         let fact = match search::next(space, &job, &self.search_state.results) {
             Step::Run(trial) => return self.start_trial(trial),
-            Step::Choose(decision) => Fact::RecipeChosen(decision),
-            Step::Select(model) => Fact::ModelSelected {
-                model,
-                samples: job.sample[0],
-                candidates: self.search_state.results.clone(),
+            Step::Choose(decision) if space.constraints.chooses_only_model => Fact::ModelSelected {
+                model: decision.choice.model,
+                samples: job.sample.iter().sum(),
+                // The first trial has only measured the speed.
+                candidates: decision.trials[1..].to_vec(),
             },
+            Step::Choose(decision) => Fact::RecipeChosen(decision),
         };
         self.count_trials();
         self.notify(fact);
@@ -79,6 +80,7 @@ impl Run {
             train: split.train.len(),
             validation: split.validation.len(),
             test: split.test.len(),
+            outputs: self.dataset.outputs(),
             sample: [sample.train.len(), sample.validation.len()],
             balanced_sample: self.balanced_sample.len(),
             // An elastic job may have more than it started with.

@@ -35,11 +35,21 @@ impl Decision {
         [&self.choice].into_iter().chain(&self.rivals)
     }
 
-    /// Returns whether the candidate with this `index` is a challenger, which wins only with a clear lead. The first way
-    /// to fine-tune and the first probe are not, because the portfolio and the trials rank them highest.
+    /// Returns whether the candidate with this `index` is a challenger, which wins only with a clear lead on the validation
+    /// set. All are, but for the first way to fine-tune and the first head. Of these two, fine-tuning is a challenger if it has
+    /// the smaller images, and otherwise the head is a challenger if timm cannot load it.
     pub fn is_challenger(&self, index: usize) -> bool {
-        let kinds = Vec::from_iter(self.candidates().map(|choice| choice.fine_tuning.is_some()));
-        kinds[..index].contains(&kinds[index])
+        let candidates = Vec::from_iter(self.candidates());
+        let first = |fine_tunes| {
+            (candidates.iter()).position(|choice| choice.fine_tuning.is_some() == fine_tunes)
+        };
+        match (first(true), first(false)) {
+            (Some(tuning), Some(head)) if candidates[tuning].is_smaller_than(candidates[head]) => {
+                index != head
+            }
+            (Some(tuning), Some(head)) if candidates[head].is_multilayer => index != tuning,
+            (tuning, head) => ![tuning, head].contains(&Some(index)),
+        }
     }
 
     /// Returns the final decision, once the candidate with the index `winner` has won the study.
@@ -52,9 +62,4 @@ impl Decision {
             ..self
         })
     }
-}
-
-/// Returns a loss that compares as higher than any number if it is NaN.
-pub(super) fn ordered(loss: f64) -> f64 {
-    if loss.is_nan() { f64::INFINITY } else { loss }
 }

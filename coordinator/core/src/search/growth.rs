@@ -5,8 +5,7 @@
 
 use super::plan::{MAX_EPOCHS, Plan, scaled};
 use super::{
-    Backbone, Choice, Constraints, Effort, FineTuning, Job, MAX_BATCH, MIN_IMAGES_PER_SAMPLE,
-    Space, Strategy,
+    Backbone, Choice, Constraints, Effort, FineTuning, Job, MAX_BATCH, MIN_IMAGES_PER_SAMPLE, Space,
 };
 use crate::scaling::BATCH_PER_GPU;
 
@@ -71,9 +70,7 @@ impl Space {
     /// Returns this space with the batch sizes that suit the GPUs of `job`. The learning rates follow the square root rule.
     pub(super) fn with_batches_of(&self, job: &Job) -> Self {
         let mut space = self.clone();
-        let Strategy::Recipe(constraints) = self.strategy else {
-            return space;
-        };
+        let constraints = self.constraints;
         if constraints.grows_batch(job) {
             let most = (job.images() / MIN_IMAGES_PER_SAMPLE).clamp(BATCH_PER_GPU, MAX_BATCH);
             for backbone in &mut space.backbones {

@@ -3,18 +3,20 @@
 //! The search has no state but the results of its trials. [`next`] is a pure function of those, so a run that
 //! replays its recorded results after a failure asks for the same further trials, and makes the same choice.
 //!
-//! `recipe` and `model` are the two strategies. `budget` says how much work the recipe may plan, and `plan` fits
-//! image sizes and epochs to that. `framing` has the shapes of the input, `portfolio` lists the ways to fine-tune, `growth`
-//! adds larger batches and backbones for large data sets, and `lineup` says how many ways a job trains. `multilayer` has the
-//! rules of that head. `sample` draws the images of the trials, and `trial` turns a trial into a plan for the workers.
+//! `recipe` has the order of the decisions, `heads` compares the classifiers on frozen backbones, and `augmentations` tests
+//! flips and rotations. `budget` says how much work the recipe may plan, and `plan` fits image sizes and epochs to that.
+//! `framing` has the shapes of the input, `portfolio` lists the ways to fine-tune, `growth` adds larger batches and backbones
+//! for large data sets, and `lineup` says how many ways a job trains. `sample` draws the images of the trials, `trial` turns
+//! a trial into a plan for the workers, and `evidence` looks up their results.
 
+mod augmentations;
 mod budget;
 mod decision;
+mod evidence;
 mod framing;
 mod growth;
+mod heads;
 mod lineup;
-mod model;
-mod multilayer;
 mod overview;
 mod plan;
 mod portfolio;
@@ -24,6 +26,7 @@ pub(crate) mod sample;
 pub(crate) mod tests;
 mod trial;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub use budget::OVERHEAD;
@@ -33,7 +36,9 @@ pub use overview::{Overview, overview};
 pub use plan::MAX_EPOCHS;
 pub(crate) use plan::timing;
 pub use portfolio::MAX_CANDIDATES;
+use protocol::DataFile;
 pub use protocol::{Ablation, AspectRatios, ImageSize, Reversals, TrialScore};
+pub use sample::sample_size;
 pub use trial::{Trial, TrialKind, TrialResult};
 
 use crate::scaling::{Exchange, ExchangeConstraints, Network, NetworkChoice};
@@ -53,20 +58,14 @@ const MIN_IMAGES_PER_SAMPLE: usize = 250;
 pub struct Space {
     /// The backbones in order of preference. There is at least one.
     pub backbones: Vec<Backbone>,
-    pub strategy: Strategy,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Strategy {
-    /// `--model auto` chooses only the backbone, by linear probes at the run's image size.
-    Model { image_size: ImageSize },
-    /// `--recipe auto` chooses all that these constraints leave open.
-    Recipe(Constraints),
+    pub constraints: Constraints,
 }
 
 /// What the user's settings fix, and what they leave open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Constraints {
+    /// Whether the run takes only the model of the choice, and trains it with another recipe.
+    pub chooses_only_model: bool,
     pub effort: Effort,
     /// The image size, if the settings fix it.
     pub image_size: Option<ImageSize>,
@@ -78,8 +77,7 @@ pub struct Constraints {
     pub min_epochs: u32,
     pub may_probe: bool,
     pub may_fine_tune: bool,
-    /// Whether `--head multilayer` asks to try that head before anything else.
-    pub tries_multilayer: bool,
+    pub multilayer: Multilayer,
     /// The number of candidates, if the settings fix it.
     pub candidates: Option<usize>,
     /// Whether the job ends with an ensemble, which has a use for candidates that lose.
@@ -96,6 +94,49 @@ pub struct Constraints {
     /// The values of `--gradient-compression` and `--data-parallel`, or `None` where the user has set none.
     pub compresses: Option<bool>,
     pub stays_on_one_machine: Option<bool>,
+}
+
+/// Whether the search tries multilayer heads beside linear probes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Multilayer {
+    Never,
+    /// Only where their fit, which runs on the host and cannot be cut short, takes seconds and little memory.
+    IfCheap,
+    Always,
+}
+
+/// The most outputs for which a multilayer head is cheap. Each adds about 0.18 MB to the model.
+const MAX_CHEAP_OUTPUTS: usize = 256;
+/// The same for outputs with unknown targets, each of which may take a fit of its own.
+const MAX_CHEAP_GAPS: usize = 8;
+
+/// The classes, labels or targets of a data set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Outputs {
+    pub count: usize,
+    /// The number of those whose target is unknown for some image.
+    pub with_gaps: usize,
+}
+
+impl Outputs {
+    pub fn of(classes: &[String], files: &[DataFile]) -> Self {
+        let targets = files.iter().flat_map(|file| file.targets.iter());
+        let gaps = targets.filter(|(_, value)| value.is_nan());
+        Self {
+            count: classes.len(),
+            with_gaps: BTreeSet::from_iter(gaps.map(|(output, _)| output)).len(),
+        }
+    }
+}
+
+impl Multilayer {
+    /// Returns whether they are tried on so many training and validation `images`.
+    pub fn is_tried_on(self, images: usize, outputs: Outputs) -> bool {
+        let is_cheap = images < LARGE_DATA
+            && outputs.count <= MAX_CHEAP_OUTPUTS
+            && outputs.with_gaps <= MAX_CHEAP_GAPS;
+        self == Self::Always || self == Self::IfCheap && is_cheap
+    }
 }
 
 /// `--effort`: how much work `--recipe auto` spends without a time limit.
@@ -135,6 +176,7 @@ pub struct Job {
     pub train: usize,
     pub validation: usize,
     pub test: usize,
+    pub outputs: Outputs,
     /// The numbers of training and validation images in the sample of the trials.
     pub sample: [usize; 2],
     /// The number of images in the sample that has all classes.
@@ -204,20 +246,13 @@ pub struct SearchState {
 pub enum Step {
     /// The trial to run before the search can continue.
     Run(Trial),
-    /// `--model auto` has chosen this model.
-    Select(String),
-    /// `--recipe auto` has chosen.
+    /// The search has chosen.
     Choose(Decision),
 }
 
 /// Returns the trial that the search needs next, or its choice.
 pub fn next(space: &Space, job: &Job, results: &[TrialResult]) -> Step {
-    match space.strategy {
-        Strategy::Model { image_size } => model::next(&space.backbones, image_size, job, results),
-        Strategy::Recipe(constraints) => {
-            recipe::next(&space.with_batches_of(job), constraints, job, results)
-        }
-    }
+    recipe::choose(&space.with_batches_of(job), job, results).map_or_else(Step::Run, Step::Choose)
 }
 
 /// Estimates the number of all trials, by assuming that the coming ones score like the last of the `results`.
@@ -240,14 +275,15 @@ pub fn expected_trials(space: &Space, job: &Job, results: &[TrialResult]) -> usi
 }
 
 impl Space {
-    /// Returns what the search chooses for the network of `job`, or `None` if it chooses only the model.
+    /// Returns what the search chooses for the network of `job`, if that has been timed.
     pub(crate) fn network_choice(&self, job: &Job) -> Option<NetworkChoice> {
-        match self.strategy {
-            Strategy::Recipe(constraints) => {
-                constraints.network_choice(&self.with_batches_of(job).backbones[0], job)
-            }
-            Strategy::Model { .. } => None,
-        }
+        let space = self.with_batches_of(job);
+        self.constraints.network_choice(&space.backbones[0], job)
+    }
+
+    /// Returns the work of a forward pass of `choice` on one image.
+    fn forward(&self, choice: &Choice) -> f64 {
+        self.backbone(choice).forward(choice.image_size.side())
     }
 
     fn backbone(&self, choice: &Choice) -> &Backbone {
@@ -268,6 +304,31 @@ impl Job {
 }
 
 impl Constraints {
+    /// Returns those of `--model auto`: the linear probes of all backbones compete at the run's `image_size`.
+    pub fn only_model(image_size: ImageSize) -> Self {
+        Self {
+            chooses_only_model: true,
+            effort: Effort::Thorough,
+            image_size: Some(image_size),
+            tunes_resize: false,
+            epochs: None,
+            min_epochs: 1,
+            may_probe: true,
+            may_fine_tune: false,
+            multilayer: Multilayer::Never,
+            candidates: Some(1),
+            wants_ensemble: false,
+            tunes_model: true,
+            tunes_lr: false,
+            tunes_head: false,
+            tunes_batch: false,
+            tunes_crops: false,
+            tunes: Augmentations::default(),
+            compresses: None,
+            stays_on_one_machine: None,
+        }
+    }
+
     /// Returns whether the settings let the search leave out what is unlikely to win. The thresholds for that were
     /// chosen with the default backbones, so a named model keeps all its candidates.
     pub fn allow_pruning(self) -> bool {
@@ -305,6 +366,13 @@ impl Backbone {
             is_multilayer: false,
             fine_tuning: None,
         }
+    }
+}
+
+impl Choice {
+    /// Returns whether its images are smaller than those of `other`, by more than the rounding to a model's patches.
+    fn is_smaller_than(&self, other: &Self) -> bool {
+        10 * self.image_size.side() < 9 * other.image_size.side()
     }
 }
 

@@ -8,8 +8,8 @@ use super::budget::Budget;
 use super::framing::Framing;
 use super::lineup::Lineup;
 use super::{
-    Augmentations, Backbone, Choice, Constraints, Effort, FineTuning, Job, MAX_CANDIDATES, Space,
-    Strategy, Trial, TrialKind, TrialResult, TrialScore,
+    Augmentations, Backbone, Choice, Constraints, Effort, FineTuning, Job, MAX_CANDIDATES,
+    Multilayer, Space, Trial, TrialKind, TrialResult, TrialScore,
 };
 use crate::scaling::NetworkChoice;
 
@@ -74,9 +74,7 @@ pub(super) fn pilot(preferred: &Backbone, constraints: Constraints, job: &Job) -
 /// Returns the plan for timing the usual fine-tuning, once the pilot has settled its image size.
 pub(crate) fn timing(space: &Space, job: &Job, results: &[TrialResult]) -> Option<TimingPlan> {
     let space = space.with_batches_of(job);
-    let (Strategy::Recipe(constraints), preferred) = (space.strategy, &space.backbones[0]) else {
-        return None;
-    };
+    let (constraints, preferred) = (space.constraints, &space.backbones[0]);
     let pilot = pilot(preferred, constraints, job);
     let measured = results.iter().find(|result| result.trial == pilot)?;
     let plan = Plan::new(preferred, constraints, job, &measured.score);
@@ -91,7 +89,9 @@ pub(crate) fn timing(space: &Space, job: &Job, results: &[TrialResult]) -> Optio
 
 pub(super) struct Plan<'a> {
     pub(super) job: &'a Job,
-    constraints: Constraints,
+    pub(super) constraints: Constraints,
+    /// The side of a typical file, or 0 if it is not known.
+    pub(super) file_side: u32,
     pub(super) budget: Budget,
     pub(super) lineup: Lineup,
     pub(super) framing: Framing,
@@ -121,6 +121,7 @@ impl<'a> Plan<'a> {
             }),
             job,
             constraints,
+            file_side: pilot_score.file_side,
             budget: Budget::new(job, constraints.effort, speed),
             // Small files are scaled up to the usual size, because the backbones expect it.
             max_size: (pilot_score.file_side)
@@ -143,6 +144,25 @@ impl<'a> Plan<'a> {
         self.constraints.allow_pruning()
             && self.job.time.is_none()
             && !self.lineup.has_idle_workers()
+    }
+
+    pub(super) fn tries_multilayer(&self) -> bool {
+        self.constraints
+            .multilayer
+            .is_tried_on(self.job.images(), self.job.outputs)
+    }
+
+    /// Returns whether a good `head` makes `tuning` needless. On smaller images, fine-tuning rarely beats the best of the
+    /// multilayer heads and the probes of the default backbones. A user who asks for a multilayer head wants no more either.
+    pub(super) fn head_may_suffice(&self, head: &Choice, tuning: &Choice) -> bool {
+        let open = self.constraints;
+        let has_room = self.lineup.has_idle_workers()
+            || open.effort == Effort::Thorough
+            || open.wants_ensemble;
+        let wants_more = self.job.is_large() || open.candidates.map_or(has_room, |asked| asked > 1);
+        let is_usual = open.tunes_model && open.tunes_lr && self.job.time.is_none();
+        let is_outdone = is_usual && self.tries_multilayer() && tuning.is_smaller_than(head);
+        !wants_more && (is_outdone || open.multilayer == Multilayer::Always)
     }
 
     /// Returns the linear probe of `backbone` at an image `size`, in the plan's framing.
@@ -258,19 +278,20 @@ impl<'a> Plan<'a> {
     /// Returns the image sizes above `size` at which a linear probe may see more detail.
     pub(super) fn larger_sizes(&self, backbone: &Backbone, size: u32) -> Vec<u32> {
         let mut sizes = self.sizes(backbone, self.max_size);
-        sizes.retain(|larger| *larger > size.max(USUAL_SIZE));
+        let usual = self.probe_size(backbone);
+        sizes.retain(|larger| *larger > size && (*larger == usual || *larger > USUAL_SIZE));
         sizes
     }
 
     /// Returns whether the trials leave the features of a probe at this image `size` in the feature cache. They do on
-    /// CPUs, at the size of the cached images.
+    /// CPUs, at the size of the cached images or beside a multilayer head.
     pub(super) fn caches_features(&self, size: u32) -> bool {
         let Constraints {
             image_size, effort, ..
         } = self.constraints;
-        size == image_size.map_or(effort.max_image_size(), ImageSize::side)
-            && self.framing == Framing::Square
-            && !self.job.on_gpu
+        let has_cached_size = size == image_size.map_or(effort.max_image_size(), ImageSize::side)
+            && self.framing == Framing::Square;
+        (has_cached_size || self.tries_multilayer()) && !self.job.on_gpu
     }
 
     /// Returns the work of a linear probe as a candidate, and of the restart that evaluates the winner.

@@ -17,27 +17,9 @@ const MAX_BALANCED: usize = 3072;
 /// The fewest images per class that it keeps by leaving out classes, which happens only above 512 classes.
 const MIN_PER_CLASS: usize = 6;
 
-/// The number of training images on which `--model auto` probes each backbone.
-const MODEL_SAMPLE: usize = 192;
-/// The initial limit on the number of classes among them, so that each class has several images.
-const MODEL_CLASSES: usize = 24;
-
-/// Returns the images of `--model auto`, which are all training images.
-pub(crate) fn draw_for_model(split: &Split, label: impl Fn(u32) -> u32, seed: u64) -> Split {
-    let shuffled = epoch_order(&split.train, seed, 0);
-    let wanted = MODEL_SAMPLE.min(shuffled.len());
-    // If the classes have too few images to fill the sample, one more class is added at a time.
-    let mut samples =
-        (MODEL_CLASSES..).map(|classes| of_first_classes(&shuffled, &label, classes).0);
-    let mut train = samples
-        .find(|sample| sample.len() >= wanted)
-        .unwrap_or_default();
-    train.truncate(wanted);
-    Split {
-        train,
-        validation: Vec::new(),
-        test: Vec::new(),
-    }
+/// Returns the size of the sample of so many training and validation `images`.
+pub fn sample_size(images: usize) -> usize {
+    (images / 3).clamp(SIZE.0, SIZE.1).min(images)
 }
 
 /// Keeps the samples of the first `limit` distinct classes in `samples`. Returns them and the set of those classes.
@@ -70,7 +52,7 @@ pub(crate) fn draw(
     has_trained: impl Fn(u32) -> bool,
 ) -> Split {
     let all = split.train.len() + split.validation.len();
-    let size = (all / 3).clamp(SIZE.0, SIZE.1).min(all);
+    let size = sample_size(all);
     let train = epoch_order(&split.train, seed, 0);
     let mut validation = epoch_order(&split.validation, seed, 0);
     let classes = BTreeSet::from_iter(train.iter().map(|sample| label(*sample)))
@@ -196,22 +178,6 @@ mod tests {
         let originals = BTreeSet::from_iter(sample.iter().map(|sample| sample % 15_000));
         assert_eq!(originals.len(), sample.len());
         assert!(sample.iter().all(|sample| !split.test.contains(sample)));
-    }
-
-    #[test]
-    fn the_sample_of_model_auto_has_several_images_of_each_of_its_classes() {
-        let split = |images| Split {
-            train: (0..images).collect(),
-            validation: vec![images],
-            test: Vec::new(),
-        };
-        for (classes, expected) in [(3, 3), (100, MODEL_CLASSES), (1500, MODEL_SAMPLE / 4)] {
-            let sample = draw_for_model(&split(6000), |sample| sample % classes, 1);
-            let found = BTreeSet::from_iter(sample.samples().map(|sample| sample % classes));
-            assert_eq!((sample.train.len(), found.len()), (MODEL_SAMPLE, expected));
-        }
-        let all = BTreeSet::from_iter(draw_for_model(&split(50), |sample| sample, 1).samples());
-        assert_eq!(all, BTreeSet::from_iter(0..50));
     }
 
     #[test]

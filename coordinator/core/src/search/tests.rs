@@ -2,14 +2,14 @@
 
 mod framing;
 mod growth;
-mod multilayer;
+mod heads;
 mod portfolio;
 mod pruning;
 mod symmetries;
 
 use proptest::prelude::*;
 
-use super::{Strategy, *};
+use super::*;
 use crate::schedule::{Decay, GroupLrs};
 
 pub(crate) fn backbone(model: &str, cost: f64) -> Backbone {
@@ -34,6 +34,7 @@ pub(crate) fn backbone(model: &str, cost: f64) -> Backbone {
 
 /// Leaves everything open. The ensemble keeps the whole lineup, and `pruning` tests what is left out without it.
 pub(crate) const OPEN: Constraints = Constraints {
+    chooses_only_model: false,
     effort: Effort::Normal,
     image_size: None,
     tunes_resize: true,
@@ -41,7 +42,7 @@ pub(crate) const OPEN: Constraints = Constraints {
     min_epochs: 1,
     may_probe: true,
     may_fine_tune: true,
-    tries_multilayer: false,
+    multilayer: Multilayer::Never,
     candidates: None,
     wants_ensemble: true,
     tunes_model: true,
@@ -58,7 +59,7 @@ pub(crate) fn space(constraints: Constraints) -> Space {
     let backbones = [("large", 7.0), ("vit", 7.0), ("small", 1.7)];
     Space {
         backbones: backbones.map(|(model, cost)| backbone(model, cost)).into(),
-        strategy: Strategy::Recipe(constraints),
+        constraints,
     }
 }
 
@@ -67,6 +68,10 @@ const SMALL: Job = Job {
     train: 320,
     validation: 80,
     test: 300,
+    outputs: Outputs {
+        count: 10,
+        with_gaps: 0,
+    },
     sample: [280, 120],
     balanced_sample: 400,
     workers: 2,
@@ -184,7 +189,6 @@ impl Data {
                     return decision;
                 }
                 Step::Run(trial) => trial,
-                Step::Select(model) => panic!("{model}"),
             };
             assert!(
                 results.iter().all(|result| result.trial != trial),
@@ -240,12 +244,16 @@ fn a_close_call_is_left_to_a_study_of_the_finished_models() {
 }
 
 #[test]
-fn a_probe_that_is_clearly_ahead_spends_the_work_of_fine_tuning_on_other_backbones() {
+fn a_probe_that_is_clearly_ahead_rules_out_fine_tuning() {
     let data = Data {
         loss: |choice| if choice.model == "vit" { 0.05 } else { 0.06 },
         ..CLOSE
     };
-    let decision = data.search(OPEN, &SMALL);
+    let alone = Constraints {
+        wants_ensemble: false,
+        ..OPEN
+    };
+    let decision = data.search(alone, &SMALL);
     let Choice {
         model,
         image_size,
@@ -257,22 +265,16 @@ fn a_probe_that_is_clearly_ahead_spends_the_work_of_fine_tuning_on_other_backbon
         ("vit", 224, None)
     );
     assert_eq!(decision.reason, Reason::Trials);
-    assert_eq!(
-        of_kind(&CLOSE.search(OPEN, &SMALL), TrialKind::CrossValidated).len(),
-        1
-    );
 }
 
 #[test]
-fn a_probe_that_is_slightly_ahead_takes_the_work_for_a_second_backbone_from_the_epochs() {
+fn a_second_backbone_is_probed_if_the_effort_pays_for_it() {
     let ahead = Data {
         loss: |choice| if choice.model == "vit" { 0.2 } else { 0.28 },
         ..CLOSE
     };
     let decision = ahead.search(OPEN, &SMALL);
     assert_eq!(probe_of(&decision).model, "vit");
-    let epochs = |data: Data| data.fine_tuning(OPEN, &SMALL).1.epochs;
-    assert!(epochs(ahead) < epochs(CLOSE));
     let quick = ahead.search(with_effort(Effort::Quick), &SMALL);
     assert_eq!(probe_of(&quick).model, "large");
 }
@@ -288,15 +290,15 @@ fn a_large_gain_from_the_earlier_stages_keeps_fine_tuning_in_the_race() {
 }
 
 #[test]
-fn fine_tuning_that_is_clearly_ahead_competes_with_the_probe_only_if_that_is_free() {
+fn the_probe_competes_even_with_fine_tuning_that_is_clearly_ahead() {
     let data = Data {
         loss: |_| 0.8,
         ..CLOSE
     };
-    for (job, reason) in [(SMALL, Reason::Provisional), (LARGE, Reason::Trials)] {
+    for job in [SMALL, LARGE] {
         let decision = data.search(OPEN, &job);
         assert!(decision.choice.fine_tuning.is_some());
-        assert_eq!(decision.reason, reason);
+        assert_eq!(probe_of(&decision).image_size.side(), 224);
     }
 }
 

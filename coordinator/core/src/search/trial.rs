@@ -2,7 +2,7 @@
 
 use protocol::{ProbePlan, TrialScore, TrialSetup};
 
-use super::{Choice, Space, Strategy};
+use super::{Choice, Space};
 use crate::split::Split;
 
 /// A measurement of how good a choice is.
@@ -49,8 +49,7 @@ impl Space {
     ) -> ProbePlan {
         let (backbone, [train, validation]) = (self.backbone(&trial.choice), trial.images);
         // A measured speed must not include features from the cache.
-        let is_timed =
-            trial.kind == TrialKind::Pilot || matches!(self.strategy, Strategy::Model { .. });
+        let is_timed = trial.kind == TrialKind::Pilot;
         let symmetries = trial.kind == TrialKind::Symmetries;
         let images = match symmetries {
             true => balanced[..train].to_vec(),

@@ -20,8 +20,7 @@ pub(super) fn lower(
     weights: &Weights,
 ) -> Result<(Value, Vec<u8>), ExportError> {
     if architecture.readout() == Readout::Multilayer {
-        let layer = "a multilayer head".to_owned();
-        return Err(ExportError::UnsupportedInHtml { layer });
+        return Err(ExportError::MultilayerInHtml);
     }
     let buffer = Buffer::default();
     let mut lowering = Lowering { weights, buffer };

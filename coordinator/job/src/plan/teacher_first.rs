@@ -145,11 +145,7 @@ fn needs_teacher(config: &RunConfig, outputs: usize, output: &Output) -> Result<
         return Ok(false);
     }
     let mut candidates = candidates.to_vec();
-    let constraints = config
-        .selection
-        .as_ref()
-        .and_then(|selection| selection.constraints);
-    if constraints.is_some_and(|constraints| constraints.tries_multilayer) {
+    if (config.selection.as_ref()).is_some_and(|open| open.asked.has_multilayer_head()) {
         // The search may choose a multilayer head, which is larger than the ordinary one, so assume its size.
         for candidate in &mut candidates {
             candidate.training.head = Head::Multilayer;

@@ -22,7 +22,6 @@ use std::time::Duration;
 use coordinator_config::{Asked, Preset, RunConfig, Setting, Sources, TrainArgs};
 use coordinator_core::RunSpec;
 use coordinator_core::run::{NetworkTiming, Scope};
-use coordinator_core::search::Strategy;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_server::launcher::worker_program;
 use dataset::manifest::annotations::Annotations;
@@ -336,10 +335,8 @@ impl JobRequest {
     /// Returns the specification of the next run in the job's own directory.
     pub(super) fn run_spec(&self) -> RunSpec {
         let mut run_spec = spec::run_spec(&self.config);
-        if let Some(space) = &mut run_spec.search
-            && let Strategy::Recipe(constraints) = &mut space.strategy
-        {
-            constraints.wants_ensemble = self.ensemble.is_some();
+        if let Some(space) = &mut run_spec.search {
+            space.constraints.wants_ensemble = self.ensemble.is_some();
         }
         if let Some(study) = &self.study {
             run_spec.scope = study.winner.map_or(Scope::Split, |_| Scope::Whole);

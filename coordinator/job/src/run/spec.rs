@@ -9,7 +9,7 @@ use coordinator_core::early_stopping::Rule;
 use coordinator_core::event::Precision;
 use coordinator_core::run::{NetworkTiming, PreciseBatchNorm, Scope};
 use coordinator_core::schedule::{Decay, Schedule};
-use coordinator_core::search::{Backbone, Space, Strategy};
+use coordinator_core::search::{Backbone, Constraints, Space};
 use coordinator_core::split::{Division, Flip, Method, UsedImages};
 use coordinator_server::observe::{About, metric_tags};
 use models::Model;
@@ -119,11 +119,9 @@ fn search(config: &RunConfig) -> Option<Space> {
             training: config.training.texts(),
         }
     };
-    let only_model = Strategy::Model {
-        image_size: config.preprocessing.image_size,
-    };
+    let only_model = Constraints::only_model(config.preprocessing.image_size);
     Some(Space {
-        strategy: selection.constraints.map_or(only_model, Strategy::Recipe),
+        constraints: selection.constraints.unwrap_or(only_model),
         backbones: with_weights(selection).map(backbone).collect(),
     })
 }

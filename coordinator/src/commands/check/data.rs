@@ -7,6 +7,7 @@ use coordinator_config::RunConfig;
 use coordinator_core::RunSpec;
 use coordinator_core::event::{DataError, DataFile, DataFolder, Difference, ListedFile, Part};
 use coordinator_core::run::Files;
+use coordinator_core::search::Outputs;
 use coordinator_job::error;
 use coordinator_job::exit::Failure;
 use coordinator_job::request::lineage;
@@ -48,6 +49,12 @@ pub(super) struct Found {
     pub(super) untrained: Vec<String>,
     #[serde(skip)]
     pub(super) manifest: Manifest,
+}
+
+impl Found {
+    pub(super) fn outputs(&self) -> Outputs {
+        Outputs::of(&self.manifest.classes, &self.manifest.files)
+    }
 }
 
 #[derive(Debug, Default, Serialize)]

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use coordinator_config::{Asked, AutoWeights, Device, RunConfig, Settings};
-use coordinator_core::search::{self, Job, Space, Step, TimeLimit, Trial, TrialResult, TrialScore};
+use coordinator_core::search::{
+    self, Job, Outputs, Space, Step, TimeLimit, Trial, TrialResult, TrialScore,
+};
 use coordinator_core::words::count;
 use rundir::{StoredRun, run_directories};
 use serde::Serialize;
@@ -66,11 +68,11 @@ pub(super) fn downloads(config: &RunConfig) -> Vec<Download> {
 }
 
 /// Returns the time that the search itself would expect after its first trial, for the `images` of the training, the
-/// validation and the test set. The speed is that of an earlier job in `runs`, or else an assumed one.
+/// validation and the test set, and their outputs. The speed is that of an earlier job in `runs`, or else an assumed one.
 pub(super) fn time(
     config: &RunConfig,
     space: &Space,
-    images: Option<[usize; 3]>,
+    images: Option<([usize; 3], Outputs)>,
     hardware: Hardware,
     runs: &Path,
 ) -> JobTime {
@@ -78,7 +80,7 @@ pub(super) fn time(
         seconds: None,
         how: how.to_owned(),
     };
-    let Some([train, validation, test]) = images else {
+    let Some(([train, validation, test], outputs)) = images else {
         return unknown("the number of images is not known");
     };
     let Some(preferred) = space.backbones.first() else {
@@ -88,8 +90,8 @@ pub(super) fn time(
         train,
         validation,
         test,
-        // The samples only limit the sizes of trials, on which the estimate does not depend.
-        sample: [train, validation],
+        outputs,
+        sample: [search::sample_size(train + validation), 0],
         balanced_sample: train,
         workers: config.workers,
         ranks: config.workers,
@@ -125,7 +127,10 @@ pub(super) fn time(
     match search::overview(space, &job, &TrialResult { trial, score }) {
         Some(overview) => JobTime {
             seconds: Some(overview.seconds),
-            how,
+            how: match overview.may_take_longer {
+                true => format!("longer if it has to fine-tune; {how}"),
+                false => how,
+            },
         },
         None => unknown("the search has no plan before its trials"),
     }
@@ -175,7 +180,17 @@ mod tests {
     fn estimate(root: &Path, settings: &str, train: usize, hardware: Hardware) -> JobTime {
         let config = config(root, &format!("recipe = 'auto'\n{settings}"));
         let space = run_spec(&config).search.unwrap();
-        time(&config, &space, Some([train, 72, 280]), hardware, root)
+        let outputs = Outputs {
+            count: 10,
+            with_gaps: 0,
+        };
+        time(
+            &config,
+            &space,
+            Some(([train, 72, 280], outputs)),
+            hardware,
+            root,
+        )
     }
 
     #[test]
@@ -202,7 +217,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let seconds = |settings, train, cores| {
             let time = estimate(root.path(), settings, train, Hardware::Cores(cores));
-            assert!(time.how.starts_with("an assumed speed"), "{time:?}");
+            assert!(time.how.contains("an assumed speed"), "{time:?}");
             time.seconds.unwrap()
         };
         // The benchmark's job on bird species has these numbers of images, and took 173 s on one such core.

@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 
 use coordinator_config::{Asked, DEFAULT_RUNS, LogFormat, RunConfig, Setting, Sources};
 use coordinator_core::RunSpec;
-use coordinator_core::search::Strategy;
 use coordinator_core::words::count;
 use coordinator_job::exit::Failure;
 use coordinator_job::exit_code::ExitCode;
@@ -153,9 +152,15 @@ pub async fn check(arguments: CheckArgs, output: &Output) -> Result<ExitCode, Fa
 /// Estimates the time of the job, if it is one of `--recipe auto` that has yet to choose.
 fn job_time(config: &RunConfig, spec: &RunSpec, data: &data::Data) -> Option<forecast::JobTime> {
     let space = spec.search.as_ref();
-    let space = space.filter(|space| matches!(space.strategy, Strategy::Recipe(_)))?;
-    let split = data.found.as_ref().map(|found| &found.split);
-    let images = split.map(|split| [&split.train, &split.validation, &split.test].map(Vec::len));
+    let space = space.filter(|space| !space.constraints.chooses_only_model)?;
+    let images = data.found.as_ref().map(|found| {
+        let sets = [
+            &found.split.train,
+            &found.split.validation,
+            &found.split.test,
+        ];
+        (sets.map(Vec::len), found.outputs())
+    });
     let hardware = forecast::Hardware::of(config);
     Some(forecast::time(
         config,

@@ -75,7 +75,9 @@ pub(super) fn of(config: &RunConfig, found: Option<&Found>) -> Result<Resources,
 fn head_fit(config: &RunConfig, found: &Found) -> Option<u64> {
     let candidates = config.selection.iter().flat_map(|open| &open.candidates);
     let constraints = config.selection.as_ref().and_then(|open| open.constraints);
-    let is_tried = constraints.is_some_and(|constraints| constraints.tries_multilayer);
+    let images = found.split.train.len() + found.split.validation.len();
+    let is_tried =
+        constraints.is_some_and(|open| open.multilayer.is_tried_on(images, found.outputs()));
     let bytes = |config: &RunConfig| {
         let (mut training, split) = (config.training.clone(), &found.split);
         if is_tried {

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::error::Error;
 
-use models::Model;
+use models::{Model, Readout};
 use tch::{Kind, Tensor};
 use worker_control::TrainError;
 use worker_data::{Records, Transform};
@@ -13,9 +13,12 @@ use crate::features::StoredFeatures;
 use crate::trainer::context::Context;
 use crate::trainer::failure::environment;
 
-/// An upper bound on the bytes of the classifier's input for one image, among the backbones of `--recipe auto`. A
-/// multilayer head has more, and its records replace those of the later backbones.
+/// An upper bound on the bytes of the classifier's input for one image, among the backbones of `--recipe auto`.
 const POOLED_BYTES: usize = 8 << 10;
+/// The same for a multilayer head.
+const MULTILAYER_BYTES: usize = 384 << 10;
+/// The most images for which a multilayer head uses the cache. Its features are large, and few are read again.
+const MAX_MULTILAYER_IMAGES: usize = 4096;
 /// The distance between the regions of a study's candidates. The file is sparse, and ext4 allows 512 of them.
 const REGION_BYTES: u64 = 32 << 30;
 
@@ -63,23 +66,34 @@ impl FeatureCache {
         }
     }
 
-    /// Opens the worker's feature cache for `model` and images of this `transform`. Each backbone of `--recipe auto` has
-    /// its own part of the file, so that the features of its trial are still there if it is chosen.
+    /// Opens the worker's feature cache for `model` and images of this `transform`. Each backbone and `readout` of
+    /// `--recipe auto` has its own part of the file, so that the features of its trial are still there if it is chosen.
     pub(crate) fn of_model(
         context: &Context<'_>,
         model: Model,
+        readout: Readout,
         transform: Transform,
     ) -> Result<Self, TrainError> {
-        let setup = context.setup;
+        let (setup, images) = (context.setup, context.data.cache.images());
+        if readout == Readout::Multilayer && images > MAX_MULTILAYER_IMAGES {
+            return Ok(Self::default());
+        }
         let file = setup.cache.features.try_clone().map_err(environment)?;
         let region = &setup.cache_region;
         let owner = format!("{} {transform:?}", region.owner);
         let earlier = Model::BACKBONES.iter().position(|other| *other == model);
-        let skipped = earlier.unwrap_or(0) * context.data.cache.images() * POOLED_BYTES;
+        let earlier = earlier.unwrap_or(0);
+        let skipped = images
+            * match readout {
+                Readout::LastLayer => earlier * POOLED_BYTES,
+                Readout::Multilayer => {
+                    Model::BACKBONES.len() * POOLED_BYTES + earlier * MULTILAYER_BYTES
+                }
+            };
         let start = u64::from(region.features) * REGION_BYTES + skipped as u64;
         let records = Records::new(file, &owner).starting_at(start);
         Ok(Self {
-            images: context.data.cache.images() as u32,
+            images: images as u32,
             ..Self::open(context.compute.gpu(), records)
         })
     }

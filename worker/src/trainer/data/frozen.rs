@@ -202,6 +202,49 @@ mod tests {
         }
     }
 
+    /// A trial of a multilayer head leaves these features in the cache of the linear probe.
+    #[test]
+    fn the_last_layer_of_a_multilayer_head_has_the_bits_of_a_probes_cached_features() {
+        let images = Tensor::randn([3, 42, 42, 3], FLOAT_CPU).permute([0, 3, 1, 2]);
+        for model in [
+            &Model::BACKBONES[..Model::SMALL_BACKBONES],
+            &[Model::RESNET18],
+        ]
+        .concat()
+        {
+            let mut settings = settings();
+            settings.transform.preprocessing.image_size = 42.into();
+            settings.training.model = model;
+            settings.training.convolution = Convolution::Fused;
+            let mut probe = Replica::new(&settings, 3, Device::Cpu);
+            settings.training.head = settings::training::Head::Multilayer;
+            let mut multilayer = Replica::new(&settings, 3, Device::Cpu);
+            no_grad(|| {
+                for ((name, mut own), (_, mut other)) in probe
+                    .model
+                    .state()
+                    .into_iter()
+                    .zip(multilayer.model.state())
+                {
+                    if name.ends_with("gamma") {
+                        let _ = own.fill_(1.0);
+                    }
+                    if own.size() == other.size() {
+                        other.copy_(&own);
+                    }
+                }
+            });
+            probe.freeze_backbone();
+            multilayer.freeze_backbone();
+            let none = &mut FeatureCache::default();
+            let expected = outputs(none, &probe, &[0, 1, 2], &images).unwrap();
+            let all = features(none, &multilayer, &[0, 1, 2], &images).unwrap();
+            let found = multilayer.model.last_layer(&all);
+            assert!(found.equal(&expected.flatten(1, -1)), "{}", model.name());
+            assert_eq!(probe.cache_key().unwrap(), multilayer.cache_key().unwrap());
+        }
+    }
+
     #[test]
     #[cfg_attr(not(target_arch = "x86_64"), ignore = "the fused pass needs AVX2")]
     fn the_fused_pass_follows_every_change_of_weights_and_statistics() {

@@ -56,6 +56,7 @@ pub(crate) fn prepare(
         *feature_cache = FeatureCache::of_model(
             context,
             setup.settings.training.model,
+            setup.settings.training.head.readout(),
             setup.settings.transform,
         )?;
     }

@@ -65,7 +65,8 @@ impl Replica {
             settings.transform.preprocessing.input_shape(),
         );
         let readout = settings.training.head.readout();
-        let model = Network::with_readout(model, readout, input, classes, device, Some(settings.seed));
+        let model =
+            Network::with_readout(model, readout, input, classes, device, Some(settings.seed));
         let model = model
             .with_convolution(settings.training.convolution)
             .with_drop_path(settings.training.drop_path);

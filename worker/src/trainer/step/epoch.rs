@@ -7,7 +7,6 @@ use c10d::HostCopy;
 use common::trace::{Span, Spans};
 use protocol::{EpochPlan, EpochReport, Phases};
 use settings::augment::AugmentOn;
-use settings::training::Head;
 use tch::Tensor;
 use worker_control::{Done, Stepped, TrainError};
 use worker_data::{Augmentation, Augmented, Batches};
@@ -20,9 +19,6 @@ use crate::trainer::failure::device;
 use crate::trainer::replica::Replica;
 use crate::trainer::validation::evaluate::Validation;
 use crate::trainer::validation::precise_batch_norm::PreciseBatchNorm;
-
-/// The most images for which a multilayer head uses the feature cache. Each takes about 200 kB, and few are read again.
-const MAX_MULTILAYER_CACHED: usize = 4096;
 
 /// A training step that was launched and may still be running on the device.
 pub(crate) struct PendingStep {
@@ -84,9 +80,7 @@ impl EpochRun {
         let (settings, data, compute) = (context.settings, &context.data, &context.compute);
         // Each of several GPUs has its own cache and gets other images in every epoch, so nearly every step would miss.
         let would_hit = rank.is_alone() || compute.gpu().is_none();
-        let is_too_large = settings.training.head == Head::Multilayer
-            && data.cache.images() > MAX_MULTILAYER_CACHED;
-        if would_hit && replica.frozen_stages() > 0 && !is_too_large {
+        if would_hit && replica.frozen_stages() > 0 {
             cache.select(replica.cache_key()?);
         } else {
             cache.close();

@@ -54,9 +54,10 @@ impl<'a> Trial<'a> {
         if setup.is_letterboxed {
             own.resize = Resize::Letterbox;
         }
-        // A multilayer head gets the very images of its run, which then needs no second forward pass over them.
+        // On a CPU, a multilayer head gets the very images of its run, which then needs no second forward pass over them.
         let is_multilayer = settings.training.head == Head::Multilayer;
-        let may_scale = !is_multilayer || *own == context.settings.transform.preprocessing;
+        let is_reused = is_multilayer && context.compute.gpu().is_none();
+        let may_scale = !is_reused || *own == context.settings.transform.preprocessing;
         let images = match may_scale && can_use_cache(context, *own, &setup.train)? {
             true => context.data.cache.clone(),
             false => context

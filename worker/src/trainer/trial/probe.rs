@@ -86,17 +86,30 @@ impl Trial<'_> {
         let is_reusable = (transform == context.settings.transform
             || readout == Readout::Multilayer)
             && context.compute.gpu().is_none();
-        let mut cache = FeatureCache::default();
-        if caches && is_reusable {
-            cache = FeatureCache::of_model(context, self.settings.training.model, transform)?;
-            cache.select(self.replica.cache_key()?);
-        }
+        let open = |readout, is_wanted: bool| {
+            let mut cache = FeatureCache::default();
+            if is_wanted && caches && is_reusable {
+                cache = FeatureCache::of_model(
+                    context,
+                    self.settings.training.model,
+                    readout,
+                    transform,
+                )?;
+                cache.select(self.replica.cache_key()?);
+            }
+            Ok::<_, TrainError>(cache)
+        };
+        let mut cache = open(readout, true)?;
+        // The linear probe may beat the multilayer head, and then needs no second forward pass either.
+        let mut of_probe = open(Readout::LastLayer, readout == Readout::Multilayer)?;
         // The other trials are timed.
         cache.stored = caches
             .then(|| context.stored_features(&self.replica))
             .flatten();
         let extract = &mut |samples: &[u32], images: &Tensor| {
-            frozen::features(&mut cache, &self.replica, samples, images)
+            let features = frozen::features(&mut cache, &self.replica, samples, images)?;
+            of_probe.put(samples, &self.replica.model.last_layer(&features));
+            Ok(features)
         };
         let gathered = self.gather(rank, &setup.train, Augmentation::NONE, extract)?;
         if rank.rank > 0 {

@@ -15,6 +15,7 @@ use super::signatures::Signatures;
 use crate::class_weights::{ClassWeights, balanced};
 use crate::event::{BadFile, DataError, DataFile, EpochReport, Fact, ListedFile, Objective, Scan};
 use crate::known::ClassCentroids;
+use crate::search::Outputs;
 use crate::split::{Flip, FlippedClasses, Pair, Split, SplitState};
 
 #[derive(Debug, Default)]
@@ -279,6 +280,10 @@ impl Dataset {
         };
         let (path, error) = (self.path_of(*sample), error.clone());
         Err(DataError::Undecodable { path, error })
+    }
+
+    pub(crate) fn outputs(&self) -> Outputs {
+        Outputs::of(&self.classes, &self.files)
     }
 
     pub(crate) fn split(&self) -> Option<&Split> {

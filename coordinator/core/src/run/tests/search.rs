@@ -3,7 +3,7 @@
 use super::*;
 use crate::event::{EnvironmentError, FailureKind, ProbePlan};
 use crate::search::tests::{OPEN, backbone, space};
-use crate::search::{Constraints, Decision, Space, Strategy, TrialScore};
+use crate::search::{Constraints, Decision, Space, TrialScore};
 
 fn searching(space: Space) -> RunSpec {
     let mut spec = spec(2, 0);
@@ -19,9 +19,7 @@ fn searching(space: Space) -> RunSpec {
 fn model_auto() -> RunSpec {
     searching(Space {
         backbones: ["first", "second"].map(|model| backbone(model, 1.0)).into(),
-        strategy: Strategy::Model {
-            image_size: 32.into(),
-        },
+        constraints: Constraints::only_model(32.into()),
     })
 }
 
@@ -33,6 +31,14 @@ fn start(run: Run) -> (Bench, Vec<Action>) {
         bench.tell(Event::CheckpointFound { position: None });
     }
     actions.extend(bench.form_group());
+    (bench, actions)
+}
+
+/// Like [`start`], but goes on to the first trial after the pilot.
+fn after_pilot(run: Run) -> (Bench, Vec<Action>) {
+    let (mut bench, mut actions) = start(run);
+    actions.retain(|action| !matches!(action, Action::Send(_, Command::Probe(_))));
+    actions.extend(score(&mut bench, 0, 1.0));
     (bench, actions)
 }
 
@@ -68,17 +74,17 @@ fn decision(actions: &[Action]) -> Option<&Decision> {
 }
 
 #[test]
-fn all_ranks_probe_training_images_only_and_remote_workers_outlast_the_choice() {
-    let (mut bench, actions) = start(Run::new(model_auto()));
+fn all_ranks_probe_no_test_image_and_remote_workers_outlast_the_choice() {
+    let (mut bench, actions) = after_pilot(Run::new(model_auto()));
     let place = |is: fn(&Action) -> bool| actions.iter().position(is).unwrap();
     let sample = place(|action| matches!(action, Action::Notify(Fact::TrialSample(_))));
     assert!(sample < place(|action| matches!(action, Action::Notify(Fact::SplitReady { .. }))));
     let plans = probes(&actions);
     assert_eq!((plans.len(), plans[0]), (2, plans[1]));
-    let mut samples = plans[0].setup.train.clone();
+    let samples = &plans[0].setup.train;
     let split = bench.run.dataset.split().unwrap();
-    samples.sort_unstable();
-    assert_eq!((&samples, split.test.len()), (&split.train, 2));
+    assert!(!samples.is_empty() && samples.iter().all(|sample| !split.test.contains(sample)));
+    assert_eq!(split.test.len(), 2);
     assert_eq!(score(&mut bench, 1, 0.1), [], "only rank 0 scores");
     assert_eq!(
         probes(&score(&mut bench, 0, 0.9))[0].setup.weights,
@@ -92,7 +98,7 @@ fn all_ranks_probe_training_images_only_and_remote_workers_outlast_the_choice() 
 
 #[test]
 fn a_lost_worker_costs_only_the_trial_that_is_running() {
-    let (mut bench, first) = start(Run::new(model_auto()));
+    let (mut bench, first) = after_pilot(Run::new(model_auto()));
     score(&mut bench, 0, 0.3);
     bench.lose(0);
     bench.leave_group(1, Position::start_of(1));
@@ -109,7 +115,7 @@ fn a_lost_worker_costs_only_the_trial_that_is_running() {
 
 #[test]
 fn a_resumed_run_repeats_no_recorded_trial_unless_their_sample_is_lost() {
-    let (mut bench, _) = start(Run::new(model_auto()));
+    let (mut bench, _) = after_pilot(Run::new(model_auto()));
     score(&mut bench, 0, 0.9);
     let mut past = resumed(&[], None, None);
     past.search_state = bench.run.search_state;
@@ -164,10 +170,10 @@ fn out_of_memory(bench: &mut Bench, id: u64) -> Vec<Action> {
 
 #[test]
 fn a_trial_that_runs_out_of_memory_is_recorded_and_not_repeated() {
-    let (mut bench, _) = start(Run::new(model_auto()));
+    let (mut bench, _) = after_pilot(Run::new(model_auto()));
     score(&mut bench, 0, 0.9);
     assert_eq!(outcome(&out_of_memory(&mut bench, 0)), None);
-    assert!(bench.run.search_state.results[1].score.loss.is_nan());
+    assert!(bench.run.search_state.results[2].score.loss.is_nan());
     bench.leave_group(1, Position::start_of(1));
     bench.tick_after(1);
     assert_eq!(winner(&bench.form_group()), Some("first"));

@@ -20,7 +20,7 @@ pub(super) fn real_space(constraints: Constraints) -> Space {
     };
     Space {
         backbones: backbones.map(backbone).into(),
-        strategy: Strategy::Recipe(constraints),
+        constraints,
     }
 }
 

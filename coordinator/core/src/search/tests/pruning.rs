@@ -39,20 +39,14 @@ fn lineup(data: Data, constraints: Constraints, job: &Job) -> Vec<String> {
 }
 
 #[test]
-fn a_probe_that_is_behind_is_left_out_but_fine_tuning_that_is_behind_is_not() {
+fn neither_the_probe_nor_fine_tuning_is_left_out_for_being_a_little_behind() {
     assert_eq!(lineup(PROBE_LEADS, PRUNED, &SMALL), [USUAL, DINOV2]);
-    assert_eq!(lineup(STAGES_LEAD, PRUNED, &SMALL), [USUAL]);
+    assert_eq!(lineup(STAGES_LEAD, PRUNED, &SMALL), [USUAL, CONVNEXT]);
     assert_eq!(lineup(CLOSE, PRUNED, &SMALL), [USUAL, CONVNEXT]);
 }
 
 #[test]
-fn the_work_of_a_probe_that_is_left_out_buys_no_epochs() {
-    let [pruned, whole] = [STAGES_LEAD, CLOSE].map(|data| data.fine_tuning(PRUNED, &LARGE));
-    assert_eq!(pruned, whole);
-}
-
-#[test]
-fn a_second_way_to_fine_tune_challenges_the_first_where_all_probes_are_weak() {
+fn a_second_way_to_fine_tune_competes_where_all_probes_are_weak() {
     let weak = Data {
         loss: |_| 0.9,
         all_stages: 0.9,
@@ -62,30 +56,19 @@ fn a_second_way_to_fine_tune_challenges_the_first_where_all_probes_are_weak() {
     let decision = weak.search_in(real_space(PRUNED), &SMALL);
     assert_eq!(
         [0, 1, 2].map(|index| decision.is_challenger(index)),
-        [false, true, false]
+        [true, true, false]
     );
 }
 
 #[test]
-fn a_probe_that_is_level_with_the_best_is_finished_if_its_trial_has_paid_for_most_of_it() {
+fn a_second_probe_is_finished_only_for_an_ensemble() {
     let level = Data {
         loss: |_| 0.1,
         ..CLOSE
     };
-    assert_eq!(lineup(level, PRUNED, &SMALL), [CONVNEXT, DINOV2]);
-    assert_eq!(lineup(level, PRUNED, &LARGE), [CONVNEXT]);
-    let decision = level.search_in(real_space(PRUNED), &SMALL);
-    assert!(decision.is_challenger(1));
-    assert_eq!(of_kind(&decision, TrialKind::CrossValidated).len(), 2);
-}
-
-#[test]
-fn the_probe_stays_as_a_guard_against_the_users_learning_rate() {
-    let own_rate = Constraints {
-        tunes_lr: false,
-        ..PRUNED
-    };
-    assert_eq!(lineup(STAGES_LEAD, own_rate, &SMALL), [USUAL, CONVNEXT]);
+    assert_eq!(lineup(level, OPEN, &SMALL), [CONVNEXT, DINOV2]);
+    assert_eq!(lineup(level, PRUNED, &SMALL), [CONVNEXT]);
+    assert!(level.search_in(real_space(OPEN), &SMALL).is_challenger(1));
 }
 
 #[test]

@@ -200,6 +200,7 @@ impl Comparison {
             observers
                 .progress
                 .detail(&format!("recipe auto chose {choice}\n"));
+            observers.progress.note_multilayer(&decision.choice);
         }
         Ok(candidate.region.clone())
     }

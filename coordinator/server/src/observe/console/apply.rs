@@ -3,7 +3,7 @@
 use coordinator_core::Fact;
 use coordinator_core::event::FinishedEpoch;
 use coordinator_core::event::{StopReason, WaitReason};
-use coordinator_core::search::{Decision, TrialResult};
+use coordinator_core::search::{Choice, Decision, TrialResult};
 use coordinator_core::words::count;
 use report::leaderboard::warnings_of_others;
 use report::{trials, words};
@@ -30,6 +30,7 @@ impl Progress {
                 if decision.rivals.is_empty() {
                     let choice = trials::choice(&decision.choice);
                     self.brief(&format!("recipe auto chose {choice}"));
+                    self.note_multilayer(&decision.choice);
                 }
             }
             JournalEntry::Trial(_) if !self.sentences => {}
@@ -52,6 +53,13 @@ impl Progress {
                 self.say(&words::event(entry, self.objective).to_string())
             }
             _ => {}
+        }
+    }
+
+    /// Says what the model of `choice` lacks, if it has a multilayer head.
+    pub fn note_multilayer(&mut self, choice: &Choice) {
+        if choice.is_multilayer {
+            self.brief("a multilayer head has no heat maps, and timm does not load it; --timm-compatible avoids it");
         }
     }
 
@@ -121,12 +129,14 @@ impl Progress {
             Fact::SearchPlanned(overview) => {
                 self.detail(&trials::overview(overview));
                 let time = words::duration(overview.seconds.round());
+                let longer = if overview.may_take_longer {
+                    ", or longer with fine-tuning"
+                } else {
+                    ""
+                };
                 self.brief(&format!(
-                    "plan: run trials, then train the best models; about {time}"
+                    "plan: run trials, then train the best models; about {time}{longer}"
                 ));
-                if let Some(hint) = trials::multilayer_hint(overview) {
-                    self.say(&hint);
-                }
             }
             Fact::Testing { samples } => {
                 let images = count(*samples as usize, "test image");

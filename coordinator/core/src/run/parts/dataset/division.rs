@@ -11,7 +11,7 @@ use crate::event::{BadFile, DataError, Fact, LeakCause, SplitNote};
 use crate::run::parts::inherited::EarlierSets;
 use crate::run::parts::related::{leak, shared};
 use crate::run::parts::sets::Sets;
-use crate::search::{Strategy, sample};
+use crate::search::sample;
 use crate::shard::epoch_order;
 use crate::split::{Duplicates, Groups, Split, SplitState};
 
@@ -158,9 +158,7 @@ impl Dataset {
     /// Draws the images of the trials, if the run has a search.
     pub(crate) fn trial_sample(&self, spec: &RunSpec) -> Option<Split> {
         let label = |sample| self.label(sample);
-        if let Strategy::Model { .. } = spec.search.as_ref()?.strategy {
-            return Some(sample::draw_for_model(self.split()?, label, spec.seed));
-        }
+        spec.search.as_ref()?;
         let blocks = Blocks::of(&self.files, &self.duplicate_pairs).numbers;
         let earlier = EarlierSets::new(&self.files, &self.checksums.known, &spec.inherited);
         let has_trained = |sample| earlier.has_trained(sample);

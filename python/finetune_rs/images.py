@@ -102,14 +102,27 @@ def _write_pil(image: Any, stem: Path) -> str:
     if image.mode in ("CMYK", "YCbCr", "HSV"):
         image = image.convert("RGB")
     image.load()  # This rotates a TIFF image, and removes its orientation.
-    exif = image.getexif()
+    orientation = _orientation(image)
     if image.mode in ("RGB", "L") and "transparency" not in image.info:
-        orientation = exif[_ORIENTATION] if exif.get(_ORIENTATION) in range(9) else 1
         return _write_ppm(image.tobytes(), image.width, image.height, stem, orientation)
     # These formats are slower, but keep the transparency and the bit depth.
+    from PIL import Image
+
+    # Pillow cannot write every tag that it reads.
+    exif = Image.Exif()
+    exif[_ORIENTATION] = orientation
     path = f"{stem}.tiff" if image.mode in ("I", "F") else f"{stem}.png"
     image.save(path, exif=exif, compress_level=0)
     return path
+
+
+def _orientation(image: Any) -> int:
+    """Like the worker, this takes damaged metadata as absent."""
+    try:
+        value = image.getexif().get(_ORIENTATION)
+    except SyntaxError:
+        return 1
+    return int(value) if value in range(1, 9) else 1
 
 
 def _write_ppm(pixels: bytes, width: int, height: int, stem: Path, orientation: int = 1) -> str:

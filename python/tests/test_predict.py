@@ -104,6 +104,12 @@ def test_embed_keeps_its_worker_and_agrees_with_the_command(run, photo, tmp_path
     assert not worker.is_running()
 
 
+def test_a_pil_image_with_damaged_exif_is_read_like_its_file(run, photo, tmp_path):
+    path = tmp_path / "damaged.png"
+    Image.open(photo).convert("RGBA").save(path, exif=b"Exif\0\0no TIFF structure")
+    assert run.predict(Image.open(path)) == run.predict(path)
+
+
 def test_pil_images_keep_orientation_transparency_and_bit_depth(photos, photo):
     image, exif = Image.open(photo), Image.Exif()
     exif[0x0112] = 6

@@ -64,8 +64,8 @@ def load(weights: Path, module: Module | None) -> Module:
     if metadata(weights).get("head") == "multilayer":
         card = weights.with_name("model-card.md")
         raise ExportError(
-            f"timm's models have no multilayer head: train with timm_compatible=True, or see {card} for the lines"
-            " that load it beside timm"
+            f"timm's models have no multilayer head; {card} has the lines that load it beside timm, and"
+            " timm_compatible=True avoids that head"
         )
     if module is not None:
         raise ExportError(f"the run in {weights.parent} trained a built-in model; call torch_model() without a module")

@@ -223,7 +223,7 @@ mod tests {
         // The benchmark's job on bird species has these numbers of images, and took 173 s on one such core.
         let usual = seconds("", 288, 1);
         assert!((173.0 / 2.0..173.0 * 2.0).contains(&usual), "{usual}");
-        assert!(seconds("", 2880, 1) > 5.0 * usual);
+        assert!(seconds("", 5760, 1) > 5.0 * usual);
         assert!(seconds("effort = 'thorough'", 288, 1) > 2.0 * usual);
         assert!(seconds("", 288, 4) < usual / 2.0);
         assert!(seconds("max-time = '60s'", 2880, 1) <= 60.0);

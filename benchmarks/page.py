@@ -20,10 +20,7 @@ README = BENCHMARKS.parent / "README.md"
 TABLE = re.compile(r"^(<!-- table: (?P<name>\w+) -->\n\n)(?:\|.*\n)*", re.MULTILINE)
 
 # The revision whose accuracy the page shows.
-REVISION = "440bf694"
-# On held-out sets, the multilayer head is compared with the auto recipe of this release.
-RELEASE = "e2ac17a3"
-MULTILAYER = "--recipe auto --head multilayer"
+REVISION = "994b1a21"
 SPEED_RESULTS = {
     "Zen 3, fp32": "amd-epyc-2-cores-fp32",
     "Xeon, fp32": "intel-xeon-processor-2-00ghz-2-cores-fp32",
@@ -54,7 +51,6 @@ DATA_SETS = {
     "faces": "facial expressions",
     "fruit": "fruit in shops",
     "groceries": "packaged groceries",
-    "kana": "handwritten hiragana",
     "magnets": "defects of magnetic tiles",
     "numerals": "handwritten Thai digits",
     "scans": "brain tumours in MRI",
@@ -62,11 +58,6 @@ DATA_SETS = {
     "skin": "skin lesions",
     "sperm": "sperm heads",
     "spoken": "spectrograms of spoken digits",
-    "steel": "defects of steel sheets",
-    "toys": "toys and fruit, with groups",
-    "ultrasound": "breast ultrasound",
-    "waste": "kinds of waste",
-    "weather": "weather",
 }
 
 
@@ -75,7 +66,7 @@ def markdown(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 
 def signed(value: float) -> str:
-    return f"{value:+.1f}".replace("-", "−")
+    return f"{round(value, 1) + 0.0:+.1f}".replace("-", "−")
 
 
 def mean_and_error(values: Sequence[float]) -> str:
@@ -135,47 +126,6 @@ def default_recipe() -> str:
         rows.append([name, f"{transfer['points']:.1f}", f"{default['points']:.1f}", signed(leads[-1]), f"{cost:.1f}"])
     rows.append(["mean", "", "", mean_and_error(leads), ""])
     return markdown(["Test accuracy in %", "`transfer`", "`default`", "Lead", "Ratio of CPU time"], rows)
-
-
-def multilayer_results(revision: str) -> dict[str, tuple[float, Any, Any]]:
-    """Returns the points of the better peer and the results of the recipe and of the head, for each set on which the
-    auto recipe of `revision` has run."""
-    heads = stored_results(REVISION, MULTILAYER)
-    return {
-        name: (better_peer(methods), methods["--recipe auto"], heads[name][MULTILAYER])
-        for name, methods in stored_results(revision, "--recipe auto").items()
-    }
-
-
-def multilayer_gains(revision: str) -> list[float]:
-    return [head["points"] - recipe["points"] for _, recipe, head in multilayer_results(revision).values()]
-
-
-def multilayer_costs(revision: str) -> list[float]:
-    results = multilayer_results(revision).values()
-    return [head["outcome"]["cpu_seconds"] / recipe["outcome"]["cpu_seconds"] for _, recipe, head in results]
-
-
-def multilayer_against(revision: str) -> str:
-    results, gains, costs = multilayer_results(revision), multilayer_gains(revision), multilayer_costs(revision)
-    leads = [head["points"] - peer for peer, _, head in results.values()]
-    rows = []
-    for (name, (peer, recipe, head)), over_peer, gain, cost in zip(results.items(), leads, gains, costs, strict=True):
-        points = [f"{value:.1f}" for value in (peer, recipe["points"], head["points"])]
-        seconds = f"{head['outcome']['cpu_seconds']:.0f}"
-        rows.append([DATA_SETS[name], *points, signed(over_peer), signed(gain), seconds, f"{cost:.2f}"])
-    cost_with_error = f"{mean(costs):.2f} ± {stdev(costs) / len(costs) ** 0.5:.2f}"
-    rows.append(["mean", "", "", "", mean_and_error(leads), mean_and_error(gains), "", cost_with_error])
-    header = ["Test accuracy in %", "Baseline", "Recipe", "Head", "Against baseline", "Against recipe"]
-    return markdown([*header, "CPU seconds", "Share of the recipe's"], rows)
-
-
-def multilayer() -> str:
-    return multilayer_against(RELEASE)
-
-
-def multilayer_development() -> str:
-    return multilayer_against(REVISION)
 
 
 def multilayer_scale() -> str:
@@ -320,7 +270,7 @@ TABLES: dict[str, Callable[[], str]] = {
     for table in (
         *(recovery, scaling, host, host_steps, large_job, accuracy),
         default_recipe,
-        *(multilayer, multilayer_development, multilayer_scale, label_errors, training, inference, students),
+        *(multilayer_scale, label_errors, training, inference, students),
     )
 }
 
@@ -336,9 +286,6 @@ def headlines() -> list[str]:
         f"{100 * share_of_the_loader():.0f} % of the CPU time of PyTorch's DataLoader",
         f"{errors_at_the_front()} of the {planted} wrong training labels into the first {planted} places",
         f"lead of {mean_and_error(leads).removeprefix('+')} points",
-        f"{100 * mean(multilayer_costs(RELEASE)):.0f} % of the CPU time",
-        f"{mean_and_error(multilayer_gains(RELEASE))} points",
-        f"lost {-min(multilayer_gains(REVISION)):.1f} points",
         f"{speed_ratio('Xeon, fp32'):.1f} to {speed_ratio('Zen 3, fp32'):.1f} times as fast",
         f"lead was only {speed_ratio('Zen 5, bf16'):.1f}",
         f"{-mean(distances):.1f} points on average, and {-min(distances):.1f} at worst",

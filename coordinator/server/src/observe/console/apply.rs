@@ -59,7 +59,7 @@ impl Progress {
     /// Says what the model of `choice` lacks, if it has a multilayer head.
     pub fn note_multilayer(&mut self, choice: &Choice) {
         if choice.is_multilayer {
-            self.brief("a multilayer head has no heat maps, and timm does not load it; --timm-compatible avoids it");
+            self.say("a multilayer head has no heat maps, and timm does not load it; --timm-compatible avoids it");
         }
     }
 

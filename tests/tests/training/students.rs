@@ -441,8 +441,9 @@ fn a_limit_trains_a_teacher_and_its_student_and_resumes_in_either() {
             weights.as_str(),
             "--epochs=8",
             "--effort=quick",
-            // The teacher then fine-tunes. Its random features would take all unlabelled images for unknown ones.
+            // With these two, the teacher fine-tunes. Its random features would take all unlabelled images for unknown.
             "--timm-compatible",
+            "--candidates=1",
             "--limit-per-class=12",
             "--max-latency=1e5",
         ],

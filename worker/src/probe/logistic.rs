@@ -185,7 +185,7 @@ impl<'a> LinearProbe<'a> {
         let is_ridge = matches!(self.samples.elementwise, Some(Elementwise::SquaredError));
         let [strongest, others @ ..] =
             INVERSE_PENALTIES.map(|c| if is_ridge { c * RIDGE } else { c });
-        let mut best = search(strongest, &self.zeros(FOLDS))?;
+        let mut best = search(strongest, &self.zeros())?;
         for inverse_penalty in others {
             match search(inverse_penalty, &best.weights)? {
                 next if next.loss < best.loss => best = next,
@@ -197,7 +197,7 @@ impl<'a> LinearProbe<'a> {
 
     /// Cross-validates with the penalty that a search on similar samples has found.
     pub(crate) fn cross_validate_with(&self, inverse_penalty: f64) -> Result<Search, TrainError> {
-        self.fit_folds(self.zeros(FOLDS), inverse_penalty, EVALUATIONS[1])
+        self.fit_folds(self.zeros(), inverse_penalty, EVALUATIONS[1])
     }
 
     fn fit_folds(
@@ -219,9 +219,9 @@ impl<'a> LinearProbe<'a> {
         })
     }
 
-    /// Returns the weights from which so many `classifiers` start.
-    fn zeros(&self, classifiers: i64) -> Tensor {
-        let shape = [classifiers, self.classes, self.inputs.size()[1]];
+    /// Returns the initial weights of the folds' classifiers.
+    fn zeros(&self) -> Tensor {
+        let shape = [FOLDS, self.classes, self.inputs.size()[1]];
         Tensor::zeros(shape, (Kind::Float, self.inputs.device()))
     }
 
@@ -263,31 +263,9 @@ impl<'a> LinearProbe<'a> {
     /// for the original features.
     pub(crate) fn fit(&self, search: &Search) -> Result<[Tensor; 2], TrainError> {
         let start = search.weights.mean_dim([0].as_slice(), true, Kind::Float);
-        self.fit_from(start, search.inverse_penalty, EVALUATIONS[1])
-    }
-
-    /// Like [`fit`](Self::fit), for one of several folds of the same data. Only the first searches for the `inverse_penalty`.
-    pub(crate) fn fit_sharing(
-        &self,
-        inverse_penalty: &mut Option<f64>,
-    ) -> Result<[Tensor; 2], TrainError> {
-        if let Some(known) = *inverse_penalty {
-            return self.fit_from(self.zeros(1), known, 2 * EVALUATIONS[1]);
-        }
-        let search = self.cross_validate()?;
-        *inverse_penalty = Some(search.inverse_penalty);
-        self.fit(&search)
-    }
-
-    fn fit_from(
-        &self,
-        start: Tensor,
-        inverse_penalty: f64,
-        evaluations: usize,
-    ) -> Result<[Tensor; 2], TrainError> {
         let shares = self.samples.weights.unsqueeze(1) / self.total;
         let fitted = self
-            .solve(start, &shares, inverse_penalty, evaluations)?
+            .solve(start, &shares, search.inverse_penalty, EVALUATIONS[1])?
             .get(0);
         let features = self.mean.size()[1];
         let weight = fitted.narrow(1, 0, features) / &self.deviation;

@@ -56,7 +56,6 @@ pub(super) fn cross_validate(
         probabilities: Tensor::zeros([labels.len() as i64, classes], (Kind::Float, on)),
         folds: vec![None; labels.len()],
     };
-    let mut inverse_penalty = None;
     for fold in 0..settings.folds {
         let (own, others): (Vec<i64>, Vec<i64>) =
             (0..labels.len() as i64).partition(|at| folds[*at as usize] == fold);
@@ -79,7 +78,7 @@ pub(super) fn cross_validate(
         let (rows, on_host) = (features.index_select(0, &others), given.to(Device::Cpu));
         let samples = Samples::new(objective, rows, &on_host, &inner_folds, &class_weights);
         let probe = LinearProbe::new(samples, classes, ALONE)?;
-        let [weight, bias] = probe.fit_sharing(&mut inverse_penalty)?;
+        let [weight, bias] = probe.fit(&probe.cross_validate()?)?;
         let logits = features.index_select(0, &own).linear(&weight, Some(bias));
         let predicted = logits.argmax(1, false);
         let _ = predictions.classes.index_copy_(0, &own, &predicted);

@@ -28,7 +28,7 @@ impl Problem<'_> {
         let folds = assign_folds(&self.strata, &self.groups, settings);
         let mut outputs = vec![0.0; folds.len() * self.outputs];
         let select = |rows: &[usize]| rows_of(features, rows);
-        let (mut priors, mut inverse_penalty) = (Vec::new(), None);
+        let mut priors = Vec::new();
         for fold in (0..settings.folds).filter(|fold| folds.contains(fold)) {
             let (own, others): (Vec<usize>, Vec<usize>) =
                 (0..folds.len()).partition(|row| folds[*row] == fold);
@@ -47,8 +47,7 @@ impl Problem<'_> {
                     self.outputs
                 ],
             };
-            let probe = self.probe(select(&others), &others, &scales, settings)?;
-            let [weight, mut bias] = probe.fit_sharing(&mut inverse_penalty)?;
+            let [weight, mut bias] = self.fit(select(&others), &others, &scales, settings)?;
             if self.objective == Objective::MultiLabel {
                 // A fold with many positive images leaves few to train on. With its own mean logit, it would rank
                 // below the others, and the pooled AUROC of a rare label would fall below chance.
@@ -74,14 +73,14 @@ impl Problem<'_> {
         Ok((folds, outputs))
     }
 
-    /// Returns the probe that predicts the standardized targets of `rows` from their `features`.
-    fn probe(
+    /// Returns the weight and the bias that predict the standardized targets of `rows` from their `features`.
+    fn fit(
         &self,
         features: Tensor,
         rows: &[usize],
         scales: &[OutputStats],
         settings: Settings,
-    ) -> Result<LinearProbe<'static>, TrainError> {
+    ) -> Result<[Tensor; 2], TrainError> {
         let targets = rows.iter().map(|row| self.targets[*row]);
         let dense = targets.clone().flat_map(|row| {
             let scales = scales.iter().zip(0..);
@@ -94,7 +93,8 @@ impl Problem<'_> {
         let (strata, groups) = (of_rows(&self.strata), of_rows(&self.groups));
         let folds = stratified_folds(self.objective, &strata, &groups);
         let samples = Samples::new(self.objective, features, &dense, &folds, &weights);
-        LinearProbe::new(samples, self.outputs as i64, ALONE)
+        let probe = LinearProbe::new(samples, self.outputs as i64, ALONE)?;
+        probe.fit(&probe.cross_validate()?)
     }
 }
 

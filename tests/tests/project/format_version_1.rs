@@ -139,6 +139,29 @@ fn the_checkpoint_of_each_task_resumes_with_the_same_losses() {
 }
 
 #[test]
+fn a_run_with_affine_transforms_resumes_on_the_host_as_on_the_device() {
+    let project = Project::new();
+    project.run("--resume single-label");
+    let losses = |file| {
+        Value::from_iter(
+            project
+                .lines(file)
+                .iter()
+                .map(|epoch| epoch["validation_loss"].clone()),
+        )
+    };
+    let (actual, expected) = (
+        losses("single-label/metrics.jsonl"),
+        losses("single-label.resumed.jsonl"),
+    );
+    // The host rounds its pixels to 8 bits.
+    assert!(
+        agrees(&actual, &expected, 1e-3),
+        "{actual} instead of {expected}"
+    );
+}
+
+#[test]
 fn a_resume_records_its_format_and_a_newer_one_is_refused() {
     let project = Project::new();
     let journal = project.path("regression/events.jsonl");

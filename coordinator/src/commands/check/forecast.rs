@@ -223,6 +223,9 @@ mod tests {
         // The benchmark's job on bird species has these numbers of images, and took 173 s on one such core.
         let usual = seconds("", 288, 1);
         assert!((173.0 / 2.0..173.0 * 2.0).contains(&usual), "{usual}");
+        // The test set and the sample of the second trial do not grow with the training set.
+        let growth = seconds("", 2880, 1) / usual;
+        assert!((3.8..4.1).contains(&growth), "{growth}");
         assert!(seconds("", 5760, 1) > 5.0 * usual);
         assert!(seconds("effort = 'thorough'", 288, 1) > 2.0 * usual);
         assert!(seconds("", 288, 4) < usual / 2.0);

@@ -83,7 +83,10 @@ fn all_ranks_probe_no_test_image_and_remote_workers_outlast_the_choice() {
     assert_eq!((plans.len(), plans[0]), (2, plans[1]));
     let samples = &plans[0].setup.train;
     let split = bench.run.dataset.split().unwrap();
-    assert!(!samples.is_empty() && samples.iter().all(|sample| !split.test.contains(sample)));
+    let drawn = bench.run.search_state.sample.as_ref().unwrap();
+    assert_eq!(*samples, [&drawn.train[..], &drawn.validation].concat());
+    assert!(split.train.iter().all(|sample| samples.contains(sample)));
+    assert!(samples.iter().all(|sample| !split.test.contains(sample)));
     assert_eq!(split.test.len(), 2);
     assert_eq!(score(&mut bench, 1, 0.1), [], "only rank 0 scores");
     assert_eq!(

@@ -57,7 +57,8 @@ pub(super) fn harmless(
     })
 }
 
-/// Tests the flips and the rotations with the backbone and the image size of `tuning`.
+/// Returns the trial that measures whether a flip or a rotation turns one class into another. It uses the backbone and
+/// the image size of `tuning`.
 fn symmetries(
     space: &Space,
     plan: &Plan<'_>,

@@ -1,4 +1,4 @@
-//! The results of the trials, as one pass over the decisions reads them.
+//! Looks up the results of the trials, compares their losses, and records which of them a decision has used.
 
 use super::{Choice, Space, Trial, TrialKind, TrialResult, TrialScore};
 
@@ -78,11 +78,12 @@ impl<'a> Evidence<'a> {
         (ordered(loss) + epsilon) * factor < ordered(other) + epsilon
     }
 
-    /// Returns whether `loss` is within the amount by which comparisons raise every loss.
+    /// Returns whether `loss` is below 2 % of the baseline's loss, where ratios of losses mean nothing.
     pub(super) fn is_near_zero(&self, loss: f64) -> bool {
         loss < LOSS_EPSILON * self.baseline
     }
 
+    /// Returns whether `loss` is so far below the baseline's that another backbone has little to gain.
     pub(super) fn is_negligible(&self, loss: f64) -> bool {
         loss < NEGLIGIBLE_LOSS * self.baseline
     }

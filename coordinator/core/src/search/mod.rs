@@ -64,7 +64,7 @@ pub struct Space {
 /// What the user's settings fix, and what they leave open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Constraints {
-    /// Whether the run takes only the model of the choice, and trains it with another recipe.
+    /// Whether this is `--model auto`, which selects only the backbone, and trains it with the run's own recipe.
     pub chooses_only_model: bool,
     pub effort: Effort,
     /// The image size, if the settings fix it.
@@ -107,7 +107,7 @@ pub enum Multilayer {
 
 /// The most outputs for which a multilayer head is cheap. Each adds about 0.18 MB to the model.
 const MAX_CHEAP_OUTPUTS: usize = 256;
-/// The same for outputs with unknown targets, each of which may take a fit of its own.
+/// The most outputs with missing labels for which it is cheap. Each may need a separate ridge regression.
 const MAX_CHEAP_GAPS: usize = 8;
 
 /// The classes, labels or targets of a data set.
@@ -275,7 +275,7 @@ pub fn expected_trials(space: &Space, job: &Job, results: &[TrialResult]) -> usi
 }
 
 impl Space {
-    /// Returns what the search chooses for the network of `job`, if that has been timed.
+    /// Returns how the machines of `job` exchange gradients, once the link between them has been timed.
     pub(crate) fn network_choice(&self, job: &Job) -> Option<NetworkChoice> {
         let space = self.with_batches_of(job);
         self.constraints.network_choice(&space.backbones[0], job)

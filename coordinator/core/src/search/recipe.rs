@@ -1,4 +1,4 @@
-//! The decisions of `--recipe auto`. It never lets a short trial decide between a head and fine-tuning.
+//! The decisions of `--recipe auto`. A *head* is a linear classifier on a frozen backbone.
 //!
 //! 1. A pilot measures the speed and the files, from which `plan` derives the image sizes. If the files are elongated
 //!    or differ in their proportions, trials then compare the `framing`s.

@@ -54,7 +54,7 @@ impl<'a> Trial<'a> {
         if setup.is_letterboxed {
             own.resize = Resize::Letterbox;
         }
-        // On a CPU, a multilayer head gets the very images of its run, which then needs no second forward pass over them.
+        // On a CPU, a multilayer trial preprocesses exactly as training will, so that training can reuse its cached features.
         let is_multilayer = settings.training.head == Head::Multilayer;
         let is_reused = is_multilayer && context.compute.gpu().is_none();
         let may_scale = !is_reused || *own == context.settings.transform.preprocessing;

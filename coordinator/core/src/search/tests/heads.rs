@@ -1,4 +1,4 @@
-//! Tests of the choice among linear probes and multilayer heads, and of when they make fine-tuning needless.
+//! Tests of the choice among linear probes and multilayer heads, and of when the search skips fine-tuning.
 
 use super::portfolio::real_space;
 use super::*;

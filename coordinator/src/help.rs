@@ -25,6 +25,8 @@ const TAKE_SETTINGS: [&str; 4] = ["train", "sweep", "check", "settings"];
 const SUMMARY_LENGTH: usize = 106;
 /// The longest that a flag and its alternatives may be together. Beyond that, clap puts the texts below the flags.
 const FLAG_LENGTH: usize = 26;
+/// The most values that the help lists for a flag. The reference and the error for an unknown value list all.
+const MOST_VALUES: usize = 8;
 /// The starts of the clauses that a long sentence can do without.
 #[rustfmt::skip]
 const ASIDES: [&str; 8] = ["; ", ", on which ", ", so that ", ", as ", ", such as ", ", for ", ", which ", ", like "];
@@ -190,7 +192,9 @@ fn with_summary(mut argument: Arg, detail: Detail) -> Arg {
     let is_switch = !argument.get_action().takes_values() || argument.is_require_equals_set();
     if !is_switch && !argument.is_hide_possible_values_set() {
         let possible = argument.get_possible_values();
-        values.extend(possible.iter().map(|value| value.get_name().to_owned()));
+        if possible.len() <= MOST_VALUES {
+            values.extend(possible.iter().map(|value| value.get_name().to_owned()));
+        }
     }
     let value_name = argument.get_value_names().unwrap_or_default().join(" ");
     let length = argument.get_long().unwrap_or_default().len() + value_name.len();

@@ -23,7 +23,7 @@ class Candidate:
     loss: float | None = None
     """The loss by which the candidates are ranked. A cross-entropy is taken after temperature scaling."""
     metric: float | None = None
-    """The accuracy, or the main metric of another task."""
+    """The value of the setting `metric`, or else the accuracy or the main metric of another task."""
     interval: tuple[float, float] | None = None
     """The metric's 95 % confidence interval."""
     seconds: float | None = None

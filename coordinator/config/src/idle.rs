@@ -268,6 +268,8 @@ impl Asked {
             key::SPLIT,
             key::TEST_FRACTION,
             key::VALIDATION_FRACTION,
+            key::METRIC,
+            key::MIN_RECALL,
         ];
         let mut unused = rest
             .entries()

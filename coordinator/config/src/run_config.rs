@@ -27,7 +27,7 @@ use super::values::{
     mebibytes, mebibytes_text, positive, quarantine, quarantine_text, samples, samples_text,
     seconds, time, time_text, weights,
 };
-use super::{AutoWeights, Selection, layer_lr};
+use super::{AutoWeights, ClassRecall, Criterion, Selection, layer_lr};
 
 const RUN: &str = "Run";
 const DATA: &str = "Data";
@@ -194,7 +194,7 @@ pub struct RunConfig {
     /// Number of models that --recipe auto trains and compares [default: by the trials and --effort, and more for idle workers]
     ///
     /// They are the first N of a portfolio of backbones, learning rates, crops and image sizes, and include a linear
-    /// probe. The validation loss chooses the winner. Settings that you fix can leave fewer that differ
+    /// probe. --metric chooses the winner. Settings that you fix can leave fewer that differ
     #[arg(long, value_name = "N", value_parser = whole::<usize>(1..=MAX_CANDIDATES as u64), help_heading = RECIPE)]
     #[setting(on_resume = OnResume::Fixed("the candidates were planned with it"), is_shared)]
     pub candidates: Option<usize>,
@@ -258,19 +258,31 @@ pub struct RunConfig {
     #[setting(text = time_text, on_resume = OnResume::Limit, is_shared)]
     pub max_time: OrNone<Duration>,
 
-    /// Early stopping: stop after N epochs in a row without a lower validation loss. A value of --epochs or
+    /// What chooses the best epoch and the winning candidate, on the validation set. The loss decides ties [default: loss]
+    #[arg(long, value_name = "NAME", help_heading = RECIPE)]
+    #[setting(on_resume = BEST, is_shared)]
+    pub metric: Option<Criterion>,
+
+    /// Give one class or label a threshold at which it reaches this recall, such as defect=0.95 [default: none]
+    ///
+    /// The validation set chooses the threshold. All figures, `predict` and the ONNX and HTML exports apply it
+    #[arg(long, value_name = "CLASS=RECALL", help_heading = RECIPE)]
+    #[setting(on_resume = OnResume::Fixed("the best weights hold its threshold"), is_shared)]
+    pub min_recall: Option<ClassRecall>,
+
+    /// Early stopping: stop after N epochs in a row without a better --metric. A value of --epochs or
     /// more disables it. The count begins with the last scheduled phase: at --unfreeze-epoch, after the warmup, at the
     /// last size of --image-size-schedule, or at the first decay of --lr-schedule step
     #[arg(long, value_name = "N", default_value = "3", value_parser = whole::<u32>(1..), help_heading = RECIPE)]
     #[setting(on_resume = OnResume::Limit, is_of_steps)]
     pub patience: u32,
 
-    /// Early stopping: the validation loss counts as improved only if it drops by more than this
+    /// Early stopping: --metric counts as improved only if it changes by more than this
     #[arg(long, value_name = "LOSS", default_value = "0", value_parser = not_negative, help_heading = RECIPE)]
     #[setting(on_resume = BEST, is_of_steps)]
     pub min_delta: f64,
 
-    /// Early stopping: compare validation losses from epoch N on. Until then, the newest weights count as the best,
+    /// Early stopping: compare the epochs from epoch N on. Until then, the newest weights count as the best,
     /// which keeps a small validation set from preferring an epoch that was merely lucky
     #[arg(long, value_name = "N", default_value = "1", value_parser = whole::<u32>(1..), help_heading = RECIPE)]
     #[setting(on_resume = BEST, is_of_steps)]

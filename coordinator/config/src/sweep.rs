@@ -37,6 +37,11 @@ impl FromStr for Varied {
                 "{key} cannot vary, because all candidates share one split of the same images"
             ));
         }
+        if key == key::METRIC {
+            return Err(format!(
+                "{key} cannot vary, because it ranks the candidates"
+            ));
+        }
         if !setting.is_of_candidate()
             || [key::EFFORT, key::CANDIDATES, key::LR_FINDER].contains(&key.as_str())
         {

@@ -129,6 +129,12 @@ impl RunConfig {
         let (task, training) = (self.layout.objective(), &self.training);
         rule!(broken, [key::TASK, key::DATA], task == Objective::default() || self.data != DataSource::Demo =>
             "task {task} needs your own data: each image of the demo set has one class");
+        if let Some(metric) = self.metric {
+            rule!(broken, [key::TASK, key::METRIC], metric.suits(task) =>
+                "metric {metric} does not apply to task {task}; `coordinator train --help` lists those that do");
+        }
+        rule!(broken, [key::TASK, key::MIN_RECALL], task != Objective::Regression || self.min_recall.is_none() =>
+            "min-recall does not apply to task {task}, whose targets are numbers");
         rule!(broken, [key::TASK, key::LIMIT_PER_CLASS], task.supports(key::LIMIT_PER_CLASS) || self.limit_per_class.is_none() =>
             "limit-per-class does not apply to task {task}, whose images are not divided into classes");
         rule!(broken, [key::TASK, key::LABEL_SMOOTHING], task.supports(key::LABEL_SMOOTHING) || training.label_smoothing == 0.0 =>

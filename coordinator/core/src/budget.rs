@@ -24,6 +24,9 @@ pub struct ValidatedEpoch {
     pub scaled_loss: f64,
     /// The objective's headline metric on the validation set.
     pub headline: f64,
+    /// See [`FinishedEpoch::cost`].
+    pub cost: Option<f64>,
+    pub temperature: Option<f64>,
     /// The training and validation time in seconds. `None` if the epoch spanned several generations, because
     /// only the last generation is timed.
     pub seconds: Option<f64>,
@@ -40,6 +43,8 @@ impl From<&FinishedEpoch> for ValidatedEpoch {
             validation_loss: epoch.validation_loss,
             scaled_loss: scaled_loss.unwrap_or(epoch.validation_loss),
             headline: epoch.scores.headline().unwrap_or(f64::NAN),
+            cost: epoch.cost(),
+            temperature: epoch.calibration.map(|fitted| fitted.temperature),
             seconds: (epoch.ledger.len() == 1).then_some(epoch.seconds),
             run_seconds: epoch.run_seconds,
         }

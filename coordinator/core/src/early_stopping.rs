@@ -1,4 +1,4 @@
-//! Early stopping on the validation loss, which is aggregated over all ranks.
+//! Early stopping on the validation loss, or on the metric of `--metric`, which is aggregated over all ranks.
 
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Rule {
@@ -25,6 +25,8 @@ impl Rule {
 pub struct EarlyStopping {
     rule: Rule,
     state: EarlyStoppingState,
+    /// The cost of the best epoch.
+    cost: Option<f64>,
 }
 
 /// The state of early stopping: the best epoch so far, and the number of epochs since then.
@@ -46,18 +48,25 @@ impl EarlyStopping {
         Self {
             rule,
             state: EarlyStoppingState::default(),
+            cost: None,
         }
     }
 
     /// Records the validation loss of the next epoch, and returns whether it is the best so far. NaN is never
-    /// an improvement.
-    pub fn observe(&mut self, epoch: u32, loss: f64) -> bool {
+    /// an improvement. If a metric gives the epochs a `cost`, that takes the place of the loss, which then decides ties.
+    pub fn observe(&mut self, epoch: u32, loss: f64, cost: Option<f64>) -> bool {
+        let min_delta = self.rule.min_delta;
         let improved = match self.state.best {
-            Some(best) if epoch > self.rule.start_epoch => loss < best.loss - self.rule.min_delta,
+            Some(best) if epoch > self.rule.start_epoch => match cost.zip(self.cost) {
+                Some((own, lowest)) if own != lowest || min_delta > 0.0 => {
+                    loss.is_finite() && own < lowest - min_delta
+                }
+                _ => loss < best.loss - min_delta,
+            },
             _ => loss.is_finite(),
         };
         if improved {
-            self.prefer(epoch, loss);
+            self.prefer(epoch, loss, cost);
         } else if epoch >= self.rule.patience_start {
             self.state.wait += 1;
         }
@@ -65,7 +74,8 @@ impl EarlyStopping {
     }
 
     /// Makes `epoch` the best epoch regardless of earlier losses, and resets the patience counter.
-    pub fn prefer(&mut self, epoch: u32, loss: f64) {
+    pub fn prefer(&mut self, epoch: u32, loss: f64, cost: Option<f64>) {
+        self.cost = cost;
         self.state = EarlyStoppingState {
             best: Some(Best { epoch, loss }),
             wait: 0,
@@ -89,6 +99,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_metric_decides_and_the_loss_breaks_its_ties() {
+        let mut stopping = EarlyStopping::new(Rule::default());
+        let epochs = [
+            (1.0, -0.5),
+            (2.0, -0.6),
+            (0.1, -0.5),
+            (1.5, -0.6),
+            (1.6, -0.6),
+            (f64::NAN, -0.9),
+        ];
+        let improved = (1..)
+            .zip(epochs)
+            .map(|(epoch, (loss, cost))| stopping.observe(epoch, loss, Some(cost)));
+        assert_eq!(
+            Vec::from_iter(improved),
+            [true, true, false, true, false, false]
+        );
+    }
+
+    #[test]
     fn no_epoch_before_the_start_stays_the_best_or_uses_up_patience() {
         let mut stopping = EarlyStopping::new(Rule {
             patience: 1,
@@ -98,9 +128,9 @@ mod tests {
         });
         let improved = (1..)
             .zip([0.1, 0.5, 0.9, 0.8])
-            .map(|(epoch, loss)| stopping.observe(epoch, loss));
+            .map(|(epoch, loss)| stopping.observe(epoch, loss, None));
         assert_eq!(Vec::from_iter(improved), [true; 4]);
-        assert!(!stopping.observe(5, 0.85) && stopping.is_out_of_patience());
+        assert!(!stopping.observe(5, 0.85, None) && stopping.is_out_of_patience());
     }
 
     #[test]
@@ -112,7 +142,7 @@ mod tests {
             patience_start: 5,
         });
         let last = (1..).find(|epoch| {
-            stopping.observe(*epoch, f64::from(*epoch));
+            stopping.observe(*epoch, f64::from(*epoch), None);
             stopping.is_out_of_patience()
         });
         assert_eq!(last, Some(6));
@@ -129,7 +159,7 @@ mod tests {
         });
         let curve = [0.361, 0.306, 0.264, 0.222, 0.208, 0.252, 0.358, 0.300];
         let judged = curve.iter().zip(1..).map(|(&loss, epoch)| {
-            let improved = stopping.observe(epoch, loss);
+            let improved = stopping.observe(epoch, loss, None);
             (improved, stopping.is_out_of_patience())
         });
         let judged: Vec<_> = judged.collect();
@@ -145,7 +175,7 @@ mod tests {
             let rule = Rule { patience, min_delta: 0.0, start_epoch, patience_start };
             let (mut stopping, mut foreseen) = (EarlyStopping::new(rule), Vec::new());
             let last = (1..).find(|epoch| {
-                stopping.observe(*epoch, 1.0);
+                stopping.observe(*epoch, 1.0, None);
                 foreseen.push(rule.last_epoch(*epoch, stopping.state().wait));
                 stopping.is_out_of_patience()
             });
@@ -172,7 +202,7 @@ mod tests {
             });
             let mut stopping = EarlyStopping::new(Rule { patience, min_delta: delta, start_epoch: 1, patience_start: 1 });
             let found = losses.iter().enumerate().position(|(at, &loss)| {
-                stopping.observe(at as u32 + 1, loss);
+                stopping.observe(at as u32 + 1, loss, None);
                 stopping.is_out_of_patience()
             });
             prop_assert_eq!(found, expected);

@@ -39,6 +39,8 @@ pub(crate) fn spec(workers: usize, local_ranks: u32) -> RunSpec {
         division_asked: Vec::new(),
         inherited: UsedImages::default(),
         is_fold: false,
+        metric: None,
+        min_recall: None,
         unlabelled: 0,
         balance: false,
         exchange: Default::default(),

@@ -83,7 +83,7 @@ pub struct Trained {
     objective: Objective,
     /// The names of the classes, labels or targets, in the order of the outputs.
     classes: Vec<String>,
-    /// The threshold or margin of each output. A single-label model has none.
+    /// The threshold or margin of each output. A single-label model has them only if a class has a threshold.
     outputs: Vec<OutputStats>,
 
     preprocessing: Preprocessing,
@@ -135,17 +135,27 @@ impl Trained {
         Ok(stored.filter(|value| *value > 0.0).unwrap_or(1.0))
     }
 
-    /// Replaces the temperature of classes, or the thresholds or margins of the other tasks.
+    /// Replaces the temperature of classes, and the thresholds or margins.
     pub fn set_calibration(&mut self, temperature: f64, outputs: &[OutputStats]) {
-        let (key, value) = match self.objective {
-            Objective::SingleLabel => ("temperature", temperature.to_string()),
-            _ => (
-                OutputStats::METADATA_KEY,
-                serde_json::json!(outputs).to_string(),
-            ),
+        let (metadata, key) = (&mut self.weights.metadata, OutputStats::METADATA_KEY);
+        if self.objective.has_classes() {
+            metadata.insert("temperature".to_owned(), temperature.to_string());
+        }
+        match outputs {
+            [] => metadata.remove(key),
+            _ => metadata.insert(key.to_owned(), serde_json::json!(outputs).to_string()),
         };
-        self.weights.metadata.insert(key.to_owned(), value);
         self.outputs = outputs.to_vec();
+    }
+
+    /// The index of the class that `--min-recall` has given a threshold, and the probability from which it is predicted.
+    pub fn class_threshold(&self) -> Option<(usize, f64)> {
+        let mut outputs = self
+            .outputs
+            .iter()
+            .enumerate()
+            .filter(|_| self.objective.has_classes());
+        outputs.find_map(|(class, output)| Some((class, output.threshold?)))
     }
 
     /// The decision threshold of each label as a logit. Unlike a probability, it does not round to 0 or 1 in float32.

@@ -117,7 +117,7 @@ impl Weights {
         Model::named(name).ok_or_else(|| unknown("model", name))
     }
 
-    /// Returns the objective, and unless it has classes, the statistics of each of the `count` outputs.
+    /// Returns the objective, and the statistics of each of the `count` outputs. Classes have them only with a threshold.
     pub(crate) fn objective(
         &self,
         count: usize,
@@ -127,11 +127,10 @@ impl Weights {
             Some(name) => Objective::named(name).ok_or_else(|| unknown(key, name))?,
             None => Objective::default(),
         };
-        let count = objective.target_count(count);
-        if count == 0 {
+        let key = OutputStats::METADATA_KEY;
+        if objective.has_classes() && !self.metadata.contains_key(key) {
             return Ok((objective, Vec::new()));
         }
-        let key = OutputStats::METADATA_KEY;
         let outputs: Vec<OutputStats> = self.metadata_value(key)?;
         if outputs.len() != count {
             let what = format!("its length is {} instead of {count}", outputs.len());

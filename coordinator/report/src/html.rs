@@ -14,6 +14,7 @@ mod markup;
 mod mistakes;
 mod outputs;
 mod overview;
+mod rankings;
 mod repeat;
 mod survey;
 mod timing;
@@ -74,6 +75,7 @@ pub fn render(report: &Report) -> String {
             .map(|jpeg| inputs::section(jpeg, augmented)),
         results.and_then(confusion::section),
         results.and_then(outputs::plots),
+        results.and_then(rankings::section),
         leaderboard::section(report),
         results.and_then(outputs::section),
         trials::section(report),
@@ -98,6 +100,7 @@ pub fn evaluation(run: &Path, title: &str, results: &Assessment) -> String {
         outputs::section(results),
         confusion::section(results),
         outputs::plots(results),
+        rankings::section(results),
     ];
     let sections = sections.into_iter().flatten();
     let card = overview::evaluated(title, results);

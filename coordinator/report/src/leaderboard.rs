@@ -31,12 +31,16 @@ impl Leaderboard {
         objective: Objective,
         activity: impl Fn(usize) -> Option<String>,
     ) -> Self {
-        let (metric, standings) = (Metric::headline(objective), study.standings());
+        let (metric, standings) = (study.metric(objective), study.standings());
         let ranked = standings.iter().enumerate().map(|(place, standing)| {
             let result = match (place, standing.is_within_noise) {
                 (0, _) if study.winner.is_some() => "winner",
                 (0, _) => "best so far",
-                _ if standing.score.loss < standings[0].score.loss => "lead is not clear",
+                _ if study.ranked_by().is_none()
+                    && standing.score.loss < standings[0].score.loss =>
+                {
+                    "lead is not clear"
+                }
                 (_, true) => "within noise",
                 (_, false) => "",
             };
@@ -239,7 +243,7 @@ fn warnings(study: &StudyRecord, standings: &[Standing], known: &[Warning]) -> V
 }
 
 fn notes(study: &StudyRecord, objective: Objective, finished: usize) -> Vec<String> {
-    let (title, mut notes) = (Metric::headline(objective).title(), Vec::new());
+    let (title, mut notes) = (study.metric(objective).title(), Vec::new());
     let images = match study.folds {
         1 => "The figures are those of the validation set".to_owned(),
         folds => format!(
@@ -251,7 +255,10 @@ fn notes(study: &StudyRecord, objective: Objective, finished: usize) -> Vec<Stri
     } else {
         ""
     };
-    notes.push(format!("{images}. The lowest loss wins{scaled}."));
+    notes.push(match study.ranked_by() {
+        Some(_) => format!("{images}. The best {title} wins, and the loss decides ties."),
+        None => format!("{images}. The lowest loss wins{scaled}."),
+    });
     if study.ranks_by_balanced_loss() {
         notes.push("The class weights differ, so this is the balanced loss, in which all classes count equally.".to_owned());
     }
@@ -261,7 +268,7 @@ fn notes(study: &StudyRecord, objective: Objective, finished: usize) -> Vec<Stri
         is_tested.then_some(number)
     });
     let challengers: Vec<usize> = challengers.collect();
-    if !challengers.is_empty() {
+    if !challengers.is_empty() && study.ranked_by().is_none() {
         notes.push(format!(
             "A challenger ({}) wins only if it leads by more than noise, image by image.",
             numbered(&challengers)

@@ -9,6 +9,7 @@ mod flips;
 mod folds;
 pub mod html;
 pub mod leaderboard;
+mod operating_point;
 mod phases;
 pub mod plots;
 pub mod remarks;

@@ -41,6 +41,7 @@ impl Assessment {
                 .and(self.cross_validation.as_ref())
                 .map(|pooled| ("Folds", folds::remark(pooled))),
             self.other_model(),
+            self.operating_point(),
             self.is_refitted.then(|| (REFIT, REFITTED.to_owned())),
             self.unknown_images().map(|text| ("Unknown images", text)),
             (self.training.as_ref()).map(|training| (NEXT_STEP, training.next_step(self))),
@@ -114,6 +115,7 @@ impl Assessment {
     pub fn warnings(&self) -> Vec<Warning> {
         let mut warnings = self.data_warnings.clone();
         warnings.extend(self.worse_than_earlier_model());
+        warnings.extend(self.unsupported_recall());
         warnings.extend(
             self.training
                 .as_ref()

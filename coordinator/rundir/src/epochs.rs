@@ -31,6 +31,9 @@ pub(super) struct EpochRecord {
     /// The metrics, such as `validation_accuracy`. Any other unknown key is an error.
     #[serde(flatten)]
     scores: BTreeMap<String, f64>,
+    /// The metric that chooses the best epoch, unless the loss does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    metric: Option<scoring::Metric>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     calibration: Option<Calibrated>,
     learning_rates: BTreeMap<String, f64>,
@@ -86,6 +89,7 @@ impl From<&FinishedEpoch> for EpochRecord {
             train_loss: epoch.train_loss,
             validation_loss: epoch.validation_loss,
             scores: prefixed(PREFIX, &epoch.scores),
+            metric: epoch.metric,
             calibration: epoch.calibration.map(Calibrated),
             learning_rates: named(epoch.lrs.iter()),
             parameter_groups: if GROUPS.contains(&groups) {
@@ -116,6 +120,7 @@ impl TryFrom<EpochRecord> for FinishedEpoch {
             train_loss: record.train_loss,
             validation_loss: record.validation_loss,
             scores: unprefixed(PREFIX, &record.scores)?,
+            metric: record.metric,
             calibration: record.calibration.map(|calibration| calibration.0),
             lrs,
             images_per_second: record.images_per_second,

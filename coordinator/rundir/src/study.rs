@@ -9,6 +9,7 @@ use coordinator_core::scaling::max_group;
 use coordinator_core::study::{Score, Standing, rank};
 use coordinator_core::warning::{Warning, WarningKind};
 use scoring::paired::is_clearly_lower;
+use scoring::{Metric, Objective};
 use serde::{Deserialize, Serialize};
 
 use crate::record::number_or_null;
@@ -104,6 +105,9 @@ pub struct Figures {
     #[serde(deserialize_with = "number_or_null")]
     pub metric: f64,
     pub interval: Option<[f64; 2]>,
+    /// The metric of `--metric`, which then ranks the candidates, and which `metric` and `interval` describe.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ranked_by: Option<Metric>,
     pub seconds: f64,
     /// The size of the candidate's `best.safetensors`, in bytes.
     pub bytes: u64,
@@ -264,7 +268,21 @@ impl StudyRecord {
 
     /// Returns the configurations that have finished, the best first.
     pub fn standings(&self) -> Vec<Standing> {
-        rank(&self.scores(), self.folds, |index| self.may_win(index))
+        rank(&self.scores(), self.folds, self.ranked_by(), |index| {
+            self.may_win(index)
+        })
+    }
+
+    /// Returns the metric that ranks the candidates, unless the loss does.
+    pub fn ranked_by(&self) -> Option<Metric> {
+        self.candidates
+            .iter()
+            .find_map(|candidate| candidate.figures()?.ranked_by)
+    }
+
+    /// Returns the metric of the candidates' figures.
+    pub fn metric(&self, objective: Objective) -> Metric {
+        self.ranked_by().unwrap_or(Metric::headline(objective))
     }
 
     pub fn winner_figures(&self) -> Option<&Figures> {
@@ -273,7 +291,10 @@ impl StudyRecord {
 
     fn may_win(&self, index: usize) -> bool {
         let candidate = &self.candidates[index];
-        let Some(challenger) = candidate.figures().filter(|_| candidate.is_challenger) else {
+        let Some(challenger) = candidate
+            .figures()
+            .filter(|own| candidate.is_challenger && own.ranked_by.is_none())
+        else {
             return true;
         };
         let others = self.candidates.iter().filter(|other| !other.is_challenger);
@@ -286,7 +307,11 @@ impl StudyRecord {
 
     /// Returns the index of the best finished candidate. A single fold leads only until a configuration is complete.
     pub fn leader(&self) -> Option<usize> {
-        let standings = [self.standings(), rank(&self.scores(), 1, |_| true)].concat();
+        let standings = [
+            self.standings(),
+            rank(&self.scores(), 1, self.ranked_by(), |_| true),
+        ]
+        .concat();
         Some(standings.first()?.candidate)
     }
 

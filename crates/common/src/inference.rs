@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! "a.jpg"        {"path": "a.jpg", "classes": ["daisy", "rose"], "probabilities": [0.93, 0.04], "unknown": false}
-//! ["a.jpg", 3]   {"path": "a.jpg", "loss": 0.0726, "predicted": 3, "among_five": true}
+//! ["a.jpg", 3]   {"path": "a.jpg", "loss": 0.0726, "predicted": 3, "among_five": true, "logits": {"row": "…"}}
 //! "b.jpg"        {"path": "b.jpg", "error": "is empty"}
 //! ```
 //!
@@ -88,8 +88,10 @@ pub enum Outcome<T> {
 pub struct Score {
     /// The cross-entropy loss, or `None` if it is not finite.
     pub loss: Option<f64>,
+    /// The most probable class, whatever threshold the model has.
     pub predicted: u32,
     pub among_five: bool,
+    pub logits: Row,
 }
 
 /// The outputs of `worker predict --raw` or the features of `worker embed` for one image.
@@ -117,7 +119,7 @@ impl Row {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Prediction {
-    /// The top-k classes of an image, most probable first.
+    /// The top-k classes of an image, most probable first, unless a class has reached its threshold and leads.
     Classes {
         classes: Vec<String>,
         probabilities: Vec<f64>,

@@ -8,6 +8,8 @@ use crate::confusion::{Confusion, Evaluated};
 use crate::evaluation::{Estimate, Estimates, Evaluation, Mistake, OutputEvaluation};
 use crate::groups::ImageGroups;
 use crate::metric::Metric;
+use crate::ranking::{ClassRanking, Softmax, rank_classes};
+use crate::recall::Threshold;
 
 impl From<Evaluated> for Mistake {
     fn from(image: Evaluated) -> Self {
@@ -89,13 +91,66 @@ impl From<Confusion> for Evaluation {
                 .map(Into::into)
                 .collect(),
             confusion: Some(confusion),
-            effective_samples: None,
-            pending: None,
+            ..Self::default()
         }
     }
 }
 
+/// The results of a single-label model, in which each image has its most probable class.
+#[derive(Debug, Clone, Copy)]
+pub struct Classified<'a> {
+    pub classes: usize,
+    pub images: &'a [Evaluated],
+    /// The number of images whose class is among the five most probable.
+    pub top5_correct: u64,
+    /// A row for each image. With any other length, there are no rankings, and no threshold applies.
+    pub logits: &'a [f32],
+    pub groups: &'a ImageGroups,
+}
+
+impl Classified<'_> {
+    /// Returns the evaluation, and the images with the classes that the `threshold` gives them.
+    pub fn evaluate(self, threshold: Option<Threshold>) -> (Evaluation, Vec<Evaluated>) {
+        let Self {
+            classes,
+            images,
+            logits,
+            groups,
+            ..
+        } = self;
+        let has_logits = !logits.is_empty()
+            && logits.len() == images.len() * classes
+            && logits.iter().all(|logit| logit.is_finite());
+        let threshold = threshold.filter(|_| has_logits);
+        let decided = threshold.map_or_else(
+            || images.to_vec(),
+            |rule| rule.apply(images, logits, classes),
+        );
+        let mut evaluation =
+            Evaluation::of_classes(classes as u32, &decided, self.top5_correct, groups);
+        evaluation.operating_point =
+            threshold.map(|rule| Box::new(rule.effect([&decided, images], groups)));
+        if has_logits {
+            let labels = Vec::from_iter(images.iter().map(|image| image.truth));
+            evaluation = evaluation
+                .with_rankings(rank_classes(&Softmax::new(logits, classes, 1.0), &labels));
+        }
+        (evaluation, decided)
+    }
+}
+
 impl Evaluation {
+    /// Adds the `rankings` of the classes, and the mean of their AUROC.
+    #[must_use]
+    pub fn with_rankings(mut self, rankings: Vec<ClassRanking>) -> Self {
+        if !rankings.is_empty() {
+            let sum: f64 = rankings.iter().map(|class| class.auroc).sum();
+            self.metrics
+                .insert(Metric::Auroc, (sum / rankings.len() as f64).into());
+        }
+        Self { rankings, ..self }
+    }
+
     /// Evaluates a single-label model. `top5_correct` of the `images` have their class among the five most probable.
     /// The interval of the accuracy allows for their `groups`.
     pub fn of_classes(

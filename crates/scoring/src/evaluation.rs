@@ -10,6 +10,7 @@ use crate::accuracy::Accuracy;
 use crate::confusion::Confusion;
 use crate::groups::ImageGroups;
 use crate::metric::{Metric, Scores};
+use crate::ranking::ClassRanking;
 
 /// The value of a metric, with its uncertainty and what to compare it with.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -44,12 +45,18 @@ pub struct Evaluation {
     pub outputs: Vec<OutputEvaluation>,
     /// The wrongly predicted images with the highest loss, the worst first.
     pub mistakes: Vec<Mistake>,
-    /// The confusion matrix, if each image has one class. All other fields follow from it.
+    /// The confusion matrix, if each image has one class. The metrics of each class follow from it.
     #[serde(skip)]
     pub confusion: Option<Confusion>,
     /// For an accuracy on images that share groups, the number of independent images that would tell as much.
     #[serde(skip)]
     pub effective_samples: Option<f64>,
+    /// For classes, how well their probabilities rank the images. It is empty if the logits were too many to collect.
+    #[serde(skip)]
+    pub rankings: Vec<ClassRanking>,
+    /// The threshold of a class and its effect. The confusion matrix is that with the threshold.
+    #[serde(skip)]
+    pub operating_point: Option<Box<OperatingPoint>>,
     /// What [`bootstrap`](Self::bootstrap) needs, until it has run.
     #[serde(skip)]
     pub pending: Option<Arc<PendingIntervals>>,
@@ -69,6 +76,17 @@ pub struct OutputEvaluation {
     /// For a plot of a numeric target, the true and the predicted values of some images.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub points: Vec<[f32; 2]>,
+}
+
+/// What the threshold of a class achieves and costs on a set of images.
+/// Each pair has the figure with it, and then without it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct OperatingPoint {
+    pub class: u32,
+    pub threshold: f64,
+    pub recall: [Option<Estimate>; 2],
+    pub precision: [Option<Estimate>; 2],
+    pub accuracy: [Option<Estimate>; 2],
 }
 
 /// An image's true class, or its worst-predicted label or target.
@@ -171,9 +189,21 @@ impl Evaluation {
         own.flatten().filter_map(score).collect()
     }
 
-    /// Returns the thresholds or prediction intervals to store with the weights. Classes have none.
+    /// Returns the thresholds or prediction intervals to store with the weights. Classes have none, except at an operating point.
     pub fn output_stats(&self) -> Vec<OutputStats> {
+        if let Some(point) = &self.operating_point {
+            return class_stats(point.class, point.threshold, self.outputs.len());
+        }
         let outputs = self.outputs.iter().filter(|_| self.confusion.is_none());
         outputs.map(|output| output.stats).collect()
     }
+}
+
+/// Returns what single-label weights store for so many `classes`, of which one has a `threshold`.
+pub(crate) fn class_stats(class: u32, threshold: f64, classes: usize) -> Vec<OutputStats> {
+    let stats = |at: u32| OutputStats {
+        threshold: (at == class).then_some(threshold),
+        ..OutputStats::default()
+    };
+    (0..classes as u32).map(stats).collect()
 }

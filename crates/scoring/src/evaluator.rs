@@ -7,16 +7,18 @@ use std::iter::zip;
 use protocol::groups::{Groups, Pair};
 use protocol::{DataFile, Objective, OutOfFold, OutputStats, Targets, ValidationSum};
 
+use crate::classes::Classified;
 use crate::confusion::Evaluated;
 use crate::evaluation::Evaluation;
 use crate::groups::ImageGroups;
 use crate::moments::{moments, standardization};
 use crate::predictions::Predictions;
+use crate::recall::{MinRecall, Threshold};
 use crate::sample::stratified_sample;
 use crate::truth::ValidationOutputs;
 
-/// The most outputs that a candidate of a study stores, summed over the validation images.
-const MAX_STORED_CELLS: usize = 2_000_000;
+/// The most outputs, summed over the images of a set, that a candidate stores, and that are ranked unasked.
+pub const MAX_STORED_CELLS: usize = 2_000_000;
 
 /// A chunk's samples, and a result that the [`Evaluator`] accepts for them.
 pub type ChunkResult<'a> = (&'a [u32], &'a ValidationSum);
@@ -31,6 +33,7 @@ pub struct Evaluator<'a> {
     pub train: &'a [u32],
     /// The samples on which an earlier run fine-tuned the backbone, in ascending order.
     pub fine_tuned: &'a [u32],
+    pub min_recall: Option<MinRecall>,
 }
 
 /// The evaluations at the end of an epoch.
@@ -111,17 +114,24 @@ impl Evaluator<'_> {
 
     /// Returns the validation loss and the evaluations of an epoch. The thresholds or prediction intervals are tuned on
     /// all predictions for images that are new to the backbone. The confidence intervals allow for groups and `duplicates`.
+    /// `temperature` calibrates the probabilities of classes.
     pub fn validate(
         &self,
         chunks: &[ChunkResult<'_>],
         out_of_fold: Option<&OutOfFold>,
         duplicates: &[Pair],
+        temperature: f64,
     ) -> (f64, Breakdown) {
         let (stats, units) = (self.training_stats(), self.units(duplicates));
         let calibrate = |predictions: &Predictions<'_>| self.calibrate(predictions, &stats);
-        let cross_validated = out_of_fold.map(|OutOfFold { samples, sum }| {
-            let pooled = [&[(&samples[..], sum)], chunks].concat();
-            self.evaluate(&pooled, &stats, &units, calibrate).1
+        let needs_logits = self.min_recall.is_some() && self.objective.has_classes();
+        let pooled = out_of_fold
+            .filter(|own| !(needs_logits && own.sum.outputs.is_empty()))
+            .map(|OutOfFold { samples, sum }| [&[(&samples[..], sum)], chunks].concat());
+        let threshold = self.class_threshold(pooled.as_deref().unwrap_or(chunks), temperature);
+        let cross_validated = pooled.map(|pooled| {
+            self.evaluate(&pooled, &stats, &units, threshold, calibrate)
+                .1
         });
         let cross_validated = cross_validated.filter(|pooled| pooled.headline().is_some());
         let (loss, validation) =
@@ -129,6 +139,7 @@ impl Evaluator<'_> {
                 chunks,
                 &stats,
                 &units,
+                threshold,
                 |predictions| match &cross_validated {
                     Some(pooled) => predictions.evaluate_tuned(&pooled.output_stats()),
                     None => calibrate(predictions),
@@ -140,6 +151,21 @@ impl Evaluator<'_> {
             outputs: None,
         };
         (loss, breakdown)
+    }
+
+    /// Chooses the threshold of a class on those images of the `chunks` that are new to the backbone.
+    fn class_threshold(&self, chunks: &[ChunkResult<'_>], temperature: f64) -> Option<Threshold> {
+        let demand = self.min_recall.filter(|_| self.objective.has_classes())?;
+        let (mut labels, mut logits) = (Vec::new(), Vec::new());
+        for (chunk, sum) in chunks {
+            for (sample, row) in zip(sum.evaluated(chunk), sum.outputs.chunks_exact(self.outputs)) {
+                if self.fine_tuned.binary_search(&sample).is_err() {
+                    labels.push(self.files[sample as usize].label);
+                    logits.extend(row);
+                }
+            }
+        }
+        demand.of_class(&logits, &labels, temperature)
     }
 
     /// Returns the images of the `validation` set whose outputs a candidate stores: all, or a sample if they are too many.
@@ -179,7 +205,7 @@ impl Evaluator<'_> {
         };
         for (chunk, sum) in chunks {
             let mut reported = sum.evaluated(chunk);
-            if self.objective.has_classes() {
+            if self.objective.has_classes() && sum.outputs.len() != reported.len() * self.outputs {
                 reported.retain(|sample| stored.contains(sample));
             }
             if sum.outputs.len() != reported.len() * self.outputs {
@@ -211,7 +237,7 @@ impl Evaluator<'_> {
         let unseen = rows.filter(|((sample, _), _)| self.fine_tuned.binary_search(sample).is_err());
         let (samples, outputs): (Vec<_>, Vec<&[f32]>) =
             unseen.map(|(sample, row)| (*sample, row)).unzip();
-        if samples.len() == predictions.samples.len() {
+        if samples.len() == predictions.samples.len() && self.min_recall.is_none() {
             return predictions.calibrate(stats);
         }
         let unseen = Predictions {
@@ -219,19 +245,33 @@ impl Evaluator<'_> {
             samples,
             outputs: &outputs.concat(),
         };
-        predictions.evaluate_tuned(&unseen.calibrate(stats).output_stats())
+        let mut tuned = unseen.calibrate(stats).output_stats();
+        if let Some(demand) = self.min_recall {
+            let targets = unseen.samples.iter().map(|(_, targets)| *targets);
+            demand.set_for_label(&mut tuned, unseen.outputs, targets);
+        }
+        predictions.evaluate_tuned(&tuned)
     }
 
     /// Returns the loss and the evaluation of a test set, whose chunks bring the thresholds or prediction intervals of
-    /// their weights.
-    pub fn test(&self, chunks: &[ChunkResult<'_>], duplicates: &[Pair]) -> (f64, Evaluation) {
+    /// their weights, which have this `temperature`.
+    pub fn test(
+        &self,
+        chunks: &[ChunkResult<'_>],
+        duplicates: &[Pair],
+        temperature: f64,
+    ) -> (f64, Evaluation) {
         let stored = chunks.first().map(|(_, sum)| &sum.output_stats);
         let stored = stored.filter(|stats| !stats.is_empty());
         let stats = stored.cloned().unwrap_or_else(|| self.training_stats());
         let units = self.units(duplicates);
-        self.evaluate(chunks, &stats, &units, |predictions| {
-            predictions.evaluate(&stats)
-        })
+        self.evaluate(
+            chunks,
+            &stats,
+            &units,
+            Threshold::of(&stats, temperature),
+            |predictions| predictions.evaluate(&stats),
+        )
     }
 
     /// Returns the unit of each file: its group, joined by the `duplicates`.
@@ -241,18 +281,19 @@ impl Evaluator<'_> {
         units.numbers()
     }
 
-    /// Returns the mean loss and the evaluation. `evaluate_rows` applies if the chunks hold rows of outputs.
+    /// Returns the mean loss and the evaluation. The `threshold` applies to classes, and `evaluate_rows` to the other tasks.
     fn evaluate(
         &self,
         chunks: &[ChunkResult<'_>],
         stats: &[OutputStats],
         units: &[u32],
+        threshold: Option<Threshold>,
         evaluate_rows: impl FnOnce(&Predictions<'_>) -> Evaluation,
     ) -> (f64, Evaluation) {
         let samples = chunks.iter().flat_map(|(chunk, sum)| sum.evaluated(chunk));
         let groups = ImageGroups::new(samples.clone().map(|sample| units[sample as usize]));
         if self.objective.has_classes() {
-            return self.evaluate_classes(chunks, &groups);
+            return self.evaluate_classes(chunks, &groups, threshold);
         }
         let predictions = Predictions {
             objective: self.objective,
@@ -281,11 +322,20 @@ impl Evaluator<'_> {
         &self,
         chunks: &[ChunkResult<'_>],
         groups: &ImageGroups,
+        threshold: Option<Threshold>,
     ) -> (f64, Evaluation) {
         let images = Vec::from_iter(chunks.iter().flat_map(|chunk| self.classified(*chunk)));
         let sums = chunks.iter().map(|(_, sum)| sum);
         let top5_correct = sums.clone().map(|sum| u64::from(sum.top5_correct)).sum();
-        let evaluation = Evaluation::of_classes(self.outputs as u32, &images, top5_correct, groups);
+        let logits = &Vec::from_iter(sums.clone().map(|sum| &sum.outputs[..])).concat();
+        let classified = Classified {
+            classes: self.outputs,
+            images: &images,
+            top5_correct,
+            logits,
+            groups,
+        };
+        let (evaluation, _) = classified.evaluate(threshold);
         let loss = sums.map(|sum| sum.loss_sum()).sum::<f64>() / evaluation.samples as f64;
         (loss, evaluation)
     }
@@ -325,6 +375,7 @@ mod tests {
         let row = |sample: &u32| [*sample as f32, -1.0];
         for objective in Objective::ALL {
             let evaluator = Evaluator {
+                min_recall: None,
                 objective,
                 files: &files,
                 outputs: 2,
@@ -384,6 +435,7 @@ mod tests {
                     ..DataFile::default()
                 }));
                 let evaluator = Evaluator {
+                    min_recall: None,
                     objective,
                     files: &files,
                     outputs: 1 + usize::from(objective.has_classes()),
@@ -397,8 +449,11 @@ mod tests {
                     ..ValidationSum::default()
                 };
                 let chunks = [(&samples[..], &sum)];
-                let validation = evaluator.validate(&chunks, None, duplicates).1.validation;
-                [validation, evaluator.test(&chunks, duplicates).1].map(|evaluation| {
+                let validation = evaluator
+                    .validate(&chunks, None, duplicates, 1.0)
+                    .1
+                    .validation;
+                [validation, evaluator.test(&chunks, duplicates, 1.0).1].map(|evaluation| {
                     let [low, high] = evaluation
                         .bootstrap()
                         .headline()
@@ -425,6 +480,7 @@ mod tests {
         };
         let files: Vec<_> = (0..2000).map(file).collect();
         let evaluator = Evaluator {
+            min_recall: None,
             objective: Objective::SingleLabel,
             files: &files,
             outputs: 1001,

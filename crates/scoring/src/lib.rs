@@ -19,23 +19,28 @@ mod moments;
 mod multi_label;
 pub mod paired;
 mod predictions;
+mod ranking;
+mod recall;
 mod regression;
 mod sample;
 mod truth;
 
 pub use accuracy::{Accuracy, Balance};
+pub use classes::Classified;
 pub use confusion::{ClassCounts, Confusion, Evaluated, MISTAKES};
 pub use doubts::{Doubt, FEW_PER_LABEL};
 pub use evaluation::{
-    Estimate, Estimates, Evaluation, Mistake, OutputEvaluation, PendingIntervals,
+    Estimate, Estimates, Evaluation, Mistake, OperatingPoint, OutputEvaluation, PendingIntervals,
 };
-pub use evaluator::{Breakdown, ChunkResult, Evaluator};
+pub use evaluator::{Breakdown, ChunkResult, Evaluator, MAX_STORED_CELLS};
 pub use groups::ImageGroups;
 pub use metric::{Metric, Scores};
 pub use moments::{moments, positive_weights, standardization};
 pub use multi_label::sigmoid;
 pub use predictions::Predictions;
 pub use protocol::{Objective, OutputStats, Targets};
+pub use ranking::ClassRanking;
+pub use recall::{MinRecall, Threshold};
 pub use sample::stratified_sample;
 pub use truth::{Truth, ValidationOutputs};
 

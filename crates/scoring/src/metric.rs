@@ -48,7 +48,8 @@ impl Metric {
     }
 
     pub fn from_key(key: &str) -> Option<Self> {
-        let mut all = Objective::ALL.into_iter().flat_map(Self::all_of);
+        let of_epochs = Objective::ALL.into_iter().flat_map(Self::all_of);
+        let mut all = of_epochs.chain([&Self::BalancedAccuracy]);
         all.find(|metric| metric.key() == key).copied()
     }
 
@@ -95,6 +96,15 @@ impl Metric {
 
     pub const fn lower_is_better(self) -> bool {
         matches!(self, Self::Mae | Self::Rmse)
+    }
+
+    /// Returns a number that is lower for a better `value`.
+    pub fn cost(self, value: f64) -> f64 {
+        if self.lower_is_better() {
+            value
+        } else {
+            -value
+        }
     }
 }
 

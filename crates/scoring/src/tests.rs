@@ -237,6 +237,7 @@ fn out_of_fold_predictions_give_the_margin_and_the_mistakes_but_not_the_validati
     let files = vec![DataFile::default(); 19];
     let (train, validation) = (Vec::from_iter(0..17), [17, 18]);
     let evaluator = Evaluator {
+        min_recall: None,
         objective: Objective::Regression,
         files: &files,
         outputs: 1,
@@ -253,8 +254,8 @@ fn out_of_fold_predictions_give_the_margin_and_the_mistakes_but_not_the_validati
         sum: sum(samples),
     };
     let chunks = [(&validation[..], &sum(&validation))];
-    let (loss, alone) = evaluator.validate(&chunks, None, &[]);
-    let (same_loss, pooled) = evaluator.validate(&chunks, Some(&out_of_fold(&train)), &[]);
+    let (loss, alone) = evaluator.validate(&chunks, None, &[], 1.0);
+    let (same_loss, pooled) = evaluator.validate(&chunks, Some(&out_of_fold(&train)), &[], 1.0);
     assert_eq!(
         (loss, alone.validation.scores()),
         (same_loss, pooled.validation.scores())
@@ -293,13 +294,14 @@ fn images_that_have_trained_the_backbone_are_scored_but_do_not_calibrate() {
     };
     let stats = |objective, fine_tuned| {
         let evaluator = Evaluator {
+            min_recall: None,
             objective,
             files: &files,
             outputs: 1,
             train: &samples,
             fine_tuned: &samples[..fine_tuned],
         };
-        let (_, breakdown) = evaluator.validate(&[(&samples, &sum)], None, &[]);
+        let (_, breakdown) = evaluator.validate(&[(&samples, &sum)], None, &[], 1.0);
         assert_eq!(breakdown.validation.samples, 200);
         breakdown.validation.output_stats()[0]
     };

@@ -4,8 +4,10 @@ use protocol::{Objective, OutputStats, Targets};
 
 use crate::accuracy::interval_in_groups;
 use crate::ensemble::Logits;
+use crate::evaluation::class_stats;
 use crate::groups::ImageGroups;
 use crate::predictions::Predictions;
+use crate::recall::MinRecall;
 
 /// A model's outputs for the images of a validation set.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -102,15 +104,33 @@ impl<'a> Truth<'a> {
         }
     }
 
-    /// Returns the temperature of classes, and the thresholds or margins of the other tasks.
-    pub fn calibrate(self, outputs: &'a [f32]) -> (f64, Vec<OutputStats>) {
-        match self.logits(outputs) {
-            Some(logits) => (logits.temperature(), Vec::new()),
-            None => {
-                let evaluation = self.predictions(outputs).calibrate(self.stats);
-                (1.0, evaluation.output_stats())
-            }
+    /// Returns the temperature of classes, and the thresholds or margins, of which one meets the `demand`.
+    pub fn calibrate(
+        self,
+        outputs: &'a [f32],
+        demand: Option<MinRecall>,
+    ) -> (f64, Vec<OutputStats>) {
+        if let Some(logits) = self.logits(outputs) {
+            let temperature = logits.temperature();
+            let threshold =
+                demand.and_then(|demand| demand.of_class(outputs, self.labels, temperature));
+            let stats = threshold.map(|own| {
+                class_stats(
+                    own.class,
+                    own.probability,
+                    outputs.len() / self.labels.len(),
+                )
+            });
+            return (temperature, stats.unwrap_or_default());
         }
+        let mut stats = self
+            .predictions(outputs)
+            .calibrate(self.stats)
+            .output_stats();
+        if let Some(demand) = demand {
+            demand.set_for_label(&mut stats, outputs, self.targets.iter());
+        }
+        (1.0, stats)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use scoring::{Breakdown, Evaluation, Scores, Targets};
+use scoring::{Breakdown, Evaluation, Metric, Scores, Targets};
 
 use super::{
     AllLimits, Backend, BrokenLink, LaunchError, Location, Loss, LossCause, MemberInfo,
@@ -84,6 +84,8 @@ pub struct FinishedEpoch {
     pub validation_loss: f64,
     /// The objective's metrics on the validation set. Records of older versions lack the top-5 accuracy.
     pub scores: Scores,
+    /// The metric that chooses the best epoch, unless the loss does. It is among the `scores` if it is defined.
+    pub metric: Option<Metric>,
     /// The result of temperature scaling. `None` for a tiny validation set, and in records of older versions.
     pub calibration: Option<Calibration>,
     /// The learning rate of each parameter group at the epoch's first step.
@@ -110,6 +112,12 @@ pub struct FinishedEpoch {
 }
 
 impl FinishedEpoch {
+    /// Returns the value of the [`metric`](Self::metric) as a number that is lower for a better epoch.
+    pub fn cost(&self) -> Option<f64> {
+        let metric = self.metric?;
+        Some(metric.cost(self.scores.get(metric)?))
+    }
+
     pub fn wall_seconds(&self) -> f64 {
         self.regrouping_seconds + self.seconds
     }

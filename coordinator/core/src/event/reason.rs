@@ -165,6 +165,11 @@ pub enum DataError {
         /// The name of the empty set: `validation` or `test`.
         part: &'static str,
     },
+    #[error(
+        "--min-recall names {name}, but the data has only {}",
+        crate::words::few(known)
+    )]
+    UnknownOutput { name: String, known: Vec<String> },
     /// A data error that a worker reported as text.
     #[error("{0}")]
     Reported(String),

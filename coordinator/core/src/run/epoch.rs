@@ -1,6 +1,6 @@
 //! The barrier at the end of an epoch: aggregates the ranks' reports, and decides whether training continues.
 
-use scoring::Breakdown;
+use scoring::{Breakdown, ChunkResult, Evaluator, Scores};
 
 use super::parts::{Dataset, Share};
 use super::phase::{Pause, Phase, Training};
@@ -59,12 +59,8 @@ impl Run {
         let skipped: u64 = sums.clone().map(|sum| sum.skipped.len() as u64).sum();
         let chunks = Vec::from_iter(split.validation.chunks(self.spec.validation_chunk));
         let chunks = Vec::from_iter(sums.clone().map(|sum| (chunks[sum.chunk as usize], sum)));
-        let mut out_of_fold = reports.iter().map(|report| &*report.out_of_fold);
-        let out_of_fold = out_of_fold.find(|predictions| !predictions.samples.is_empty());
-        // The probe's folds were drawn before a late search, so the copies of an image may give its target away.
-        let out_of_fold = out_of_fold.filter(|_| !self.streams());
-        let (evaluator, duplicates) = (self.dataset.evaluator(), &self.dataset.duplicate_pairs);
-        let (loss, mut breakdown) = evaluator.validate(&chunks, out_of_fold, duplicates);
+        let calibration = Calibration::of(sums);
+        let (loss, mut breakdown) = self.validate(&chunks, &reports, calibration);
         let validated = breakdown.validation.samples;
         if validated + skipped != expected || !self.ledger.is_whole(steps) {
             return self.fail(RunError::InconsistentEpoch {
@@ -84,8 +80,9 @@ impl Run {
             epoch,
             train_loss,
             validation_loss: loss,
-            scores: breakdown.validation.scores(),
-            calibration: Calibration::of(sums),
+            scores: self.scores(&breakdown),
+            metric: self.spec.metric,
+            calibration,
             lrs: training.lrs.clone(),
             // The throughput covers only this generation, which may have trained only part of the epoch.
             images_per_second: images as f64 / trained.as_secs_f64().max(1e-9),
@@ -125,6 +122,39 @@ impl Run {
             self.note_holders_of_best(epoch);
         }
         self.after_epoch(train_loss.is_finite() && loss.is_finite(), is_cut);
+    }
+
+    /// Returns the validation loss and the evaluations of the `chunks` in these `reports`.
+    fn validate(
+        &self,
+        chunks: &[ChunkResult<'_>],
+        reports: &[EpochReport],
+        calibration: Option<Calibration>,
+    ) -> (f64, Breakdown) {
+        let mut out_of_fold = reports.iter().map(|report| &*report.out_of_fold);
+        let out_of_fold = out_of_fold.find(|predictions| !predictions.samples.is_empty());
+        // The probe's folds were drawn before a late search, so the copies of an image may give its target away.
+        let out_of_fold = out_of_fold.filter(|_| !self.streams());
+        let evaluator = Evaluator {
+            min_recall: self.dataset.min_recall(&self.spec).unwrap_or_default(),
+            ..self.dataset.evaluator()
+        };
+        let temperature = calibration.map_or(1.0, |fitted| fitted.temperature);
+        evaluator.validate(
+            chunks,
+            out_of_fold,
+            &self.dataset.duplicate_pairs,
+            temperature,
+        )
+    }
+
+    /// Returns the metrics that an epoch records: those of its objective, and the one that chooses the best epoch.
+    fn scores(&self, Breakdown { validation, .. }: &Breakdown) -> Scores {
+        let chosen = self
+            .spec
+            .metric
+            .and_then(|metric| Some((metric, validation.value(metric)?)));
+        validation.scores().iter().chain(chosen).collect()
     }
 
     /// Returns the time that the current epoch had taken when this generation's `training` of it started.

@@ -70,8 +70,16 @@ impl Run {
         let wanted = reason != StopReason::Interrupted
             && self.spec.scope == Scope::Whole
             && !test.is_empty();
-        let chunks = || validation_chunks(test, self.spec.validation_chunk, 0, &Shares::equal(1));
-        wanted.then(|| TestSet::new(chunks()))
+        wanted.then(|| {
+            let mut chunks =
+                validation_chunks(test, self.spec.validation_chunk, 0, &Shares::equal(1));
+            if self.ranks_classes(test.len()) {
+                for chunk in &mut chunks {
+                    chunk.with_logits.clone_from(&chunk.samples);
+                }
+            }
+            TestSet::new(chunks)
+        })
     }
 
     /// Advances the end of the run in order: the best weights, a last checkpoint, then predictions and the
@@ -312,6 +320,7 @@ impl Run {
                 .insert(worker, self.now);
             match test.figures(
                 epoch,
+                self.history.temperature(epoch),
                 &self.dataset.evaluator(),
                 &self.dataset.duplicate_pairs,
             ) {

@@ -128,6 +128,10 @@ pub struct RunSpec {
     pub budget: Budget,
     /// The early stopping rule.
     pub stopping: Rule,
+    /// The metric that chooses the best epoch, unless the loss does.
+    pub metric: Option<scoring::Metric>,
+    /// The name of a class or label, and the recall that its threshold has to reach.
+    pub min_recall: Option<(String, f64)>,
     /// Whether a file that cannot be decoded fails the run, instead of being skipped.
     pub strict_data: bool,
     /// The number of images from which the run streams, instead of decoding all of them before it starts.

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use scoring::{MAX_STORED_CELLS, Metric};
+
 use super::parts::{Member, Share};
 use super::phase::{Pause, Phase, Training};
 use super::{Now, Run, Scope, Work};
@@ -183,9 +185,17 @@ impl Run {
         }
     }
 
-    /// Returns the `validation` samples whose outputs the run stores, so that its study can compare it with others.
+    /// Returns whether the workers report the logits of all of so many `images`, for the ranking of classes.
+    pub(super) fn ranks_classes(&self, images: usize) -> bool {
+        let is_needed = self.spec.metric == Some(Metric::Auroc) || self.spec.min_recall.is_some();
+        let is_cheap = images * self.dataset.evaluator().outputs <= MAX_STORED_CELLS;
+        self.spec.objective.has_classes() && (is_needed || is_cheap)
+    }
+
+    /// Returns the `validation` samples whose logits the run needs, to rank them, or to be compared with other candidates.
     fn stored_samples(&self, validation: &[u32]) -> HashSet<u32> {
         match self.spec.scope {
+            _ if self.ranks_classes(validation.len()) => validation.iter().copied().collect(),
             Scope::Candidate => self.dataset.evaluator().stored_samples(validation),
             _ => HashSet::new(),
         }

@@ -1,6 +1,8 @@
-//! Orders the configurations of a study by their validation loss, and tells which differences are noise.
+//! Orders the configurations of a study by their validation loss or a metric, and tells which differences are noise.
 
 use std::iter::zip;
+
+use scoring::Metric;
 
 /// The 97.5th percentile of Student's t-distribution, for 1 to 9 degrees of freedom. The last also serves for more.
 const T: [f64; 9] = [12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36, 2.31, 2.26];
@@ -11,7 +13,7 @@ pub struct Score {
     /// The loss, after temperature scaling where that applies. This makes a linear probe comparable with a model that
     /// was trained with label smoothing.
     pub loss: f64,
-    /// The objective's headline metric.
+    /// The metric of `--metric`, or else the objective's headline metric.
     pub metric: f64,
     /// The metric's 95 % confidence interval.
     pub interval: Option<[f64; 2]>,
@@ -29,9 +31,11 @@ pub struct Standing {
 
 /// Returns the configurations whose candidates have all finished, the best first. Each has `folds` consecutive
 /// `scores`. Of two with the same loss, the earlier one leads. The first place goes to the best candidate that `may_win`.
+/// If the scores are of a chosen `metric`, the loss decides only its ties.
 pub fn rank(
     scores: &[Option<Score>],
     folds: usize,
+    metric: Option<Metric>,
     may_win: impl Fn(usize) -> bool,
 ) -> Vec<Standing> {
     let standing = |(candidate, scores): (usize, &[Option<Score>])| {
@@ -43,7 +47,15 @@ pub fn rank(
     };
     let configurations = zip((0..).step_by(folds), scores.chunks(folds));
     let mut standings = Vec::from_iter(configurations.filter_map(standing));
-    standings.sort_by(|one, other| one.score.loss.total_cmp(&other.score.loss));
+    let cost = |standing: &Standing| {
+        let cost = metric.map(|metric| metric.cost(standing.score.metric));
+        cost.filter(|cost| !cost.is_nan()).unwrap_or(f64::INFINITY)
+    };
+    standings.sort_by(|one, other| {
+        cost(one)
+            .total_cmp(&cost(other))
+            .then(one.score.loss.total_cmp(&other.score.loss))
+    });
     if let Some(place) = standings.iter().position(|one| may_win(one.candidate)) {
         standings[..=place].rotate_right(1);
     }

@@ -364,7 +364,7 @@ fn the_lowest_loss_leads_and_a_difference_within_the_interval_is_noise() {
         score(0.2, 0.93),
         score(0.3, 0.84),
     ];
-    let standings = rank(&scores, 1, |_| true)
+    let standings = rank(&scores, 1, None, |_| true)
         .into_iter()
         .map(|standing| (standing.candidate, standing.is_within_noise));
     assert_eq!(
@@ -379,6 +379,7 @@ fn a_configuration_counts_once_all_its_folds_have_finished() {
     let standings = rank(
         &[[score(0.1, 1.0), score(0.1, 1.0), None], finished].concat(),
         3,
+        None,
         |_| true,
     );
     let [

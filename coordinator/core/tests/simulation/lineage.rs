@@ -152,7 +152,7 @@ impl Reference {
             reference.marks.push(marks);
             if reference.reason == StopReason::MaxEpochs {
                 let loss = reference.loss(&state);
-                stopping.observe(epoch, loss);
+                stopping.observe(epoch, loss, None);
                 reference.validation_losses.push(loss);
                 if !loss.is_finite() {
                     // The run may stop before the end of this epoch, at the step whose loss is NaN.
@@ -203,7 +203,7 @@ impl Reference {
     pub(super) fn replay(spec: &RunSpec, validation_losses: &[f64]) -> EarlyStoppingState {
         let mut stopping = EarlyStopping::new(spec.stopping);
         for (loss, epoch) in validation_losses.iter().zip(1..) {
-            stopping.observe(epoch, *loss);
+            stopping.observe(epoch, *loss, None);
         }
         stopping.state()
     }

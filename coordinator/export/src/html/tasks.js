@@ -16,8 +16,13 @@ const TASKS = {
     outputs: "Classes",
     map: "a class activation map",
     legend: () => "Class activation map: brighter regions support the predicted class.",
-    predict({ classes, temperature }, logits) {
+    predict({ classes, outputs, temperature }, logits) {
       const rows = ranked(classes, softmaxInPlace(logits, 1 / temperature));
+      const reached = rows.findIndex(({ output, value }) => value >= (outputs[output]?.threshold ?? Infinity));
+      if (reached > 0) {
+        const [row] = rows.splice(reached, 1);
+        rows.unshift({ ...row, note: `reaches its threshold of ${percent(outputs[row.output].threshold)}` });
+      }
       return { heading: rows[0].name, rows: rows.slice(0, TOP_K) };
     },
   },

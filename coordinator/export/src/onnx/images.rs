@@ -147,11 +147,41 @@ fn class(graph: &mut Graph, trained: &Trained, mut logits: String) -> Result<(),
     let over_classes = ("axis", Attribute::Int(1));
     graph.node("probabilities", "Softmax", &[&logits], &[over_classes]);
     let best = [over_classes, ("keepdims", Attribute::Int(0))];
-    let label = graph.node("label", "ArgMax", &[&logits], &best);
+    let mut label = graph.node("label", "ArgMax", &[&logits], &best);
+    let mut doc = "the name of the most probable class";
+    if let Some((class, threshold)) = trained.class_threshold() {
+        graph.integers("threshold.class", &[class]);
+        graph.integers("threshold.axis", &[1]);
+        graph.floats("threshold", &[1], &[threshold as f32]);
+        let own = graph.node(
+            "threshold.column",
+            "Gather",
+            &["probabilities", "threshold.class"],
+            &[over_classes],
+        );
+        let own = graph.node(
+            "threshold.probability",
+            "Squeeze",
+            &[&own, "threshold.axis"],
+            &[],
+        );
+        let reaches = graph.node(
+            "threshold.reached",
+            "GreaterOrEqual",
+            &[&own, "threshold"],
+            &[],
+        );
+        label = graph.node(
+            "decided",
+            "Where",
+            &[&reaches, "threshold.class", &label],
+            &[],
+        );
+        doc = "the name of the class that reaches its threshold in `outputs`, or else of the most probable one";
+    }
     graph.strings("classes", &trained.classes);
     graph.node("class", "Gather", &["classes", &label], &[]);
     output_columns(graph, trained, "probabilities", element::FLOAT);
-    let doc = "the name of the most probable class";
     graph.output("class", element::STRING, &[N], doc);
     Ok(())
 }

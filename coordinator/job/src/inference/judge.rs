@@ -9,7 +9,7 @@ use coordinator_server::observe::mistakes::with_heat_map;
 use dataset::image_file::ImageFile;
 use report::assessment::{EvaluatedSet, Example, SetKind};
 use rundir::MistakeImage;
-use scoring::{Evaluated, Evaluation, ImageGroups, Mistake, Predictions};
+use scoring::{Classified, Evaluated, Evaluation, ImageGroups, Mistake, Predictions};
 
 use super::samples::Samples;
 use crate::error;
@@ -20,6 +20,8 @@ use crate::output::Output;
 
 /// The side length in pixels of a misclassified image's thumbnail.
 const SIZE: u16 = 224;
+/// The most logits that are kept only to rank the classes.
+const MAX_LOGITS: usize = 100_000_000;
 
 /// The weights to evaluate, the images, and the workers that run the model.
 #[derive(Clone, Copy)]
@@ -93,7 +95,9 @@ impl Evaluator<'_> {
             .iter()
             .map(|(file, truth)| InferenceRequest::WithTarget(file, *truth));
         let mut truths = (0..).zip(samples.files.iter().map(|(_, truth)| *truth));
-        let (mut evaluated, mut top5_correct) = (Vec::new(), 0);
+        let (mut evaluated, mut top5_correct, mut logits) = (Vec::new(), 0, Vec::new());
+        let (classes, threshold) = (samples.classes.len(), self.weights.threshold);
+        let keeps_logits = threshold.is_some() || classes * samples.files.len() <= MAX_LOGITS;
         let mut counter = self.output.counter("images", samples.files.len())?;
         let record = |response: Response<Score>| {
             let (sample, truth) = truths.next().unwrap_or_default();
@@ -106,18 +110,21 @@ impl Evaluator<'_> {
                     loss: score.loss.unwrap_or(f64::NAN),
                 });
                 top5_correct += u64::from(score.among_five);
+                logits.extend(score.logits.values().filter(|_| keeps_logits));
             }
             Ok(())
         };
         run_workers(self.workers, &arguments, &Vec::from_iter(requests), record)?;
         let loss = evaluated.iter().map(|image| image.loss).sum::<f64>() / evaluated.len() as f64;
-        let evaluation = Evaluation::of_classes(
-            samples.classes.len() as u32,
-            &evaluated,
+        let classified = Classified {
+            classes,
+            images: &evaluated,
             top5_correct,
-            &self.groups(evaluated.iter().map(|image| image.sample)),
-        );
-        Ok((loss, evaluation.with_all_mistakes(&evaluated)))
+            logits: &logits,
+            groups: &self.groups(evaluated.iter().map(|image| image.sample)),
+        };
+        let (evaluation, decided) = classified.evaluate(threshold);
+        Ok((loss, evaluation.with_all_mistakes(&decided)))
     }
 
     /// Has the workers compute a row of outputs for each image. Returns the loss and the evaluation.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use dataset::manifest::Companions;
 use raster::profile::Profile;
-use scoring::{Objective, OutputStats};
+use scoring::{Objective, OutputStats, Threshold};
 use weight_files::{class_names, metadata};
 
 use crate::exit::Failure;
@@ -20,7 +20,11 @@ pub struct Weights {
     pub objective: Objective,
     /// The names of the classes, labels or targets.
     pub names: Vec<String>,
+    /// The statistics of each label or target. Classes have none.
     pub outputs: Vec<OutputStats>,
+    /// What the classes have in their place, if one has a threshold.
+    pub(crate) of_classes: Vec<OutputStats>,
+    pub(crate) threshold: Option<Threshold>,
 }
 
 impl Weights {
@@ -35,10 +39,15 @@ impl Weights {
         };
         let [task, outputs] = [Objective::METADATA_KEY, OutputStats::METADATA_KEY]
             .map(|key| metadata(&path, key).unwrap_or_default());
+        let objective = Objective::named(&task).unwrap_or_default();
+        let stats: Vec<OutputStats> = serde_json::from_str(&outputs).unwrap_or_default();
+        let temperature = metadata(&path, "temperature").and_then(|text| text.parse().ok());
         Ok(Self {
-            objective: Objective::named(&task).unwrap_or_default(),
+            objective,
             names: class_names(&path).unwrap_or_default(),
-            outputs: serde_json::from_str(&outputs).unwrap_or_default(),
+            outputs: objective.targets(&stats).to_vec(),
+            of_classes: objective.classes(&stats).to_vec(),
+            threshold: Threshold::of(objective.classes(&stats), temperature.unwrap_or(1.0)),
             path,
             run,
         })

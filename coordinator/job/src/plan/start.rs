@@ -106,6 +106,8 @@ pub fn refuse_combinations(arguments: &TrainArgs, asked: &Asked) -> Result<(), F
     {
         "--max-model-size and --max-latency give one model, so they suit no sweep, --folds, --ensemble or --lr-finder: \
          leave them out"
+    } else if asked.min_recall.is_some() && has_folds {
+        "--min-recall takes its threshold from one validation set: leave out --folds"
     } else if asked.teacher.is_some() && has_folds {
         "a student cannot be cross-validated, because its teacher has trained on every fold: leave out --folds"
     } else if asked.teacher.is_some() && sweep.is_none() && (has_ensemble || has_candidates) {

@@ -29,6 +29,7 @@ impl Continuation<'_> {
                 .then(|| words::retry(&self.now.run_dir, &self.now.lower_lrs(), is_fp16));
         }
         let run_spec = spec::run_spec(self.now);
+        let criterion = run_spec.metric.map_or("loss", scoring::Metric::title);
         let (standing, end) = early_stopping_after(&run_spec, epochs);
         // An earlier version may have stopped before a scheduled phase. Only another setting reopens such a run.
         let has_stopped = reason == StopReason::Patience
@@ -49,7 +50,7 @@ impl Continuation<'_> {
                 Some("its multilayer head cannot be trained further".to_owned())
             }
             Some(StopReason::Patience) => Some(format!(
-                "the last {} had no better validation loss; `{resume} \
+                "the last {} had no better validation {criterion}; `{resume} \
                  --patience N` with N above {wait} continues it",
                 count(wait as usize, "epoch")
             )),

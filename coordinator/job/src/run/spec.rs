@@ -202,6 +202,11 @@ pub fn run_spec(config: &RunConfig) -> RunSpec {
             start_epoch: config.early_stopping_start,
             patience_start: config.patience_start(),
         },
+        metric: config.chosen_metric(),
+        min_recall: config
+            .min_recall
+            .clone()
+            .map(|demand| (demand.name, demand.recall)),
         strict_data: config.strict_data,
         streams_from: config.streams_from(),
         precision: match config.precision {

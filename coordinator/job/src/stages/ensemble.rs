@@ -11,7 +11,7 @@ use report::scores::{format_value, loss};
 use rundir::study::StudyRecord;
 use rundir::{CANDIDATES, COMPARISON, Delivered, ENSEMBLE, StoredRun, VALIDATED_HEADS, exports};
 use scoring::ensemble::{CONTENDERS_PER_MEMBER, DEFAULT_SIZE, select};
-use scoring::{Metric, OutputStats, Truth};
+use scoring::{Metric, MinRecall, OutputStats, Truth};
 
 use crate::exit::Failure;
 use crate::export::best_model;
@@ -110,7 +110,7 @@ impl Builder<'_> {
         }
 
         let members = Vec::from_iter(members.iter().map(|index| &scored[*index]));
-        let (temperature, stats) = truth.calibrate(&mean);
+        let (temperature, stats) = truth.calibrate(&mean, self.min_recall(&winner)?);
         drop(counter);
         let is_refitted = self.store_average(&members, temperature, &stats, &samples)?;
         print(&summary(&self.study, &members, &mean, temperature, &truth))?;
@@ -153,7 +153,7 @@ impl Builder<'_> {
             stats: &winner.outputs,
         };
         let pooled = members.iter().flat_map(|fold| &fold.outputs);
-        let (temperature, stats) = truth.calibrate(&pooled.copied().collect::<Vec<_>>());
+        let (temperature, stats) = truth.calibrate(&pooled.copied().collect::<Vec<_>>(), None);
         // Refitted heads have all seen the same images, so they would be copies of one model.
         let ensemble = average(members.iter().map(Scored::model), temperature, &stats)?;
         let built = Built {
@@ -180,6 +180,18 @@ impl Builder<'_> {
                 "{joined}, not scored: they have trained on all images, and there is no test set"
             )
         })
+    }
+
+    /// Returns the recall for which the `winner` has a threshold, and which the ensemble has to reach too.
+    fn min_recall(&self, winner: &Weights) -> Result<Option<MinRecall>, Failure> {
+        let settings = report::facts::settings(&StoredRun::read(&self.run)?)?;
+        Ok(settings.min_recall.and_then(|demand| {
+            let output = winner.names.iter().position(|name| *name == demand.name)? as u32;
+            Some(MinRecall {
+                output,
+                recall: demand.recall,
+            })
+        }))
     }
 
     fn location_of(&self, number: usize) -> PathBuf {

@@ -1,7 +1,7 @@
-//! An evaluation as JSON. That of classes is stored as its confusion matrix, from which all its figures follow.
+//! An evaluation as JSON. That of classes is stored as its confusion matrix, from which most of its figures follow.
 
 use anyhow::Context;
-use scoring::{Confusion, Evaluated, Evaluation};
+use scoring::{ClassRanking, Confusion, Evaluated, Evaluation, OperatingPoint};
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]
@@ -20,6 +20,10 @@ pub(crate) enum StoredEvaluation {
         /// The sample size behind the interval of the accuracy, if images share groups.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         effective_samples: Option<f64>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        rankings: Vec<ClassRanking>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        operating_point: Option<Box<OperatingPoint>>,
     },
 }
 
@@ -34,6 +38,8 @@ impl From<&Evaluation> for StoredEvaluation {
             confusion: confusion.counts().collect(),
             mistakes: confusion.mistakes().iter().map(mistake).collect(),
             effective_samples: evaluation.effective_samples,
+            rankings: evaluation.rankings.clone(),
+            operating_point: evaluation.operating_point.clone(),
         }
     }
 }
@@ -42,14 +48,24 @@ impl TryFrom<StoredEvaluation> for Evaluation {
     type Error = anyhow::Error;
 
     fn try_from(stored: StoredEvaluation) -> anyhow::Result<Self> {
-        let (classes, counts, mistakes, effective_samples) = match stored {
+        let (classes, counts, mistakes, effective_samples, rankings, operating_point) = match stored
+        {
             StoredEvaluation::Outputs(evaluation) => return Ok(evaluation),
             StoredEvaluation::Classes {
                 classes,
                 confusion,
                 mistakes,
                 effective_samples,
-            } => (classes, confusion, mistakes, effective_samples),
+                rankings,
+                operating_point,
+            } => (
+                classes,
+                confusion,
+                mistakes,
+                effective_samples,
+                rankings,
+                operating_point,
+            ),
         };
         let mistake = |(sample, truth, predicted, loss)| Evaluated {
             sample,
@@ -60,6 +76,12 @@ impl TryFrom<StoredEvaluation> for Evaluation {
         let confusion =
             Confusion::recorded(classes, counts, mistakes.into_iter().map(mistake).collect());
         let confusion = confusion.context("a class index is out of range")?;
-        Ok(Self::from(confusion).with_effective_samples(effective_samples))
+        let evaluation = Self {
+            operating_point,
+            ..Self::from(confusion)
+        };
+        Ok(evaluation
+            .with_effective_samples(effective_samples)
+            .with_rankings(rankings))
     }
 }

@@ -24,12 +24,14 @@ pub(crate) fn unprefixed(prefix: &str, values: &BTreeMap<String, f64>) -> Result
         Ok((metric, *value))
     };
     let scores: Scores = values.iter().map(score).collect::<Result<_, String>>()?;
-    // The headline metric is defined whenever another metric of its objective is.
-    for objective in Objective::ALL {
-        let is_defined = |metric: &Metric| scores.get(*metric).is_some();
-        if Metric::all_of(objective).iter().any(is_defined) {
-            require(prefix, &scores, Metric::headline(objective))?;
-        }
+    // The headline metric is defined whenever another metric of its objective is. With `--metric`, an
+    // epoch of classes also has one of the other objectives' metrics.
+    let is_defined = |metric: &Metric| scores.get(*metric).is_some();
+    let mut objectives = Objective::ALL.into_iter();
+    if let Some(objective) =
+        objectives.find(|objective| Metric::all_of(*objective).iter().any(is_defined))
+    {
+        require(prefix, &scores, Metric::headline(objective))?;
     }
     Ok(scores)
 }

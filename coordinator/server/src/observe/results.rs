@@ -182,6 +182,7 @@ impl Observers {
             epochs: record.epochs.len() as u32,
             patience: self.setup.about.patience,
             min_delta: self.setup.min_delta,
+            metric: record.epochs.last().and_then(|epoch| epoch.metric),
             lower_lrs: self.setup.lower_lrs.clone(),
             is_fp16: self.view.precision == Some(Precision::Fp16),
             best_epoch: record.best().map(|best| best.epoch),

@@ -96,11 +96,20 @@ fn classes(
         let metrics = [Metric::Precision, Metric::Recall, Metric::F1];
         Value::from_iter(metrics.map(|metric| (metric.key(), value(metric))))
     };
-    let classes = names.iter().zip(&evaluation.outputs).map(|(name, output)| {
-        let mut class = scores(&|metric| Some(output.metrics.get(&metric)?.value));
-        (class["class"], class["support"]) = (json!(name), json!(output.positives));
-        class
-    });
+    let classes = names
+        .iter()
+        .zip(&evaluation.outputs)
+        .zip(0..)
+        .map(|((name, output), index)| {
+            let mut class = scores(&|metric| Some(output.metrics.get(&metric)?.value));
+            (class["class"], class["support"]) = (json!(name), json!(output.positives));
+            let rankings = &evaluation.rankings;
+            if let Ok(at) = rankings.binary_search_by_key(&index, |ranking| ranking.class) {
+                class["auroc"] = json!(rankings[at].auroc);
+                class["average_precision"] = json!(rankings[at].average_precision);
+            }
+            class
+        });
     let mistakes = evaluation.mistakes.iter().zip(&set.examples).map(|(mistake, example)| {
         let (label, predicted) = (name(mistake.output), mistake.confused_with.and_then(name));
         json!({"path": example.path, "label": label, "predicted": predicted, "loss": mistake.loss})
@@ -113,6 +122,11 @@ fn classes(
         "top5_accuracy": evaluation.value(Metric::Top5Accuracy),
         "balanced_accuracy": evaluation.value(Metric::BalancedAccuracy),
         "majority_baseline": own.and_then(|accuracy| accuracy.baseline),
+        "operating_point": evaluation.operating_point.as_ref().map(|point| {
+            let mut point = json!(point);
+            point["class"] = json!(names.get(point["class"].as_u64().unwrap_or(0) as usize));
+            point
+        }),
         "never_predicted": Vec::from_iter(confusion.never_predicted().filter_map(|class| names.get(class))),
         "macro_average": scores(&|metric| evaluation.value(metric)),
         "weighted_average": scores(&|metric| Some(evaluation.weighted_mean(metric))),

@@ -197,11 +197,28 @@ fn shown_outputs(trained: &Trained, requests: &[&FileRequest], logits: &Tensor) 
         }
         _ => (Vec::<f64>::try_from(&logits).ok())
             .and_then(|row| outputs::shown(trained.objective, &trained.outputs, &row))
-            .map_or_else(|| logits.argmax(0, false).int64_value(&[]), |at| at as i64),
+            .map(|at| at as i64)
+            .or_else(|| class_at_threshold(trained, &logits).ok()?)
+            .unwrap_or_else(|| logits.argmax(0, false).int64_value(&[])),
     };
     Tensor::from_slice(&Vec::from_iter(
         requests.iter().zip(logits.unbind(0)).map(shown),
     ))
+}
+
+/// Returns the class that has a threshold, if the image with these `logits` reaches it.
+fn class_at_threshold(trained: &Trained, logits: &Tensor) -> Result<Option<i64>> {
+    let Some(threshold) = trained.threshold else {
+        return Ok(None);
+    };
+    let class = i64::from(threshold.class);
+    let scaled = logits
+        .f_to_kind(Kind::Double)?
+        .f_div_scalar(threshold.temperature)?;
+    let probability = scaled
+        .f_softmax(-1, Kind::Double)?
+        .f_double_value(&[class])?;
+    Ok((probability >= threshold.probability).then_some(class))
 }
 
 /// Returns the answer for the image at index `at` of a batch's outputs.
@@ -230,6 +247,7 @@ fn answer_one(
                 loss: sum.losses.first().copied(),
                 predicted: *sum.predicted.first().ok_or_else(no_result)?,
                 among_five: sum.top5_correct > 0,
+                logits: Row::new(&Vec::<f32>::try_from(logits)?),
             }))
         }
         FileRequest::Image(_) => {
@@ -239,11 +257,17 @@ fn answer_one(
             } else {
                 trained.temperature
             };
-            let (values, places) = logits
+            let probabilities = logits
                 .f_div_scalar(temperature)?
-                .f_softmax(-1, Kind::Double)?
-                .f_topk(kept, -1, true, true)?;
-            let places: Vec<i64> = places.try_into()?;
+                .f_softmax(-1, Kind::Double)?;
+            let (_, places) = probabilities.f_topk(kept, -1, true, true)?;
+            let mut places: Vec<i64> = places.try_into()?;
+            if let Some(class) = class_at_threshold(trained, logits)? {
+                places.retain(|place| *place != class);
+                places.insert(0, class);
+                places.truncate(kept as usize);
+            }
+            let values = probabilities.f_index_select(0, &Tensor::f_from_slice(&places)?)?;
             let name = |at: &i64| trained.classes[*at as usize].clone();
             let unknown = match places.first().filter(|_| !arguments.uncalibrated) {
                 Some(class) => {

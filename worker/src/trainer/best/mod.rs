@@ -55,13 +55,15 @@ pub(super) fn to_file(
     if settings.training.refits() && best.result.epoch == 1 {
         set("refit", &true);
     }
+    if !best.result.output_stats.is_empty() || !settings.objective.has_classes() {
+        let stats = serde_json::to_string(&best.result.output_stats).map_err(internal)?;
+        set(OutputStats::METADATA_KEY, &stats);
+    }
     let mut weights = best.weights.tensors()?;
     if let [.., (_, weight), (_, bias)] = &mut weights[..]
         && settings.objective != Objective::default()
     {
-        let stats = serde_json::to_string(&best.result.output_stats).map_err(internal)?;
         set(Objective::METADATA_KEY, &settings.objective);
-        set(OutputStats::METADATA_KEY, &stats);
         // The snapshot stays as it is, because it may be uploaded again.
         (*weight, *bias) = (weight.detach().copy(), bias.detach().copy());
         supervision.unstandardize_head([weight.shallow_clone(), bias.shallow_clone()]);

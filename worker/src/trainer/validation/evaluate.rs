@@ -302,7 +302,25 @@ pub(crate) fn evaluate(
     let logits = outputs
         .f_narrow(1, 0, replica.classes())
         .map_err(internal)?;
-    only(results(&data.supervision, &logits, &labels, &chunks, None))
+    let sum = only(results(&data.supervision, &logits, &labels, &chunks, None))?;
+    match chunk.with_logits.is_empty() {
+        true => Ok(sum),
+        false => adding_logits(sum, &logits),
+    }
+}
+
+/// Adds to the `sum` of some classified images the rows of `logits` that it has not skipped.
+fn adding_logits(mut sum: ValidationSum, logits: &Tensor) -> Result<ValidationSum, TrainError> {
+    if sum.outputs.is_empty() {
+        let values = logits
+            .f_to_kind(Kind::Float)
+            .and_then(|all| Vec::<f32>::try_from(all.f_reshape([-1])?));
+        let values = values.map_err(internal)?;
+        let rows = (0..).zip(values.chunks(logits.size()[1] as usize));
+        let kept = rows.filter(|(position, _)| !sum.skipped.contains(position));
+        sum.outputs = kept.flat_map(|(_, row)| row).copied().collect();
+    }
+    Ok(sum)
 }
 
 /// Evaluates the training head's `outputs` for `samples` as one chunk. They are in host memory.
@@ -313,13 +331,17 @@ pub(crate) fn evaluate_outputs(
 ) -> Result<ValidationSum, TrainError> {
     let strata = Labels::Classes(Arc::clone(&supervision.strata));
     let labels = strata.batch(samples, |_| false).map_err(internal)?;
-    only(results(
+    let sum = only(results(
         supervision,
         outputs,
         &labels,
         &[(0, samples.len() as u32)],
         None,
-    ))
+    ))?;
+    match outputs.numel() <= scoring::MAX_STORED_CELLS {
+        true => adding_logits(sum, outputs),
+        false => Ok(sum),
+    }
 }
 
 /// Evaluates one sample of the true class `class` from its float32 logits `[classes]` in host memory.

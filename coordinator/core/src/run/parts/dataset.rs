@@ -320,7 +320,30 @@ impl Dataset {
             outputs: self.classes.len(),
             train: self.split().map_or(&[], |split| &split.train),
             fine_tuned: &self.fine_tuned,
+            min_recall: None,
         }
+    }
+
+    /// Finds the class or label whose recall the `spec` demands, if it does.
+    pub(crate) fn min_recall(
+        &self,
+        spec: &crate::RunSpec,
+    ) -> Result<Option<scoring::MinRecall>, DataError> {
+        let Some((name, recall)) = &spec.min_recall else {
+            return Ok(None);
+        };
+        let output = self
+            .classes
+            .iter()
+            .position(|class| class == name)
+            .ok_or_else(|| DataError::UnknownOutput {
+                name: name.clone(),
+                known: self.classes.clone(),
+            })?;
+        Ok(Some(scoring::MinRecall {
+            output: output as u32,
+            recall: *recall,
+        }))
     }
 
     /// Computes the class centroids for out-of-distribution detection from the validation features in

@@ -34,10 +34,13 @@ impl History {
     pub(crate) fn push(&mut self, epoch: ValidatedEpoch) -> bool {
         self.validated.push(epoch);
         let number = self.epochs();
-        let improved = self.stopping.observe(number, epoch.validation_loss);
+        let improved = self
+            .stopping
+            .observe(number, epoch.validation_loss, epoch.cost);
         let preferred = !improved && self.preferred == Some(number);
         if preferred {
-            self.stopping.prefer(number, epoch.validation_loss);
+            self.stopping
+                .prefer(number, epoch.validation_loss, epoch.cost);
         }
         improved || preferred
     }
@@ -62,6 +65,14 @@ impl History {
     pub(crate) fn loss(&self, epoch: u32) -> Option<f64> {
         let at = (epoch as usize).checked_sub(1)?;
         self.validated.get(at).map(|epoch| epoch.validation_loss)
+    }
+
+    /// Returns the temperature of the weights of `epoch`.
+    pub(crate) fn temperature(&self, epoch: u32) -> f64 {
+        let found = (epoch as usize)
+            .checked_sub(1)
+            .and_then(|at| self.validated.get(at));
+        found.and_then(|epoch| epoch.temperature).unwrap_or(1.0)
     }
 
     pub(crate) fn epochs(&self) -> u32 {

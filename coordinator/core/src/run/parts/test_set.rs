@@ -121,6 +121,7 @@ impl TestSet {
     pub(crate) fn figures(
         &self,
         epoch: u32,
+        temperature: f64,
         evaluator: &Evaluator<'_>,
         duplicates: &[Pair],
     ) -> Option<TestFigures> {
@@ -128,8 +129,11 @@ impl TestSet {
             return None;
         }
         let samples = self.chunks.iter().map(|chunk| &chunk.samples[..]);
-        let (loss, mut evaluation) =
-            evaluator.test(&Vec::from_iter(samples.zip(self.sums.values())), duplicates);
+        let (loss, mut evaluation) = evaluator.test(
+            &Vec::from_iter(samples.zip(self.sums.values())),
+            duplicates,
+            temperature,
+        );
         // The format of a test result has no top-5 accuracy.
         evaluation.metrics.remove(&Metric::Top5Accuracy);
         (evaluation.samples > 0).then(|| TestFigures {

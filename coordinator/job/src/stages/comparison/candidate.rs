@@ -13,6 +13,7 @@ use mirror::{Ending, Intent, Session, WorkingCopy};
 use report::assessment::{Assessment, SetKind};
 use rundir::study::{CandidateResult, Figures, StudyRecord};
 use rundir::{BEST_WEIGHTS, CONFIG, RunStore, StoreError, StoredRun};
+use scoring::Metric;
 use tokio::task::block_in_place;
 
 use super::lineup::Lineup;
@@ -144,17 +145,23 @@ pub(crate) fn result(config: &RunConfig) -> Result<CandidateResult, Failure> {
         )));
     };
     let assessment = Assessment::read_figures(&run);
-    let headline = assessment
-        .set(SetKind::Validation)
-        .and_then(|set| set.evaluation.headline());
+    let ranked_by = config.chosen_metric();
+    let metric = ranked_by.unwrap_or(Metric::headline(config.layout.objective()));
+    let validation = assessment.set(SetKind::Validation);
+    let estimate = validation.and_then(|set| set.evaluation.metrics.get(&metric));
     let mut warnings = run.warnings()?.unwrap_or_default();
     warnings.extend(divergence(&run));
     let weights = std::fs::metadata(directory.join(BEST_WEIGHTS));
     let outputs = BestOutputs::read(&run, config.layout.objective());
     Ok(CandidateResult::Finished(Figures {
         loss: best.scaled_loss,
-        metric: best.headline,
-        interval: headline.and_then(|(_, estimate)| estimate.interval),
+        metric: run
+            .record
+            .best()
+            .and_then(|epoch| epoch.scores.get(metric))
+            .unwrap_or(f64::NAN),
+        interval: estimate.and_then(|estimate| estimate.interval),
+        ranked_by,
         seconds: run.record.taken().as_secs_f64(),
         bytes: weights.map_or(0, |file| file.len()),
         latency: None,

@@ -353,7 +353,9 @@ impl StudyDriver {
         let entry = result.as_ref().map(|result| match result {
             CandidateResult::Failed { reason, .. } => event(index, "failed", reason.clone()),
             CandidateResult::Finished(figures) => {
-                let metric = Metric::headline(self.lineup.config.layout.objective());
+                let metric = figures
+                    .ranked_by
+                    .unwrap_or(Metric::headline(self.lineup.config.layout.objective()));
                 let (title, value) = (metric.title(), format_value(metric, figures.metric));
                 event(
                     index,

@@ -106,7 +106,7 @@ fn groups_of(run: &StoredRun, validation: &ValidationOutputs) -> Option<ImageGro
 
 /// Returns the ensemble that `coordinator ensemble` would build, if it is clearly better than the study's leader.
 pub(crate) fn advise_ensemble(lineup: &Lineup, study: &StudyRecord) -> Option<EnsembleAdvice> {
-    if study.folds > 1 || study.ranks_by_balanced_loss() {
+    if study.folds > 1 || study.ranks_by_balanced_loss() || study.ranked_by().is_some() {
         return None;
     }
     let mut standings = study.standings();

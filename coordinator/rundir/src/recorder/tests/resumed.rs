@@ -43,6 +43,8 @@ fn spec() -> RunSpec {
         inherited: Default::default(),
         division_asked: Vec::new(),
         is_fold: false,
+        metric: None,
+        min_recall: None,
         unlabelled: 0,
         balance: false,
         objective: Default::default(),

@@ -61,7 +61,7 @@ pub(super) fn event(line: &str) -> Job {
 pub(super) fn standing(epochs: &[FinishedEpoch]) -> EarlyStoppingState {
     let mut stopping = EarlyStopping::new(RULE);
     for epoch in epochs {
-        stopping.observe(epoch.epoch, epoch.validation_loss);
+        stopping.observe(epoch.epoch, epoch.validation_loss, None);
     }
     stopping.state()
 }

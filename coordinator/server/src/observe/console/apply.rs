@@ -163,7 +163,7 @@ impl Progress {
             }
             Fact::EpochEnded { epoch, .. } => {
                 let is_best = view.record.best_epoch() == Some(epoch.epoch)
-                    && has_lowest_loss(epoch, &view.record.epochs);
+                    && is_unbeaten(epoch, &view.record.epochs);
                 self.epoch(epoch, view.epochs, is_best);
             }
             _ => {}
@@ -171,8 +171,9 @@ impl Progress {
     }
 }
 
-/// Returns whether none of `epochs` has a lower validation loss than `epoch`. Until early stopping starts, a run keeps
-/// the weights of each epoch, even if its loss is higher.
-pub(super) fn has_lowest_loss(epoch: &FinishedEpoch, epochs: &[FinishedEpoch]) -> bool {
-    !(epochs.iter()).any(|other| other.validation_loss < epoch.validation_loss)
+/// Returns whether none of `epochs` has a better result than `epoch`. Until early stopping starts, a run keeps the
+/// weights of each epoch, even if they are worse.
+pub(super) fn is_unbeaten(epoch: &FinishedEpoch, epochs: &[FinishedEpoch]) -> bool {
+    let rank = |epoch: &FinishedEpoch| (epoch.cost(), epoch.validation_loss);
+    !epochs.iter().any(|other| rank(other) < rank(epoch))
 }

@@ -151,16 +151,25 @@ pub(super) fn training(epoch: u32, epochs: u32) -> String {
 
 /// Formats the headline metric for a narrow column.
 pub fn headline(objective: Objective, scores: &Scores) -> String {
-    format_score(Metric::headline(objective), scores).replace(' ', "")
+    cell(Metric::headline(objective), scores)
 }
 
-pub(super) fn heading(objective: Objective) -> String {
+/// Returns the metric that the table of epochs shows: the one that chooses the best epoch, or else the headline metric.
+pub(super) fn shown(objective: Objective, row: &FinishedEpoch) -> Metric {
+    row.metric.unwrap_or(Metric::headline(objective))
+}
+
+fn cell(metric: Metric, scores: &Scores) -> String {
+    format_score(metric, scores).replace(' ', "")
+}
+
+pub(super) fn heading(metric: Metric) -> String {
     format!(
         "{:>7}  {:>10}  {:>10}  {:>8}  {:>9}  {:>12}",
         "epoch",
         "train loss",
         "val loss",
-        Metric::headline(objective).title(),
+        metric.title(),
         "images/s",
         "time"
     )
@@ -175,12 +184,14 @@ fn speed(row: &FinishedEpoch) -> String {
 }
 
 pub(super) fn row(objective: Objective, row: &FinishedEpoch, epochs: u32, best: bool) -> String {
+    let metric = shown(objective, row);
+    let width = metric.title().len().max(8);
     format!(
-        "{:>7}  {:>10.4}  {:>10.4}  {:>8}  {:>9}  {:>12}{}",
+        "{:>7}  {:>10.4}  {:>10.4}  {:>width$}  {:>9}  {:>12}{}",
         format!("{}/{epochs}", row.epoch),
         row.train_loss,
         row.validation_loss,
-        headline(objective, &row.scores),
+        cell(metric, &row.scores),
         speed(row),
         duration(row.wall_seconds()),
         if best { "  best so far" } else { "" }
@@ -200,8 +211,8 @@ pub(super) fn sentence(
         row.epoch,
         row.train_loss,
         row.validation_loss,
-        Metric::headline(objective).title(),
-        headline(objective, &row.scores),
+        shown(objective, row).title(),
+        cell(shown(objective, row), &row.scores),
         speed(row),
         duration(row.wall_seconds()),
         if best { ", the best so far" } else { "" }

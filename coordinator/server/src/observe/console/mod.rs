@@ -296,7 +296,7 @@ impl Progress {
             self.say(&format::sentence(self.objective, epoch, epochs, best));
         } else {
             if !std::mem::replace(&mut self.heading_shown, true) {
-                self.say(&format::heading(self.objective));
+                self.say(&format::heading(format::shown(self.objective, epoch)));
             }
             self.say(&format::row(self.objective, epoch, epochs, best));
         }

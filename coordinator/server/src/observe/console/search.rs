@@ -53,7 +53,10 @@ pub(super) fn last_trial(objective: Objective, ended: &[TrialResult]) -> Option<
 }
 
 pub(super) fn candidates_heading(objective: Objective, study: &StudyRecord) -> String {
-    let metric = Metric::headline(objective).title();
+    let metric = match study.metric(objective) {
+        Metric::BalancedAccuracy => "balanced",
+        metric => metric.title(),
+    };
     let description = match study.folds {
         1 => "configuration, scored on the validation set",
         _ => "configuration, scored on the held-out fold",
@@ -67,7 +70,7 @@ pub(super) fn candidate(objective: Objective, study: &StudyRecord, index: usize)
     let title = study.title(index);
     Some(match study.candidates[index].result.as_ref()? {
         CandidateResult::Finished(figures) => {
-            let metric = format_value(Metric::headline(objective), figures.metric);
+            let metric = format_value(study.metric(objective), figures.metric);
             let time = duration(figures.seconds);
             row([&number, &metric, &loss(figures.loss), &time], &title)
         }
@@ -88,7 +91,7 @@ pub(super) fn means(objective: Objective, study: &StudyRecord) -> Vec<String> {
     let rows = standings.iter().map(|standing| {
         let first = standing.candidate;
         let numbers = format!("{} to {}", first + 1, first + study.folds);
-        let metric = format_value(Metric::headline(objective), standing.score.metric);
+        let metric = format_value(study.metric(objective), standing.score.metric);
         let description = format!("{}, mean of the folds", study.candidates[first].name);
         let cells = [&numbers, &metric, &loss(standing.score.loss), ""];
         row(cells, &description)
@@ -106,7 +109,8 @@ pub(super) fn winner(study: &StudyRecord) -> Option<String> {
         .filter(|other| *other != number)
         .collect();
     close.sort_unstable();
-    let mut line = format!("winner by loss: candidate {number} ({name})");
+    let criterion = study.ranked_by().map_or("loss", Metric::title);
+    let mut line = format!("winner by {criterion}: candidate {number} ({name})");
     if !close.is_empty() {
         line += &format!("; within noise of it: {}", few(&close));
     }

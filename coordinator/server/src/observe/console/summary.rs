@@ -32,6 +32,8 @@ pub struct Summary {
     pub epochs: u32,
     pub patience: u32,
     pub min_delta: f64,
+    /// The metric that has chosen the best epoch, unless the loss has.
+    pub metric: Option<Metric>,
     pub lower_lrs: String,
     pub is_fp16: bool,
     pub best_epoch: Option<u32>,
@@ -279,6 +281,9 @@ fn results(summary: &Summary, style: Style) -> Vec<Row> {
         rows.push(Part::Remark.row("test", missed));
     }
     rows.extend(figures(results, epoch, style));
+    if style != Style::Log {
+        rows.extend(beside_the_headline(results, summary.metric));
+    }
     // The commands at the end say how to go on after the demo or an interruption.
     let advises = summary.reason.is_complete() && !summary.demo;
     for (title, text) in results.remarks() {
@@ -300,6 +305,26 @@ fn results(summary: &Summary, style: Style) -> Vec<Row> {
         rows.push(Part::Model.row("model", model));
     }
     rows
+}
+
+/// Returns the `chosen` metric and the class that the accuracy hides, on the test set or else the validation set.
+fn beside_the_headline(results: &Assessment, chosen: Option<Metric>) -> Vec<Row> {
+    let Some(set) = results
+        .set(SetKind::Test)
+        .or(results.set(SetKind::Validation))
+    else {
+        return Vec::new();
+    };
+    let chosen = chosen
+        .filter(|metric| *metric != Metric::headline(results.objective))
+        .and_then(|metric| {
+            let estimate = format_estimate(metric, set.evaluation.metrics.get(&metric)?);
+            Some(Part::Result.row("--metric", format!("{} {estimate}", metric.title())))
+        });
+    let worst = results
+        .hidden_by_accuracy(set)
+        .map(|text| Part::Result.row("worst class", printable(&text)));
+    chosen.into_iter().chain(worst).collect()
 }
 
 /// Returns the metrics and the loss of each set. All are details, except the headline metric of a sweep's pooled folds,
@@ -368,14 +393,17 @@ fn remedy(summary: &Summary) -> Option<String> {
 
 fn stopped(summary: &Summary) -> String {
     let done = count(summary.epochs as usize, "epoch");
+    let (criterion, improve) = summary
+        .metric
+        .map_or(("loss", "fall"), |metric| (metric.title(), "improve"));
     match summary.reason {
         StopReason::Patience if summary.min_delta > 0.0 => format!(
-            "stopped after {done}: the validation loss did not fall by more than --min-delta {} for {}",
+            "stopped after {done}: the validation {criterion} did not {improve} by more than --min-delta {} for {}",
             summary.min_delta,
             count(summary.patience as usize, "epoch")
         ),
         StopReason::Patience => format!(
-            "stopped after {done}: the validation loss did not improve for {}",
+            "stopped after {done}: the validation {criterion} did not improve for {}",
             count(summary.patience as usize, "epoch")
         ),
         StopReason::MaxEpochs => format!("finished after {done}"),

@@ -79,7 +79,7 @@ fn lines_say_what_happens() {
              123.5 images/s, 1 min 05 s, the best so far",
     );
     assert_eq!(
-        format::heading(Objective::SingleLabel),
+        format::heading(scoring::Metric::Accuracy),
         "  epoch  train loss    val loss  accuracy   images/s          time",
     );
     assert_eq!(
@@ -99,7 +99,7 @@ fn a_loss_that_rose_is_not_the_best_so_far() {
             validation_loss,
             ..row(epoch)
         });
-    let marks = [0, 1, 2, 3].map(|last| apply::has_lowest_loss(&epochs[last], &epochs[..=last]));
+    let marks = [0, 1, 2, 3].map(|last| apply::is_unbeaten(&epochs[last], &epochs[..=last]));
     assert_eq!(marks, [true, false, false, true]);
 }
 
@@ -170,6 +170,7 @@ fn assessed(breakdown: Option<Breakdown>, test: Option<TestFigures>) -> Assessme
 
 fn ended() -> Summary {
     Summary {
+        metric: None,
         objective: Objective::SingleLabel,
         model: "resnet18 at 224 px, fine-tuned".to_owned(),
         reason: StopReason::Patience,
@@ -438,12 +439,13 @@ fn a_model_that_always_predicts_the_largest_class_is_shown_as_such() {
         ..ended()
     });
     assert_eq!(
-        text.lines().skip(1).take(7).collect::<Vec<_>>(),
+        text.lines().skip(1).take(8).collect::<Vec<_>>(),
         [
             "  accuracy         95.24 % of 84 validation images (95 % CI 88.4 to 98.1 %; baseline 95.24 %), after epoch 5",
             "                   balanced accuracy 50.00 % (baseline 50.00 %)",
             "                   F1 48.78 %",
             "  validation loss  0.2080",
+            "  worst class      faulty\\n: 4 of 4 missed; balanced accuracy 50.00 %",
             "  warning          the validation balanced accuracy is not clearly above chance (50.0 %); check the labels, and that the images show what decides them [not_above_baseline]",
             "  warning          no validation image is predicted as faulty\\n; add training images of these, and check their labels [unlearned_outputs]",
             "  warning          the validation accuracy may look too good: always predicting the largest class does as well; judge by the balanced accuracy [optimistic_result]",

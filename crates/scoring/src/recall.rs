@@ -1,0 +1,152 @@
+//! The operating point of `--min-recall`: the threshold at which one class or label reaches a recall, and its effect.
+
+use std::iter::zip;
+
+use protocol::{OutputStats, Targets};
+
+use crate::accuracy::interval_in_groups;
+use crate::confusion::Evaluated;
+use crate::evaluation::{Estimate, OperatingPoint};
+use crate::groups::ImageGroups;
+use crate::multi_label::sigmoid;
+use crate::ranking::{Ranked, Softmax};
+
+/// The recall that the user demands for one class or label.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct MinRecall {
+    pub output: u32,
+    pub recall: f64,
+}
+
+/// The decision rule of a single-label model: an image gets `class` if that has at least this `probability`, and
+/// otherwise its most probable class. So the threshold never lowers the recall.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Threshold {
+    pub class: u32,
+    pub probability: f64,
+    /// The divisor of the logits before the softmax.
+    pub temperature: f64,
+}
+
+impl MinRecall {
+    /// Returns how many of so many `positives` must reach the threshold. With this rank of split conformal prediction,
+    /// a new image reaches it with at least the demanded probability.
+    pub fn rank(self, positives: usize) -> usize {
+        // The margin keeps a product that is a whole number from being rounded up.
+        ((positives + 1) as f64 * self.recall - 1e-9)
+            .ceil()
+            .max(1.0) as usize
+    }
+
+    /// Returns a threshold halfway between the positive image of that rank, or else the last one, and the next image.
+    fn threshold(self, images: impl Iterator<Item = Ranked>) -> Option<f64> {
+        let images = Vec::from_iter(images.filter(|(probability, _)| probability.is_finite()));
+        let mut positives =
+            Vec::from_iter(images.iter().filter(|image| image.1).map(|image| image.0));
+        positives.sort_unstable_by(|one, other| other.total_cmp(one));
+        let rank = self.rank(positives.len()).min(positives.len());
+        let last = positives[rank.checked_sub(1)?];
+        let lower = images
+            .iter()
+            .map(|image| image.0)
+            .filter(|other| *other < last);
+        let next = lower.fold(0.0, f64::max);
+        // Neighbouring numbers have nothing between them.
+        Some(
+            Some(last.midpoint(next))
+                .filter(|middle| *middle > next)
+                .unwrap_or(last),
+        )
+    }
+
+    /// Chooses the threshold on rows of `logits` with these `labels`. There is none without an image of the class.
+    pub fn of_class(self, logits: &[f32], labels: &[u32], temperature: f64) -> Option<Threshold> {
+        let softmax = Softmax::new(logits, logits.len().checked_div(labels.len())?, temperature);
+        let has_class = labels.iter().map(|label| *label == self.output);
+        let probability = self.threshold(zip(softmax.column(self.output), has_class))?;
+        Some(Threshold {
+            class: self.output,
+            probability,
+            temperature,
+        })
+    }
+
+    /// Replaces the label's threshold in `stats` by that for rows of `logits` with these `targets`.
+    pub(crate) fn set_for_label<'a>(
+        self,
+        stats: &mut [OutputStats],
+        logits: &[f32],
+        targets: impl Iterator<Item = &'a Targets>,
+    ) {
+        let output = self.output as usize;
+        let column = logits.iter().skip(output).step_by(stats.len().max(1));
+        let known = zip(column, targets.map(|row| row.get(self.output)))
+            .filter(|(_, truth)| !truth.is_nan());
+        let threshold =
+            self.threshold(known.map(|(logit, truth)| (sigmoid((*logit).into()), truth != 0.0)));
+        if let Some(stats) = stats.get_mut(output) {
+            stats.threshold = threshold.or(stats.threshold);
+        }
+    }
+}
+
+impl Threshold {
+    /// Reads the `stats` of single-label weights.
+    pub fn of(stats: &[OutputStats], temperature: f64) -> Option<Self> {
+        let (class, probability) =
+            zip(0.., stats).find_map(|(class, own)| Some((class, own.threshold?)))?;
+        Some(Self {
+            class,
+            probability,
+            temperature,
+        })
+    }
+
+    /// Applies the rule to `images`, each of which has a row of `logits`.
+    pub(crate) fn apply(
+        self,
+        images: &[Evaluated],
+        logits: &[f32],
+        classes: usize,
+    ) -> Vec<Evaluated> {
+        let softmax = Softmax::new(logits, classes, self.temperature);
+        let decide = |(image, probability): (&Evaluated, f64)| match probability >= self.probability
+        {
+            true => Evaluated {
+                predicted: self.class,
+                ..*image
+            },
+            false => *image,
+        };
+        zip(images, softmax.column(self.class))
+            .map(decide)
+            .collect()
+    }
+
+    /// Compares the same images with the threshold and without it.
+    pub(crate) fn effect(self, both: [&[Evaluated]; 2], groups: &ImageGroups) -> OperatingPoint {
+        let share_right = |counts: &dyn Fn(&Evaluated) -> bool| {
+            both.map(|images| {
+                let counted = zip(images, groups.numbers()).filter(|(image, _)| counts(image));
+                let (hits, groups): (Vec<bool>, Vec<usize>) = counted
+                    .map(|(image, group)| (image.truth == image.predicted, *group))
+                    .unzip();
+                (!hits.is_empty()).then(|| Estimate {
+                    value: hits.iter().filter(|hit| **hit).count() as f64 / hits.len() as f64,
+                    interval: Some(interval_in_groups(&hits, &ImageGroups::new(groups))),
+                    baseline: None,
+                })
+            })
+        };
+        OperatingPoint {
+            class: self.class,
+            threshold: self.probability,
+            recall: share_right(&|image| image.truth == self.class),
+            precision: share_right(&|image| image.predicted == self.class),
+            accuracy: share_right(&|_| true),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

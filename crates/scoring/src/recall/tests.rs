@@ -1,0 +1,110 @@
+//! Compares the rankings and the thresholds with those of scikit-learn, which `record.py` has recorded for random
+//! logits with ties and rare classes.
+
+use serde::Deserialize;
+
+use super::*;
+use crate::{Classified, Metric, Objective, Truth};
+
+#[derive(Deserialize)]
+struct Case {
+    labels: Vec<u32>,
+    logits: Vec<f32>,
+    temperature: f64,
+    recall: f64,
+    auroc: f64,
+    average_precision: Vec<f64>,
+    /// The thresholds of `precision_recall_curve` for class 0: the highest with enough recall, and the next lower one.
+    thresholds: [f64; 2],
+    /// The recall and the precision of class 0, the balanced accuracy and the macro F1, at the first of them.
+    figures: [f64; 4],
+}
+
+#[track_caller]
+fn near(found: f64, expected: f64) {
+    assert!((found - expected).abs() < 1e-9, "{found} {expected}");
+}
+
+#[test]
+fn rankings_and_thresholds_are_those_of_scikit_learn() {
+    let cases: Vec<Case> = serde_json::from_str(include_str!("recorded.json")).unwrap();
+    for case in cases {
+        let classes = case.average_precision.len();
+        let image = |(truth, row): (&u32, &[f32])| {
+            Evaluated::of(
+                0,
+                *truth,
+                &Vec::from_iter(row.iter().map(|logit| f64::from(*logit).exp())),
+            )
+        };
+        let classified = Classified {
+            classes,
+            images: &Vec::from_iter(zip(&case.labels, case.logits.chunks(classes)).map(image)),
+            top5_correct: 0,
+            logits: &case.logits,
+            groups: &ImageGroups::independent(case.labels.len()),
+        };
+        let demand = MinRecall {
+            output: 0,
+            recall: case.recall,
+        };
+        let threshold = demand.of_class(&case.logits, &case.labels, case.temperature);
+        let (evaluation, _) = classified.evaluate(threshold);
+        near(evaluation.value(Metric::Auroc).unwrap(), case.auroc);
+        assert_eq!(evaluation.rankings.len(), classes);
+        for (ranking, expected) in zip(&evaluation.rankings, case.average_precision) {
+            near(ranking.average_precision, expected);
+            assert_eq!(ranking.curve.last().unwrap()[0], 1.0);
+        }
+        let point = evaluation.operating_point.as_ref().unwrap();
+        near(
+            point.threshold,
+            case.thresholds[0].midpoint(case.thresholds[1]),
+        );
+        let [recall, precision] =
+            [point.recall, point.precision].map(|both| both[0].unwrap().value);
+        let [balanced, f1] =
+            [Metric::BalancedAccuracy, Metric::F1].map(|metric| evaluation.value(metric).unwrap());
+        zip([recall, precision, balanced, f1], case.figures)
+            .for_each(|(found, expected)| near(found, expected));
+        assert!(recall >= case.recall && recall >= point.recall[1].unwrap().value);
+        assert_eq!(
+            Threshold::of(&evaluation.output_stats(), case.temperature),
+            threshold
+        );
+    }
+}
+
+#[test]
+fn a_class_without_images_has_no_threshold() {
+    let demand = MinRecall {
+        output: 1,
+        recall: 0.9,
+    };
+    assert_eq!(demand.of_class(&[1.0, 0.0], &[0], 1.0), None);
+    assert_eq!(demand.of_class(&[], &[], 1.0), None);
+    assert_eq!(
+        [8, 9, 19].map(|positives| demand.rank(positives)),
+        [9, 9, 18]
+    );
+}
+
+#[test]
+fn the_threshold_of_a_label_leaves_out_unknown_targets() {
+    let targets = [1.0, 0.0, 1.0, f32::NAN, 0.0].map(|truth| Targets::from_iter([(0, truth)]));
+    let truth = Truth {
+        objective: Objective::MultiLabel,
+        labels: &[],
+        targets: &targets,
+        stats: &[OutputStats::default()],
+    };
+    let demand = MinRecall {
+        output: 0,
+        recall: 0.6,
+    };
+    let (_, stats) = truth.calibrate(&[2.0, 1.0, -1.0, -2.0, -3.0], Some(demand));
+    near(
+        stats[0].threshold.unwrap(),
+        sigmoid(-1.0).midpoint(sigmoid(-3.0)),
+    );
+}

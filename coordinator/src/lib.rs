@@ -8,6 +8,7 @@ pub mod log_format;
 pub mod outputs;
 mod paths;
 mod rows;
+mod run_json;
 mod run_table;
 pub mod start_worker;
 pub mod survey;

@@ -5,7 +5,7 @@ use std::process::ExitCode as ProcessExit;
 use clap::CommandFactory;
 use coordinator::args::{Cli, Command};
 use coordinator::commands::check::check;
-use coordinator::commands::{cache, fetch, sweep, train};
+use coordinator::commands::{cache, fetch, train};
 use coordinator::{log_format, outputs, start_worker};
 use coordinator_config::LogFormat;
 use coordinator_job::exit::Failure;
@@ -66,7 +66,7 @@ fn execute(command: Command, output: &Output) -> Result<ProcessExit, Failure> {
         Command::Man(arguments) => arguments.run(Cli::shown()).map(done)?,
         Command::Health(arguments) => return Ok(arguments.run()),
         Command::Check(arguments) => block_on(check(*arguments, output), output)?,
-        Command::Sweep(arguments) => sweep::run(*arguments, output)?,
+        Command::Sweep(arguments) => train::run((*arguments).into(), output)?,
         Command::Train(arguments) => train::run(*arguments, output)?,
     };
     Ok(code.into())

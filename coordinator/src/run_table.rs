@@ -6,7 +6,7 @@ use coordinator_core::event::Checksum;
 use coordinator_core::split::Set;
 use coordinator_core::warning::{Warning, sort_by_effect};
 use input::text::printable;
-use report::assessment::{Assessment, EvaluatedSet, SetKind};
+use report::assessment::{Assessment, SetKind};
 use report::scores::{epoch_metrics, format_interval, format_value};
 use rundir::{Delivered, RunState, StoredRun};
 use scoring::{Estimate, Metric, Objective};
@@ -29,7 +29,7 @@ pub(crate) fn figures<'a>(
     let has_other_model = runs
         .iter()
         .any(|run| run.delivered() != Delivered::BestWeights);
-    let runs = Vec::from_iter(runs.into_iter().map(results));
+    let runs = Vec::from_iter(runs.into_iter().map(Assessment::of_delivered));
     let models: Vec<String> = runs.iter().map(predicts_with).collect();
     let objectives = Objective::ALL
         .into_iter()
@@ -89,22 +89,6 @@ pub(crate) fn figures<'a>(
 pub(crate) fn interval_cell(metric: Metric, bounds: [f64; 2]) -> String {
     let between = if metric.is_fraction() { "–" } else { " to " };
     format_interval(metric, bounds, between)
-}
-
-/// Returns the figures of the model with which `run` predicts. An ensemble of folds has none on the validation set. An
-/// ensemble without any figures gets those of its winner, as [`predicts_with`] says.
-pub(crate) fn results(run: &StoredRun) -> Assessment {
-    let mut results = Assessment::read_figures(run);
-    let (delivered, tested, validated) = (results.delivered, results.tested, results.validated);
-    let is_own = |set: &EvaluatedSet| match set.kind {
-        SetKind::Test => tested == delivered,
-        SetKind::Validation => validated == delivered,
-        kind => kind == SetKind::OutOfFold,
-    };
-    if matches!(delivered, Delivered::Ensemble(_)) && results.sets.iter().any(is_own) {
-        results.sets.retain(is_own);
-    }
-    results
 }
 
 pub(crate) fn predicts_with(run: &Assessment) -> String {

@@ -11,7 +11,16 @@ Importing the package loads only the standard library.
 from . import version as _version
 from .candidates import Candidate
 from .embedding import embed
-from .errors import CommandError, DataError, ExportError, FinetuneError, ResultWarning, SettingsError, StopTraining
+from .errors import (
+    CommandError,
+    DataError,
+    ExportError,
+    FinetuneError,
+    ResultWarning,
+    ScoreError,
+    SettingsError,
+    StopTraining,
+)
 from .models import export_model
 from .predictor import MultiLabelPrediction, Prediction, RegressionPrediction, UnreadableImage
 from .reviewing import review
@@ -33,6 +42,7 @@ __all__ = [
     "RegressionPrediction",
     "ResultWarning",
     "Run",
+    "ScoreError",
     "SettingsError",
     "Stage",
     "StopTraining",

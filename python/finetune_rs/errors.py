@@ -27,6 +27,12 @@ class DataError(CommandError):
     exit_code = 3
 
 
+class ScoreError(CommandError):
+    """The model misses `required_score`. Its run is complete, and the message names its directory."""
+
+    exit_code = 13
+
+
 class StopTraining(Exception):
     """An `on_epoch` callback raises this to stop the run with a checkpoint. Training then returns normally."""
 

@@ -6,7 +6,7 @@ from functools import cache
 from typing import Literal, get_args, get_origin, is_typeddict
 
 from . import keywords
-from .errors import CommandError, DataError, SettingsError
+from .errors import CommandError, DataError, ScoreError, SettingsError
 
 _FLAG = re.compile(
     r"""
@@ -30,7 +30,7 @@ def failure(name: str, exit_code: int, stderr: str) -> CommandError:
     cause = _FLAG.sub(_as_keyword, cause)
     if exit_code < 0:
         cause = f"the {name} was killed by signal {-exit_code}\n{cause}".strip()
-    kinds: dict[int, type[CommandError]] = {kind.exit_code: kind for kind in (SettingsError, DataError)}
+    kinds: dict[int, type[CommandError]] = {kind.exit_code: kind for kind in (SettingsError, DataError, ScoreError)}
     error = kinds.get(exit_code, CommandError)(cause or f"the {name} exited with code {exit_code}")
     error.exit_code = exit_code
     return error

@@ -43,9 +43,9 @@ class Prediction(_Result):
     """The result of a single-label model for one image."""
 
     label: Any
-    """The most probable class. It is a number or a boolean if the labels were given as such, and otherwise text."""
+    """The class that reaches its threshold, or else the most probable. It has the type in which labels were given."""
     probabilities: dict[Any, float]
-    """The probabilities of the top classes, in descending order."""
+    """The probabilities of `label` and then of the other top classes, in descending order."""
     unknown: bool | None
     """Whether the image is out-of-distribution, or `None` if that was not checked."""
     path: str | None = field(default=None, kw_only=True, compare=False, repr=False)

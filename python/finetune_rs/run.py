@@ -92,6 +92,17 @@ class Run:
         return history.read(self._records())
 
     @property
+    def results(self) -> dict[str, Any]:
+        """What `coordinator train --json` prints: the state, and figures such as `test_balanced_accuracy`."""
+        (line,) = Command(["compare", self.url or str(self.path), "--json"]).wait()
+        return dict(json.loads(line))
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        """The settings on which the results depend, by their keywords."""
+        return dict(self.results["settings"])
+
+    @property
     def candidates(self) -> list[Candidate]:
         """The models that a sweep or the auto recipe has compared, in the order of their numbers."""
         return candidates.read(self._records(), self.url or str(self.path))

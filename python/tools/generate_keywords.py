@@ -24,8 +24,8 @@ from .programs import StrPath
 VALUE_TYPES = {
     "bool": "BOOL",
     "int": "K MIB N PIXELS SECONDS SEED",
-    "float": "ALPHA DECAY DEGREES EPSILON FACTOR FRACTION LOSS LR MB MS NORM P",
-    "str": "IP:PORT LOSSES:SECONDS NAMES Ns REGEX TIME URL",
+    "float": "ALPHA DECAY DEGREES EPSILON FACTOR FRACTION LOSS LR MB MS NORM P SCORE",
+    "str": "CLASS=RECALL IP:PORT LOSSES:SECONDS NAMES Ns REGEX TIME URL",
     "StrPath": "DIR FILE FILE.html PATH RUN",
     "StrPath | Sequence[StrPath]": "FILES",
     "str | Sequence[str]": "GLOB GROUPS SIZES",
@@ -118,7 +118,7 @@ def generate() -> str:
     threads = Keyword("threads", "int", "Number of CPU threads, for images but not for a data set. Default: all.")
     classes = [
         ("Settings", "TypedDict", "The settings of a run.", [keyword for keyword in settings if keyword not in inputs]),
-        ("TrainSettings", "Settings", "The keywords of `train`.", options("train", "resume", "folds")),
+        ("TrainSettings", "Settings", "The keywords of `train`.", options("train", "resume", "folds", "json")),
         ("ResumeSettings", "Settings", "The keywords of `Run.resume`.", inputs),
     ]
     without_run = ("task", "model", "pretrained", "image_size", "bands", "intensity_range")

@@ -101,4 +101,10 @@ impl crate::RunConfig {
     pub fn chosen_metric(&self) -> Option<Metric> {
         self.metric?.metric()
     }
+
+    /// Returns the metric to which `--required-score` applies.
+    pub fn required_metric(&self) -> Metric {
+        self.chosen_metric()
+            .unwrap_or(Metric::headline(self.layout.objective()))
+    }
 }

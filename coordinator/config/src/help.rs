@@ -36,7 +36,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
         key::WARMUP_EPOCHS,
     ]),
     ("Early stopping", &[key::MAX_TIME, key::PATIENCE, key::MIN_DELTA, key::EARLY_STOPPING_START]),
-    ("Metrics", &[key::METRIC, key::MIN_RECALL]),
+    ("Metrics", &[key::METRIC, key::MIN_RECALL, key::REQUIRED_SCORE]),
 ];
 
 /// The flag whose help lists the recipes.

@@ -270,6 +270,7 @@ impl Asked {
             key::VALIDATION_FRACTION,
             key::METRIC,
             key::MIN_RECALL,
+            key::REQUIRED_SCORE,
         ];
         let mut unused = rest
             .entries()

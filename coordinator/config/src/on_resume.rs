@@ -25,6 +25,19 @@ fn or_not_set(value: &Option<String>) -> &str {
     value.as_deref().unwrap_or("not set")
 }
 
+impl Asked {
+    /// Returns the values of [`RunConfig::result_settings`].
+    pub fn result_settings(
+        &self,
+    ) -> impl Iterator<Item = (&'static Declaration, toml::Value)> + use<> {
+        let counts = |setting: &Declaration| {
+            [key::DATA, key::WORKERS].contains(&setting.name) || setting.is_of_candidate()
+        };
+        let entries = self.only(counts).entries();
+        entries.map(|(setting, text)| (setting, toml_value(setting.name, &text)))
+    }
+}
+
 impl RunConfig {
     pub fn check_continues(&self, saved: &Self) -> Result<(), ConfigError> {
         let mut broken = Vec::new();
@@ -66,11 +79,7 @@ impl RunConfig {
 
     /// Returns the settings that affect results, plus the run's data, initial weights and number of workers.
     pub fn result_settings(&self) -> impl Iterator<Item = (&'static Declaration, toml::Value)> {
-        let counts = |setting: &Declaration| {
-            [key::DATA, key::WORKERS].contains(&setting.name) || setting.is_of_candidate()
-        };
-        let entries = self.saved().only(counts).entries();
-        entries.map(|(setting, text)| (setting, toml_value(setting.name, &text)))
+        self.saved().result_settings()
     }
 
     /// Returns `saved`, updated with those settings of `self` that affect results, so that a later resume

@@ -270,6 +270,13 @@ pub struct RunConfig {
     #[setting(on_resume = OnResume::Fixed("the best weights hold its threshold"), is_shared)]
     pub min_recall: Option<ClassRecall>,
 
+    /// End with exit code 13 if --metric is worse than this, and keep the run [default: none]
+    ///
+    /// It is judged on the test set, or else on the validation set. If --metric is the loss, it applies to the accuracy,
+    /// mAP or MAE. A percentage is written as a fraction, such as 0.9
+    #[arg(long, value_name = "SCORE", value_parser = not_negative, help_heading = RECIPE)]
+    pub required_score: Option<f64>,
+
     /// Early stopping: stop after N epochs in a row without a better --metric. A value of --epochs or
     /// more disables it. The count begins with the last scheduled phase: at --unfreeze-epoch, after the warmup, at the
     /// last size of --image-size-schedule, or at the first decay of --lr-schedule step

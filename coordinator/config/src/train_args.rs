@@ -41,6 +41,10 @@ pub struct TrainArgs {
     #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = seconds(0..=u32::MAX.into()))]
     pub upload_timeout: Duration,
 
+    /// At the end, print the results and the settings as one line of JSON. All other output goes to standard error
+    #[arg(long)]
+    pub json: bool,
+
     /// Instead of training, cross-validate a linear probe on the pretrained features in K folds, for a data
     /// set that is too small for a split. Prints the accuracy, and writes no run directory
     #[arg(

@@ -129,6 +129,13 @@ impl RunConfig {
         let (task, training) = (self.layout.objective(), &self.training);
         rule!(broken, [key::TASK, key::DATA], task == Objective::default() || self.data != DataSource::Demo =>
             "task {task} needs your own data: each image of the demo set has one class");
+        if let Some(score) = self.required_score {
+            let metric = self.required_metric();
+            rule!(broken, [key::REQUIRED_SCORE], score <= metric.range()[1] =>
+                "required-score {score} cannot be reached, because the {} is at most 1", metric.title());
+            rule!(broken, [key::REQUIRED_SCORE, key::LR_FINDER], !self.lr_finder =>
+                "lr-finder keeps no model that could reach required-score: leave one out");
+        }
         if let Some(metric) = self.metric {
             rule!(broken, [key::TASK, key::METRIC], metric.suits(task) =>
                 "metric {metric} does not apply to task {task}; `coordinator train --help` lists those that do");

@@ -14,6 +14,7 @@
 //! locks of its run directories.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use coordinator_config::{RunConfig, TrainArgs};
@@ -26,6 +27,7 @@ use rundir::{ENSEMBLE, Lock, RunStore, StoreError, StoredRun};
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
+use crate::gate;
 use crate::inference::workers::WorkerArgs;
 use crate::output::{Output, print};
 use crate::plan::{self, Start, teacher_first};
@@ -40,7 +42,8 @@ use crate::stored::remote;
 use crate::stored::run_change::OwnedRun;
 
 /// Starts or resumes the job that `arguments` describe. The job prints its own error, in the log format of its settings.
-pub fn run(arguments: TrainArgs, output: &Output) -> Result<ExitCode, Failure> {
+/// Returns the exit code, and the directory of the last run that the job has opened.
+pub fn run(arguments: TrainArgs, output: &Output) -> Result<(ExitCode, Option<PathBuf>), Failure> {
     let start = plan::start(arguments.clone(), output)?;
     let mut conductor = Conductor {
         output: output.clone(),
@@ -52,15 +55,17 @@ pub fn run(arguments: TrainArgs, output: &Output) -> Result<ExitCode, Failure> {
         work: Work::Nothing,
         training: None,
         teacher: None,
+        config: None,
     };
     let runtime = tokio::runtime::Runtime::new().map_err(Failure::internal)?;
-    Ok(runtime.block_on(async {
+    let code = runtime.block_on(async {
         let ended = conductor.conduct(start).await;
         conductor.close(ended).await.unwrap_or_else(|failure| {
             conductor.output.fail(&failure);
             failure.code
         })
-    }))
+    });
+    Ok((code, conductor.config.map(|config| config.run_dir)))
 }
 
 struct Conductor {
@@ -78,6 +83,8 @@ struct Conductor {
     training: Option<Arc<Lock>>,
     /// The teacher that this job has trained, whose candidates the export of its student reads.
     teacher: Option<OwnedRun>,
+    /// The settings of the last run that the job has opened.
+    config: Option<RunConfig>,
 }
 
 /// What the next stage works on.
@@ -163,6 +170,7 @@ impl Conductor {
         let uploads = self.lease.as_ref().map(Session::watch);
         let resources = self.acquire(&request.config, former).await?;
         let active = ActiveRun::open(request, store, run, plan, subject, uploads, resources)?;
+        self.follow(active.config());
         self.training = Some(active.store().lock());
         self.work = Work::Active(Box::new(active));
         Ok(())
@@ -200,6 +208,7 @@ impl Conductor {
         if !self.arguments.resume_if_exists {
             request.refuse_changes()?;
         }
+        self.follow(&request.config);
         if let Some(lease) = self.lease.take() {
             let patience = self.arguments.upload_timeout;
             remote::close(lease, Ok(ExitCode::Success), patience, &self.output).await?;
@@ -216,6 +225,11 @@ impl Conductor {
         let lines = request.ended.iter().flatten().skip(usize::from(!is_over));
         lines.for_each(|line| self.output.note(line));
         Ok(())
+    }
+
+    /// Makes the run with this `config` the one that the job reports on.
+    fn follow(&mut self, config: &RunConfig) {
+        self.config = Some(config.clone());
     }
 
     /// Returns the job's resources. The first run's `config` and its `former` address decide what they are.
@@ -401,10 +415,12 @@ impl Conductor {
         if let Some(lease) = self.lease.take() {
             ended = remote::close(lease, ended, self.arguments.upload_timeout, &self.output).await;
         }
+        let is_complete = matches!(ended, Ok(ExitCode::Success));
+        if let Some(config) = self.config.as_ref().filter(|_| is_complete) {
+            ended = gate::check(config).and(ended);
+        }
         if let Some(resources) = self.resources.take() {
-            resources
-                .close(matches!(ended, Ok(ExitCode::Success)))
-                .await;
+            resources.close(is_complete).await;
         }
         ended
     }

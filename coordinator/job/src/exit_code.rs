@@ -31,6 +31,8 @@ pub enum ExitCode {
     Fetch = 11,
     /// an output file already exists or cannot be written
     Output = 12,
+    /// the model misses --required-score; its run is complete, and is kept
+    ScoreMissed = 13,
     /// interrupted; the best weights so far are kept
     Interrupted = 130,
 }

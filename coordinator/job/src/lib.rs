@@ -9,6 +9,7 @@ pub mod error;
 pub mod exit;
 pub mod exit_code;
 pub mod export;
+mod gate;
 pub mod inference;
 mod limits;
 

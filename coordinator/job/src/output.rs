@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use common::logging::{self, Stderr, report_fatal};
 use coordinator_config::LogFormat;
-use coordinator_server::observe::console::{Progress, suspend_bar};
+use coordinator_server::observe::console::{Progress, suspend_bar, text_output};
 use coordinator_server::observe::stages::Stages;
 use input::text::printable;
 
@@ -173,10 +173,19 @@ pub fn print_to_stderr(line: &str) {
     suspend_bar(|| eprintln!("{}", printable(line)));
 }
 
-/// Prints `text` to standard output. A broken pipe, as with `| head`, is not an error.
+/// Prints `text` to standard output, unless that is reserved for [`print_json`].
 pub fn print(text: &str) -> Result<(), Failure> {
+    write_result(text_output(), text)
+}
+
+/// Prints `value` as a line of standard output.
+pub fn print_json(value: &serde_json::Value) -> Result<(), Failure> {
+    write_result(std::io::stdout(), &format!("{value}\n"))
+}
+
+/// A broken pipe, as with `| head`, is not an error.
+fn write_result(mut output: impl Write, text: &str) -> Result<(), Failure> {
     let written = suspend_bar(|| {
-        let mut output = std::io::stdout().lock();
         output.write_all(text.as_bytes())?;
         output.flush()
     });

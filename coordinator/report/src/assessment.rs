@@ -12,7 +12,7 @@ use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
 use rundir::cross_validation::CrossValidation;
 use rundir::{Comparison, Delivered, MistakeImage, RunState, Split, StoreError, StoredRun};
-use scoring::{Breakdown, Evaluation, Metric, Objective};
+use scoring::{Breakdown, Estimate, Evaluation, Metric, Objective};
 
 use crate::duplicates::{Leaks, RunFiles};
 use crate::scores::{format_value, qualifiers};
@@ -240,6 +240,35 @@ impl Assessment {
         let mut figures = Self::of_one_model(run, run.test().unwrap_or_default());
         figures.describe_delivered(run);
         figures
+    }
+
+    /// Like [`read_figures`](Self::read_figures), but leaves out those of an ensemble's winner, unless the ensemble has
+    /// none of its own. An ensemble of folds has none on the validation set.
+    pub fn of_delivered(run: &StoredRun) -> Self {
+        let mut results = Self::read_figures(run);
+        let (delivered, tested, validated) = (results.delivered, results.tested, results.validated);
+        let is_own = |set: &EvaluatedSet| match set.kind {
+            SetKind::Test => tested == delivered,
+            SetKind::Validation => validated == delivered,
+            kind => kind == SetKind::OutOfFold,
+        };
+        if matches!(delivered, Delivered::Ensemble(_)) && results.sets.iter().any(is_own) {
+            results.sets.retain(is_own);
+        }
+        results
+    }
+
+    /// Returns each estimate of each set under a key such as `test_accuracy`.
+    pub fn keyed_estimates(&self) -> impl Iterator<Item = (String, &Estimate)> {
+        self.sets
+            .iter()
+            .filter(|set| set.kind != SetKind::Other)
+            .flat_map(|set| {
+                let prefix = set.kind.name().replace('-', "_");
+                let metrics = set.evaluation.metrics.iter();
+                metrics
+                    .map(move |(metric, estimate)| (format!("{prefix}_{}", metric.key()), estimate))
+            })
     }
 
     /// Like [`read_figures`](Self::read_figures), for the [single model](StoredRun::single_model) of a run.

@@ -8,7 +8,7 @@ use coordinator_config::{Asked, Texts};
 use coordinator_core::event::FinishedEpoch;
 use coordinator_job::exit::Failure;
 use coordinator_job::inference::workers::WorkerArgs;
-use coordinator_job::output::{Output, print, printable_path, table};
+use coordinator_job::output::{Output, print, print_json, printable_path, table};
 use coordinator_job::request::corrections::repeat::effective;
 use coordinator_job::stages::paired;
 use coordinator_job::stages::paired::labels::RunLabels;
@@ -17,9 +17,10 @@ use coordinator_job::stored::stages_left::StagesLeft;
 use input::text::printable;
 use report::assessment::objective;
 use report::plots::comparison::{self, Compared};
-use report::rounds::{describe_changes, lines};
+use report::rounds::{describe_changes, lines, paired_lines};
 use rundir::{StoreError, StoredRun, check_output, write_output};
 
+use crate::run_json;
 use crate::run_table::{ScoredImages, figures, state, warnings};
 
 /// The columns of a line in a terminal.
@@ -44,6 +45,10 @@ pub struct CompareArgs {
     #[arg(long, conflicts_with = "output")]
     pub paired: bool,
 
+    /// Print one line of JSON per run, as `train --json` does; with --paired, one line with the change
+    #[arg(long, conflicts_with = "output")]
+    pub json: bool,
+
     #[command(flatten)]
     pub workers: WorkerArgs,
 }
@@ -51,14 +56,24 @@ pub struct CompareArgs {
 impl CompareArgs {
     pub fn run(self, output: &Output) -> Result<(), Failure> {
         if self.paired {
-            return paired::run(&self.runs, &self.workers, output);
+            let comparison = paired::run(&self.runs, &self.workers, output)?;
+            return match self.json {
+                true => print_json(&run_json::comparison(&comparison)),
+                false => print(&(paired_lines(&comparison).join("\n") + "\n")),
+            };
         }
         if let Some(output) = &self.output {
             check_output(output, self.force)?;
         }
+        // The JSON also has the comparison with an earlier run, and says which model the run delivers.
+        let needs = if self.json {
+            Needs::Weights
+        } else {
+            Needs::Epochs
+        };
         let mut runs = Vec::new();
         for name in &self.runs {
-            match StoredRun::read(&find::existing(name, Needs::Epochs)?) {
+            match StoredRun::read(&find::existing(name, needs)?) {
                 // A glob such as `runs/*` may match the directory of a run that failed to start.
                 Err(StoreError::NotARun { path }) if self.runs.len() > 1 => {
                     let path = printable_path(&path);
@@ -71,6 +86,11 @@ impl CompareArgs {
             return Err(Failure::usage(
                 "none of these paths is a run directory".to_owned(),
             ));
+        }
+        if self.json {
+            return runs
+                .iter()
+                .try_for_each(|run| print_json(&run_json::complete(run)));
         }
         print(&compared(&runs)?)?;
         for run in &runs {

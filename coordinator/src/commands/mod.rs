@@ -18,6 +18,6 @@ pub mod report;
 pub mod review;
 pub mod runs;
 pub mod settings;
-pub mod sweep;
+
 pub mod train;
 pub mod upload;

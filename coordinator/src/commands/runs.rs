@@ -3,8 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
-use coordinator_config::{Asked, DEFAULT_RUNS, RunConfig};
-use coordinator_core::warning::Warning;
+use coordinator_config::{DEFAULT_RUNS, RunConfig};
 use coordinator_job::exit::Failure;
 use coordinator_job::output::{print, printable_path, table};
 use coordinator_job::stored::find::FindError;
@@ -20,8 +19,9 @@ use rundir::{Delivered, RunState, StoredRun, run_directories};
 use scoring::Metric;
 use serde_json::{Value, json};
 
+use crate::run_json::{self, model_and_data};
 use crate::run_table::{
-    ScoredImages, estimate, interval_cell, or_dash, predicts_with, results, shortened, warnings,
+    ScoredImages, estimate, interval_cell, or_dash, predicts_with, shortened, warnings,
 };
 
 /// The most characters of the name of a model or a data set.
@@ -164,7 +164,7 @@ fn row(run: &StoredRun, names_metric: bool, now: Timestamp) -> (Vec<String>, Vec
             "failed"
         }
     };
-    let results = results(run);
+    let results = Assessment::of_delivered(run);
     if results.delivered != Delivered::BestWeights {
         notes.push(format!("predicts with: {}", predicts_with(&results)));
     }
@@ -225,19 +225,6 @@ fn imbalance(results: &Assessment, set: SetKind) -> Option<String> {
     ))
 }
 
-/// Returns a run's values of `--model` and `--data`. The model is `auto` until the trials have chosen one.
-fn model_and_data(run: &StoredRun) -> (String, Option<String>) {
-    let candidate = run.delivered_candidate().unwrap_or_default();
-    let run = candidate.as_ref().unwrap_or(run);
-    let settings = Asked::of_run(&run.settings).unwrap_or_default();
-    let model = match &settings.training.model {
-        Some(model) => model.to_string(),
-        None if settings.has_to_choose() => Model::AUTO.to_owned(),
-        None => Model::default().name().to_owned(),
-    };
-    (model, settings.data.map(|data| data.to_string()))
-}
-
 fn age(began: &str, now: Timestamp) -> Option<String> {
     let began: Timestamp = began.parse().ok()?;
     let seconds = now.duration_since(began).as_secs().max(0);
@@ -258,53 +245,7 @@ fn object((path, run): &Found) -> Value {
             return json!({"run": path, "state": "unreadable", "reason": error.to_string()});
         }
     };
-    let left = StagesLeft::of(run);
-    let (state, reason) = match &left.state {
-        RunState::Running => ("running", None),
-        RunState::Ended(reason) => ("ended", Some(reason)),
-        RunState::Interrupted => ("interrupted", None),
-        RunState::Failed(reason) => ("failed", Some(reason)),
-    };
-    let (best, results) = (run.record.best(), results(run));
-    let warnings = warnings(run);
-    let (model, data) = model_and_data(run);
-    let mut object = json!({
-        "run": path,
-        "model": model,
-        "data": data,
-        "state": state,
-        "reason": reason,
-        "stages_left": left.names,
-        "epochs": run.record.epochs.len(),
-        "best_epoch": run.record.best_epoch(),
-        "validation_loss": results.set(SetKind::Validation).and_then(|set| set.loss),
-        "began": run.record.began(),
-        "warnings": Vec::from_iter(warnings.iter().map(Warning::to_string)),
-        "warning_records": warnings,
-        "ensemble_size": match run.delivered() {
-            Delivered::Ensemble(size) => Some(size),
-            _ => None,
-        },
-        "model_file": best.map(|_| run.delivered().file()),
-        "tested_file": best.map(|_| run.tested().file()),
-    });
-    object["task"] = json!(results.objective.name());
-    for set in [SetKind::Validation, SetKind::Test] {
-        for metric in epoch_metrics(results.objective) {
-            let key = format!("{}_{}", set.name(), metric.key());
-            let estimate = estimate(&results, set, metric);
-            object[&key] = json!(estimate.map(|estimate| estimate.value));
-            object[format!("{key}_interval")] =
-                json!(estimate.and_then(|estimate| estimate.interval));
-            object[key + "_baseline"] = json!(estimate.and_then(|estimate| estimate.baseline));
-        }
-    }
-    if let Some(baseline) = object.get("validation_accuracy_baseline").cloned() {
-        let balanced = estimate(&results, SetKind::Validation, Metric::BalancedAccuracy);
-        object["validation_balanced_accuracy"] = json!(balanced.map(|balanced| balanced.value));
-        object["validation_majority_baseline"] = baseline;
-    }
-    object
+    run_json::listed(run, &path)
 }
 
 #[cfg(test)]

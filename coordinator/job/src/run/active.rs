@@ -133,6 +133,10 @@ impl ActiveRun {
         Ok(Self { opened, context })
     }
 
+    pub(crate) fn config(&self) -> &RunConfig {
+        &self.context.request.config
+    }
+
     pub(crate) fn store(&self) -> &RunStore {
         &self.opened.store
     }

@@ -7,6 +7,8 @@ use scoring::{Confusion, Evaluation, Metric};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
+use crate::run_json;
+
 /// The largest number of classes for which a dense confusion matrix is printed, whose size is quadratic.
 const MOST_IN_MATRIX: usize = 10_000;
 
@@ -70,10 +72,11 @@ pub(super) fn of(
         "marked": Value::from_iter(marked),
     });
     let confusion = evaluation.confusion.as_ref();
-    let details = match confusion {
+    let mut details = match confusion {
         Some(confusion) => classes(&results.names, set, confusion, recorded(SetKind::Test)),
         None => outputs(results, set),
     };
+    run_json::add_estimates(&mut details, results);
     let matrix = confusion.map(|confusion| match results.names.len() {
         ..=MOST_IN_MATRIX => Matrix::Dense(confusion),
         _ => Matrix::Sparse(confusion.counts().collect()),
@@ -117,16 +120,13 @@ fn classes(
     let [own, test] =
         [Some(evaluation), test].map(|evaluation| evaluation?.metrics.get(&Metric::Accuracy));
     json!({
+        "accuracy": own.map(|accuracy| accuracy.value),
         "top1_accuracy": own.map(|accuracy| accuracy.value),
         "top1_accuracy_interval": own.and_then(|accuracy| accuracy.interval),
         "top5_accuracy": evaluation.value(Metric::Top5Accuracy),
         "balanced_accuracy": evaluation.value(Metric::BalancedAccuracy),
         "majority_baseline": own.and_then(|accuracy| accuracy.baseline),
-        "operating_point": evaluation.operating_point.as_ref().map(|point| {
-            let mut point = json!(point);
-            point["class"] = json!(names.get(point["class"].as_u64().unwrap_or(0) as usize));
-            point
-        }),
+        "operating_point": run_json::operating_point(evaluation, names),
         "never_predicted": Vec::from_iter(confusion.never_predicted().filter_map(|class| names.get(class))),
         "macro_average": scores(&|metric| evaluation.value(metric)),
         "weighted_average": scores(&|metric| Some(evaluation.weighted_mean(metric))),

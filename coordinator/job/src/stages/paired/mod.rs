@@ -19,8 +19,8 @@ use input::text::{printable, quoted};
 use labels::RunLabels;
 use report::assessment::objective;
 use report::rounds::{
-    describe_changes, describe_comparison, lines, paired_lines, round_lines, summarize_comparison,
-    title, worse_than_earlier_model,
+    describe_changes, describe_comparison, lines, round_lines, summarize_comparison, title,
+    worse_than_earlier_model,
 };
 use rundir::{COMPARISON, ClassChange, Comparison, StoredRun};
 use scores::Image;
@@ -53,7 +53,11 @@ impl<E: Into<Failure>> From<E> for NotCompared {
     }
 }
 
-pub fn run(names: &[PathBuf], workers: &WorkerArgs, output: &Output) -> Result<(), Failure> {
+pub fn run(
+    names: &[PathBuf],
+    workers: &WorkerArgs,
+    output: &Output,
+) -> Result<Comparison, Failure> {
     let [before, after] = names else {
         return Err(Failure::usage(
             "--paired compares two runs: name the earlier one first".to_owned(),
@@ -61,7 +65,7 @@ pub fn run(names: &[PathBuf], workers: &WorkerArgs, output: &Output) -> Result<(
     };
     let (before, after) = (find::trained(before)?, find::trained(after)?);
     match compare_and_store(&before, &after, None, workers, output) {
-        Ok(comparison) => print(&(paired_lines(&comparison).join("\n") + "\n")),
+        Ok(comparison) => Ok(comparison),
         Err(NotCompared::Unrelated(reason)) => Err(error::data(reason)),
         Err(NotCompared::Failed(failure)) => Err(failure),
     }

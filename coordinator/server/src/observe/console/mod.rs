@@ -16,7 +16,7 @@ mod wrap;
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::path::Path;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -31,6 +31,7 @@ use indicatif::{MultiProgress, ProgressDrawTarget};
 use input::text::printable;
 use scoring::Objective;
 use screen::{Line, Lines, Out, Screen};
+pub use screen::{reserve_stdout, text_output};
 use shortage::Shortage;
 use summary::Style;
 pub use summary::Summary;
@@ -138,7 +139,7 @@ impl Progress {
             bars: bars.clone(),
             bar: None,
             out,
-            shared: live && io::stdout().is_terminal(),
+            shared: live && screen::is_text_on_terminal(),
         };
         Ok(Self {
             objective: Objective::default(),

@@ -1,9 +1,9 @@
 //! The thread that writes the console output. If the output blocks, as a pipe to a pager can, only this
 //! thread waits.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
@@ -80,6 +80,25 @@ impl Drop for Lines {
     }
 }
 
+static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
+
+/// Sends all further text for people to standard error, so that standard output has only a result for programs.
+pub fn reserve_stdout() {
+    IS_STDOUT_RESERVED.store(true, Ordering::Relaxed);
+}
+
+/// Returns the stream for results that people read.
+pub fn text_output() -> Box<dyn Write + Send> {
+    match IS_STDOUT_RESERVED.load(Ordering::Relaxed) {
+        true => Box::new(io::stderr()),
+        false => Box::new(io::stdout()),
+    }
+}
+
+pub(super) fn is_text_on_terminal() -> bool {
+    IS_STDOUT_RESERVED.load(Ordering::Relaxed) || io::stdout().is_terminal()
+}
+
 pub(super) enum Out {
     Text(Box<dyn Write + Send>),
     /// Lines are emitted as log events, in the configured log format.
@@ -90,7 +109,7 @@ impl Out {
     pub(super) fn new(is_log: bool) -> Self {
         match is_log {
             true => Self::Log,
-            false => Self::Text(Box::new(io::stdout())),
+            false => Self::Text(text_output()),
         }
     }
 }

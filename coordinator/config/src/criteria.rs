@@ -49,6 +49,11 @@ impl Criterion {
         })
     }
 
+    pub(crate) fn names_for(task: Objective) -> String {
+        let suited = Self::value_variants().iter().filter(|own| own.suits(task));
+        Vec::from_iter(suited.map(Self::to_string)).join(", ")
+    }
+
     pub(crate) fn suits(self, task: Objective) -> bool {
         match self {
             Self::Loss => true,

@@ -271,6 +271,7 @@ impl Asked {
             key::METRIC,
             key::MIN_RECALL,
             key::REQUIRED_SCORE,
+            key::MLFLOW_URI,
         ];
         let mut unused = rest
             .entries()

@@ -258,7 +258,9 @@ pub struct RunConfig {
     #[setting(text = time_text, on_resume = OnResume::Limit, is_shared)]
     pub max_time: OrNone<Duration>,
 
-    /// What chooses the best epoch and the winning candidate, on the validation set. The loss decides ties [default: loss]
+    /// What chooses the best epoch and the winner, such as balanced_accuracy, f1_macro or roc_auc [default: loss]
+    ///
+    /// It is computed on the validation set, and the loss decides its ties
     #[arg(long, value_name = "NAME", help_heading = RECIPE)]
     #[setting(on_resume = BEST, is_shared)]
     pub metric: Option<Criterion>,
@@ -274,7 +276,7 @@ pub struct RunConfig {
     ///
     /// It is judged on the test set, or else on the validation set. If --metric is the loss, it applies to the accuracy,
     /// mAP or MAE. A percentage is written as a fraction, such as 0.9
-    #[arg(long, value_name = "SCORE", value_parser = not_negative, help_heading = RECIPE)]
+    #[arg(long, value_name = "SCORE", value_parser = not_negative, help_heading = RUN)]
     pub required_score: Option<f64>,
 
     /// Early stopping: stop after N epochs in a row without a better --metric. A value of --epochs or
@@ -526,6 +528,13 @@ pub struct RunConfig {
         action = ArgAction::Set, default_missing_value = "true", default_value = "false",
         help_heading = NETWORK)]
     pub no_tensorboard: bool,
+
+    /// MLflow tracking server that gets the settings, the curves, the results and the model, such as
+    /// http://HOST:5000 [default: none]
+    ///
+    /// MLflow's own variables name the experiment and the credentials
+    #[arg(long, value_name = "URL", help_heading = NETWORK)]
+    pub mlflow_uri: Option<String>,
 
     /// OpenTelemetry collector that receives the traces of the coordinator and the workers by OTLP over gRPC,
     /// such as http://HOST:4317 [default: none]

@@ -37,7 +37,8 @@ pub struct TrainArgs {
     )]
     pub resume_if_exists: bool,
 
-    /// For a run in a bucket: how long to retry the upload of the results while the store is unavailable
+    /// For a run in a bucket: how long to retry the upload of the results while the store is unavailable. It also
+    /// limits the wait for a slow MLflow server
     #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = seconds(0..=u32::MAX.into()))]
     pub upload_timeout: Duration,
 

@@ -131,14 +131,14 @@ impl RunConfig {
             "task {task} needs your own data: each image of the demo set has one class");
         if let Some(score) = self.required_score {
             let metric = self.required_metric();
-            rule!(broken, [key::REQUIRED_SCORE], score <= metric.range()[1] =>
+            rule!(broken, [key::REQUIRED_SCORE], (..=metric.range()[1]).contains(&score) =>
                 "required-score {score} cannot be reached, because the {} is at most 1", metric.title());
             rule!(broken, [key::REQUIRED_SCORE, key::LR_FINDER], !self.lr_finder =>
                 "lr-finder keeps no model that could reach required-score: leave one out");
         }
         if let Some(metric) = self.metric {
             rule!(broken, [key::TASK, key::METRIC], metric.suits(task) =>
-                "metric {metric} does not apply to task {task}; `coordinator train --help` lists those that do");
+                "metric {metric} does not apply to task {task}, which has {}", super::Criterion::names_for(task));
         }
         rule!(broken, [key::TASK, key::MIN_RECALL], task != Objective::Regression || self.min_recall.is_none() =>
             "min-recall does not apply to task {task}, whose targets are numbers");
@@ -278,6 +278,14 @@ impl RunConfig {
         let listen = self.listen;
         rule!(broken, [key::LISTEN, key::METRICS_LISTEN], self.metrics_listen != listen || listen.port() == 0 =>
             "listen and metrics-listen are both {listen}");
+        if let Some(uri) = &self.mlflow_uri {
+            // The message leaves the value out, because it may hold a password.
+            let address = uri.strip_prefix("http://").or(uri.strip_prefix("https://"));
+            let is_plain = |rest: &str| !rest.is_empty() && !rest.contains(['@', '?', '#', ' ']);
+            rule!(broken, [key::MLFLOW_URI], address.is_some_and(is_plain) =>
+                "mlflow-uri must be the http:// or https:// address of a server, without credentials or a query: \
+                 set MLFLOW_TRACKING_TOKEN, or MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD");
+        }
         if let Some(endpoint) = &self.otlp_endpoint {
             rule!(broken, [key::OTLP_ENDPOINT], common::trace::is_endpoint(endpoint) =>
                 "otlp-endpoint must be http://HOST:PORT, where a collector takes OTLP over gRPC, \

@@ -16,8 +16,9 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use coordinator_config::{RunConfig, TrainArgs};
+use coordinator_config::{RunConfig, Sources, TrainArgs};
 use coordinator_core::event::StopReason;
 use coordinator_core::plan::{Plan, Subject, Task};
 use coordinator_server::observe::stages::Stages;
@@ -29,6 +30,7 @@ use crate::exit::Failure;
 use crate::exit_code::ExitCode;
 use crate::gate;
 use crate::inference::workers::WorkerArgs;
+use crate::mlflow::Tracker;
 use crate::output::{Output, print};
 use crate::plan::{self, Start, teacher_first};
 use crate::request::command::Command;
@@ -40,6 +42,9 @@ use crate::stages::{ensemble, export, paired, test};
 use crate::stored::location::stored_run;
 use crate::stored::remote;
 use crate::stored::run_change::OwnedRun;
+
+/// How long an interrupted job waits for MLflow.
+const TRACKING_GRACE: Duration = Duration::from_secs(3);
 
 /// Starts or resumes the job that `arguments` describe. The job prints its own error, in the log format of its settings.
 /// Returns the exit code, and the directory of the last run that the job has opened.
@@ -56,6 +61,7 @@ pub fn run(arguments: TrainArgs, output: &Output) -> Result<(ExitCode, Option<Pa
         training: None,
         teacher: None,
         config: None,
+        tracker: None,
     };
     let runtime = tokio::runtime::Runtime::new().map_err(Failure::internal)?;
     let code = runtime.block_on(async {
@@ -85,6 +91,7 @@ struct Conductor {
     teacher: Option<OwnedRun>,
     /// The settings of the last run that the job has opened.
     config: Option<RunConfig>,
+    tracker: Option<Tracker>,
 }
 
 /// What the next stage works on.
@@ -170,7 +177,7 @@ impl Conductor {
         let uploads = self.lease.as_ref().map(Session::watch);
         let resources = self.acquire(&request.config, former).await?;
         let active = ActiveRun::open(request, store, run, plan, subject, uploads, resources)?;
-        self.follow(active.config());
+        self.follow(active.config())?;
         self.training = Some(active.store().lock());
         self.work = Work::Active(Box::new(active));
         Ok(())
@@ -208,7 +215,7 @@ impl Conductor {
         if !self.arguments.resume_if_exists {
             request.refuse_changes()?;
         }
-        self.follow(&request.config);
+        self.follow(&request.config)?;
         if let Some(lease) = self.lease.take() {
             let patience = self.arguments.upload_timeout;
             remote::close(lease, Ok(ExitCode::Success), patience, &self.output).await?;
@@ -228,8 +235,37 @@ impl Conductor {
     }
 
     /// Makes the run with this `config` the one that the job reports on.
-    fn follow(&mut self, config: &RunConfig) {
+    fn follow(&mut self, config: &RunConfig) -> Result<(), Failure> {
+        if let (Some(server), None) = (&config.mlflow_uri, &self.tracker) {
+            let own = Sources::of_process(None, self.arguments.settings.clone()).merged()?;
+            self.tracker = Some(Tracker::start(server, own.mlflow_uri.is_some())?);
+        }
+        if let Some(tracker) = &mut self.tracker {
+            tracker.add(config.run_dir.clone());
+        }
         self.config = Some(config.clone());
+        Ok(())
+    }
+
+    /// Waits until MLflow has the results, but not beyond `--upload-timeout` or for long after an interrupt.
+    async fn finish_tracking(&mut self) {
+        let Some(tracker) = self.tracker.take() else {
+            return;
+        };
+        let interrupts = self
+            .resources
+            .as_ref()
+            .map(|resources| resources.signals.interrupts());
+        let interrupted = async {
+            match interrupts {
+                Some(mut interrupts) => drop(interrupts.recv().await),
+                None => std::future::pending().await,
+            }
+            tokio::time::sleep(TRACKING_GRACE).await;
+        };
+        let patience = self.arguments.upload_timeout.max(TRACKING_GRACE);
+        let give_up = async { drop(tokio::time::timeout(patience, interrupted).await) };
+        tracker.finish(give_up, &self.output).await;
     }
 
     /// Returns the job's resources. The first run's `config` and its `former` address decide what they are.
@@ -415,6 +451,7 @@ impl Conductor {
         if let Some(lease) = self.lease.take() {
             ended = remote::close(lease, ended, self.arguments.upload_timeout, &self.output).await;
         }
+        self.finish_tracking().await;
         let is_complete = matches!(ended, Ok(ExitCode::Success));
         if let Some(config) = self.config.as_ref().filter(|_| is_complete) {
             ended = gate::check(config).and(ended);

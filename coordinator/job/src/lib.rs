@@ -13,6 +13,7 @@ mod gate;
 pub mod inference;
 mod limits;
 
+mod mlflow;
 pub use conduct::run;
 pub mod output;
 pub mod plan;

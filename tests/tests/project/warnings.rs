@@ -10,7 +10,8 @@ const OWNER: &str = "proto/protocol/src/warning.rs";
 
 /// The files that word a warning themselves, with the number of such texts. None of these bears on a result: they are
 /// about speed, storage, or a command that trains nothing.
-const CONSOLE_ONLY: [(&str, usize); 13] = [
+const CONSOLE_ONLY: [(&str, usize); 14] = [
+    ("coordinator/job/src/mlflow/mod.rs", 1),
     ("coordinator/mirror/src/uploads.rs", 3),
     ("coordinator/job/src/request/changed_data.rs", 1),
     ("coordinator/job/src/run/ending.rs", 2),

@@ -52,6 +52,7 @@ fn a_recipe_gives_what_no_source_gives_and_says_so() {
 /// A value of each setting that differs from its default, if the words of its flag offer none.
 #[rustfmt::skip]
 const OTHER_VALUES: &[(&str, &str)] = &[
+    ("min-recall", "a=0.9"), ("mlflow-uri", "http://127.0.0.1:5000"),
     ("data", "photos"), ("image-size", "160"), ("bands", "1"), ("band-names", "none"), ("intensity-range", "0:9"),
     ("declarations", "masks"), ("mean", "0.5,0.5,0.5"), ("std", "0.5,0.5,0.5"), ("jpeg-draft", "256"),
     ("pretrained", "b.pth"), ("max-time", "1h"), ("image-size-schedule", "128:2,224"), ("freeze", "stem"),

@@ -42,7 +42,7 @@ impl Checksum {
     }
 
     /// Returns the checksum of a file, or of its first `limit` bytes if it has more.
-    pub(crate) fn of_file(path: &Path, limit: u64) -> io::Result<Self> {
+    pub fn of_file(path: &Path, limit: u64) -> io::Result<Self> {
         Self::read(&mut File::open(path)?.take(limit))
     }
 

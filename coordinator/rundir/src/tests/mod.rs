@@ -52,6 +52,7 @@ pub(crate) fn weights(epoch: impl std::fmt::Display) -> Vec<u8> {
 
 pub(crate) fn record(epoch: u32, validation_loss: f64) -> FinishedEpoch {
     FinishedEpoch {
+        metric: None,
         epoch,
         train_loss: 0.5,
         validation_loss,

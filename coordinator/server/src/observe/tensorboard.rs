@@ -108,6 +108,20 @@ impl TensorBoard {
                 );
                 entries
             }
+            Fact::Tested(test) => {
+                let mut values = prefixed("test/", &test.scores);
+                let further = test.evaluation.iter().flat_map(|all| &all.metrics);
+                values.extend(
+                    further.map(|(metric, estimate)| {
+                        (format!("test/{}", metric.key()), estimate.value)
+                    }),
+                );
+                values.insert("test/loss".to_owned(), test.loss);
+                let entry = |(tag, value)| {
+                    Axis::Epochs.entry(test.epoch.into(), EntryValue::Scalar(tag, value))
+                };
+                values.into_iter().map(entry).collect()
+            }
             _ => Vec::new(),
         }
     }

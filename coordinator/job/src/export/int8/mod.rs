@@ -120,7 +120,8 @@ pub fn quantize(
         let drift = verdict.drift();
         trained.set_calibration(
             drift.temperature(temperature),
-            &drift.stats(&weights.outputs),
+            // The threshold of a class is a calibrated probability, which the new temperature preserves.
+            &[drift.stats(&weights.outputs), weights.of_classes.clone()].concat(),
         );
         let float = to_onnx(&trained, &weights.path, interface, Dtype::F32)?;
         file = quantizer.insert(mode, &float)?;

@@ -1,0 +1,127 @@
+//! Logs a job to the MLflow server of `--mlflow-uri`.
+//!
+//! A thread reads the job's run directories again and again, and sends what the server lacks. Training therefore never
+//! waits for the server, and an outage loses nothing, because the directories keep everything.
+
+mod client;
+mod contents;
+mod sync;
+
+use std::path::PathBuf;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::{Duration, Instant};
+
+use client::{Client, Error};
+use input::text::{printable, quoted};
+use sync::{Experiment, Uploader};
+use tokio::sync::oneshot;
+
+use crate::exit::Failure;
+use crate::output::Output;
+
+/// The pause between two passes over the directories, and the longest one after failures.
+const PAUSE: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
+/// How often the last pass is tried, while the server is unavailable.
+const LAST_ATTEMPTS: usize = 5;
+
+pub(crate) struct Tracker {
+    /// Takes the directory of each run of the job. Dropping it asks for the last pass.
+    runs: Sender<PathBuf>,
+    /// The line that says how the last pass has ended, or the reason why it has failed.
+    done: oneshot::Receiver<Result<Option<String>, String>>,
+    server: String,
+    last: PathBuf,
+}
+
+impl Tracker {
+    /// `is_named` says whether a flag or a variable names the `server`.
+    pub(crate) fn start(server: &str, is_named: bool) -> Result<Self, Failure> {
+        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let client = Client::new(server, is_named, variable).map_err(Failure::usage)?;
+        let experiment = variable("MLFLOW_EXPERIMENT_NAME")
+            .map(Experiment::Named)
+            .or(variable("MLFLOW_EXPERIMENT_ID").map(Experiment::Id));
+        let uploader = Uploader::new(client, experiment.unwrap_or(Experiment::Unset));
+        let ((runs, opened), (report, done)) = (mpsc::channel(), oneshot::channel());
+        let thread = std::thread::Builder::new().name("mlflow".to_owned());
+        thread
+            .spawn(move || report.send(follow(uploader, &opened)))
+            .map_err(Failure::internal)?;
+        Ok(Self {
+            runs,
+            done,
+            server: server.to_owned(),
+            last: PathBuf::new(),
+        })
+    }
+
+    /// Adds the run in `directory`. The job's earlier runs have ended.
+    pub(crate) fn add(&mut self, directory: PathBuf) {
+        self.last.clone_from(&directory);
+        // The thread ends only after the sender.
+        let _ = self.runs.send(directory);
+    }
+
+    /// Waits for the last pass until the job wants to `give_up`, and says how it has ended.
+    pub(crate) async fn finish(self, give_up: impl Future<Output = ()>, output: &Output) {
+        drop(self.runs);
+        let ended = tokio::select! {
+            ended = self.done => ended.unwrap_or_else(|error| Err(error.to_string())),
+            () = give_up => Err("it has not answered in time".to_owned()),
+        };
+        let line = ended.unwrap_or_else(|cause| {
+            let run = quoted(&bucket::cache::origin(&self.last).to_string_lossy());
+            Some(format!(
+                "warning: MLflow lacks a part of this run ({cause}); `coordinator train --run-dir {run} --resume-if-exists --mlflow-uri {}` sends the rest",
+                quoted(&self.server)
+            ))
+        });
+        line.iter().for_each(|line| output.note(&printable(line)));
+    }
+}
+
+fn follow(mut uploader: Uploader, opened: &Receiver<PathBuf>) -> Result<Option<String>, String> {
+    let (mut runs, mut pause, mut is_failing) = (Vec::new(), PAUSE[0], false);
+    loop {
+        match opened.recv_timeout(pause) {
+            Ok(run) => runs.push(run),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => break,
+        }
+        let began = Instant::now();
+        let sent = pass(&mut uploader, &runs, true);
+        if let (Err(error), false) = (&sent, is_failing) {
+            tracing::warn!(
+                "cannot log to MLflow ({}); training goes on, and the rest is sent later",
+                printable(&error.to_string())
+            );
+        }
+        is_failing = sent.is_err();
+        // Reading the epochs of a long run must not take much of a processor.
+        pause = if is_failing {
+            2 * pause
+        } else {
+            10 * began.elapsed()
+        }
+        .clamp(PAUSE[0], PAUSE[1]);
+    }
+    let mut sent = pass(&mut uploader, &runs, false);
+    for _ in 1..LAST_ATTEMPTS {
+        if let Err(Error::Unavailable(_)) = sent {
+            std::thread::sleep(PAUSE[0]);
+            sent = pass(&mut uploader, &runs, false);
+        }
+    }
+    sent.map_err(|error| error.to_string())?;
+    Ok(uploader.page.map(|(page, lacks_model)| match lacks_model {
+        true => format!(
+            "mlflow: {page}, without the model's files, which need a server with --serve-artifacts"
+        ),
+        false => format!("mlflow: {page}"),
+    }))
+}
+
+fn pass(uploader: &mut Uploader, runs: &[PathBuf], goes_on: bool) -> Result<(), Error> {
+    runs.iter()
+        .try_for_each(|run| uploader.send(run, goes_on && Some(run) == runs.last()))
+}

@@ -205,7 +205,7 @@ class Run:
 
     @with_keywords(ExportOptions)
     def export(self, output: StrPath, **options: Unpack[ExportOptions]) -> Path:
-        """Writes the model to an `.onnx`, `.safetensors` or `.html` file, with the options of `coordinator export`."""
+        """Writes an `.onnx`, `.safetensors` or `.html` file, or a folder with `format="hf"`, as `coordinator export`."""
         lines = _output(self._command("export", {"output": output, **options}))
         if options.get("int8"):
             print(*lines, sep="\n")

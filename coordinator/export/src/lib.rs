@@ -124,6 +124,22 @@ impl Trained {
         Ok(Weights { tensors, metadata }.to_bytes())
     }
 
+    /// Divides the classifier by the temperature, so that a plain softmax gives the calibrated probabilities.
+    pub fn fold_temperature(&mut self) -> Result<(), ExportError> {
+        let temperature = self.temperature()?;
+        for name in self.architecture.classifier_names() {
+            let values = self.weights.tensor(&name).values.into_iter();
+            let values =
+                Vec::from_iter(values.map(|value| (f64::from(value) / temperature) as f32));
+            self.weights
+                .tensors
+                .entry(name)
+                .and_modify(|stored| stored.bytes = weights::f32_bytes(&values));
+        }
+        self.weights.metadata.remove("temperature");
+        Ok(())
+    }
+
     /// Whether the model was exported from PyTorch rather than built in.
     pub fn is_exported(&self) -> bool {
         self.model.graph().is_some()

@@ -15,9 +15,11 @@ use crate::error::shown;
 /// The folder of the exports of weights that are no longer the best.
 pub const PREVIOUS: &str = "previous-exports";
 
+/// The default folder of `coordinator export --format hf`.
+pub const HUB_FOLDER: &str = "hf";
 const SAFETENSORS: &str = "model.safetensors";
 /// The default file names of `coordinator export`, and the ensemble, which contains the best weights.
-const NAMES: [&str; 10] = [
+const NAMES: [&str; 11] = [
     ENSEMBLE,
     SAFETENSORS,
     "model-half.safetensors",
@@ -28,13 +30,20 @@ const NAMES: [&str; 10] = [
     "model-int8.onnx",
     "model-raw-int8.onnx",
     "model.html",
+    HUB_FOLDER,
 ];
 
 /// Returns the names of the exports in the run directory `root`. A symbolic link is not an export.
 pub fn list(root: &Path) -> Vec<&'static str> {
     let metadata = |name: &str| root.join(name).symlink_metadata();
-    let is_file = |name: &&str| metadata(name).is_ok_and(|file| file.is_file());
-    NAMES.into_iter().filter(is_file).collect()
+    let is_export = |name: &&str| match *name {
+        HUB_FOLDER => {
+            metadata(name).is_ok_and(|folder| folder.is_dir())
+                && root.join(name).join(SAFETENSORS).is_file()
+        }
+        _ => metadata(name).is_ok_and(|file| file.is_file()),
+    };
+    NAMES.into_iter().filter(is_export).collect()
 }
 
 /// Moves all exports to [`PREVIOUS`], and any model that the run delivers in place of its best weights. Call this

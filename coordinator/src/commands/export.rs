@@ -1,6 +1,7 @@
 //! `coordinator export`: writes the best weights of a run as ONNX, safetensors or a standalone HTML page, or its
 //! labels as a list.
 
+mod hub;
 mod labels;
 
 use std::ffi::OsStr;
@@ -19,6 +20,7 @@ use coordinator_server::observe::About;
 use export::{Dtype, Ensemble, Interface, Trained};
 use report::facts::name;
 use report::html::STYLE;
+use rundir::exports::HUB_FOLDER;
 use rundir::{ENSEMBLE, check_output, write_output};
 
 #[derive(Debug, Clone, clap::Args)]
@@ -33,7 +35,7 @@ pub struct ExportArgs {
     #[arg(long, value_enum)]
     pub format: Option<Format>,
 
-    /// Output file [default: model.onnx, model.safetensors, model.html or labels.csv in the run directory; --raw,
+    /// Output file [default: model.onnx, model.safetensors, model.html, hf/ or labels.csv in the run directory; --raw,
     /// --half and --int8 add suffixes, as in model-raw-half.onnx]
     #[arg(long, short, value_name = "FILE")]
     pub output: Option<PathBuf>,
@@ -112,6 +114,8 @@ pub enum Format {
     Onnx,
     /// A state dict with timm's parameter names, and the model's metadata
     Safetensors,
+    /// A folder for the Hugging Face Hub, which timm and transformers load: the weights, config.json and the model card
+    Hf,
     /// A standalone HTML page that classifies photos in the browser, offline
     Html,
     /// The run's images with their corrected labels and their sets, as a list for --data and other tools
@@ -133,7 +137,7 @@ impl ExportArgs {
             (true, _, Format::Safetensors) => {
                 Some("--raw is for --format onnx: a safetensors file contains no preprocessing")
             }
-            (true, _, Format::Html) => Some("--raw is for --format onnx"),
+            (true, _, Format::Html | Format::Hf) => Some("--raw is for --format onnx"),
             (_, true, Format::Html) => {
                 Some("--half is for onnx and safetensors: the HTML export has 8-bit weights")
             }
@@ -148,8 +152,11 @@ impl ExportArgs {
         }
         let run = run_to_apply(&self.run)?;
         let output = self.output(output_folder(&self.run, &run));
-        check_output(&output, self.force)?;
+        if format != Format::Hf {
+            check_output(&output, self.force)?;
+        }
         match format {
+            Format::Hf => hub::export(&run, &output, self.dtype(), self.force),
             Format::Onnx => self.export_model(&run, ModelFormat::Onnx, &output, console),
             Format::Safetensors => {
                 self.export_model(&run, ModelFormat::Safetensors, &output, console)
@@ -166,7 +173,7 @@ impl ExportArgs {
         output: &Path,
         console: &Output,
     ) -> Result<(), Failure> {
-        let dtype = if self.half { Dtype::F16 } else { Dtype::F32 };
+        let dtype = self.dtype();
         let model = find::model(run)?;
         if model.ends_with(ENSEMBLE) {
             if format == ModelFormat::Onnx && !self.raw && !self.int8 {
@@ -180,6 +187,9 @@ impl ExportArgs {
         if trained.is_exported() && format == ModelFormat::Onnx && self.half {
             let message = "an exported model has no ONNX file in fp16: leave out --half";
             return Err(Failure::usage(message.to_owned()));
+        }
+        if self.raw || format == ModelFormat::Safetensors {
+            note_threshold(&trained);
         }
         let interface = if self.raw {
             Interface::Tensors
@@ -278,6 +288,10 @@ impl ExportArgs {
         ))
     }
 
+    fn dtype(&self) -> Dtype {
+        if self.half { Dtype::F16 } else { Dtype::F32 }
+    }
+
     fn format(&self) -> Format {
         let ending = self.output.as_ref().and_then(|output| output.extension());
         self.format.unwrap_or(match ending.and_then(OsStr::to_str) {
@@ -297,7 +311,19 @@ impl ExportArgs {
         } else {
             "model"
         };
-        let name = format!("{stem}{raw}{half}{int8}.{}", settings::word(&self.format()));
+        let name = match self.format() {
+            Format::Hf => HUB_FOLDER.to_owned(),
+            format => format!("{stem}{raw}{half}{int8}.{}", settings::word(&format)),
+        };
         self.output.clone().unwrap_or_else(|| run.join(name))
+    }
+}
+
+/// Says that a file which ends with the logits leaves the threshold of `--min-recall` to its user.
+fn note_threshold(trained: &Trained) {
+    if let Some((class, threshold)) = trained.class_threshold() {
+        eprintln!(
+            "this export does not apply --min-recall: predict the class with index {class} if its calibrated probability is at least {threshold}"
+        );
     }
 }

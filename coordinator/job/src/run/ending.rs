@@ -8,7 +8,7 @@ use coordinator_core::Run;
 use coordinator_core::event::{Outcome, RunError, StopReason, is_retryable};
 use coordinator_core::run::Scope;
 use coordinator_server::launcher::LauncherEvent;
-use coordinator_server::observe::{Course, Observers};
+use coordinator_server::observe::{About, Course, Observers};
 use coordinator_server::runtime::Inputs;
 use input::text::printable;
 use mirror::{Ending, MirrorError, Session};
@@ -195,24 +195,31 @@ pub fn update_documents(store: &RunStore) -> anyhow::Result<()> {
         let warnings = serde_json::json!(Warnings::new(epoch, results.warnings()));
         store.write(WARNINGS, format!("{warnings}\n").as_bytes())?;
     }
-    let run = run.delivered_candidate()?.unwrap_or(run);
-    let mut config = RunConfig::of_file(run.path.join(CONFIG))?.config;
-    config.run_dir = bucket::cache::origin(store.root());
-    if let (Some(results), Some(split), Some(best_epoch)) =
-        (results, run.split()?, run.record.best_epoch())
+    if let Some((results, (about, course))) = results.zip(describe(run)?)
         && !rundir::is_edited(store.root(), MODEL_CARD)
     {
-        let course = Course {
-            images: split.train.len(),
-            epochs: run.record.epochs.len(),
-            best_epoch,
-        };
-        store.write(
-            MODEL_CARD,
-            spec::about(&config).card(&results, course).as_bytes(),
-        )?;
+        store.write(MODEL_CARD, about.card(&results, course).as_bytes())?;
     }
     write_report(store.directory())
+}
+
+/// Returns what the card of the `run`'s model says beside its results, if it has a model.
+pub fn describe(run: StoredRun) -> anyhow::Result<Option<(About, Course)>> {
+    let location = bucket::cache::origin(&run.path);
+    let run = run.delivered_candidate()?.unwrap_or(run);
+    let mut config = RunConfig::of_file(run.path.join(CONFIG))?.config;
+    config.run_dir = location;
+    let both = run.split()?.zip(run.record.best_epoch());
+    Ok(both.map(|(split, best_epoch)| {
+        (
+            spec::about(&config),
+            Course {
+                images: split.train.len(),
+                epochs: run.record.epochs.len(),
+                best_epoch,
+            },
+        )
+    }))
 }
 
 fn files(folder: &Path) -> Vec<String> {

@@ -3,7 +3,7 @@
 
 use models::preprocessing::{ExifOrientation, Preprocessing, Resize, Transparency};
 use models::{Model, Readout};
-use report::assessment::{Assessment, EvaluatedSet};
+use report::assessment::{Assessment, EvaluatedSet, SetKind};
 use report::scores::{DASH, capitalized, format_value, heading, output_rows};
 use report::wording::Wording;
 use rundir::{DELIVERED, Delivered};
@@ -26,6 +26,8 @@ const EXPORTED: &str = include_str!("model_card/exported.md");
 const TIMM: &str = include_str!("model_card/timm.md");
 /// The usage example for a multilayer head, which runs beside timm's backbone.
 const MULTILAYER: &str = include_str!("model_card/multilayer.md");
+/// The section on use in the folder of `export --format hf`.
+const HUB: &str = include_str!("model_card/hub.md");
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct About {
@@ -67,12 +69,30 @@ impl About {
 
     pub fn card(&self, results: &Assessment, course: Course) -> String {
         let text = [
-            self.front_matter(results),
+            self.front_matter(results, self.is_in_torchvision()),
             self.summary(results, course),
             self.usage(results.delivered),
             self.training(course.epochs),
         ];
         text.concat()
+    }
+
+    /// Returns `config.json` and `README.md` for a repository of the Hub, or `None` if timm lacks the architecture.
+    pub fn hub_files(&self, results: &Assessment, course: Course) -> Option<[String; 2]> {
+        let validation = results.set(SetKind::Validation);
+        let config = hub::config(
+            self,
+            &results.names,
+            validation.map(|set| set.evaluation.output_stats()),
+        )?;
+        let card = [
+            self.front_matter(results, false),
+            self.summary(results, course)
+                .replace("`labels.txt`", "`config.json`"),
+            HUB.to_owned(),
+            self.training(course.epochs),
+        ];
+        Some([config, card.concat()])
     }
 
     fn wording(&self) -> &'static Wording {
@@ -85,7 +105,7 @@ impl About {
     }
 
     /// Returns the card's YAML front matter. Strings are quoted as JSON, which is a subset of YAML.
-    fn front_matter(&self, results: &Assessment) -> String {
+    fn front_matter(&self, results: &Assessment, is_for_torchvision: bool) -> String {
         let metric = |kind: &str, name: &str, value: f64| {
             // A non-finite value becomes `null`, which is valid in both JSON and YAML.
             let (name, value) = (json!(name), json!(value));
@@ -115,9 +135,7 @@ impl About {
         let (library, tag) = match self.model.pretrained() {
             None => ("", ""),
             Some(_) if self.readout == Readout::Multilayer => ("", ""),
-            Some(_) if self.is_in_torchvision() => {
-                ("library_name: torchvision\n", "  - torchvision\n")
-            }
+            Some(_) if is_for_torchvision => ("library_name: torchvision\n", "  - torchvision\n"),
             Some(_) => ("library_name: timm\n", "  - timm\n"),
         };
         format!(

@@ -53,6 +53,13 @@ pub(super) fn config(
     });
     if about.objective != Objective::default() {
         config[Objective::METADATA_KEY] = json!(about.objective.name());
+        // By this key, the pipeline of transformers chooses its activation.
+        config["problem_type"] = json!(match about.objective {
+            Objective::Regression => "regression",
+            _ => "multi_label_classification",
+        });
+    }
+    if let Some(outputs) = outputs.filter(|all| !all.is_empty()) {
         config[OutputStats::METADATA_KEY] = json!(outputs);
     }
     if about.model.patch_size().is_some() {

@@ -57,7 +57,9 @@ const BEST: OnResume =
     /// Whether these are the flags of one candidate of a sweep, which gets only some of the workers.
     pub is_of_sweep: bool,
     /// The `config.toml` of an earlier run from which these flags inherit the data and the model, but not where it has run.
-    pub inherits_from: Option<PathBuf>
+    pub inherits_from: Option<PathBuf>,
+    /// Whether that is the run of `--pretrained`, whose corrected labels are not inherited.
+    pub continues_run: bool
 )]
 pub struct RunConfig {
     /// Number of worker processes, or `auto`
@@ -235,7 +237,8 @@ pub struct RunConfig {
     ///
     /// The file is a .safetensors or .pth state dict with timm's parameter names, as for timm's
     /// --initial-checkpoint; FILE#KEY selects one of several state dicts in a checkpoint. A run directory
-    /// stands for that run's best weights, and `latest` for the newest run in runs/. `none` trains from
+    /// stands for that run's best weights, and `latest` for the newest run in runs/. Without --recipe, --model
+    /// and --config, the new run also takes that run's settings. `none` trains from
     /// scratch. `auto` uses the pretrained weights of --model, and downloads them once from the Hugging Face
     /// Hub into ~/.cache/finetune, unless they are in data/weights. A failed download ends the run. The demo set
     /// downloads nothing, and the model tiny has no pretrained weights. Workers get the file from the coordinator

@@ -158,6 +158,26 @@ impl crate::RunConfig {
     }
 }
 
+impl Asked {
+    fn inheritance_note(&self, file: &Path) -> String {
+        let run = if self.continues_run {
+            "earlier"
+        } else {
+            "reviewed"
+        };
+        format!("settings: from the {run} run, in {}", file.display())
+    }
+
+    /// Returns whether these flags take the setting `key` from the run that they inherit from.
+    fn inherits(&self, key: &str) -> bool {
+        match key {
+            key::CORRECTIONS | key::UNLABELLED if self.continues_run => false,
+            key::VALIDATION if self.continues_run => self.data.is_none(),
+            _ => asked::declared(key).is_some_and(|setting| setting.decides_model()),
+        }
+    }
+}
+
 pub(super) struct Merged {
     pub(super) asked: Asked,
     pub(super) origins: Origins,
@@ -179,13 +199,8 @@ pub(super) fn merge(sources: &Sources) -> Result<Merged, ConfigError> {
         if let Some(mut stored) = run_file::settings(&text, table_texts(&table), path) {
             of_run = Some(Asked::from_valid_texts(&stored));
             if sources.flags.inherits_from.as_ref() == Some(path) {
-                stored.retain(|key, _| {
-                    asked::declared(key).is_some_and(|setting| setting.decides_model())
-                });
-                notes.push(format!(
-                    "settings: from the reviewed run, in {}",
-                    path.display()
-                ));
+                stored.retain(|key, _| sources.flags.inherits(key));
+                notes.push(sources.flags.inheritance_note(path));
             }
             table = stored
                 .into_iter()

@@ -76,7 +76,8 @@ pub enum StoreError {
         needed: u64,
     },
     #[error(
-        "the run in {path} cannot continue, because `coordinator cache clean --run` has removed its checkpoints; \
+        "the run in {path} cannot continue, because `coordinator cache clean --run` or `prune --model-only` has \
+         removed its checkpoints; \
          train it anew with its config.toml as --config"
     )]
     CheckpointsRemoved { path: PathBuf },

@@ -9,10 +9,12 @@ use std::path::{Path, PathBuf};
 
 use coordinator_core::event::Position;
 
+use crate::checkpoint_files::CHECKPOINTS;
+use crate::checksums::declare;
 use crate::study::StudyRecord;
 use crate::{
-    CANDIDATES, Checkpoints, Directory, Lock, RunState, RunStore, StoreError, StoredRun,
-    run_directories,
+    BEST_WEIGHTS, CANDIDATES, Checkpoints, Directory, Lock, RunState, RunStore, StoreError,
+    StoredRun, run_directories,
 };
 
 /// Some checkpoints of one candidate that its study can do without.
@@ -149,6 +151,52 @@ impl RunStore {
             }
             SurplusKind::OfLoser => checkpoints.give_up(),
         }
+    }
+}
+
+/// The files of a finished job that prediction does not need: all checkpoints, and the weights of its candidates.
+#[derive(Debug)]
+pub struct TrainingFiles {
+    /// The job's own directory, or that of a candidate.
+    pub run: PathBuf,
+    /// The space that a removal frees.
+    pub bytes: u64,
+}
+
+impl TrainingFiles {
+    /// Lists them for the job in `root` and for each of its candidates, except one that the user is training further.
+    pub fn of_job(root: &Path) -> Result<Vec<Self>, StoreError> {
+        let mut counted = HashSet::new();
+        let mut found = vec![Self {
+            run: root.to_owned(),
+            bytes: bytes_below(&root.join(CHECKPOINTS), &mut counted),
+        }];
+        for run in run_directories(&root.join(CANDIDATES))? {
+            let is_over =
+                |own: StoredRun| matches!(own.state, RunState::Ended(_) | RunState::Failed(_));
+            if StoredRun::read(&run).is_ok_and(is_over) && !run.is_symlink() {
+                let weights = run
+                    .join(BEST_WEIGHTS)
+                    .metadata()
+                    .map_or(0, |file| file.len());
+                let bytes = weights + bytes_below(&run.join(CHECKPOINTS), &mut counted);
+                found.push(Self { run, bytes });
+            }
+        }
+        Ok(found)
+    }
+}
+
+impl RunStore {
+    /// Removes training `files` of this job.
+    pub fn remove_training_files(&self, files: &TrainingFiles) -> Result<(), StoreError> {
+        if files.run == self.root() {
+            return self.checkpoints().give_up();
+        }
+        let path = self.directory().resolve(&files.run)?;
+        let lock = Lock::take(Directory::open_at(&files.run, &path)?)?;
+        Checkpoints::open(lock.directory().path()).give_up()?;
+        declare::remove_files(lock.directory().path(), &[BEST_WEIGHTS])
     }
 }
 

@@ -18,6 +18,7 @@ use rundir::{ANNOTATIONS, CONFIG, StoredRun, run_directories};
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
+use crate::request::lineage;
 use crate::stored::find::{self, Needs};
 use crate::stored::remote::{config_file, mount_data};
 
@@ -29,7 +30,7 @@ fn refused(line: impl ToString) -> Failure {
 }
 
 /// Returns the configuration file of a new run: that of `--config`, or else the settings of the run whose review `--corrections`
-/// names. A command that chooses its own model, also among the `varied` settings of a sweep, inherits nothing.
+/// names, or those of the run of `--pretrained`. A command that chooses its own model, also among the `varied` settings of a sweep, inherits nothing.
 pub fn config_of(file: Option<PathBuf>, flags: &mut Asked, varied: &Asked) -> Option<PathBuf> {
     // Whatever is wrong with the settings or the files is reported when they are loaded.
     let of_reviewed = || {
@@ -51,7 +52,13 @@ pub fn config_of(file: Option<PathBuf>, flags: &mut Asked, varied: &Asked) -> Op
         )
     };
     if file.is_none() {
-        flags.inherits_from = of_reviewed();
+        let reviewed = of_reviewed();
+        let asked = Sources::of_process(None, flags.clone())
+            .merged()
+            .unwrap_or_default();
+        let continued = lineage::settings_to_continue(&asked, varied);
+        flags.continues_run = continued.is_some();
+        flags.inherits_from = reviewed.or(continued);
     }
     file.or(flags.inherits_from.clone())
 }

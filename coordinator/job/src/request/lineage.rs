@@ -10,9 +10,11 @@ use dataset::manifest::Manifest;
 use models::Readout;
 use report::assessment::objective;
 use report::duplicates::checksum_for;
-use rundir::{BEST_WEIGHTS, DELIVERED, Lineage, StoredRun};
+use rundir::{BEST_WEIGHTS, CONFIG, DELIVERED, Lineage, StoredRun};
 use settings::preprocessing::Preprocessing;
 use weight_files::metadata;
+
+use crate::stored::find;
 
 /// Returns the images of all runs that have trained the initial weights of `config`.
 pub fn of(config: &RunConfig) -> Lineage {
@@ -24,7 +26,7 @@ pub fn of(config: &RunConfig) -> Lineage {
         }
         visited.insert(file.clone());
         let classes = weight_files::class_names(&file).unwrap_or_default();
-        let Some(run) = add_run(&mut lineage, &file) else {
+        let Some(run) = add_run(&mut lineage, &file, replaces_head(config)) else {
             lineage.untraced_classes.extend(classes);
             break;
         };
@@ -57,6 +59,42 @@ pub(crate) fn continues_a_run(config: &RunConfig) -> bool {
     earlier.is_some_and(|run| objective(&run) == config.layout.objective())
 }
 
+/// Returns the `config.toml` of the run that `--pretrained` names, unless the `asked` or the `varied` settings choose
+/// another way to train. A student's settings need its teacher, so they are not continued.
+pub(crate) fn settings_to_continue(asked: &Asked, varied: &Asked) -> Option<PathBuf> {
+    let name = asked
+        .weights()
+        .filter(|name| varied.pretrained.is_none() && !name.is_file())?;
+    let all = asked.clone().or(varied);
+    let has_model =
+        all.recipe.is_some() || all.training.model.is_some() || all.training.head.is_some();
+    let is_derived = |settings: &Asked| settings.teacher.is_some() || settings.has_limits();
+    let is_resumed = all
+        .run_dir
+        .as_ref()
+        .is_some_and(|run| run.join(CONFIG).exists());
+    if has_model
+        || is_derived(&all)
+        || is_resumed
+        || all.corrections.is_some()
+        || all.lr_finder.is_some()
+    {
+        return None;
+    }
+    let run = run_of(&find::initial_weights(name).ok()?)?;
+    let earlier = Asked::of_run(&run.settings).ok()?;
+    // A setting of the optimizer's steps asks to fine-tune a linear probe.
+    let fine_tunes = all.epochs.is_some() || all.entries().any(|(setting, _)| setting.is_of_steps);
+    let is_other = objective(&run) != all.layout.task.unwrap_or_default()
+        || earlier.probes_first() && fine_tunes;
+    (!(is_other || is_derived(&earlier) || earlier.has_to_choose())).then(|| run.path.join(CONFIG))
+}
+
+/// Returns whether a run with this `config` fits a new head, so that the images of the earlier head do not matter.
+fn replaces_head(config: &RunConfig) -> bool {
+    config.selection.is_none() && config.training.head.is_probe()
+}
+
 /// Returns the run that `run` has started from, if that still exists.
 pub(crate) fn continued_run(run: &StoredRun) -> Option<StoredRun> {
     run_of(&initial_weights(run)?)
@@ -81,7 +119,7 @@ pub fn is_of_a_run(weights: &Path) -> bool {
 
 /// Adds the images of the run whose best weights are `weights`, and returns that run. Returns `None` if the file
 /// is not in a run directory that lists its images.
-fn add_run(lineage: &mut Lineage, weights: &Path) -> Option<StoredRun> {
+fn add_run(lineage: &mut Lineage, weights: &Path, replaces_head: bool) -> Option<StoredRun> {
     if !weights.ends_with(BEST_WEIGHTS) {
         return None;
     }
@@ -90,7 +128,7 @@ fn add_run(lineage: &mut Lineage, weights: &Path) -> Option<StoredRun> {
     let files = run.files().ok().filter(|files| !files.is_empty())?;
     let (is_refitted, is_probe) = (run.is_refitted(), is_linear_probe(&run));
     for (file, set) in split.listed(&files) {
-        let has_trained = is_refitted && set == Set::Validation;
+        let has_trained = is_refitted && !replaces_head && set == Set::Validation;
         let set = if has_trained { Set::Train } else { set };
         let is_head_only = is_probe && set == Set::Train;
         lineage.add(file.clone(), Usage { set, is_head_only });
@@ -178,7 +216,7 @@ pub(crate) fn notes(weights: &Path, config: &RunConfig, asked: &Asked) -> Vec<St
                 .to_owned(),
         );
     }
-    if metadata(weights, "refit").is_some() {
+    if metadata(weights, "refit").is_some() && !replaces_head(config) {
         notes.push(
             "weights: the earlier run is a linear probe that was refitted to its validation images, so those cannot \
              validate this run; its backbone is unchanged, so you lose nothing without --pretrained"

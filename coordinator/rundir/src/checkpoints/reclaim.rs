@@ -7,8 +7,7 @@ use crate::StoreError;
 
 /// The file that tells checkpoints which were removed on request from lost ones, after which a resume starts over.
 const REMOVED: &str = "removed";
-const REMOVED_TEXT: &str =
-    "`coordinator cache clean --run` has removed the checkpoints of this run.\n";
+const REMOVED_TEXT: &str = "`coordinator cache` has removed the checkpoints of this run.\n";
 
 impl Checkpoints {
     /// Removes the checkpoints at the `older` positions, if the one at `newer` is valid.

@@ -61,6 +61,7 @@ pub(super) enum Section {
     OlderCheckpoints,
     CopiedCheckpoints,
     CheckpointsOfLosers,
+    TrainingFiles,
 }
 
 impl Kind {

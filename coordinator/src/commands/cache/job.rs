@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use coordinator_config::DEFAULT_RUNS;
 use coordinator_job::exit::Failure;
 use coordinator_job::stored::find::{self, Needs};
+use coordinator_job::stored::stages_left::StagesLeft;
 use rundir::checkpoints::CHECKPOINTS;
-use rundir::surplus::{JobSize, Surplus, SurplusKind};
-use rundir::{RunStore, StoredRun, run_directories};
+use rundir::surplus::{JobSize, Surplus, SurplusKind, TrainingFiles};
+use rundir::{RunState, RunStore, StoredRun, run_directories};
 
 use super::decision::{Action, Disposition, Reason, Section};
 use super::text::Row;
@@ -54,6 +55,32 @@ pub(super) fn treat(root: &Path, action: Action, is_dry_run: bool) -> Result<Vec
         }
     };
     Ok(Surplus::of_job(root)?.into_iter().map(row).collect())
+}
+
+/// Removes all that the finished job in `root` needs only to train on, and returns a row for each of its runs.
+pub(super) fn shrink(root: &Path, is_dry_run: bool) -> Result<Vec<Row>, Failure> {
+    let store = (!is_dry_run).then(|| RunStore::open(root)).transpose()?;
+    let run = StoredRun::read(root)?;
+    if !matches!(StagesLeft::of(&run).state, RunState::Ended(_)) || !run.single_model().is_file() {
+        return Err(Failure::usage(
+            "--model-only needs a finished run with a model: resume it first".to_owned(),
+        ));
+    }
+    // The files to remove may hold the only sound copy of the model.
+    rundir::verify(root)?;
+    let row = |files: TrainingFiles| Row {
+        section: Section::TrainingFiles,
+        name: files.run.display().to_string(),
+        bytes: files.bytes,
+        disposition: match store
+            .as_ref()
+            .map(|store| store.remove_training_files(&files))
+        {
+            Some(Err(error)) => Disposition::Keep(Reason::Unremovable(error.to_string())),
+            _ => Disposition::Remove,
+        },
+    };
+    Ok(TrainingFiles::of_job(root)?.into_iter().map(row).collect())
 }
 
 /// Returns the jobs in the default folder of runs that have a surplus, each with its size.

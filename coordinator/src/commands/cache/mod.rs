@@ -33,6 +33,10 @@ pub struct CacheArgs {
     #[arg(long, value_name = "RUN")]
     run: Option<PathBuf>,
 
+    /// With `prune --run`, shrink any finished run to its model and its results. It then cannot be resumed
+    #[arg(long, requires = "run")]
+    model_only: bool,
+
     /// Only show what `prune` or `clean` would remove
     #[arg(long)]
     dry_run: bool,
@@ -60,6 +64,16 @@ impl CacheArgs {
     }
 
     fn treat_job(&self, root: &Path) -> Result<(), Failure> {
+        if self.model_only {
+            if self.action == Action::List {
+                return Err(Failure::usage(
+                    "--model-only removes files: use `coordinator cache prune`".to_owned(),
+                ));
+            }
+            let rows = job::shrink(root, self.dry_run)?;
+            self.report(&rows, Some(root))?;
+            return print(text::AFTER_SHRINKING);
+        }
         let rows = job::treat(root, self.action, self.dry_run)?;
         match self.action {
             Action::List => print(&text::job_listing(root, JobSize::of(root).total, &rows)),

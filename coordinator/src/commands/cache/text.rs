@@ -10,6 +10,12 @@ use rundir::surplus::JobSize;
 
 use super::decision::{Disposition, Reason, Section};
 
+pub(super) const AFTER_SHRINKING: &str = "\
+Without these files, the run still predicts, exports and serves as --pretrained. It cannot be
+resumed, and gets no further candidates or ensemble. A later run can be compared with a refitted
+linear probe only on a test set.
+";
+
 pub(super) struct Row {
     pub(super) section: Section,
     pub(super) name: String,
@@ -25,6 +31,7 @@ fn title(section: Section) -> &'static str {
         Section::Copies => "Runs and files downloaded from buckets",
         Section::WorkingCopies => "Working copies of runs in buckets",
         Section::Fetched => "Data directory",
+        Section::TrainingFiles => "Checkpoints, and the weights of candidates",
         Section::Other => "Other files",
         Section::OlderCheckpoints => "Older checkpoints, which no resume needs",
         Section::CopiedCheckpoints => {

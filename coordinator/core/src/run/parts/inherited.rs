@@ -65,6 +65,15 @@ impl<'a> EarlierSets<'a> {
             .collect()
     }
 
+    /// Returns the share of test images among those of `samples` that an earlier run has used.
+    pub(super) fn test_share(&self, samples: &[Labelled]) -> f64 {
+        let used = samples
+            .iter()
+            .filter_map(|(sample, _)| self.probable_usage(*sample));
+        let tested = used.clone().filter(|usage| usage.set == Set::Test);
+        tested.count() as f64 / used.count().max(1) as f64
+    }
+
     /// Splits `samples`. Those that an earlier run has used keep their set, and new members of their `groups` join
     /// them. `draw` splits the others, which all train if it cannot. Unless the run `keeps_test`, earlier test images
     /// count as new. Returns `None` if no sample has been used.

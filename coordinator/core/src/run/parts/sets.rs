@@ -157,7 +157,17 @@ impl Files<'_> {
         // The earlier test set gives way to one that the data defines, and to `--test-fraction 0`.
         let is_asked = spec.division_asked.contains(&DivisionSetting::TestFraction);
         let keeps_test = !has_test && (test > 0.0 || !is_asked);
-        let draw_new = |new: &[Labelled]| related.draw(new, division, spec.seed).ok();
+        // Without a fraction of its own, new images join the earlier test set in its proportion, so a new class is tested too.
+        let share = earlier.test_share(samples);
+        let is_inherited = keeps_test && test == 0.0 && share + division.validation < 1.0;
+        let of_new = Division {
+            test: if is_inherited { share } else { test },
+            ..division
+        };
+        let draw_new = |new: &[Labelled]| {
+            let draw = |division| related.draw(new, division, spec.seed).ok();
+            draw(of_new).or_else(|| draw(division))
+        };
         let kept = earlier.split(samples, keeps_test, || related.units(), draw_new);
         if let Some((split, note)) = kept {
             if division.is_filled_by(&split) {

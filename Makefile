@@ -144,14 +144,14 @@ examples: setup $(if $(PYTHON),,$(PYTHON_STAMP) $(UV)) ## Generate the transcrip
 
 # A retry can hide a race, and the release profile lets integers wrap around. NEXTEST_RETRIES takes precedence over
 # .config/nextest.toml. Without the wrapper of .ci/run, Cargo would compile the workspace again for the buckets.
-# The last two targets run side by side, because the bucket scenarios often wait.
+# The last targets run side by side, because the bucket scenarios often wait.
 .PHONY: release-check
 release-check: export CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS := true
 release-check: export NEXTEST_RETRIES := 0
 release-check: export RUSTC_WORKSPACE_WRAPPER := $(CURDIR)/.ci/rustc
 release-check: ## Run all of CI with the slow tests, all bucket scenarios and asan, with overflow checks and without retries
 	SLOW_TESTS=1 .ci/run
-	$(MAKE) --no-print-directory --jobs=2 --keep-going bucket-full-test asan
+	$(MAKE) --no-print-directory --jobs=2 --keep-going bucket-full-test asan integrations-test
 
 .PHONY: clean
 clean: ## Remove what was built; .venv and runs stay

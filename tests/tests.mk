@@ -266,6 +266,16 @@ timm-test: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Load a run of each model fam
 	$(BUILD)
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) tests/export/families.py --programs $(TARGET)/release Timm
 
+INTEGRATIONS := $(TARGET)/integrations/venv
+
+# CI does not run this. PYTHON= names an installation that has tests/integrations/requirements.txt.
+.PHONY: integrations-test
+integrations-test: setup $(if $(PYTHON),,$(UV)) ## Test against a real MLflow server, Weights & Biases and transformers (PYTHON=)
+	cargo build $(TESTED) --bins
+	$(if $(PYTHON),,$(call install,$(INTEGRATIONS),-r tests/integrations/requirements.txt))
+	PYTHONPATH="$(CURDIR)/python" PATH="$(abspath $(TARGET)/release):$$PATH" \
+	    $(or $(PYTHON),$(INTEGRATIONS)/bin/python) -m pytest -p no:cacheprovider tests/integrations
+
 ##@ Tests of deployments
 
 # Python that is linted and typed. Files that are older than these checks are not.

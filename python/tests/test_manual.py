@@ -36,7 +36,7 @@ PAGES = [
 ]
 # An example with one of these needs GPUs, other machines, a bucket or another project's program.
 CANNOT_RUN = re.compile(
-    r"--device cuda|no.spawn|http://HOST|s3://|^(onnx2tf|torchrun|tensorboard|wandb|mlflow|import mlflow)"
+    r"--device cuda|no.spawn|http://HOST|s3://|^(onnx2tf|torchrun|tensorboard|wandb|mlflow|import mlflow|import wandb)"
 )
 
 SHORT_RUNS = {
@@ -210,7 +210,9 @@ def test_the_examples_of_a_page_run(page, workplace, monkeypatch):
     for language, code in runnable:
         print(code)
         if language == "sh":
-            subprocess.run(["sh", "-e", "-c", code], check=True)
+            # A model with random "pretrained" weights may miss a required score.
+            allowed = (0, 13) if "--required-score" in code else (0,)
+            assert subprocess.run(["sh", "-e", "-c", code], check=False).returncode in allowed, code
             if code.startswith("coordinator review runs/TIME"):
                 content = review_content("runs/TIME/review.html")
                 save_decisions("decisions-2643ae24.csv", content, content["unlabelled"], COLOURS)

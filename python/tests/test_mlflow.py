@@ -1,0 +1,119 @@
+"""`mlflow_uri` against a small imitation of MLflow's server. `make integrations-test` uses the real one."""
+
+import json
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support import TINY
+
+import finetune_rs as ft
+
+
+class Server(HTTPServer):
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.runs: list[dict[str, Any]] = []
+        self.files: dict[str, bytes] = {}
+        self.is_down = False
+
+    def answer(self, method: str, body: dict[str, Any]) -> dict[str, Any]:
+        if method == "runs/search":
+            return {"runs": [run for run in self.runs if f"'{tags(run)['finetune.id']}'" in body["filter"]]}
+        if method == "runs/create":
+            number = str(len(self.runs))
+            info = {"run_id": number, "experiment_id": "0", "artifact_uri": f"mlflow-artifacts:/{number}"}
+            self.runs.append({"info": info, "data": {"tags": body["tags"], "params": [], "metrics": []}})
+            return {"run": self.runs[-1]}
+        if method == "metrics/get-history":
+            return {"metrics": history(self.runs[int(body["run_id"])], body["metric_key"])}
+        if method.startswith("runs/"):
+            run = self.runs[int(body["run_id"])]
+            run["info"]["status"] = body.get("status", run["info"].get("status"))
+            for kind, entries in ({"tags": [body]} if method == "runs/set-tag" else body).items():
+                run["data"].get(kind, []).extend(entries if isinstance(entries, list) else [])
+        return {}
+
+
+class Handler(BaseHTTPRequestHandler):
+    server: Server
+
+    def do_POST(self) -> None:
+        content = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        path, _, query = self.path.partition("?")
+        answer, status = {}, 200
+        if self.server.is_down or self.headers["Authorization"] != "Bearer secret-token":
+            status = 403
+        elif self.command == "PUT":
+            self.server.files[path.split("/artifacts/")[1]] = content
+        else:
+            body = json.loads(content) if content else dict(pair.split("=") for pair in query.split("&"))
+            answer = self.server.answer(path.removeprefix("/api/2.0/mlflow/"), body)
+        self.send_response(status)
+        self.send_header("Connection", "close")
+        self.end_headers()
+        self.wfile.write(json.dumps(answer).encode())
+
+    do_GET = do_PUT = do_POST
+
+    def log_message(self, *arguments: object) -> None:
+        pass
+
+
+def tags(run: dict[str, Any]) -> dict[str, str]:
+    return {tag["key"]: tag["value"] for tag in run["data"]["tags"]}
+
+
+def history(run: dict[str, Any], key: str) -> list[dict[str, Any]]:
+    return [metric for metric in run["data"]["metrics"] if metric["key"] == key]
+
+
+@pytest.fixture
+def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
+    monkeypatch.setenv("MLFLOW_TRACKING_TOKEN", "secret-token")
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    for name in ("MLFLOW_EXPERIMENT_NAME", "MLFLOW_EXPERIMENT_ID", "MLFLOW_TRACKING_USERNAME"):
+        monkeypatch.delenv(name, raising=False)
+    with Server() as started:
+        threading.Thread(target=started.serve_forever, daemon=True).start()
+        yield started
+        started.shutdown()
+
+
+def test_a_resume_continues_its_run_and_sends_what_an_outage_has_kept_back(server: Server, photos: Path) -> None:
+    uri = f"http://127.0.0.1:{server.server_port}"
+    run = ft.train(photos, **TINY | {"mlflow_uri": uri, "test_fraction": 0.2})
+    server.is_down = True
+    run.resume(epochs=2, mlflow_uri=uri)
+    server.is_down = False
+    run.resume(epochs=3, mlflow_uri=uri)
+
+    (logged,) = server.runs
+    assert logged["info"]["status"] == "FINISHED"
+    for key in ("train_loss", "validation_accuracy"):
+        curve = [(metric["step"], metric["value"]) for metric in history(logged, key)]
+        assert curve == [(epoch["epoch"], pytest.approx(epoch[key])) for epoch in run.history]
+    assert history(logged, "test_accuracy")[-1]["value"] == run.results["test_accuracy"]
+    assert sorted(param["key"] for param in logged["data"]["params"]) == sorted(run.settings)
+    assert tags(logged)["changed.epochs"] == "3"
+    assert sorted(server.files) == [
+        f"0/model/{name}" for name in ("best.safetensors", "curves.png", "labels.txt", "model-card.md")
+    ]
+    assert server.files["0/model/best.safetensors"] == (run.path / "best.safetensors").read_bytes()
+    assert not any(b"secret-token" in file.read_bytes() for file in run.path.rglob("*") if file.is_file())
+
+
+def test_candidates_are_nested_runs(server: Server, photos: Path) -> None:
+    settings = TINY | {"mlflow_uri": f"http://127.0.0.1:{server.server_port}"}
+    run = ft.sweep(photos, vary={"lr": [1e-4, 1e-3]}, **settings)
+    parent, *children = server.runs
+    assert [tags(child)["mlflow.runName"] for child in children] == [candidate.name for candidate in run.candidates]
+    for child, candidate in zip(children, run.candidates, strict=True):
+        assert tags(child)["mlflow.parentRunId"] == "0" and child["info"]["status"] == "FINISHED"
+        assert (history(child, "train_loss")[0]["value"] == history(parent, "train_loss")[0]["value"]) == (
+            candidate.is_winner
+        )
+    assert all(name.startswith("0/") for name in server.files)

@@ -20,6 +20,8 @@ class Settings(TypedDict, total=False):
     seed: int | None
     """Random seed of the split, the shuffling, the augmentation and the weight initialization. Command-line default:
     `42`."""
+    required_score: float | None
+    """End with exit code 13 if --metric is worse than this, and keep the run. Command-line default: none."""
     validation: Any | None
     """Validation set with the same classes as --data. Command-line default: a fraction of --data."""
     corrections: StrPath | Sequence[StrPath] | None
@@ -124,14 +126,19 @@ class Settings(TypedDict, total=False):
     max_time: str | Literal["none"] | None
     """Time limit, such as `90s`, `1h30m` or `2d`; in a sweep, of each candidate and fold. Command-line default:
     `none`."""
+    metric: Literal["loss", "accuracy", "balanced_accuracy", "f1_macro", "roc_auc", "average_precision", "mean_absolute_error", "root_mean_squared_error", "r2"] | None
+    """What chooses the best epoch and the winner, such as balanced_accuracy, f1_macro or roc_auc. Command-line default:
+    loss."""
+    min_recall: str | None
+    """Give one class or label a threshold at which it reaches this recall, such as defect=0.95. Command-line default:
+    none."""
     patience: int | None
-    """Early stopping: stop after N epochs in a row without a lower validation loss. Command-line default: `2`; `3` with
+    """Early stopping: stop after N epochs in a row without a better --metric. Command-line default: `2`; `3` with
     random weights."""
     min_delta: float | None
-    """Early stopping: the validation loss counts as improved only if it drops by more than this. Command-line default:
-    `0`."""
+    """Early stopping: --metric counts as improved only if it changes by more than this. Command-line default: `0`."""
     early_stopping_start: int | None
-    """Early stopping: compare validation losses from epoch N on. Command-line default: `1`."""
+    """Early stopping: compare the epochs from epoch N on. Command-line default: `1`."""
     global_batch: int | None
     """Batch size summed over workers. Command-line default: 32, or more for many images."""
     batch_size: int | None
@@ -302,6 +309,9 @@ class Settings(TypedDict, total=False):
     no_tensorboard: bool | None
     """Do not write TensorBoard event files to the run directory's tensorboard/ folder. Command-line default:
     `false`."""
+    mlflow_uri: str | None
+    """MLflow tracking server that gets the settings, the curves, the results and the model, such as http://HOST:5000.
+    Command-line default: none."""
     otlp_endpoint: str | None
     """OpenTelemetry collector that receives the traces of the coordinator and the workers by OTLP over gRPC, such as
     http://HOST:4317. Command-line default: none."""
@@ -363,7 +373,7 @@ class EvaluateOptions(TypedDict, total=False):
 class ExportOptions(TypedDict, total=False):
     """The keywords of `Run.export`."""
 
-    format: Literal["onnx", "safetensors", "html", "csv"] | None
+    format: Literal["onnx", "safetensors", "hf", "html", "csv"] | None
     """Output format. Command-line default: from the extension of --output, otherwise onnx."""
     half: bool | None
     """Store the weights in fp16, which halves the file size."""

@@ -1,4 +1,4 @@
-//! Benchmarks the float32 inference pass of a model with random weights on the CPU. `make bench` compares it with ONNX
+//! Benchmarks the float32 inference pass of a model with random weights on the CPU. `make bench-job` compares it with ONNX
 //! Runtime.
 //!
 //! Each line of standard input starts one pass over the batch, and has the number of images per call. The program answers

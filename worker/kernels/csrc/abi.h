@@ -32,44 +32,13 @@ struct SgdOptions {
   int32_t nesterov;
 };
 
-// The ranks across which SyncBatchNorm computes its batch statistics.
-struct NormRanks {
-  // All-reduces (sums) a float64 tensor in place. Every rank must call it equally often, with tensors of the
-  // same shape.
-  Status (*sum)(const void* context, at::Tensor* values);
-  // Increment and decrement the reference count of `context`, which belongs to the caller.
-  void (*retain)(const void* context);
-  void (*release)(const void* context);
-  const void* context;
-  // Zero if this rank's values are excluded from the statistics. Their gradients are then zero.
-  int32_t counts;
-};
-
-// A BatchNorm layer: its float32 [C] tensors and its settings.
-struct NormLayer {
-  at::Tensor* weight;
-  at::Tensor* bias;
-  at::Tensor* running_mean;
-  at::Tensor* running_variance;
-  // Non-zero to use the batch statistics and update the running ones; zero to use the running ones.
-  int32_t batch;
-  // The ranks for SyncBatchNorm, or NULL to use only this rank's batch.
-  const NormRanks* ranks;
-  double momentum;
-  double epsilon;
-};
-
-// A convolution that is prepared for inference.
-struct PackedConvolution {
-  // From kernels_pack, or [kernel, kernel, C] if `depthwise` is non-zero.
-  at::Tensor* weight;
-  at::Tensor* bias;
-  int64_t kernel;
-  int64_t stride;
-  int64_t padding;
-  int32_t depthwise;
-  // A conv::Activation.
-  int32_t activation;
+// The backward pass of an autograd node.
+struct Backward {
+  // Bit i of `needed` is set if input i needs a gradient. `made` has a null entry for each input, which may receive a new
+  // at::Tensor.
+  Status (*call)(void* context, at::Tensor* grad, at::Tensor** saved, uint64_t needed, at::Tensor** made);
+  void (*release)(void* context);
+  void* context;
 };
 
 struct AutocastState {
@@ -83,6 +52,8 @@ Status kernels_zero_grads(at::Tensor** tensors, size_t count);
 Status kernels_clear_grads(at::Tensor** tensors, size_t count);
 Status kernels_recycle_grads(at::Tensor** tensors, size_t count);
 void kernels_release_recycled_grads();
+// Returns an uninitialized tensor with the strides of `weight`. That is its recycled gradient, but only once.
+Status kernels_gradient_memory(at::Tensor* weight, at::Tensor** out);
 Status kernels_move_grads(at::Tensor** tensors, at::Tensor** places, size_t count);
 Status kernels_adam_step(
     at::Tensor** params, at::Tensor** exp_avgs, at::Tensor** exp_avg_sqs, at::Tensor** steps,
@@ -101,40 +72,16 @@ Status kernels_sgd_step(
     at::Tensor** params, at::Tensor** buffers, size_t count, at::Tensor* learning_rate, at::Tensor* found_inf,
     const SgdOptions* options);
 
-// Fused BatchNorm; both functions are CPU only. `residual` may be NULL. `activation` is a conv::Activation: none,
-// ReLU, or with float32 and without a residual also SiLU or Hardswish.
-Status kernels_batch_norm(
-    at::Tensor* x, const NormLayer* layer, at::Tensor* residual, int32_t activation, at::Tensor** out);
-Status kernels_batch_norm_relu_max_pool(at::Tensor* x, const NormLayer* layer, at::Tensor** out);
-// SyncBatchNorm for GPUs. It always uses batch statistics, and `layer->ranks` must not be NULL.
-Status kernels_batch_norm_of_ranks(at::Tensor* x, const NormLayer* layer, at::Tensor** out);
-// Returns the instruction set of the CPU kernels in use: baseline, avx2 or avx512.
-const char* kernels_batch_norm_instruction_set();
-
-// Returns whether kernels_winograd supports `x` in this thread's autocast mode, and is faster than libtorch.
-int32_t kernels_suits_winograd(at::Tensor* x, int64_t outputs);
-// A differentiable 3x3 convolution with stride 1 and padding 1.
-Status kernels_winograd(at::Tensor* x, at::Tensor* weight, at::Tensor** out);
-
-// Returns whether the inference layers below support `x` in this thread's autocast and gradient modes.
-int32_t kernels_suits_inference(at::Tensor* x);
-Status kernels_pack(at::Tensor* weight, at::Tensor** out);
-// `residual` may be NULL.
-Status kernels_convolve(at::Tensor* x, const PackedConvolution* layer, at::Tensor* residual, at::Tensor** out);
-Status kernels_layer_norm(at::Tensor* x, at::Tensor* weight, at::Tensor* bias, double epsilon, at::Tensor** out);
-Status kernels_mean(at::Tensor* x, at::Tensor** out);
+// Records that `output` was computed from `inputs`. The node owns the context of `backward`.
+Status kernels_attach_node(
+    at::Tensor* output, at::Tensor** inputs, size_t input_count, at::Tensor** saved, size_t saved_count,
+    Backward backward, at::Tensor** out);
+int32_t kernels_is_grad_enabled();
 // Returns autograd's count of the in-place changes to the tensor's memory.
 int64_t kernels_version(at::Tensor* tensor);
 
-// Returns whether the differentiable layers below support `x` in this thread's autocast mode.
-int32_t kernels_suits_training(at::Tensor* x);
-// In these three, a bias and the residual may be NULL.
-Status kernels_linear(at::Tensor* x, at::Tensor* weight, at::Tensor* bias, at::Tensor** out);
-Status kernels_depthwise(at::Tensor* x, at::Tensor* weight, at::Tensor* bias, int64_t stride, at::Tensor** out);
-Status kernels_scale(at::Tensor* x, at::Tensor* factors, at::Tensor* residual, at::Tensor** out);
-Status kernels_by_taps(at::Tensor* x, at::Tensor* weight, int64_t stride, int64_t padding, at::Tensor** out);
-// `parameters` are the weight and bias of the first layer, and those of the second.
-Status kernels_mlp(at::Tensor* x, at::Tensor** parameters, at::Tensor** out);
+// Calls `body` on up to `threads` threads, with the index of each.
+void kernels_parallel(int32_t threads, void (*body)(const void* context, int32_t thread), const void* context);
 
 // An argument of an ATen operator.
 struct OperatorArgument {
@@ -155,6 +102,8 @@ Status kernels_call_operator(
 Status kernels_count_layer(at::Tensor* output);
 uint64_t kernels_layers_computed();
 
+// Returns 0 if this thread's CPU autocast is disabled, 1 if it is bfloat16, and 2 if it is float16.
+int32_t kernels_cpu_autocast();
 // Device types are 0 (CPU) and 1 (CUDA).
 Status kernels_autocast_enter(int32_t device_type, int32_t half, AutocastState* previous);
 void kernels_autocast_leave(int32_t device_type, const AutocastState* previous);

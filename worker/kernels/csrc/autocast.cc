@@ -5,6 +5,13 @@
 
 #include <ATen/autocast_mode.h>
 
+int32_t kernels_cpu_autocast() {
+  if (!at::autocast::is_autocast_enabled(at::kCPU)) {
+    return 0;
+  }
+  return at::autocast::get_autocast_dtype(at::kCPU) == at::kBFloat16 ? 1 : 2;
+}
+
 Status kernels_autocast_enter(int32_t device_type, int32_t half, AutocastState* previous) {
   return shim::guarded([&] {
     const auto device = static_cast<at::DeviceType>(device_type);

@@ -1,6 +1,5 @@
 // In-place gradient operations and the fused optimizers, which tch does not provide.
 #include "abi.h"
-#include "gradient_memory.h"
 
 #include <status.h>
 
@@ -15,13 +14,19 @@
 #include <ATen/ops/_fused_adam.h>
 #include <ATen/ops/_fused_adamw.h>
 #include <ATen/ops/_fused_sgd.h>
+#include <ATen/ops/empty_like.h>
 #include <ATen/ops/linalg_vector_norm.h>
 #include <ATen/ops/stack.h>
 #include <c10/core/GradMode.h>
 
+#include <unordered_map>
 #include <vector>
 
 namespace {
+
+// The previous gradients, by the address of their weights' data. Under DDP's Reducer, they are views of its buckets, so it
+// has nothing to copy if a kernel writes into them. On a CPU, a backward pass runs on its caller's thread.
+thread_local std::unordered_map<const void*, at::Tensor> recycled;
 
 // The fused kernels iterate over raw memory, so all operands must have the same element order. The strides of
 // dimensions of size 1 do not affect that order.
@@ -115,10 +120,10 @@ Status kernels_clear_grads(at::Tensor** tensors, size_t count) {
 
 Status kernels_recycle_grads(at::Tensor** tensors, size_t count) {
   return shim::guarded([&] {
-    gradient_memory::recycled.clear();
+    recycled.clear();
     for (size_t i = 0; i < count; ++i) {
       if (auto& grad = tensors[i]->mutable_grad(); grad.defined()) {
-        gradient_memory::recycled.emplace(tensors[i]->const_data_ptr(), grad);
+        recycled.emplace(tensors[i]->const_data_ptr(), grad);
         grad.reset();
       }
     }
@@ -126,7 +131,16 @@ Status kernels_recycle_grads(at::Tensor** tensors, size_t count) {
 }
 
 void kernels_release_recycled_grads() {
-  gradient_memory::recycled.clear();
+  recycled.clear();
+}
+
+Status kernels_gradient_memory(at::Tensor* weight, at::Tensor** out) {
+  return shim::guarded([&] {
+    const auto entry = recycled.extract(weight->const_data_ptr());
+    const bool fits = entry && entry.mapped().sizes() == weight->sizes() && entry.mapped().strides() == weight->strides();
+    // Autograd copies a gradient to which another reference exists.
+    *out = new at::Tensor(fits ? entry.mapped().detach() : at::empty_like(*weight));
+  });
 }
 
 Status kernels_move_grads(at::Tensor** tensors, at::Tensor** places, size_t count) {

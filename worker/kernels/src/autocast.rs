@@ -1,6 +1,6 @@
 //! Mixed precision for a block of code, like `torch.autocast`. tch's own autocast supports only CUDA.
 
-use tch::Device;
+use tch::{Device, Kind};
 
 use crate::error::{Context, Error};
 use crate::ffi;
@@ -36,6 +36,16 @@ pub fn without_autocast<T>(device: Device, body: impl FnOnce() -> T) -> Result<T
     inner.previous.enabled = 0;
     drop(inner);
     Ok(body())
+}
+
+/// Returns the dtype of this thread's autocast for the CPU, if it is enabled.
+pub(crate) fn cpu_autocast() -> Option<Kind> {
+    // SAFETY: the call only reads the state of this thread.
+    match unsafe { ffi::kernels_cpu_autocast() } {
+        0 => None,
+        1 => Some(Kind::BFloat16),
+        _ => Some(Kind::Half),
+    }
 }
 
 struct Enabled {

@@ -6,7 +6,7 @@ use shim::Status;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// libtorch or a kernel rejected the arguments, or ran out of memory.
+    /// libtorch rejected the arguments, or ran out of memory.
     #[error("{operation} failed: {message}")]
     Failed {
         /// The operation that failed.
@@ -14,6 +14,10 @@ pub enum Error {
         /// The error message from libtorch.
         message: String,
     },
+
+    /// A kernel does not support its arguments or this processor.
+    #[error("a kernel refused its arguments: {0}")]
+    Refused(String),
 
     /// A list does not have one entry per parameter.
     #[error("{operation}: {expected} parameters, but {found} {name}")]
@@ -43,3 +47,15 @@ impl Context for Status {
         })
     }
 }
+
+/// Returns [`Error::Refused`] with a formatted reason, unless the condition holds.
+macro_rules! require {
+    ($condition:expr, $($reason:tt)+) => {
+        let holds: bool = $condition;
+        if !holds {
+            return Err($crate::error::Error::Refused(format!($($reason)+)));
+        }
+    };
+}
+
+pub(crate) use require;

@@ -1,7 +1,7 @@
 //! The C interface of `csrc/`, as `csrc/abi.h` declares and documents it. It only declares
 //! functions: the modules above uphold the preconditions.
 
-use std::ffi::{c_char, c_void};
+use std::ffi::c_void;
 
 use shim::Status;
 use tch::Tensor;
@@ -47,35 +47,16 @@ pub(crate) struct OperatorArgument {
 }
 
 #[repr(C)]
-pub(crate) struct NormRanks {
-    pub(crate) sum: unsafe extern "C" fn(*const c_void, *mut C_tensor) -> Status,
-    pub(crate) retain: unsafe extern "C" fn(*const c_void),
-    pub(crate) release: unsafe extern "C" fn(*const c_void),
-    pub(crate) context: *const c_void,
-    pub(crate) counts: i32,
-}
-
-#[repr(C)]
-pub(crate) struct NormLayer {
-    pub(crate) weight: *mut C_tensor,
-    pub(crate) bias: *mut C_tensor,
-    pub(crate) running_mean: *mut C_tensor,
-    pub(crate) running_variance: *mut C_tensor,
-    pub(crate) batch: i32,
-    pub(crate) ranks: *const NormRanks,
-    pub(crate) momentum: f64,
-    pub(crate) epsilon: f64,
-}
-
-#[repr(C)]
-pub(crate) struct PackedConvolution {
-    pub(crate) weight: *mut C_tensor,
-    pub(crate) bias: *mut C_tensor,
-    pub(crate) kernel: i64,
-    pub(crate) stride: i64,
-    pub(crate) padding: i64,
-    pub(crate) depthwise: i32,
-    pub(crate) activation: i32,
+pub(crate) struct Backward {
+    pub(crate) call: unsafe extern "C" fn(
+        *mut c_void,
+        *mut C_tensor,
+        Tensors,
+        u64,
+        *mut *mut C_tensor,
+    ) -> Status,
+    pub(crate) release: unsafe extern "C" fn(*mut c_void),
+    pub(crate) context: *mut c_void,
 }
 
 #[repr(C)]
@@ -94,6 +75,8 @@ unsafe extern "C" {
     pub(crate) fn kernels_clear_grads(tensors: Tensors, count: usize) -> Status;
     pub(crate) fn kernels_recycle_grads(tensors: Tensors, count: usize) -> Status;
     pub(crate) fn kernels_release_recycled_grads();
+    pub(crate) fn kernels_gradient_memory(weight: *mut C_tensor, out: *mut *mut C_tensor)
+    -> Status;
     pub(crate) fn kernels_move_grads(tensors: Tensors, places: Tensors, count: usize) -> Status;
     pub(crate) fn kernels_adam_step(
         params: Tensors,
@@ -133,82 +116,23 @@ unsafe extern "C" {
         options: *const SgdOptions,
     ) -> Status;
 
-    pub(crate) fn kernels_batch_norm(
-        x: *mut C_tensor,
-        layer: *const NormLayer,
-        residual: *mut C_tensor,
-        activation: i32,
+    pub(crate) fn kernels_attach_node(
+        output: *mut C_tensor,
+        inputs: Tensors,
+        input_count: usize,
+        saved: Tensors,
+        saved_count: usize,
+        backward: Backward,
         out: *mut *mut C_tensor,
     ) -> Status;
-    pub(crate) fn kernels_batch_norm_relu_max_pool(
-        x: *mut C_tensor,
-        layer: *const NormLayer,
-        out: *mut *mut C_tensor,
-    ) -> Status;
-    pub(crate) fn kernels_batch_norm_of_ranks(
-        x: *mut C_tensor,
-        layer: *const NormLayer,
-        out: *mut *mut C_tensor,
-    ) -> Status;
-    pub(crate) fn kernels_batch_norm_instruction_set() -> *const c_char;
-
-    pub(crate) fn kernels_suits_winograd(x: *mut C_tensor, outputs: i64) -> i32;
-    pub(crate) fn kernels_winograd(
-        x: *mut C_tensor,
-        weight: *mut C_tensor,
-        out: *mut *mut C_tensor,
-    ) -> Status;
-
-    pub(crate) fn kernels_suits_inference(x: *mut C_tensor) -> i32;
-    pub(crate) fn kernels_pack(weight: *mut C_tensor, out: *mut *mut C_tensor) -> Status;
-    pub(crate) fn kernels_convolve(
-        x: *mut C_tensor,
-        layer: *const PackedConvolution,
-        residual: *mut C_tensor,
-        out: *mut *mut C_tensor,
-    ) -> Status;
-    pub(crate) fn kernels_layer_norm(
-        x: *mut C_tensor,
-        weight: *mut C_tensor,
-        bias: *mut C_tensor,
-        epsilon: f64,
-        out: *mut *mut C_tensor,
-    ) -> Status;
-    pub(crate) fn kernels_mean(x: *mut C_tensor, out: *mut *mut C_tensor) -> Status;
+    pub(crate) fn kernels_is_grad_enabled() -> i32;
     pub(crate) fn kernels_version(tensor: *mut C_tensor) -> i64;
 
-    pub(crate) fn kernels_suits_training(x: *mut C_tensor) -> i32;
-    pub(crate) fn kernels_linear(
-        x: *mut C_tensor,
-        weight: *mut C_tensor,
-        bias: *mut C_tensor,
-        out: *mut *mut C_tensor,
-    ) -> Status;
-    pub(crate) fn kernels_depthwise(
-        x: *mut C_tensor,
-        weight: *mut C_tensor,
-        bias: *mut C_tensor,
-        stride: i64,
-        out: *mut *mut C_tensor,
-    ) -> Status;
-    pub(crate) fn kernels_by_taps(
-        x: *mut C_tensor,
-        weight: *mut C_tensor,
-        stride: i64,
-        padding: i64,
-        out: *mut *mut C_tensor,
-    ) -> Status;
-    pub(crate) fn kernels_scale(
-        x: *mut C_tensor,
-        factors: *mut C_tensor,
-        residual: *mut C_tensor,
-        out: *mut *mut C_tensor,
-    ) -> Status;
-    pub(crate) fn kernels_mlp(
-        x: *mut C_tensor,
-        parameters: Tensors,
-        out: *mut *mut C_tensor,
-    ) -> Status;
+    pub(crate) fn kernels_parallel(
+        threads: i32,
+        body: unsafe extern "C" fn(*const c_void, i32),
+        context: *const c_void,
+    );
 
     pub(crate) fn kernels_call_operator(
         name: *const OperatorArgument,
@@ -220,6 +144,7 @@ unsafe extern "C" {
     pub(crate) fn kernels_count_layer(output: *mut C_tensor) -> Status;
     pub(crate) fn kernels_layers_computed() -> u64;
 
+    pub(crate) fn kernels_cpu_autocast() -> i32;
     pub(crate) fn kernels_autocast_enter(
         device_type: i32,
         half: i32,

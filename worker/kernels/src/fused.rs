@@ -1,27 +1,22 @@
-//! The layers of an inference pass in float32 on the CPU. A convolution adds its bias and a residual, and applies its
-//! activation, while the result is still in the cache.
+//! The convolutions of an inference pass in float32 on the CPU. Their weights are packed once, and they add their bias and a
+//! residual, and apply their activation, while the result is still in the cache.
 //!
-//! Inputs are `[N, C, H, W]`, and results are channels_last. An image has bitwise the same result in any batch and with
-//! any number of threads. No function is differentiable. Each returns [`Error::Failed`] if a tensor has another shape,
-//! dtype or device, or the processor lacks AVX2.
+//! Inputs are `[N, C, H, W]`, and results are channels_last and not differentiable. An image has bitwise the same result in
+//! any batch and with any number of threads. Each function returns [`Error::Refused`] if a tensor has another shape, dtype
+//! or device, or the processor lacks AVX2.
 
-use tch::Tensor;
+use tch::{Kind, Tensor};
 
-use crate::error::Error;
+pub use crate::compute::activation::Activation;
+use crate::compute::depthwise;
+use crate::compute::map::{Shape, Window};
+use crate::compute::weights::Weights;
+use crate::convolution::{Algorithm, Finish, WINOGRAD, output, output_shape};
+use crate::error::{Error, require};
 use crate::ffi::{self, pointer};
-
-/// The activation functions of `torch.nn` with these names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the names are PyTorch's")]
-pub enum Activation {
-    Identity,
-    Relu,
-    Gelu,
-    Silu,
-    Sigmoid,
-    Hardswish,
-    Hardsigmoid,
-}
+use crate::simd::dispatch;
+use crate::tensors::{self, Dense, Fresh, floats};
+use crate::{node, training};
 
 /// The geometry of a square convolution, apart from the size of its kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,16 +33,16 @@ pub struct Geometry {
 #[derive(Debug)]
 pub struct Convolution {
     packed: Tensor,
-    bias: Tensor,
-    kernel: i64,
-    geometry: Geometry,
+    bias: Vec<f32>,
+    inputs: usize,
+    window: Window,
+    depthwise: bool,
     activation: Activation,
 }
 
 /// Returns whether these layers support `input`, and neither autocast nor autograd is enabled in this thread.
 pub fn suits(input: &Tensor) -> bool {
-    // SAFETY: the tensor is alive for the call.
-    unsafe { ffi::kernels_suits_inference(pointer(input)) != 0 }
+    training::suits(input) && !node::is_grad_enabled()
 }
 
 /// Returns the number of in-place operations that libtorch has applied to the tensor and its aliases. Packed weights
@@ -65,59 +60,85 @@ impl Convolution {
         geometry: Geometry,
         activation: Activation,
     ) -> Result<Self, Error> {
-        let packed = if geometry.depthwise {
-            weight.select(1, 0).permute([1, 2, 0]).contiguous()
-        } else {
-            // SAFETY: the tensor is alive for the call, and `out` is writable. The shim checks it.
-            ffi::new_tensor("packing weights", |out| unsafe {
-                ffi::kernels_pack(pointer(weight), out)
-            })?
+        require!(tensors::has_kernels(), "it needs a processor with AVX2");
+        let (
+            weight,
+            Geometry {
+                stride,
+                padding,
+                depthwise,
+            },
+        ) = (Dense::weight(weight)?, geometry);
+        let Shape {
+            batch: outputs,
+            channels,
+            height: kernel,
+            width,
+        } = weight.shape;
+        let window = Window {
+            kernel,
+            stride,
+            padding,
         };
+        require!(
+            kernel == width && (!depthwise || channels == 1 && depthwise::supports(window)),
+            "there is no kernel for {geometry:?} with a weight of {:?}",
+            weight.tensor().size()
+        );
+        let packed = if depthwise {
+            Tensor::from_slice(&training::transposed(weight.values(), window.taps()))
+        } else {
+            let weights =
+                Weights::new(weight.values(), outputs, window.taps(), channels).for_window(window);
+            dispatch!(float, |isa| weights.pack::<_, f32>(isa)).into_tensor()
+        };
+        let bias = floats("bias", &bias.contiguous(), &[outputs])?.to_vec();
         Ok(Self {
             packed,
-            bias: bias.copy(),
-            kernel: weight.size()[2],
-            geometry,
+            bias,
+            inputs: if depthwise { outputs } else { channels },
+            window,
+            depthwise,
             activation,
         })
     }
 
-    /// Returns `activation(convolution(input) + bias + residual)`. A depthwise convolution takes no residual.
+    /// Returns `activation(convolution(input) + bias + residual)`.
     pub fn forward(&self, input: &Tensor, residual: Option<&Tensor>) -> Result<Tensor, Error> {
-        let layer = ffi::PackedConvolution {
-            weight: pointer(&self.packed),
-            bias: pointer(&self.bias),
-            kernel: self.kernel,
-            stride: self.geometry.stride as i64,
-            padding: self.geometry.padding as i64,
-            depthwise: self.geometry.depthwise.into(),
-            activation: self.activation as i32,
+        let (x, window, outputs) = (Dense::of(input)?, self.window, self.bias.len());
+        require!(
+            x.kind == Kind::Float && x.shape.channels == self.inputs,
+            "it needs float32 with {} channels, got {}",
+            self.inputs,
+            tensors::describe(input)
+        );
+        let shape = output_shape(window, x.shape, outputs)?;
+        let residual = residual
+            .map(|residual| Dense::like("residual", residual, shape, x.kind))
+            .transpose()?;
+        let finish = Finish::Activate(self.activation, residual.as_ref());
+        let packed = floats("weight", &self.packed, &[self.packed.numel()])?;
+        if self.depthwise {
+            let mut y = Fresh::new(shape, x.kind);
+            let to = output::<f32>(&mut y, shape, &self.bias, finish);
+            dispatch!(float, |isa| depthwise::convolve(
+                isa,
+                x.map(),
+                window,
+                packed,
+                &to
+            ));
+            return Ok(y.into_tensor());
+        }
+        let algorithm = match window == WINOGRAD && Algorithm::prefers_winograd(x.shape, outputs) {
+            true => Algorithm::Winograd,
+            false => Algorithm::Direct(window),
         };
-        let residual = ffi::nullable(residual);
-        // SAFETY: all tensors are alive for the call, and `out` is writable. The shim checks them.
-        ffi::new_tensor("the fused convolution", |out| unsafe {
-            ffi::kernels_convolve(pointer(input), &layer, residual, out)
-        })
+        let weights = Weights::new(&[], outputs, window.taps(), self.inputs)
+            .for_window(window)
+            .packed(packed);
+        Ok(algorithm
+            .run(&x, weights, shape, &self.bias, finish)?
+            .into_tensor())
     }
-}
-
-/// Normalizes the channels of each position, as `torch.nn.LayerNorm` does.
-pub fn layer_norm(
-    input: &Tensor,
-    weight: &Tensor,
-    bias: &Tensor,
-    epsilon: f64,
-) -> Result<Tensor, Error> {
-    // SAFETY: the tensors are alive for the call, and `out` is writable. The shim checks them.
-    ffi::new_tensor("layer normalization", |out| unsafe {
-        ffi::kernels_layer_norm(pointer(input), pointer(weight), pointer(bias), epsilon, out)
-    })
-}
-
-/// Averages each channel over all positions, to `[N, C, 1, 1]`.
-pub fn mean(input: &Tensor) -> Result<Tensor, Error> {
-    // SAFETY: the tensor is alive for the call, and `out` is writable. The shim checks it.
-    ffi::new_tensor("average pooling", |out| unsafe {
-        ffi::kernels_mean(pointer(input), out)
-    })
 }

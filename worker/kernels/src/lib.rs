@@ -3,8 +3,9 @@
 //! and allocator tuning. The crate also calls ATen's [`operators`] by name, decodes JPEGs ([`jpeg`]) and resizes images
 //! ([`resize`]).
 //!
-//! There are three layers: `csrc/` is a C interface that lets no C++ exception escape, `ffi` declares it, and
-//! the other modules provide safe functions. The crate is independent of models, process groups and data
+//! The CPU kernels are in `compute`, on slices and over the vectors of `simd`. `tensors` checks tensors and lends their
+//! memory, and `node` connects the kernels to autograd. `csrc/` is a C interface to the parts of libtorch that tch lacks,
+//! which lets no C++ exception escape, and `ffi` declares it. The crate is independent of models, process groups and data
 //! sets. Its only state between calls is libtorch's own and a counter of layers.
 
 #![warn(missing_docs)]
@@ -17,21 +18,28 @@ pub mod training;
 pub mod winograd;
 
 mod autocast;
+mod compute;
+mod convolution;
 mod error;
 mod ffi;
 mod memory;
+mod node;
 mod norm;
 mod optimizer;
 mod progress;
 mod ranks;
+mod simd;
+mod tensors;
+mod threads;
 
 pub use autocast::{autocast_bf16, autocast_fp16, without_autocast};
 pub use error::Error;
 pub use memory::keep_freed_memory;
-pub use norm::{BatchNorm, Statistics, batch_norm_instruction_set};
+pub use norm::{BatchNorm, Statistics};
 pub use optimizer::{
     AdamOptions, RecycledGrads, SgdOptions, adam_step, clear_grads, clip_grads, grad_norm, lerp,
     move_grads, sgd_step, unscale_grads, zero_grads,
 };
 pub use progress::{count_layer, layers_computed};
 pub use ranks::{Ranks, SumOverRanks};
+pub use simd::instruction_set;

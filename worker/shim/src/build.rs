@@ -30,8 +30,7 @@ pub fn compiler(libtorch: &Path) -> cc::Build {
     build
         .cpp(true)
         .std("c++20")
-        // The shims need little optimisation: the time is spent in libtorch and in the separately compiled
-        // BatchNorm kernels.
+        // The shims need little optimisation: the time is spent in libtorch and in Rust.
         .opt_level(1)
         .debug(false)
         .define("_GLIBCXX_USE_CXX11_ABI", "1")
@@ -61,7 +60,7 @@ pub fn unit(name: &str, files: &[&str]) -> Result<PathBuf, BuildError> {
     Ok(path)
 }
 
-/// Enables OpenMP. ATen's parallel loops are inlined, and would run on one thread without it.
+/// Enables OpenMP, on whose threads libtorch computes.
 ///
 /// # Errors
 /// Fails if `CXX` is Clang. torch-sys and libtorch link GCC's OpenMP runtime, and Clang would add a second

@@ -8,7 +8,6 @@ use models::Layer;
 use models::layer::{
     Activation, Attention, Conv, ConvBn, LayerNorm, Linear, ResNetBlock, SqueezeExcite, Tokens,
 };
-use settings::training::Convolution;
 use tch::{Device, Tensor};
 
 use super::exported;
@@ -63,9 +62,7 @@ impl<'a> Forward<'a> {
 
     pub(super) fn uses_winograd(self, conv: &Conv, x: &Tensor) -> bool {
         let shape = [conv.kernel, conv.stride, conv.padding, conv.groups];
-        self.convolution != Convolution::Direct
-            && shape == [3, 1, 1, 1]
-            && winograd::suits(x, conv.output)
+        shape == [3, 1, 1, 1] && self.fuses(x) && winograd::is_faster(x, conv.output)
     }
 
     fn conv_without_bias(self, conv: &Conv, x: &Tensor) -> Result<Tensor, Error> {
@@ -99,8 +96,8 @@ impl<'a> Forward<'a> {
             _ if layer.max_pool => forward(Then::ReluMaxPool),
             None => forward(Then::Nothing),
             Some(Activation::Relu) => forward(Then::Relu),
-            Some(Activation::Silu) if self.fuses(&x) => forward(Then::Silu),
-            Some(Activation::Hardswish) if self.fuses(&x) => forward(Then::Hardswish),
+            Some(Activation::Silu) => forward(Then::Silu),
+            Some(Activation::Hardswish) => forward(Then::Hardswish),
             Some(other) => Ok(activate(other, &forward(Then::Nothing)?)),
         }
     }
@@ -160,7 +157,7 @@ fn add_masked(shortcut: &Tensor, branch: &Tensor, mask: &Tensor) -> Tensor {
 }
 
 /// Maps queries, keys and values `[B, 1, T, 3·C]` to the concatenated outputs of all heads, `[B, 1, T, C]`.
-pub(super) fn attend(qkv: &Tensor, heads: usize) -> Tensor {
+fn attend(qkv: &Tensor, heads: usize) -> Tensor {
     let (size, none) = (qkv.size(), None::<Tensor>);
     let qkv = qkv.reshape([size[0], size[2], 3, heads as i64, -1]);
     let qkv = qkv.permute([2, 0, 3, 1, 4]).unbind(0);
@@ -173,7 +170,7 @@ pub(super) fn attend(qkv: &Tensor, heads: usize) -> Tensor {
 }
 
 /// Applies a function of `[B, H, W, C]` to `[B, C, H, W]`. For channels_last input, neither permutation copies.
-pub(super) fn per_position(x: &Tensor, function: impl FnOnce(&Tensor) -> Tensor) -> Tensor {
+fn per_position(x: &Tensor, function: impl FnOnce(&Tensor) -> Tensor) -> Tensor {
     function(&x.permute([0, 2, 3, 1])).permute([0, 3, 1, 2])
 }
 

@@ -117,7 +117,7 @@ impl Network {
         }
     }
 
-    /// Sets the algorithms with which a CPU computes in float32.
+    /// Sets the algorithms with which a CPU computes.
     #[must_use]
     pub fn with_convolution(mut self, convolution: Convolution) -> Self {
         self.convolution = convolution;
@@ -167,7 +167,6 @@ impl Network {
     pub fn fuses(&self, inputs: &Tensor) -> bool {
         self.convolution != Convolution::Direct
             && self.model.graph().is_none()
-            && inputs.numel() > 0
             && kernels::fused::suits(inputs)
     }
 
@@ -400,7 +399,7 @@ impl Network {
 
     fn pool(&self, maps: &Tensor) -> Result<Tensor, Error> {
         Ok(match self.architecture.pool {
-            Pool::Mean if self.fuses(maps) => kernels::fused::mean(maps)?,
+            Pool::Mean if self.fuses(maps) => kernels::training::mean(maps)?,
             Pool::Mean => maps.adaptive_avg_pool2d([1, 1]),
             Pool::ClassToken => maps.narrow(3, 0, 1),
         })

@@ -12,8 +12,6 @@ use tch::{Device, Kind, Tensor};
 
 /// BatchNorm's momentum for the running statistics, which is PyTorch's default.
 pub const MOMENTUM: f64 = 0.1;
-/// The fused kernels need the channel count to be a multiple of this.
-const CHANNEL_UNIT: i64 = 16;
 
 /// The mean and variance that BatchNorm normalizes with.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +38,6 @@ pub(super) enum Then<'a> {
     AddRelu(&'a Tensor),
     /// Applies ReLU and a 3×3 max pooling with stride 2.
     ReluMaxPool,
-    /// Applies SiLU. Like `Hardswish`, it needs an input that suits [`kernels::training`].
     Silu,
     Hardswish,
 }
@@ -67,14 +64,7 @@ pub(super) fn batch_norm(
         Statistics::Running => kernels::Statistics::Running,
     };
     if has_kernel(x) {
-        return match then {
-            Then::Nothing => norm.forward(x, None, mode, Identity),
-            Then::Relu => norm.forward(x, None, mode, Activation::Relu),
-            Then::AddRelu(shortcut) => norm.forward(x, Some(shortcut), mode, Activation::Relu),
-            Then::ReluMaxPool => norm.forward_relu_max_pool(x, mode),
-            Then::Silu => norm.forward(x, None, mode, Activation::Silu),
-            Then::Hardswish => norm.forward(x, None, mode, Activation::Hardswish),
-        };
+        return fused(norm, x, then, mode);
     }
     let mut y = normalise(norm, x, mode)?;
     Ok(match then {
@@ -87,6 +77,22 @@ pub(super) fn batch_norm(
     })
 }
 
+fn fused(
+    norm: BatchNorm,
+    x: &Tensor,
+    then: Then,
+    mode: kernels::Statistics,
+) -> Result<Tensor, Error> {
+    match then {
+        Then::Nothing => norm.forward(x, None, mode, Identity),
+        Then::Relu => norm.forward(x, None, mode, Activation::Relu),
+        Then::AddRelu(shortcut) => norm.forward(x, Some(shortcut), mode, Activation::Relu),
+        Then::ReluMaxPool => norm.forward_relu_max_pool(x, mode),
+        Then::Silu => norm.forward(x, None, mode, Activation::Silu),
+        Then::Hardswish => norm.forward(x, None, mode, Activation::Hardswish),
+    }
+}
+
 /// Normalizes each ghost group as a batch. A momentum of 1 / n for the n-th group makes the running statistics
 /// their mean.
 fn each_group(norm: BatchNorm, x: &Tensor, then: Then, before: usize) -> Result<Tensor, Error> {
@@ -95,11 +101,15 @@ fn each_group(norm: BatchNorm, x: &Tensor, then: Then, before: usize) -> Result<
         ..norm
     };
     let length = x.size()[0] as usize;
-    let size = |group| Grouping::GHOST.samples(length, group..group + 1).len() as i64;
-    let sizes = Vec::from_iter((0..Grouping::GHOST.count(length)).map(size));
+    let size = |group| Grouping::GHOST.samples(length, group..group + 1).len();
+    let sizes = &Vec::from_iter((0..Grouping::GHOST.count(length)).map(size));
     if sizes.len() <= 1 {
         return batch_norm(nth(0), x, then, Statistics::Batch);
     }
+    if has_kernel(x) {
+        return fused(norm, x, then, kernels::Statistics::Ghost { sizes, before });
+    }
+    let sizes = Vec::from_iter(sizes.iter().map(|size| *size as i64));
     let shortcuts = match then {
         Then::AddRelu(shortcut) => shortcut.split_with_sizes(&sizes, 0),
         _ => Vec::new(),
@@ -112,48 +122,24 @@ fn each_group(norm: BatchNorm, x: &Tensor, then: Then, before: usize) -> Result<
     Ok(Tensor::cat(&outputs.collect::<Result<Vec<_>, _>>()?, 0))
 }
 
-/// Returns whether the fused kernel supports `x`: a non-empty fp32 or bf16 CPU tensor with a suitable channel count.
+/// Returns whether the fused kernel supports `x`: a non-empty fp32 or bf16 CPU tensor.
 fn has_kernel(x: &Tensor) -> bool {
     let kind = matches!(x.kind(), Kind::Float | Kind::BFloat16);
-    x.device() == Device::Cpu && kind && x.numel() > 0 && x.size()[1] % CHANNEL_UNIT == 0
-}
-
-/// Runs the fused kernel with the channels zero-padded. On a CPU, only that kernel supports synchronized
-/// BatchNorm.
-fn padded(norm: BatchNorm, x: &Tensor, mode: kernels::Statistics) -> Result<Tensor, Error> {
-    let channels = x.size()[1];
-    let extra = (-channels).rem_euclid(CHANNEL_UNIT);
-    let tensors = [norm.weight, norm.bias, norm.running_mean, norm.running_var];
-    let [weight, bias, mean, variance] = &tensors.map(|tensor| tensor.constant_pad_nd([0, extra]));
-    let padded = BatchNorm {
-        weight,
-        bias,
-        running_mean: mean,
-        running_var: variance,
-        ..norm
-    };
-    let x = x.constant_pad_nd([0, 0, 0, 0, 0, extra]);
-    let output = padded.forward(&x, None, mode, Identity)?;
-    for (own, updated) in [(norm.running_mean, mean), (norm.running_var, variance)] {
-        own.shallow_clone().copy_(&updated.narrow(0, 0, channels));
-    }
-    // Copy, because the kernel saves its output for the backward pass.
-    Ok(output.narrow(1, 0, channels).copy())
+    x.device() == Device::Cpu && kind && x.numel() > 0
 }
 
 /// Applies BatchNorm without fusing. The result may be changed in place, because autograd saves only the
 /// input.
 fn normalise(norm: BatchNorm, x: &Tensor, mode: kernels::Statistics) -> Result<Tensor, Error> {
     let batch = match mode {
+        // On a CPU, only the fused kernel is synchronized, and it has no float16.
         kernels::Statistics::AllRanks(_) if x.device() == Device::Cpu => {
-            return match x.kind() {
-                Kind::Half => Ok(padded(norm, &x.to_kind(Kind::Float), mode)?.to_kind(Kind::Half)),
-                _ => padded(norm, x, mode),
-            };
+            return Ok(norm
+                .forward(&x.to_kind(Kind::Float), None, mode, Identity)?
+                .to_kind(x.kind()));
         }
         kernels::Statistics::AllRanks(ranks) => return norm.forward_sync(x, ranks),
-        kernels::Statistics::Batch => true,
-        kernels::Statistics::Running => false,
+        other => !matches!(other, kernels::Statistics::Running),
     };
     Ok(x.batch_norm(
         Some(norm.weight),

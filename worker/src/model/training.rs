@@ -1,18 +1,23 @@
-//! Selects the training kernels of `--convolution fused` for the layers that they support. libtorch computes all others.
+//! Selects the CPU kernels of training for the layers that they support. libtorch computes all others.
 
 use kernels::{Error, training};
 use models::Layer;
-use models::layer::{Activation, Attention, Conv, SqueezeExcite};
+use models::layer::{Activation, Attention, Conv, LayerNorm, SqueezeExcite};
 use settings::training::Convolution;
-use tch::{Kind, Tensor};
+use tch::Tensor;
 
-use super::layers::{activate, attend, per_position};
+use super::layers::activate;
 use super::pass::Forward;
 
 impl<'a> Forward<'a> {
-    /// Returns whether the training kernels are selected and support `x`.
+    /// Returns whether the training kernels are selected and support `x`. Their speed in bf16 is unmeasured, so `auto`
+    /// leaves that precision to libtorch.
     pub(super) fn fuses(self, x: &Tensor) -> bool {
-        self.convolution == Convolution::Fused && training::suits(x)
+        match self.convolution {
+            Convolution::Direct => false,
+            Convolution::Auto => training::suits(x),
+            Convolution::Fused => training::suits(x) || training::suits_bf16(x),
+        }
     }
 
     /// Applies the first of `layers`, or the first few, if a kernel supports them. Returns their output and the layers
@@ -46,6 +51,10 @@ impl<'a> Forward<'a> {
                 let [weight, bias] = self.parameters(&conv.name);
                 self.fused_conv(conv, weight, Some(bias), x)
             }
+            Layer::LayerNorm(norm) => {
+                let [weight, bias] = self.parameters(&norm.name);
+                training::layer_norm(x, weight, bias, LayerNorm::EPSILON).map(Some)
+            }
             Layer::SqueezeExcite(gate) => self.fused_squeeze_excite(gate, x).map(Some),
             Layer::Attention(attention) => self.fused_attention(attention, x).map(Some),
             Layer::Residual(body, branch) => {
@@ -61,8 +70,7 @@ impl<'a> Forward<'a> {
         }
     }
 
-    /// Applies a depthwise convolution, one whose windows tile the input, or one with a small output. Returns `None` for
-    /// any other.
+    /// Applies a convolution that has one group or is depthwise. Returns `None` for any other.
     pub(super) fn fused_conv(
         self,
         conv: &Conv,
@@ -74,36 +82,27 @@ impl<'a> Forward<'a> {
             return Ok(None);
         }
         let is_depthwise = [conv.input, conv.output] == [conv.groups; 2];
-        let fits = x.size()[2..].iter().all(|side| *side >= conv.kernel as i64);
         match (conv.kernel, conv.stride, conv.padding) {
             (3, 1 | 2, 1) | (5, 1 | 2, 2) | (7, 1 | 2, 3) if is_depthwise => {
                 training::depthwise(x, weight, bias, conv.stride).map(Some)
             }
-            (kernel, stride, 0) if kernel == stride && conv.groups == 1 && fits => {
-                training::linear(&patches(x, kernel as i64), weight, bias).map(Some)
-            }
-            (3, 1 | 2, 1) | (1, 2, 0) if bias.is_none() && suits_taps(conv, x) => {
-                training::by_taps(x, weight, conv.stride, conv.padding).map(Some)
+            (_, stride, padding) if conv.groups == 1 && fills_vectors(conv, x) => {
+                training::convolve(x, weight, bias, stride, padding).map(Some)
             }
             _ => Ok(None),
         }
     }
 
     fn fused_squeeze_excite(self, layer: &SqueezeExcite, x: &Tensor) -> Result<Tensor, Error> {
-        // The gradient of a sum is a view, whereas that of a mean is a tensor as large as `x`.
-        let positions = x.size()[2] * x.size()[3];
-        let mean = x.sum_dim_intlist([2, 3].as_slice(), true, Kind::Float) / positions as f64;
-        let reduced = activate(
-            layer.activation,
-            &self.fused_linear(&layer.reduce.name, &mean)?,
-        );
+        let reduced = self.fused_linear(&layer.reduce.name, &training::mean(x)?)?;
+        let reduced = activate(layer.activation, &reduced);
         let expanded = self.fused_linear(&layer.expand.name, &reduced)?;
         training::scale(x, &activate(layer.gate, &expanded), None)
     }
 
     fn fused_attention(self, layer: &Attention, x: &Tensor) -> Result<Tensor, Error> {
         let qkv = self.fused_linear(&layer.qkv.name, x)?;
-        let heads = per_position(&qkv, |qkv| attend(qkv, layer.heads));
+        let heads = training::attention(&qkv, layer.heads)?;
         self.fused_linear(&layer.projection.name, &heads)
     }
 
@@ -117,27 +116,9 @@ impl<'a> Forward<'a> {
     }
 }
 
-/// Returns whether [`training::by_taps`] is faster than libtorch. With fewer channels or larger maps, copying the
-/// positions of each tap costs more than it saves.
-fn suits_taps(conv: &Conv, x: &Tensor) -> bool {
-    let area: i64 = x.size()[2..].iter().product();
-    conv.groups == 1 && conv.input.min(conv.output) >= 64 && area <= (4 * conv.stride as i64).pow(2)
-}
-
-/// Moves each patch of `size` pixels a side into the channels of one position, in the order `[height, width, channel]`.
-/// Rows and columns that fill no patch are dropped, as in a convolution.
-fn patches(x: &Tensor, size: i64) -> Tensor {
-    if size == 1 {
-        return x.shallow_clone();
-    }
-    per_position(x, |x| {
-        let shape = x.size();
-        let (batch, down, across) = (shape[0], shape[1] / size, shape[2] / size);
-        let covered = match shape[1] % size + shape[2] % size {
-            0 => x.shallow_clone(),
-            _ => x.narrow(1, 0, down * size).narrow(2, 0, across * size),
-        };
-        let rows = covered.reshape([batch, down, size, across, -1]);
-        rows.transpose(2, 3).reshape([batch, down, across, -1])
-    })
+/// Returns whether the channels that a convolution computes fill a vector. libtorch is faster for fewer, as in the spatial
+/// attention of CBAM. The channels of an image need no gradient.
+fn fills_vectors(conv: &Conv, x: &Tensor) -> bool {
+    const LANES: usize = 8;
+    conv.kernel == 1 || conv.output >= LANES && (conv.input >= LANES || !x.requires_grad())
 }

@@ -58,6 +58,25 @@ fn one_image_and_frozen_stages_give_the_gradients_of_libtorch() {
 }
 
 #[test]
+fn every_family_trains_in_bf16_within_its_rounding_error() {
+    for name in [
+        "resnet18",
+        "convnext_tiny",
+        "efficientnet_b0",
+        "vit_small_patch14_dinov2",
+    ] {
+        let network = Network::new(Model::named(name).unwrap(), 42, 5, Device::Cpu, 1)
+            .with_convolution(Convolution::Fused);
+        let run = || pass(&network, 2, 0, Statistics::Running);
+        let (expected, found) = (run(), kernels::autocast_bf16(Device::Cpu, run).unwrap());
+        for (found, expected) in found.iter().zip(&expected) {
+            let error = ((found - expected).norm() / expected.norm()).double_value(&[]);
+            assert!((1e-4..0.25).contains(&error), "{name} is off by {error}");
+        }
+    }
+}
+
+#[test]
 fn ghost_groups_give_the_gradients_of_libtorch() {
     let ghost = Statistics::Ghost { before: 0 };
     assert_same("efficientnet_b0", &[(32, 0, ghost)]);

@@ -1,9 +1,11 @@
 //! Compares Winograd's convolution and the fused inference layers with libtorch in float64.
 
-use kernels::fused::{self, Activation, Convolution, Geometry};
+use kernels::fused::{Activation, Convolution, Geometry};
 use kernels::winograd;
 use proptest::prelude::*;
 use tch::{Device, Kind, Tensor};
+
+use crate::training::results;
 
 const ACTIVATIONS: [Activation; 7] = [
     Activation::Identity,
@@ -82,6 +84,23 @@ fn check_winograd(input: [i64; 4], outputs: i64, threads: i32) {
     tch::set_num_threads(1);
 }
 
+/// Returns the relative errors of the output, the input's gradient and the weight's gradient.
+fn winograd_errors_in_bf16(input: [i64; 4], outputs: i64) -> [f64; 3] {
+    let tensors = [random(&input), random(&[outputs, input[1], 3, 3])];
+    let found = results(&tensors, 0, &|inputs| {
+        let convolve = || winograd::convolve(&inputs[0], &inputs[1]).unwrap();
+        kernels::autocast_bf16(Device::Cpu, convolve).unwrap()
+    });
+    assert_eq!(found[0].kind(), Kind::BFloat16);
+    let expected = results(&tensors.each_ref().map(exact), 0, &|inputs| {
+        inputs[0].conv2d(&inputs[1], None::<Tensor>, 1, 1, 1, 1)
+    });
+    [0, 1, 2].map(|index| {
+        ((exact(&found[index]) - &expected[index]).norm() / expected[index].norm())
+            .double_value(&[])
+    })
+}
+
 fn check_fused(
     input: [i64; 4],
     weight: [i64; 4],
@@ -146,25 +165,42 @@ proptest! {
     }
 
     #[test]
-    fn property_layer_norm_and_mean_are_those_of_libtorch(input in (0..3_i64, channels(), 1..9_i64, 1..9_i64)) {
-        let x = random(&<[i64; 4]>::from(input)) + 2;
-        let (weight, bias) = (random(&[input.1]), random(&[input.1]));
-        let rows = exact(&x).permute([0, 2, 3, 1]);
-        let expected = rows.layer_norm([input.1], Some(exact(&weight)), Some(exact(&bias)), 1e-3, false);
-        let found = fused::layer_norm(&x, &weight, &bias, 1e-3).unwrap();
-        assert_close(&found, &expected.permute([0, 3, 1, 2]), 2e-5);
-        assert_close(&fused::mean(&x).unwrap(), &exact(&x).mean_dim([2, 3].as_slice(), true, None), 1e-6);
+    fn property_winograd_in_bf16_has_an_error_of_about_a_percent(
+        input in (2..4_i64, channels(), 5..12_i64, 5..12_i64), outputs in channels(),
+    ) {
+        let errors = winograd_errors_in_bf16(input.into(), outputs);
+        prop_assert!(errors.iter().all(|error| (1e-4..0.04).contains(error)), "{errors:?}");
     }
 }
 
-/// Each thread then has several blocks, and its own copy of the weight gradient.
+/// Each thread then has several blocks. The weight gradient has several parts, except in the last case.
 #[test]
 fn property_many_blocks_of_tiles_add_up() {
     check_winograd([5, 9, 57, 55], 17, 2);
     check_winograd([26, 130, 14, 7], 129, 3);
+    check_winograd([50, 490, 5, 6], 480, 2);
 }
 
-/// A sum of more than 768 terms is computed in pieces. Only the last one adds the residual and applies the activation.
+#[test]
+fn property_winograd_does_not_depend_on_the_threads() {
+    let tensors = [random(&[30, 70, 13, 14]), random(&[130, 70, 3, 3])];
+    let with = |threads| {
+        tch::set_num_threads(threads);
+        results(&tensors, 0, &|inputs| {
+            winograd::convolve(&inputs[0], &inputs[1]).unwrap()
+        })
+    };
+    assert!(with(5) == with(1));
+}
+
+/// The transforms are float32, so the error does not grow with the length of the sums.
+#[test]
+fn property_a_layer_of_a_resnet_has_the_errors_that_its_points_promise() {
+    let errors = winograd_errors_in_bf16([16, 64, 16, 16], 64);
+    assert!(errors.iter().all(|error| *error < 0.015), "{errors:?}");
+}
+
+/// A sum of more than 256 terms is computed in pieces. Only the last one adds the residual and applies the activation.
 #[test]
 fn property_the_pieces_of_a_long_sum_add_up() {
     for kernel in [1, 2] {
@@ -192,20 +228,15 @@ fn property_activations_are_accurate_and_keep_nan() {
 /// A process selects its instruction set once, so the tests above run again in another process.
 #[test]
 fn the_avx2_kernels_have_the_same_properties() {
-    crate::rerun("avx2", &["convolution::property_", "--test-threads=1"], 7);
+    crate::rerun("avx2", &["convolution::property_", "--test-threads=1"], 9);
 }
 
 #[test]
-fn winograd_is_chosen_by_shape_and_precision() {
-    let suits = |shape: [i64; 4], outputs| winograd::suits(&random(&shape), outputs);
+fn winograd_is_chosen_by_shape() {
+    let suits = |shape: [i64; 4], outputs| winograd::is_faster(&random(&shape), outputs);
     assert!(suits([1, 64, 7, 7], 64) && suits([100, 32, 5, 5], 32));
     assert!(!suits([8, 16, 7, 7], 64) && !suits([8, 64, 7, 7], 16) && !suits([8, 64, 4, 4], 64));
     assert!(suits([1, 64, 2, 24], 64) && suits([1, 64, 16, 4], 64) && !suits([1, 64, 1, 24], 64));
-    assert!(!winograd::suits(
-        &random(&[1, 64, 7, 7]).to_kind(Kind::BFloat16),
-        64
-    ));
-    assert!(!kernels::autocast_bf16(Device::Cpu, || suits([1, 64, 7, 7], 64)).unwrap());
 }
 
 #[test]
@@ -218,5 +249,4 @@ fn tensors_that_do_not_fit_are_refused() {
     assert!(layer.forward(&random(&[1, 5, 5, 5]), None).is_err());
     assert!(layer.forward(&random(&[1, 4, 2, 2]), None).is_err());
     assert!(layer.forward(&x, Some(&x)).is_err());
-    assert!(fused::layer_norm(&x, &random(&[3]), &random(&[4]), 1e-6).is_err());
 }

@@ -20,12 +20,11 @@ use tch::{Device, Kind, Tensor};
 fn suitable_inputs_also_need_a_suitable_processor() {
     let x = Tensor::zeros([1, 64, 7, 7], (Kind::Float, Device::Cpu));
     let suits = [
-        kernels::winograd::suits(&x, 64),
         kernels::training::suits(&x),
         tch::no_grad(|| kernels::fused::suits(&x)),
     ];
-    let has_kernels = kernels::batch_norm_instruction_set() != "baseline";
-    assert_eq!(suits, [has_kernels; 3]);
+    let has_kernels = kernels::instruction_set() != "baseline";
+    assert_eq!(suits, [has_kernels; 2]);
     if has_kernels {
         rerun("default", &["suitable_inputs"], 1);
     }

@@ -5,7 +5,7 @@ mod reference;
 
 use kernels::Statistics::{self, Batch, Running};
 use kernels::fused::Activation::{self, Identity};
-use kernels::{Error, batch_norm_instruction_set};
+use kernels::{Error, instruction_set};
 use reference::{
     FLOAT, FUSED_OPS, FusedOp, GATED_OPS, Layer, distance, double, draws, everything, leaf, noise,
 };
@@ -44,9 +44,15 @@ fn compare(shape: [i64; 4], kind: Kind, statistics: Statistics, then: FusedOp) {
     }
 }
 
-/// Input shapes for the edge cases: 80 channels are a strip of four vectors plus one, 300 rows exceed a
+/// Input shapes for the edge cases: 3 and 83 channels end with a partial vector, 300 rows exceed a
 /// block, and 7×5 and 6×6 pool with and without a window that overhangs the edge.
-const SHAPES: [[i64; 4]; 4] = [[2, 16, 6, 6], [3, 80, 10, 10], [2, 32, 7, 5], [4, 16, 1, 1]];
+const SHAPES: [[i64; 4]; 5] = [
+    [2, 16, 6, 6],
+    [2, 3, 4, 4],
+    [3, 83, 10, 10],
+    [2, 32, 7, 5],
+    [4, 16, 1, 1],
+];
 
 /// The prefix of the line in which a child process prints its instruction set.
 const SET: &str = "instruction set: ";
@@ -62,32 +68,89 @@ fn compare_all(kind: Kind, operations: &[FusedOp]) {
 
 #[test]
 fn equals_the_separate_operations() {
-    compare_all(Kind::Float, &FUSED_OPS);
-    compare_all(Kind::BFloat16, &FUSED_OPS);
+    for kind in [Kind::Float, Kind::BFloat16] {
+        compare_all(kind, &FUSED_OPS);
+        compare_all(kind, GATED_OPS);
+    }
 }
 
 #[test]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "these kernels need AVX2")]
-fn gated_activations_equal_the_separate_operations() {
-    compare_all(Kind::Float, GATED_OPS);
+fn ghost_groups_equal_separate_batches() {
+    let (sizes, input) = ([3, 1, 2], noise([6, 20, 11, 9], Kind::Float));
+    for &then in FUSED_OPS.iter().chain(GATED_OPS) {
+        let results_of = |forward: &dyn Fn(&Layer, &Tensor, &Tensor) -> Tensor| {
+            let (layer, x, s) = (Layer::new(20), leaf(&input), leaf(&input.flip([0, 2])));
+            let y = forward(&layer, &x, &s);
+            everything(&layer, &x, &s, &y, &draws(y.numel() as i64).view_as(&y))
+        };
+        let found = results_of(&|layer, x, s| {
+            layer.fused(
+                x,
+                s,
+                Statistics::Ghost {
+                    sizes: &sizes,
+                    before: 2,
+                },
+                then,
+            )
+        });
+        let expected = results_of(&|layer, x, s| {
+            let [x, s] = [x, s].map(|all| all.split_with_sizes(sizes.map(|size| size as i64), 0));
+            let alone = |group: usize| {
+                let statistics = Statistics::Ghost {
+                    sizes: &sizes[group..=group],
+                    before: 2 + group,
+                };
+                layer.fused(&x[group], &s[group], statistics, then)
+            };
+            Tensor::cat(&[0, 1, 2].map(alone), 0)
+        });
+        for ((name, found), (_, expected)) in found.iter().zip(&expected) {
+            assert!(distance(found, expected) < 1e-5, "{name} of {then:?}");
+        }
+    }
+}
+
+#[test]
+fn the_running_statistics_become_the_mean_of_the_ghost_groups() {
+    let (layer, x) = (Layer::new(5), noise([6, 5, 3, 3], Kind::Float));
+    let earlier = layer.running_mean.copy();
+    let _ = layer.fused(
+        &x,
+        &x,
+        Statistics::Ghost {
+            sizes: &[3, 3],
+            before: 1,
+        },
+        FusedOp::Nothing,
+    );
+    let expected = (earlier + x.mean_dim([0, 2, 3].as_slice(), false, None) * 2) / 3;
+    assert!(distance(&layer.running_mean, &expected) < 1e-6);
 }
 
 #[test]
 fn activations_without_a_kernel_are_refused() {
     let layer = Layer::new(16);
-    for (kind, activation) in [
-        (Kind::BFloat16, Activation::Silu),
-        (Kind::Float, Activation::Gelu),
-    ] {
-        let x = noise(SHAPES[0], kind);
-        assert!(layer.norm().forward(&x, None, Batch, activation).is_err());
+    let x = noise(SHAPES[0], Kind::Float);
+    for (residual, activation) in [(Some(&x), Activation::Silu), (None, Activation::Gelu)] {
+        assert!(
+            layer
+                .norm()
+                .forward(&x, residual, Batch, activation)
+                .is_err()
+        );
     }
 }
 
 /// Tests each instruction set in a separate process, because a process selects its kernels only once.
 #[test]
 fn every_instruction_set_equals_the_separate_operations() {
-    for limit in ["default", "avx2", "avx512"] {
+    // libtorch would crash with a limit that the processor does not reach.
+    let limits = ["default", "avx2", "avx512"];
+    for limit in limits
+        .into_iter()
+        .filter(|limit| *limit == "default" || best(limit) == *limit)
+    {
         let tests = ["norm::equals", "norm::nan", "norm::says", "--nocapture"];
         let said = crate::rerun(limit, &tests, 3);
         assert!(said.contains(&format!("{SET}{}", best(limit))), "{said}");
@@ -116,7 +179,7 @@ fn best(_: &str) -> &'static str {
 
 #[test]
 fn says_what_it_was_compiled_for() {
-    println!("{SET}{}", batch_norm_instruction_set());
+    println!("{SET}{}", instruction_set());
 }
 
 #[test]
@@ -241,7 +304,6 @@ fn refuses_what_it_cannot_do() {
     };
     for (x, why) in [
         (noise([2, 32, 6, 6], Kind::Float), "weight must be 32"),
-        (noise([2, 24, 6, 6], Kind::Float), "multiple of 16"),
         (noise([2, 16, 6, 6], Kind::Double), "float32 or bfloat16"),
         (good.get(0), "[N, C, H, W]"),
         (good.narrow(0, 0, 0), "[N, C, H, W]"),
@@ -261,7 +323,7 @@ fn refuses_what_it_cannot_do() {
     ] {
         refused(
             forward(&good, Some(&other)),
-            "residual must be like the input",
+            "residual must be Float of [2, 16, 6, 6]",
         );
     }
 }

@@ -9,7 +9,7 @@ use crate::convolution::{activation_inputs, assert_close, channels, exact, rando
 type Layer<'a> = &'a dyn Fn(&[Tensor]) -> Tensor;
 
 /// Returns the output, followed by the gradient of each tensor that is not frozen. Bit `i` of `frozen` freezes tensor `i`.
-fn results(tensors: &[Tensor], frozen: u8, layer: Layer<'_>) -> Vec<Tensor> {
+pub(super) fn results(tensors: &[Tensor], frozen: u8, layer: Layer<'_>) -> Vec<Tensor> {
     let leaf = |(index, tensor): (usize, &Tensor)| {
         tensor.detach().set_requires_grad(frozen >> index & 1 == 0)
     };
@@ -18,7 +18,10 @@ fn results(tensors: &[Tensor], frozen: u8, layer: Layer<'_>) -> Vec<Tensor> {
     if output.requires_grad() {
         let phases = Tensor::arange(output.numel() as i64, (Kind::Double, Device::Cpu));
         let grad = phases.square().sin().view(output.size().as_slice());
-        (&output * grad.to_kind(output.kind())).sum(None).backward();
+        // These values are exact in every dtype.
+        (&output * grad.to_kind(Kind::BFloat16).to_kind(output.kind()))
+            .sum(None)
+            .backward();
     }
     let trained = leaves.iter().filter(|leaf| leaf.requires_grad());
     let gradients = trained.map(Tensor::grad);
@@ -35,6 +38,34 @@ fn check(tensors: &[Tensor], frozen: u8, ours: Layer<'_>, theirs: Layer<'_>) {
     let expected = results(&Vec::from_iter(tensors.iter().map(exact)), frozen, theirs);
     for (found, expected) in found.iter().zip(&expected) {
         assert_close(found, expected, 1e-5);
+    }
+    check_bf16(tensors, frozen, ours, theirs);
+}
+
+/// Checks the same with the input, and a residual, in bfloat16.
+fn check_bf16(tensors: &[Tensor], frozen: u8, ours: Layer<'_>, theirs: Layer<'_>) {
+    let narrow = |(index, tensor): (usize, &Tensor)| match (index, tensor.dim()) {
+        (0 | 2, 4) => tensor.to_kind(Kind::BFloat16),
+        _ => tensor.shallow_clone(),
+    };
+    let tensors = Vec::from_iter(tensors.iter().enumerate().map(narrow));
+    tch::set_num_threads(3);
+    let shared = results(&tensors, frozen, ours);
+    tch::set_num_threads(1);
+    let found = results(&tensors, frozen, ours);
+    assert!(found == shared, "the bits depend on the threads");
+    let expected = results(&Vec::from_iter(tensors.iter().map(exact)), frozen, theirs);
+    for (found, expected) in found.iter().zip(&expected) {
+        // A parameter's gradient is a sum over all positions, which can cancel.
+        let terms = match found.kind() {
+            Kind::BFloat16 => 1.0,
+            _ => tensors[0].numel() as f64 / tensors[0].size()[1] as f64,
+        };
+        assert_close(
+            &(exact(found) / terms.sqrt()),
+            &(expected / terms.sqrt()),
+            0.04,
+        );
     }
 }
 
@@ -135,18 +166,49 @@ fn check_depthwise(input: [i64; 4], kernel: i64, stride: i64, biased: bool, froz
     );
 }
 
-fn check_by_taps(input: [i64; 4], outputs: i64, [kernel, stride, padding]: [i64; 3], frozen: u8) {
-    let tensors = [random(&input), random(&[outputs, input[1], kernel, kernel])];
+fn check_convolution(
+    input: [i64; 4],
+    outputs: i64,
+    [kernel, stride, padding]: [i64; 3],
+    frozen: u8,
+) {
+    let tensors = [
+        random(&input),
+        random(&[outputs, input[1], kernel, kernel]),
+        random(&[outputs]),
+    ];
     let ours = |inputs: &[Tensor]| {
-        training::by_taps(&inputs[0], &inputs[1], stride as usize, padding as usize).unwrap()
+        training::convolve(
+            &inputs[0],
+            &inputs[1],
+            inputs.get(2),
+            stride as usize,
+            padding as usize,
+        )
+        .unwrap()
     };
     check(&tensors, frozen, &ours, &|inputs| {
-        inputs[0].conv2d(&inputs[1], None::<Tensor>, stride, padding, 1, 1)
+        inputs[0].conv2d(&inputs[1], inputs.get(2), stride, padding, 1, 1)
     });
     let last = |batch: &Tensor| batch.narrow(0, input[0] - 1, 1);
     let alone = ours(&[last(&tensors[0]), tensors[1].shallow_clone()]);
     assert!(
-        alone.equal(&last(&ours(&tensors))),
+        alone.equal(&last(&ours(&tensors[..2]))),
+        "the bits depend on the batch"
+    );
+}
+
+fn check_attention([batch, heads, size, tokens]: [i64; 4]) {
+    let qkv = [random(&[batch, 3 * heads * size, 1, tokens])];
+    let ours = |inputs: &[Tensor]| training::attention(&inputs[0], heads as usize).unwrap();
+    check(&qkv, 0, &ours, &|inputs| {
+        let parts = inputs[0].reshape([batch, 3, heads, size, tokens]).unbind(1);
+        let scores = parts[1].transpose(2, 3).matmul(&parts[0]) / (size as f64).sqrt();
+        (parts[2].matmul(&scores.softmax(2, None))).reshape([batch, -1, 1, tokens])
+    });
+    let last = |batch: &Tensor| batch.narrow(0, -1, 1);
+    assert!(
+        ours(&[last(&qkv[0])]).equal(&last(&ours(&qkv))),
         "the bits depend on the batch"
     );
 }
@@ -183,11 +245,41 @@ proptest! {
     }
 
     #[test]
-    fn property_a_convolution_by_taps_is_conv2d(
-        input in (1..4_i64, channels(), 1..9_i64, 1..9_i64), outputs in channels(), padding in 0..3_i64,
-        stride in 1..4_i64, frozen in frozen(),
+    fn property_a_convolution_is_conv2d(
+        input in (1..4_i64, channels(), 1..9_i64, 1..9_i64), outputs in channels(), kernel in 1..6_i64,
+        padding in 0..4_i64, stride in 1..4_i64, frozen in frozen(),
     ) {
-        check_by_taps(input.into(), outputs, [2 * padding + 1, stride, padding], frozen);
+        let padding = padding.max((kernel + 1 - input.2.min(input.3)) / 2);
+        check_convolution(input.into(), outputs, [kernel, stride, padding], frozen);
+    }
+
+    #[test]
+    fn property_layer_norm_is_that_of_libtorch(
+        input in (1..4_i64, channels(), 1..9_i64, 1..9_i64), frozen in frozen(),
+    ) {
+        // With two or three channels, a position can have so little variance that float32 loses the gradient.
+        let input = [input.0, input.1 + 7, input.2, input.3];
+        check(
+            &[random(&input) + 2, random(&input[1..2]), random(&input[1..2])],
+            frozen,
+            &|inputs| training::layer_norm(&inputs[0], &inputs[1], &inputs[2], 1e-3).unwrap(),
+            &|inputs| inputs[0].movedim(1, 3).layer_norm(input[1], inputs.get(1), inputs.get(2), 1e-3, false).movedim(3, 1),
+        );
+    }
+
+    #[test]
+    fn property_mean_is_that_of_libtorch(input in (1..3_i64, channels(), 1..9_i64, 1..9_i64)) {
+        let (x, ours) = (random(&<[i64; 4]>::from(input)) + 2, |inputs: &[Tensor]| training::mean(&inputs[0]).unwrap());
+        let theirs = |inputs: &[Tensor]| inputs[0].mean_dim([2, 3].as_slice(), true, None);
+        assert_close(&ours(&[x.shallow_clone()]), &theirs(&[exact(&x)]), 1e-6);
+        check(&[x], 0, &ours, &theirs);
+    }
+
+    #[test]
+    fn property_attention_is_softmax_between_two_products(
+        batch in 1..3_i64, heads in 1..4_i64, pairs in 1..40_i64, tokens in 1..120_i64,
+    ) {
+        check_attention([batch, heads, 2 * pairs, tokens]);
     }
 
     #[test]
@@ -210,8 +302,12 @@ proptest! {
 fn property_large_layers_add_up() {
     check_linear([3, 21, 33, 35], 50, true, 0);
     check_mlp([2, 270, 20, 21], 530, 260, 0);
-    check_by_taps([19, 270, 4, 4], 290, [3, 1, 1], 0);
-    check_by_taps([2, 17, 5, 6], 33, [2, 1, 0], 0);
+    check_convolution([19, 270, 4, 4], 290, [3, 1, 1], 0);
+    check_convolution([2, 17, 5, 6], 33, [2, 1, 0], 0);
+    check_convolution([3, 3, 70, 61], 20, [7, 2, 3], 0);
+    check_convolution([2, 3, 45, 30], 200, [14, 14, 0], 0);
+    check_convolution([3, 33, 57, 54], 19, [3, 2, 1], 0);
+    check_attention([1, 2, 64, 257]);
     for kernel in [3, 5, 7] {
         check_depthwise([3, 19, 27, 41], kernel, 1, true, 0);
         check_depthwise([3, 19, 42, 53], kernel, 2, true, 0);
@@ -235,8 +331,27 @@ fn property_gelu_and_its_derivative_are_accurate_and_keep_nan() {
 /// A process selects its instruction set once, so the tests above run again in another process.
 #[test]
 fn the_avx2_kernels_have_the_same_properties() {
-    let tests = ["training::property_", "norm::gated", "--test-threads=1"];
-    crate::rerun("avx2", &tests, 8);
+    let tests = ["training::property_", "--test-threads=1"];
+    crate::rerun("avx2", &tests, 10);
+}
+
+#[test]
+fn layer_norm_of_a_constant_row_is_its_bias() {
+    let (x, bias) = (random(&[1, 384, 1, 2]).fill_(1234.567), random(&[384]));
+    let y = training::layer_norm(&x, &random(&[384]), &bias, 1e-6).unwrap();
+    assert_eq!(y.select(3, 0).flatten(0, -1), bias);
+}
+
+/// libtorch gives the gradient of `sgn` no memory.
+#[test]
+fn a_gradient_without_memory_counts_as_zeros() {
+    let x = random(&[2, 8, 1, 1]).set_requires_grad(true);
+    training::linear(&x, &weight(8, 8), None)
+        .unwrap()
+        .sgn()
+        .sum(None)
+        .backward();
+    assert_eq!(x.grad().count_nonzero(None).int64_value(&[]), 0);
 }
 
 /// Adam would turn a rounding error in place of these zeros into a step.
@@ -249,7 +364,7 @@ fn taps_that_see_only_padding_have_no_gradient() {
     assert_eq!(found[1].count_nonzero(None).int64_value(&[]), 24 * 9);
     let tensors = [random(&[3, 24, 1, 2]), random(&[5, 24, 3, 3])];
     let found = results(&tensors, 1, &|inputs| {
-        training::by_taps(&inputs[0], &inputs[1], 1, 1).unwrap()
+        training::convolve(&inputs[0], &inputs[1], None, 1, 1).unwrap()
     });
     assert_eq!(found[1].count_nonzero(None).int64_value(&[]), 5 * 24 * 3);
 }
@@ -263,6 +378,19 @@ fn only_float32_outside_autocast_suits() {
 }
 
 #[test]
+fn bf16_needs_its_autocast_and_a_processor_without_amx() {
+    let suits = || training::suits_bf16(&random(&[1, 4, 5, 5]));
+    assert!(!suits() && !kernels::autocast_fp16(Device::Cpu, suits).unwrap());
+    let has_amx = std::fs::read_to_string("/proc/cpuinfo")
+        .unwrap()
+        .contains("amx_bf16");
+    assert_eq!(
+        kernels::autocast_bf16(Device::Cpu, suits).unwrap(),
+        !has_amx
+    );
+}
+
+#[test]
 fn tensors_that_do_not_fit_are_refused() {
     let (x, square, bias) = (random(&[2, 4, 5, 5]), weight(4, 4), random(&[4]));
     assert!(training::linear(&x, &weight(6, 5), None).is_err());
@@ -273,10 +401,15 @@ fn tensors_that_do_not_fit_are_refused() {
     assert!(training::depthwise(&x, &random(&[4, 1, 4, 4]), None, 1).is_err());
     assert!(training::depthwise(&x, &random(&[5, 1, 3, 3]), None, 1).is_err());
     assert!(training::depthwise(&x, &random(&[4, 1, 3, 3]), None, 3).is_err());
-    assert!(training::by_taps(&x, &random(&[4, 5, 3, 3]), 1, 1).is_err());
-    assert!(training::by_taps(&x, &random(&[4, 4, 3, 1]), 1, 1).is_err());
-    assert!(training::by_taps(&x, &random(&[4, 4, 7, 7]), 1, 0).is_err());
-    assert!(training::by_taps(&x, &random(&[4, 4, 3, 3]), 0, 1).is_err());
+    assert!(training::convolve(&x, &random(&[4, 5, 3, 3]), None, 1, 1).is_err());
+    assert!(training::convolve(&x, &random(&[4, 4, 3, 1]), None, 1, 1).is_err());
+    assert!(training::convolve(&x, &random(&[4, 4, 7, 7]), None, 1, 0).is_err());
+    assert!(training::convolve(&x, &random(&[4, 4, 3, 3]), None, 0, 1).is_err());
+    assert!(training::layer_norm(&x, &random(&[3]), &bias, 1e-6).is_err());
+    assert!(
+        training::attention(&x, 1).is_err()
+            && training::attention(&random(&[1, 9, 1, 4]), 1).is_err()
+    );
     assert!(training::scale(&x, &random(&[1, 4, 1, 1]), None).is_err());
     assert!(training::scale(&x, &bias, Some(&x.narrow(0, 0, 1))).is_err());
 }

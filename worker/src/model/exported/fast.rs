@@ -18,7 +18,8 @@ pub(super) fn apply(
         // No result depends on strides, and a copy would lose the channels_last format. See `strided::attention`.
         ("contiguous.default", [Value::Tensor(x)]) => Ok(Some(x.shallow_clone())),
         ("conv2d.default", [Value::Tensor(x), Value::Tensor(weight), bias, options @ ..]) => {
-            let Some(conv) = geometry(x, weight, options) else {
+            let Some(conv) = geometry(x, weight, options).filter(|_| are_plain(weight, bias))
+            else {
                 return Ok(None);
             };
             let bias = bias.tensor().map(Tensor::contiguous);
@@ -27,11 +28,13 @@ pub(super) fn apply(
             }
             let output = winograd::convolve(x, weight)?;
             Ok(Some(match bias {
-                Some(bias) => output + bias.view([-1, 1, 1]),
+                Some(bias) => &output + bias.view([-1, 1, 1]).to_kind(output.kind()),
                 None => output,
             }))
         }
-        (LINEAR, [Value::Tensor(x), Value::Tensor(weight), bias]) if weight.dim() == 2 => {
+        (LINEAR, [Value::Tensor(x), Value::Tensor(weight), bias])
+            if weight.dim() == 2 && are_plain(weight, bias) =>
+        {
             per_token(pass, x, |map| {
                 training::linear(map, weight, bias.tensor().map(Tensor::contiguous).as_ref())
             })
@@ -62,6 +65,8 @@ pub(super) fn mlp(
     }
     let biases = [first_bias, second_bias].map(|bias| bias.tensor().map(Tensor::contiguous));
     if let [Some(one), Some(other)] = &biases
+        && are_plain(first, first_bias)
+        && are_plain(second, second_bias)
         && let Some(output) = per_token(pass, x, |map| {
             training::mlp(map, [first, one], [second, other])
         })?
@@ -90,7 +95,14 @@ fn per_token(
         .transpose()
 }
 
-/// Describes a square convolution without dilation. Returns `None` for any other.
+/// Returns whether a weight and its bias are as in `torch.nn`. A computed one may be bfloat16, or be broadcast.
+fn are_plain(weight: &Tensor, bias: &Value<'_>) -> bool {
+    let fits = |bias: &Tensor| bias.kind() == Kind::Float && bias.size() == weight.size()[..1];
+    weight.kind() == Kind::Float && weight.numel() > 0 && bias.tensor().is_none_or(fits)
+}
+
+/// Describes a square convolution without dilation, whose windows all touch the input and whose result is not too large.
+/// Returns `None` for any other.
 fn geometry(x: &Tensor, weight: &Tensor, options: &[Value<'_>]) -> Option<Conv> {
     let [stride, padding, dilation, Value::Int(groups)] = options else {
         return None;
@@ -99,17 +111,28 @@ fn geometry(x: &Tensor, weight: &Tensor, options: &[Value<'_>]) -> Option<Conv> 
         [height, width] if height == width => usize::try_from(height).ok(),
         _ => None,
     };
-    let ((_, input, _, _), (output, each, height, width)) = (x.size4().ok()?, weight.size4().ok()?);
-    let is_regular = weight.kind() == Kind::Float
-        && weight.numel() > 0
-        && each.checked_mul(*groups) == Some(input);
-    (is_regular && dilation.integers()? == [1, 1]).then_some(Conv {
+    let ((_, input, rows, columns), (output, each, height, width)) =
+        (x.size4().ok()?, weight.size4().ok()?);
+    let (kernel, stride, padding) = (
+        square(&[height, width])?,
+        square(&stride.integers()?)?,
+        square(&padding.integers()?)?,
+    );
+    let is_regular = each.checked_mul(*groups) == Some(input)
+        && dilation.integers()? == [1, 1]
+        && padding < kernel;
+    let is_small = || {
+        let side =
+            |side: i64| (side as usize + 2 * padding).saturating_sub(kernel) / stride.max(1) + 1;
+        (side(rows) * side(columns)).saturating_mul(output as usize) <= MAX_ELEMENTS
+    };
+    (is_regular && is_small()).then_some(Conv {
         name: String::new(),
         input: input as usize,
         output: output as usize,
-        kernel: square(&[height, width])?,
-        stride: square(&stride.integers()?)?,
-        padding: square(&padding.integers()?)?,
+        kernel,
+        stride,
+        padding,
         groups: *groups as usize,
     })
 }

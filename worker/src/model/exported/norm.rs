@@ -66,7 +66,6 @@ pub(super) fn apply(
     };
     let is_fusable = match then {
         Then::AddRelu(shortcut) => shortcut.size() == shape && shortcut.kind() == x.kind(),
-        Then::Silu => pass.fuses(x),
         _ => true,
     };
     let y = match (shape.len(), rows == batch) {

@@ -1,13 +1,12 @@
 //! Fuses layers into the operations of an inference pass. BatchNorm and layer scales are folded into the weights before
 //! them, and activations and skip connections become part of the convolution before them.
 
-use kernels::Error;
 use kernels::fused::{self, Convolution, Geometry};
+use kernels::{Error, training};
 use models::Layer;
 use models::layer::{Activation, Conv, ConvBn, LayerNorm, Linear};
 use tch::Tensor;
 
-use crate::model::layers::{attend, per_position};
 use crate::model::norm::{Statistics, Then, batch_norm};
 use crate::model::pass::Forward;
 
@@ -228,15 +227,14 @@ impl Operation {
             }
             Self::LayerNorm(norm) => {
                 let [weight, bias] = ["weight", "bias"].map(|part| pass.get(&norm.name, part));
-                fused::layer_norm(x, weight, bias, LayerNorm::EPSILON)
+                training::layer_norm(x, weight, bias, LayerNorm::EPSILON)
             }
             Self::SqueezeExcite([reduce, expand]) => {
-                Ok(x * expand.forward(&reduce.forward(&fused::mean(x)?, None)?, None)?)
+                let reduced = reduce.forward(&training::mean(x)?, None)?;
+                training::scale(x, &expand.forward(&reduced, None)?, None)
             }
+            Self::Attention(heads) => training::attention(x, *heads),
             // libtorch selects kernels by batch size, so it gets one image at a time.
-            Self::Attention(heads) => {
-                each_image(x, |x| Ok(per_position(x, |qkv| attend(qkv, *heads))))
-            }
             Self::Unfused(layer) => each_image(x, |x| pass.layers(std::slice::from_ref(layer), x)),
         }
     }

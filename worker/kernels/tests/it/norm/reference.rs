@@ -20,11 +20,7 @@ pub(super) enum FusedOp {
     Hardswish,
 }
 
-/// The operations that need float32 and AVX2.
-pub(super) const GATED_OPS: &[FusedOp] = match cfg!(target_arch = "x86_64") {
-    true => &[FusedOp::Silu, FusedOp::Hardswish],
-    false => &[],
-};
+pub(super) const GATED_OPS: &[FusedOp] = &[FusedOp::Silu, FusedOp::Hardswish];
 
 pub(super) const FUSED_OPS: [FusedOp; 5] = [
     FusedOp::Nothing,

@@ -8,7 +8,6 @@ use input::text::printable;
 use models::Model;
 use models::graph::{FILE_NAME, METADATA_KEY};
 use settings::model::AskedModel;
-use settings::training::Convolution;
 use weight_files::{Format, Unusable, metadata};
 
 use super::facts::InitialWeights;
@@ -44,7 +43,8 @@ pub(super) fn resolve(asked: &mut Asked, config: Option<&Path>) -> Result<(), Co
         let sentence = "an exported model starts from the weights in its file: leave out pretrained; if they are random, export with pretrained=False";
         return Err(BrokenRule::new(&[key::MODEL, key::PRETRAINED], sentence.to_owned()).into());
     }
-    asked.training.convolution.get_or_insert(Convolution::Fused);
+    let kernels = super::recipe::fp32_kernels(asked.precision.unwrap_or(Precision::Auto));
+    asked.training.convolution.get_or_insert(kernels);
     let input = &mut asked.preprocessing;
     if !graph.resizable || asked.recipe != Some(Preset::Auto) {
         input.image_size.get_or_insert(graph.image_size);
@@ -236,6 +236,20 @@ mod tests {
             let auto = loaded("recipe = 'auto'");
             let constraints = auto.config.selection.unwrap().constraints.unwrap();
             assert_eq!(constraints.may_probe, may_probe, "{groups}");
+        }
+    }
+
+    #[test]
+    fn asking_for_bf16_alone_does_not_select_the_unmeasured_kernels() {
+        use settings::training::Convolution::{Auto, Fused};
+        for (settings, expected) in [
+            ("recipe = 'auto'", Fused),
+            ("precision = 'bf16'", Auto),
+            ("recipe = 'auto'\nprecision = 'bf16'", Auto),
+            ("precision = 'bf16'\nconvolution = 'fused'", Fused),
+        ] {
+            let config = load(json!({}), json!({}), settings).config;
+            assert_eq!(config.training.convolution, expected, "{settings}");
         }
     }
 

@@ -12,7 +12,7 @@ use settings::preprocessing::Preprocessing;
 use settings::training::{BatchNorm, Convolution, Head, Optimizer};
 
 use super::facts::InitialWeights;
-use super::{Asked, LrInterval, LrSchedule, Preset, RunConfig, batch};
+use super::{Asked, LrInterval, LrSchedule, Precision, Preset, RunConfig, batch};
 
 pub(super) const WEIGHT_DECAY: f64 = 0.05;
 
@@ -97,7 +97,7 @@ fn default(config: &mut RunConfig) {
     }
     // On a CPU, MobileNetV3 and EfficientNet train over twice as fast with the fused kernels as with libtorch's in bf16.
     if training.model.has_batch_norm() && !training.model.is_resnet() {
-        training.convolution = Convolution::Fused;
+        training.convolution = fp32_kernels(config.precision);
     }
     if config.layout.objective().has_classes() {
         training.label_smoothing = 0.1;
@@ -133,10 +133,19 @@ pub(super) fn all_layers_lr(config: &RunConfig) -> f64 {
     }
 }
 
+/// Returns the setting with which `--precision auto` prefers the project's fp32 kernels to libtorch's in bf16. The speed of
+/// the project's own bf16 kernels is unmeasured, so asking for that precision alone does not select them.
+pub(super) fn fp32_kernels(precision: Precision) -> Convolution {
+    match precision {
+        Precision::Bf16 => Convolution::Auto,
+        _ => Convolution::Fused,
+    }
+}
+
 /// The values of `--recipe auto` that do not depend on its trials.
 fn auto(config: &mut RunConfig, weights: &InitialWeights, only_probes: bool) {
     config.checkpoint_every = Cadence::Adaptive;
-    config.training.convolution = Convolution::Fused;
+    config.training.convolution = fp32_kernels(config.precision);
     config.training.precise_batch_norm = 256;
     if only_probes {
         probe(config);
@@ -178,7 +187,7 @@ fn probe(config: &mut RunConfig) {
     config.training.batch_norm = BatchNorm::Frozen;
     // A CPU then folds BatchNorm into fp32 convolutions. In bf16, it would compute in batches of four.
     if config.training.model.has_batch_norm() {
-        config.training.convolution = Convolution::Fused;
+        config.training.convolution = fp32_kernels(config.precision);
     }
     config.global_batch = batch::SMALLEST;
     config.epochs = 1;

@@ -109,11 +109,12 @@ pub(super) fn yield_to_flags(repeated: &mut Asked, own: &Asked) {
     }
 }
 
-/// Returns the values that `recipe` changes for the model and the task of `draft`.
+/// Returns the values that `recipe` changes for the model, the task and the precision of `draft`.
 fn values_of(recipe: Preset, draft: &RunConfig, weights: &InitialWeights) -> Asked {
     let mut plain = RunConfig::defaults().clone();
     plain.training.model = draft.training.model;
     plain.layout.task = draft.layout.task;
+    plain.precision = draft.precision;
     let mut config = plain.clone();
     recipe.set(&mut config, weights, recipe::freezes_backbone(draft));
     config.to_asked().unlike(&plain.to_asked())

@@ -190,7 +190,7 @@ pub struct Training {
     #[setting(is_of_steps, is_shared)]
     pub precise_batch_norm: u32,
 
-    /// The algorithms for convolutions and for inference in fp32 on a CPU. They differ only in rounding and speed
+    /// The kernels for convolutions and the other layers on a CPU. They differ only in rounding and speed
     #[arg(
         long,
         value_name = "KIND",
@@ -371,14 +371,14 @@ pub enum BatchNorm {
     Frozen,
 }
 
-/// The algorithms with which a CPU computes in float32.
+/// The kernels with which a CPU computes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Convolution {
-    /// Winograd's algorithm for 3×3 convolutions, and fused layers for frozen stages and validation
+    /// finetune's fused kernels in fp32, and libtorch's in bf16
     Auto,
     /// libtorch's kernels, as in PyTorch
     Direct,
-    /// As auto, and fused kernels for training ConvNeXt, EfficientNet and the other families
+    /// finetune's kernels in both precisions; --precision auto then chooses fp32, unless the CPU has AMX
     Fused,
 }
 

@@ -18,6 +18,15 @@ use crate::stored::find;
 
 /// Returns the images of all runs that have trained the initial weights of `config`.
 pub fn of(config: &RunConfig) -> Lineage {
+    trace(config, replaces_head(config))
+}
+
+/// Like [`of`], for a study whose first candidate is `config`. All share one split, and another may keep the earlier head.
+pub(crate) fn of_study(config: &RunConfig) -> Lineage {
+    trace(config, false)
+}
+
+fn trace(config: &RunConfig, replaces_head: bool) -> Lineage {
     let mut weights = pretrained(config).map(Path::to_owned);
     let (mut lineage, mut visited) = (Lineage::default(), BTreeSet::new());
     while let Some(file) = weights.take().and_then(|file| file.canonicalize().ok()) {
@@ -26,7 +35,7 @@ pub fn of(config: &RunConfig) -> Lineage {
         }
         visited.insert(file.clone());
         let classes = weight_files::class_names(&file).unwrap_or_default();
-        let Some(run) = add_run(&mut lineage, &file, replaces_head(config)) else {
+        let Some(run) = add_run(&mut lineage, &file, replaces_head) else {
             lineage.untraced_classes.extend(classes);
             break;
         };

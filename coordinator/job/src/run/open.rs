@@ -161,7 +161,10 @@ fn create(
     let run_id = format!("{:016x}", getrandom::u64().map_err(Failure::internal)?);
     let mut journal = begin(&store, config, run_id.clone())?;
     journal.add_warnings(request.warnings.clone())?;
-    let lineage = lineage::of(config);
+    let lineage = match request.study {
+        Some(_) => lineage::of_study(config),
+        None => lineage::of(config),
+    };
     if lineage != Lineage::default() {
         store.write_lineage(&lineage)?;
     }

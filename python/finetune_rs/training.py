@@ -118,7 +118,10 @@ def _prepared(
     # Without its model, a command with corrections would seem to inherit the settings of the reviewed run.
     of_module = ["model", "corrections"] if module is not None else []
     unwritten = [*inputs.in_memory(keywords), *train_only, *of_module]
-    given = merged({key: value for key, value in keywords.items() if key not in unwritten} | {"reserve": True})
+    written = {key: value for key, value in keywords.items() if key not in unwritten}
+    # Any name of a model keeps the command from taking the settings of its `pretrained` run, as the module's file will.
+    stand_in = {"model": "tiny"} if module is not None else {}
+    given = merged(written | stand_in | {"reserve": True})
     named = given.get("run_dir") or given["reserved"]
     url = named if buckets.is_url(named) else None
     directory = Path(named).absolute()

@@ -157,6 +157,22 @@ def test_next_month_keeps_the_settings_and_the_split(strict: ft.Run, data: Path)
     assert run.results["comparison"]["images"] == len(images_of(strict, "test"))
 
 
+def test_next_month_keeps_the_gate(data: Path) -> None:
+    ft.train(data, **SETTINGS | {"epochs": 1, "required_score": 0.01, "run_dir": "first"})
+    run = ft.train(data, pretrained="first", workers=1, device="cpu", threads_per_worker=1)
+    assert run.settings["required_score"] == 0.01
+
+
+def test_a_sweep_does_not_validate_on_the_images_of_a_refitted_head(strict: ft.Run, data: Path) -> None:
+    shutil.copytree(data, "more")
+    settings = TINY | {"recipe": "probe", "refit": True, "pretrained": strict}
+    refitted = ft.train("more", **settings)
+    for name, colour in {"green": (101, 150, 100), "grey": (121, 120, 120), "rare": (146, 115, 115)}.items():
+        write_class(Path("more", name, "new"), 40, colour)
+    study = ft.sweep("more", vary={"head": ["probe", "soft"]}, **TINY | {"pretrained": refitted, "epochs": 1})
+    assert not set(images_of(study, "validation")) & set(images_of(refitted, "validation"))
+
+
 def test_the_demo_model_has_no_folder_for_the_hub(strict: ft.Run) -> None:
     with pytest.raises(ft.SettingsError, match="timm and transformers cannot load"):
         strict.export("hub", format="hf")

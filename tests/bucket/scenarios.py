@@ -438,7 +438,7 @@ class Commands(Scenario):
         weights = []
         for name in (undisturbed(JOB), self.url, f"{self.url}/{BEST}"):
             machine = self.machine()
-            machine.run(*DEMO, "--epochs=1", f"--pretrained={name}", "--run-dir=run")
+            machine.run(*DEMO, "--recipe=default", "--epochs=1", f"--pretrained={name}", "--run-dir=run")
             weights.append(tensors((machine.disk / "run" / BEST).read_bytes()))
         self.assertTrue(weights[0] == weights[1] == weights[2])
 

@@ -159,13 +159,27 @@ impl crate::RunConfig {
 }
 
 impl Asked {
-    fn inheritance_note(&self, file: &Path) -> String {
+    fn inheritance_notes(&self, file: &Path, is_stored: impl Fn(&str) -> bool) -> Vec<String> {
         let run = if self.continues_run {
             "earlier"
         } else {
             "reviewed"
         };
-        format!("settings: from the {run} run, in {}", file.display())
+        let mut notes = vec![format!(
+            "settings: from the {run} run, in {}",
+            file.display()
+        )];
+        for key in [key::CORRECTIONS, key::VALIDATION] {
+            if is_stored(key)
+                && !self.inherits(key)
+                && !self.entries().any(|(setting, _)| setting.name == key)
+            {
+                notes.push(format!(
+                    "settings: repeat the {run} run's --{key} to keep using it"
+                ));
+            }
+        }
+        notes
     }
 
     /// Returns whether these flags take the setting `key` from the run that they inherit from.
@@ -173,6 +187,7 @@ impl Asked {
         match key {
             key::CORRECTIONS | key::UNLABELLED if self.continues_run => false,
             key::VALIDATION if self.continues_run => self.data.is_none(),
+            key::REQUIRED_SCORE if self.continues_run => self.metric.is_none(),
             _ => asked::declared(key).is_some_and(|setting| setting.decides_model()),
         }
     }
@@ -199,8 +214,12 @@ pub(super) fn merge(sources: &Sources) -> Result<Merged, ConfigError> {
         if let Some(mut stored) = run_file::settings(&text, table_texts(&table), path) {
             of_run = Some(Asked::from_valid_texts(&stored));
             if sources.flags.inherits_from.as_ref() == Some(path) {
+                notes.extend(
+                    sources
+                        .flags
+                        .inheritance_notes(path, |key| stored.contains_key(key)),
+                );
                 stored.retain(|key, _| sources.flags.inherits(key));
-                notes.push(sources.flags.inheritance_note(path));
             }
             table = stored
                 .into_iter()

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
+use coordinator_config::RunConfig;
 use rundir::{CANDIDATES, Checksum, StoredRun};
 use serde_json::{Value, json};
 
@@ -15,6 +16,17 @@ const ID_TAG: &str = "finetune.id";
 const FILE_TAG: &str = "finetune.file.";
 /// MLflow's experiment `Default`.
 const DEFAULT_EXPERIMENT: &str = "0";
+
+/// Returns where a candidate's files are. In a bucket, it is a run of its own, with its own working copy.
+fn candidate_directory(root: &Path, index: usize) -> PathBuf {
+    let name = format!("{CANDIDATES}/{}", index + 1);
+    match crate::stored::remote::url(bucket::cache::origin(root)) {
+        Ok(Some(url)) => {
+            mirror::WorkingCopy::new(&RunConfig::cache_dir(), &url.join(&name)).directory()
+        }
+        _ => root.join(name),
+    }
+}
 
 pub(super) enum Experiment {
     Named(String),
@@ -96,7 +108,7 @@ impl Uploader {
             .iter()
             .flat_map(|study| study.candidates.iter().enumerate())
         {
-            let directory = root.join(CANDIDATES).join((index + 1).to_string());
+            let directory = candidate_directory(root, index);
             let is_over = |known: &Remote| record.result.is_some() && known.status == "FINISHED";
             if self.runs.get(&directory).is_some_and(is_over) {
                 continue;

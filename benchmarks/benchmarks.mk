@@ -64,8 +64,13 @@ BENCH_ARGS = --programs $(TARGET)/release \
     $(if $(WORKERS),--workers $(WORKERS)) $(if $(VARIANTS),--variants $(VARIANTS)) \
     $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PRECISION),--precision $(PRECISION))
 
+# One after the other, because they would slow each other.
 .PHONY: bench
-bench: ## Compare with PyTorch and ONNX Runtime (DATA= WEIGHTS= DEVICE=cuda PRECISION=fp32; RECORD=1 keeps results; DRY=1 prints commands)
+bench: ## Run bench-job, bench-step and bench-interfaces
+	$(MAKE) --no-print-directory --jobs=1 bench-job $(if $(DRY)$(filter cuda,$(DEVICE)),,bench-step bench-interfaces)
+
+.PHONY: bench-job
+bench-job: ## Compare a job with PyTorch, and inference with ONNX Runtime (DATA= WEIGHTS= DEVICE=cuda PRECISION=fp32; RECORD=1 keeps results; DRY=1 prints commands)
 ifdef DRY
 	$(TOOLS) python3 benchmarks/speed/test.py
 	$(TOOLS) python3 benchmarks/speed/main.py $(BENCH_ARGS) --dry
@@ -79,11 +84,20 @@ endif
 
 # CASES="convnext_tiny:64:16 ..." are MODEL:PIXELS:BATCH. THREADS= ROUNDS= CLOCK=cpu; PYTHON= has timm.
 .PHONY: bench-step
-bench-step: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare a training step of --convolution fused with timm (CASES= THREADS= PYTHON=)
+bench-step: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare a training step of each model with timm (CASES= THREADS= PRECISION= RECORD=1 PYTHON=)
 	cargo build $(TESTED) --example step
-	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/step.py --programs $(TARGET)/release \
+	$(CACHING_TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/step.py --programs $(TARGET)/release \
 	    $(if $(CASES),--cases $(CASES)) $(if $(THREADS),--threads $(THREADS)) $(if $(ROUNDS),--rounds $(ROUNDS)) \
-	    $(if $(CLOCK),--clock $(CLOCK))
+	    $(if $(CLOCK),--clock $(CLOCK)) $(if $(filter-out auto,$(PRECISION)),--precision $(PRECISION)) \
+	    $(if $(RECORD),--result benchmarks/speed/steps.jsonl)
+
+# ONLY= is a part of the names of the cases, such as `predict`.
+.PHONY: bench-interfaces
+bench-interfaces: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare the commands and Python with ONNX Runtime, timm and scikit-learn (ONLY= RECORD=1 PYTHON=)
+	$(BUILD)
+	$(TARGET)/release/coordinator fetch weights --model resnet18 --data-dir data
+	$(WITH_PACKAGE) benchmarks/speed/interfaces.py --weights data/weights/resnet18.tv_in1k.safetensors \
+	    $(if $(ONLY),--only "$(ONLY)") $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(RECORD),--result benchmarks/speed/interfaces.jsonl)
 
 .PHONY: bench-input
 bench-input: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare the input pipeline with torchvision's DataLoader (PHOTOS= PYTHON= ARGS=)

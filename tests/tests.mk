@@ -39,8 +39,8 @@ cargo-deny: ## Install cargo-deny below target/, unless it is installed already
 	    micromamba create --yes --quiet --prefix $(TARGET)/tools --channel conda-forge cargo-deny=$(CARGO_DENY); \
 	else cargo install --debug --locked --root $(TARGET)/tools cargo-deny@$(CARGO_DENY); fi
 
-PYTHON_TYPED := python/finetune_rs python/tools benchmarks/own-models benchmarks/speed/predict.py benchmarks/input_checks.py \
-    benchmarks/page.py
+PYTHON_TYPED := python/finetune_rs python/tools benchmarks/own-models benchmarks/speed/interfaces.py \
+    benchmarks/speed/interface_peers.py benchmarks/input_checks.py benchmarks/page.py
 
 .PHONY: python-lint
 python-lint: $(if $(PYTHON),,$(PYTHON_STAMP)) ## Lint and type-check the Python package (PYTHON=)
@@ -76,7 +76,7 @@ $(AARCH64_STAMP): | $(STAMP)
 ASAN_LIBRARIES = $(foreach library,asan stdc++,$(shell $(CXX) -print-file-name=lib$(library).so))
 
 .PHONY: asan
-asan: setup ## Run the tests of the CPU kernels under AddressSanitizer
+asan: setup ## Run the tests of the CPU kernels with their C++ code under AddressSanitizer
 	CARGO_TARGET_$(shell echo $(ARCH) | tr a-z A-Z)_UNKNOWN_LINUX_GNU_RUNNER="env LD_PRELOAD=$(subst $() ,:,$(ASAN_LIBRARIES)) ASAN_OPTIONS=detect_leaks=0" \
 	CXXFLAGS="-fsanitize=address -g1" RUSTFLAGS="-C link-arg=-Wl,--as-needed -C link-arg=-lasan" \
 	    cargo test --release --locked --target-dir $(TARGET)/asan -p kernels --test it

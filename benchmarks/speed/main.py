@@ -1,4 +1,4 @@
-"""`make bench`: this project and PyTorch on the same images, samples and steps.
+"""`make bench-job`: this project and PyTorch on the same images, samples and steps.
 
 Reads the settings, runs all programs in turn, and prints the results; with --results it
 writes them. commands.py has the command lines, measure.py the measurement, table.py the summary.

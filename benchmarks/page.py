@@ -26,7 +26,14 @@ SPEED_RESULTS = {
     "Xeon, fp32": "intel-xeon-processor-2-00ghz-2-cores-fp32",
     "Zen 5, bf16": "amd-epyc-2-cores",
 }
-MODELS = {"resnet18": "ResNet18", "convnext_tiny": "ConvNeXt-T", "mobilenetv3_large_100": "MobileNetV3"}
+MODELS = {
+    "resnet18": "ResNet18",
+    "resnet50": "ResNet50",
+    "convnext_tiny": "ConvNeXt-T",
+    "vit_small_patch14_dinov2": "DINOv2-S",
+    "efficientnet_b0": "EfficientNet-B0",
+    "mobilenetv3_large_100": "MobileNetV3",
+}
 PIPELINES = {
     "plain": "without augmentation",
     "host": "augmented on the host",
@@ -184,6 +191,33 @@ def training() -> str:
     return markdown(["Whole job", "Training images", "PyTorch", "finetune", "Ratio"], rows)
 
 
+def turns(name: str) -> list[Any]:
+    return [json.loads(line) for line in (BENCHMARKS / f"speed/{name}.jsonl").read_text().splitlines()]
+
+
+def ratio_of(seconds: Sequence[Sequence[float]]) -> str:
+    """Returns the median and the range of the peer's time divided by finetune's."""
+    ratios = [theirs / ours for theirs, ours in seconds]
+    return f"{median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+
+
+def steps() -> str:
+    rows = []
+    for result in turns("steps"):
+        model, _, batch = result["case"].split(":")
+        rates = [f"{int(batch) / median(column):.1f}" for column in zip(*result["seconds"], strict=True)]
+        rows.append([MODELS[model], *rates, ratio_of(result["seconds"])])
+    return markdown(["Images per second", "PyTorch", "finetune", "Ratio (range)"], rows)
+
+
+def interfaces() -> str:
+    rows = []
+    for result in turns("interfaces"):
+        times = [f"{median(column):.3g} s" for column in zip(*result["seconds"], strict=True)]
+        rows.append([result["case"], result["peer"], *times, ratio_of(result["seconds"])])
+    return markdown(["Case", "Peer", "Its time", "finetune's", "Ratio (range)"], rows)
+
+
 def inference() -> str:
     rows = []
     for model, rates in speed_result("Zen 3, fp32")["inference"].items():
@@ -270,7 +304,7 @@ TABLES: dict[str, Callable[[], str]] = {
     for table in (
         *(recovery, scaling, host, host_steps, large_job, accuracy),
         default_recipe,
-        *(multilayer_scale, label_errors, training, inference, students),
+        *(multilayer_scale, label_errors, training, steps, inference, interfaces, students),
     )
 }
 

@@ -42,9 +42,7 @@ impl Reserved {
             bound => bound?,
         };
         let is_asked = config.metrics_listen_asked;
-        let (http, note) =
-            bind::bind_or_free(config.metrics_listen, "--metrics-listen", is_asked).await?;
-        note.iter().for_each(|note| say(note));
+        let http = bind::bind_or_free(config.metrics_listen, "--metrics-listen", is_asked).await?;
         Ok(Self { access, grpc, http })
     }
 }

@@ -26,19 +26,16 @@ pub async fn bind(address: SocketAddr, flag: &str) -> Result<TcpListener, BindEr
 }
 
 /// Like [`bind`], but falls back to a free port if the default port is in use (`asked` is false), so that two
-/// runs on one machine need no flags. The second value is then a notice for the user.
+/// runs on one machine need no flags.
 pub async fn bind_or_free(
     address: SocketAddr,
     flag: &str,
     asked: bool,
-) -> Result<(TcpListener, Option<String>), BindError> {
+) -> Result<TcpListener, BindError> {
     match TcpListener::bind(address).await {
-        Ok(listener) => Ok((listener, None)),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse && !asked => {
-            let listener = bind(SocketAddr::new(address.ip(), 0), flag).await?;
-            let note = format!("{address} is already in use; using a free port instead");
-            Ok((listener, Some(note)))
+            bind(SocketAddr::new(address.ip(), 0), flag).await
         }
-        Err(error) => Err(refused(address, flag, &error)),
+        bound => bound.map_err(|error| refused(address, flag, &error)),
     }
 }

@@ -121,9 +121,8 @@ async fn a_taken_address_names_its_flag_and_the_way_out() {
     let refused = again(true).await.unwrap_err().to_string();
     let expected = [&address.to_string(), "--metrics-listen", "port 0"];
     assert_contains(&refused, &expected);
-    let (other, note) = again(false).await.unwrap();
+    let other = again(false).await.unwrap();
     assert_ne!(other.local_addr().unwrap(), address);
-    assert!(note.unwrap().contains("using a free port instead"));
 
     let foreign = bind("192.0.2.1:80".parse().unwrap(), "--listen")
         .await

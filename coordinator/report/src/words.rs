@@ -338,7 +338,7 @@ fn recovered(world_size: usize, from: Position, seconds: f64, steps_lost: u32) -
 
 pub fn stopped(reason: &str) -> &str {
     match StopReason::named(reason) {
-        Some(StopReason::Patience) => "the validation loss no longer improved",
+        Some(StopReason::Patience) => "the model no longer improved on the validation set",
         Some(StopReason::MaxEpochs) => "all epochs are done",
         Some(StopReason::MaxTime) => "another epoch would have exceeded --max-time",
         Some(StopReason::NonFiniteLoss) => "the loss became NaN or infinite",

@@ -167,10 +167,12 @@ function showFigures(now) {
   const [left, ofEpoch] = [words.timeLeft(now), words.remaining(now, now.epoch_seconds_left)];
   const start = now.early_stopping_start;
   const counts = start > 1 ? `; losses count from epoch ${start}` : "";
+  // With --metric, the best epoch need not have the best loss.
+  const isBeaten = best && now.history.some((epoch) => epoch.epoch >= start && (epoch.validation_loss ?? NaN) < best.validation_loss);
   const shown = [
     ["Throughput", words.number(now.images_per_second || NaN, 1), "images/s"],
     ["Training loss", words.loss(now.train_loss ?? NaN), now.train_loss === null ? "" : "of this epoch"],
-    [best?.epoch < start ? "Validation loss" : "Best validation loss", words.loss(best?.validation_loss ?? NaN), best ? `in epoch ${best.epoch}${counts}` : "no epoch done"],
+    [best?.epoch < start || isBeaten ? "Validation loss" : "Best validation loss", words.loss(best?.validation_loss ?? NaN), best ? `in epoch ${best.epoch}${counts}` : "no epoch done"],
     [`Validation ${metric.title}`, words.score(metric, best), outputs?.qualifiers ?? (best ? `in epoch ${best.epoch}` : "")],
     ["Patience", `${now.epochs_without_improvement} of ${now.patience}`, "epochs without improvement"],
     words.isOver(now)

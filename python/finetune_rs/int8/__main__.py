@@ -14,7 +14,9 @@ import sys
 import tempfile
 import threading
 import time
-from itertools import chain
+from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
+from itertools import chain, islice
 from pathlib import Path
 
 import numpy as np
@@ -26,6 +28,7 @@ from .modes import Images, quantize
 
 # An older version damages or refuses a model that it gets in memory.
 OLDEST_RUNTIME = (1, 21)
+TIMED_IMAGES = 16
 
 
 def check() -> None:
@@ -46,23 +49,32 @@ def load(model: Path | bytes) -> onnxruntime.InferenceSession:
     return onnxruntime.InferenceSession(model, options, providers=["CPUExecutionProvider"])
 
 
+def write_outputs(session: onnxruntime.InferenceSession, images: Iterable[Images], file: Path) -> None:
+    """Each image takes one thread, so its outputs do not depend on the number of processors."""
+    with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+        outputs = pool.map(lambda image: session.run(None, {INPUT: np.array(image)})[0], images)
+        np.array(list(outputs), "<f4").tofile(file)
+
+
+def seconds(session: onnxruntime.InferenceSession, image: Images) -> float:
+    inputs = {INPUT: np.array(image)}
+    # The thread's own time leaves out other load on the machine.
+    start = time.thread_time()
+    session.run(None, inputs)
+    return time.thread_time() - start
+
+
 def measure(folder: Path, mode: str) -> None:
     model = onnx.load(folder / "float.onnx")
     file = folder / f"{mode}.onnx"
     if mode != "float":
         quantize(model, mode, read_images(folder / "calibration.f32", model), file)
     session = load(file)
-    outputs, seconds = [], []
     files = [folder / f"{name}.f32" for name in ("validation", "calibration", "further")]
     sets = [read_images(each, model) for each in files if each.exists() and each.stat().st_size]
-    for image in chain(*sets):
-        inputs = {INPUT: np.array(image)}
-        # The thread's own time leaves out other load on the machine.
-        start = time.thread_time()
-        outputs.append(session.run(None, inputs)[0])
-        seconds.append(time.thread_time() - start)
-    np.array(outputs, "<f4").tofile(file.with_suffix(".f32"))
-    file.with_suffix(".txt").write_text(str(np.median(seconds)))
+    write_outputs(session, chain(*sets), file.with_suffix(".f32"))
+    timed = [seconds(session, image) for image in islice(chain(*sets), TIMED_IMAGES)]
+    file.with_suffix(".txt").write_text(str(np.median(timed)))
 
 
 def features(file: Path, tensors: onnx.ValueInfoProto, images: Images) -> Images:
@@ -88,10 +100,7 @@ def insert(folder: Path, mode: str) -> None:
 
 def test(folder: Path) -> None:
     file = folder / "export.onnx"
-    session = load(file)
-    images = read_images(folder / "test.f32", onnx.load(file))
-    outputs = [session.run(None, {INPUT: np.array(image)})[0] for image in images]
-    np.array(outputs, "<f4").tofile(file.with_suffix(".f32"))
+    write_outputs(load(file), read_images(folder / "test.f32", onnx.load(file)), file.with_suffix(".f32"))
 
 
 def exit_without(folder: str) -> None:

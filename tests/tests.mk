@@ -169,10 +169,8 @@ seaweedfs:
 minio:
 	@test -x "$(MINIO)" || $(call conda,minio,minio-server=2025.01.20.14.49.07,MINIO)
 
-# Azurite needs a newer Node.js than Debian's, and finds it beside its own program.
-azurite:
-	@test -x "$(AZURITE)" || { $(call conda,azurite,nodejs=22,AZURITE); \
-	    PATH="$(abspath $(TARGET))/azurite/bin:$$PATH" $(NPM) $(TARGET)/azurite --global --ignore-scripts azurite@3.37.0; }
+azurite: node
+	@test -x "$(AZURITE)" || $(NPM) $(TARGET)/azurite --global --ignore-scripts azurite@3.38.0
 
 # ONLY= has parts of the names of classes or tests.
 .PHONY: bucket-test
@@ -197,14 +195,19 @@ bucket-short-test:
 ##@ Tests of monitoring
 
 # Both come from npm and have no dependencies. From 1.65 on, Playwright sends a command that Firefox ESR 153 lacks.
-PAGE_TEST := playwright-core@1.64.1 axe-core@4.14.1
+PAGE_TEST := playwright-core@1.64.1 axe-core@4.14.2
 NPM := npm install --silent --no-audit --no-fund --no-save --prefix
 
+.PHONY: node
+node:
+	@node --eval 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' 2>/dev/null || { \
+	    echo "missing: Node.js 26 or newer, with npm; install it from https://nodejs.org or conda-forge" >&2; exit 1; }
+
 .PHONY: page-test
-page-test: setup ## Test the live page, the report and the review page in Chromium and Firefox with real runs
-	@for tool in node npm python3 $${CHROMIUM:-chromium} $${FIREFOX:-firefox-esr}; do \
+page-test: setup node ## Test the live page, the report and the review page in Chromium and Firefox with real runs
+	@for tool in python3 $${CHROMIUM:-chromium} $${FIREFOX:-firefox-esr}; do \
 	    command -v "$$tool" >/dev/null 2>&1 || { \
-	        echo "missing: $$tool; on Debian: apt install nodejs npm python3 chromium firefox-esr" >&2; exit 1; }; \
+	        echo "missing: $$tool; on Debian: apt install python3 chromium firefox-esr" >&2; exit 1; }; \
 	done
 	cargo build $(TESTED)
 	$(NPM) $(TARGET)/page-test $(PAGE_TEST)
@@ -257,7 +260,7 @@ LITERT := $(abspath $(TARGET))/litert-test/venv
 .PHONY: litert-test
 litert-test: setup $(UV) ## Convert a run of each model family to LiteRT, and compare with predict
 	cargo build $(TESTED)
-	$(call install,$(LITERT),onnx2tf==2.6.9 pillow==13.0.0 safetensors==0.8.0)
+	$(call install,$(LITERT),onnx2tf==2.6.9 pillow==13.1.0 safetensors==0.8.0)
 	PATH="$(LITERT)/bin:$$PATH" $(CACHING_TOOLS) python tests/export/families.py --programs $(TARGET)/release LiteRT
 
 # CI does not run this. PYTHON= names an installation that has timm.

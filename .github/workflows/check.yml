@@ -43,6 +43,10 @@ jobs:
           rust=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
           rustup toolchain install "$rust" --profile minimal --component clippy,rustfmt
           rustup default "$rust"
+      - uses: actions/setup-node@8fccf151e3ba8038c300f83b40c8fd1e94f9c5ce # v7.2.0
+        with:
+          node-version: 26
+          package-manager-cache: false
       - name: Run the checks and tests
         env:
           # Ubuntu's package of Chromium is a snap, which cannot read the folders of a test.

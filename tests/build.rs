@@ -43,9 +43,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     ] {
         let library = out.join(name);
         compile(build, files, &library)?;
-        // OUT_DIR is target/<profile>/build/<package>/out. The test programs look for the library in their
+        // OUT_DIR is target/<profile>/build/<package>/<hash>/out. The test programs look for the library in their
         // own directory.
-        if let Some(profile) = out.ancestors().nth(3) {
+        if let Some(profile) = out.ancestors().nth(4) {
             fs::copy(&library, profile.join(name))?;
         }
     }

@@ -11,12 +11,11 @@ pub fn folder() -> PathBuf {
     if let Some(folder) = std::env::var_os("BINARIES").filter(|folder| !folder.is_empty()) {
         return std::path::absolute(folder).expect("a path");
     }
-    let mut path = std::env::current_exe().expect("a test has an executable");
-    path.pop();
-    if path.ends_with("deps") {
-        path.pop();
-    }
-    path
+    let program = std::env::current_exe().expect("a test has an executable");
+    // A test is in build/<package>/<hash>/out below that directory.
+    let is_test = program.parent().is_some_and(|path| path.ends_with("out"));
+    let folder = program.ancestors().nth(if is_test { 5 } else { 1 });
+    folder.expect("a directory").to_owned()
 }
 
 /// Returns the path of a binary of this workspace. Panics if it is not built.

@@ -106,9 +106,9 @@ fn build_nccl(libtorch: &Path, out: &Path) -> Result<Option<PathBuf>, BuildError
         return Err(format!("compiling {NCCL:?} failed: {command:?}").into());
     }
 
-    // OUT_DIR is target/<profile>/build/<package>/out. A deployed binary looks for the
+    // OUT_DIR is target/<profile>/build/<package>/<hash>/out. A deployed binary looks for the
     // library beside itself.
-    if let Some(profile) = out.ancestors().nth(3) {
+    if let Some(profile) = out.ancestors().nth(4) {
         fs::copy(&library, profile.join(NCCL_LIBRARY))?;
     }
     Ok(Some(library))

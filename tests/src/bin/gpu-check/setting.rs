@@ -99,11 +99,14 @@ pub(crate) fn step() -> Result<PathBuf, Waits> {
 
 /// Returns the test binary that contains `test`: the `packaged` one, or else cargo's newest build of `stem`.
 pub(crate) fn tests(packaged: &str, stem: &str, test: &str) -> Result<PathBuf, Waits> {
-    let mut built: Vec<PathBuf> = std::fs::read_dir(folder().join("deps"))
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|entry| entry.path())
+    let entries = |folder: PathBuf| {
+        let found = std::fs::read_dir(folder).into_iter().flatten().flatten();
+        found.map(|entry| entry.path())
+    };
+    // Cargo writes into build/<package>/<hash>/out.
+    let mut built: Vec<PathBuf> = entries(folder().join("build"))
+        .flat_map(entries)
+        .flat_map(|unit| entries(unit.join("out")))
         .filter(|path| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let hash = name

@@ -35,7 +35,7 @@ TOOLS := PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$(CURDIR)/tests"
 CACHING_TOOLS := $(TOOLS) PYTHONDONTWRITEBYTECODE=
 # $(call install,VENV,ARGUMENTS) installs the packages of a test, and needs $(UV). uv is several times as fast as pip,
 # which remains as the fallback for an index that only pip is configured for.
-UV_VERSION := 0.13.15
+UV_VERSION := 0.14.1
 UV := $(TARGET)/uv-$(UV_VERSION)/bin/uv
 install = python3 -m venv --without-pip $(1) && \
     UV_HTTP_TIMEOUT=300 $(UV) pip install --quiet --system-certs --no-cache --python $(1)/bin/python $(2) || \

@@ -8,7 +8,7 @@
 #
 # The base images are pinned by version; `--build-arg DEBIAN=debian:12.15-slim@sha256:...` pins a
 # digest.
-ARG RUST=rust:1.95.0-slim-bookworm
+ARG RUST=rust:1.100.1-slim-bookworm
 ARG DEBIAN=debian:12.15-slim
 # The source of NVIDIA's forward-compatibility package. Its runtime activates the package on every driver that is older
 # than the package's own, and GeForce cards then fail. That of CUDA 13.0 has the oldest driver that libtorch accepts.

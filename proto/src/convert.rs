@@ -438,8 +438,10 @@ impl TryFrom<v1::Assignment> for Assignment {
             duplicates: Vec::from_iter(
                 message
                     .duplicates
-                    .chunks_exact(2)
-                    .map(|pair| (pair[0], pair[1])),
+                    .as_chunks()
+                    .0
+                    .iter()
+                    .map(|&[a, b]| (a, b)),
             ),
             fine_tuned: message.fine_tuned,
             threads: message.threads,

@@ -120,10 +120,11 @@ fn with_pickle(change: impl Fn(Vec<u8>) -> Vec<u8>) -> Vec<u8> {
         let mut file = archive.by_index(index).unwrap();
         let mut content = Vec::new();
         file.read_to_end(&mut content).unwrap();
-        if file.name().ends_with("data.pkl") {
+        let name = file.name().unwrap();
+        if name.ends_with("data.pkl") {
             content = change(content);
         }
-        changed.start_file(file.name(), stored).unwrap();
+        changed.start_file(name, stored).unwrap();
         changed.write_all(&content).unwrap();
     }
     changed.finish().unwrap().into_inner()

@@ -33,10 +33,12 @@ impl Calibration {
         if images < MIN_IMAGES || sums.iter().any(|sum| !sum.is_finite()) {
             return None;
         }
-        let of_temperature = || TEMPERATURES.iter().zip(sums.chunks_exact(OF_TEMPERATURE));
-        let error = |sums: &[f64]| sums[1..=BINS].iter().map(|gap| gap.abs()).sum::<f64>() / images;
+        let of_temperature = || TEMPERATURES.iter().zip(sums.as_chunks().0);
+        let error = |sums: &[f64; OF_TEMPERATURE]| {
+            sums[1..=BINS].iter().map(|gap| gap.abs()).sum::<f64>() / images
+        };
         let (_, unchanged) = of_temperature().find(|(temperature, _)| **temperature == 1.0)?;
-        let cost = |(temperature, sums): &(&f64, &[f64])| {
+        let cost = |(temperature, sums): &(&f64, &[f64; OF_TEMPERATURE])| {
             sums[0] + TEMPERATURE_PENALTY * temperature.ln().powi(2)
         };
         let (temperature, best) =

@@ -53,9 +53,10 @@ fn unpack_zip_or_gzip(archive: &Path, into: &Path) -> io::Result<()> {
     };
     let name = zip
         .file_names()
+        .flatten()
         .find(|name| name.rsplit('/').next() == Some(INNER_ARCHIVE))
         .ok_or_else(|| io::Error::other(format!("it holds no {INNER_ARCHIVE}")))?
-        .to_owned();
+        .into_owned();
     unpack_tar_gz(zip.by_name(&name)?, into)
 }
 

@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Error, bail};
 use common::{cache_dirs, weight_caches};
 use data_encoding::HEXLOWER;
+use digest_io::IoWrapper;
 use md5::Md5;
 use models::{Model, Pretrained};
+use sha2::digest::Update;
 use sha2::{Digest, Sha256};
 use ureq::http::HeaderValue;
 
@@ -323,10 +325,10 @@ impl fmt::Display for Checksum {
     }
 }
 
-pub(super) fn digest<D: Digest + io::Write>(path: &Path) -> io::Result<String> {
-    let mut sum = D::new();
+pub(super) fn digest<D: Digest + Update>(path: &Path) -> io::Result<String> {
+    let mut sum = IoWrapper(D::new());
     io::copy(&mut File::open(path)?, &mut sum)?;
-    Ok(HEXLOWER.encode(&sum.finalize()))
+    Ok(HEXLOWER.encode(&sum.0.finalize()))
 }
 
 #[cfg(test)]

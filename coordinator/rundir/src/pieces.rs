@@ -2,8 +2,8 @@
 
 use std::io::{self, Read};
 
+use aws_lc_rs::digest::{Context, Digest, SHA256};
 use prost::bytes::Bytes;
-use ring::digest::{Context, Digest, SHA256};
 
 /// The number of bytes that are read from a stored state at a time.
 const PIECE_BYTES: u64 = 1 << 20;
@@ -11,7 +11,7 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// The contents of a file, in order.
 pub(crate) type Pieces<'a> = dyn Iterator<Item = Bytes> + 'a;
 
-/// On processors without SHA instructions, `ring` is faster than the `sha2` crate.
+/// On processors without SHA instructions, AWS-LC is faster than the `sha2` crate.
 pub(crate) fn sha256(pieces: impl IntoIterator<Item = Bytes>) -> Digest {
     let mut context = Context::new(&SHA256);
     for piece in pieces {

@@ -3,6 +3,9 @@
 //! [`Bucket`] reads and writes the objects below a [`Url`]. [`cache`] keeps local copies of whole objects, and
 //! [`data`] reads data sets in place. This crate knows nothing about run directories.
 
+// This dependency only selects the version of the adapter that `url` gets.
+use idna_adapter as _;
+
 mod aws;
 mod azure;
 pub mod cache;

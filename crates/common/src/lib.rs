@@ -2,6 +2,9 @@
 //! logs, traces, signals, command-line errors and the locations of caches. It also has the messages of the worker's
 //! inference commands. Nothing here knows about training.
 
+// This dependency only selects features: see the workspace's Cargo.toml.
+use regex_syntax as _;
+
 pub mod blob;
 pub mod cache_dirs;
 pub mod cache_lock;

@@ -74,7 +74,7 @@ impl TlsFiles {
         let chain = certificates(&self.cert, "--tls-cert", &bytes.cert)?;
         let key = PrivateKeyDer::from_pem_slice(&bytes.key)
             .map_err(|_| unusable(&self.key, "--tls-key", "contains no private key in PEM"))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let own = CertifiedKey::from_der(chain, key, &provider).map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => TlsError(format!(
                 "the key in {} of --tls-key is not that of the certificate in {} of --tls-cert",

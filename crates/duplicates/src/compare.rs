@@ -114,7 +114,7 @@ impl Plane {
         let ((xs, columns), (ys, rows)) = (axis(warp[0], warp[1]), axis(warp[2], warp[3]));
         let mix = |one: f32, other: f32, share: f32| one + (other - one) * share;
         let mut plane = [0.0; PIXELS];
-        for (out, (y, share)) in plane.chunks_exact_mut(SIDE).zip(ys) {
+        for (out, (y, share)) in plane.as_chunks_mut::<SIDE>().0.iter_mut().zip(ys) {
             let two = &self.0[y * SIDE..(y + 2) * SIDE];
             let row: [f32; SIDE] = from_fn(|x| mix(two[x], two[x + SIDE], share));
             for (out, (x, share)) in out.iter_mut().zip(xs) {

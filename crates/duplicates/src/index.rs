@@ -82,7 +82,8 @@ fn leaves(tree: u64, keys: &[Key]) -> Vec<Vec<u32>> {
 
 fn spectrum(image: &Signature, basis: &[[f32; FREQUENCIES]; SIDE]) -> Spectrum {
     let mut spectrum = Spectrum::default();
-    for (row, vertical) in image.thumbnail().chunks_exact(SIDE).zip(basis) {
+    let (rows, _) = image.thumbnail().as_chunks::<SIDE>();
+    for (row, vertical) in rows.iter().zip(basis) {
         let mut sums = [0.0; FREQUENCIES];
         for (value, horizontal) in row.iter().zip(basis) {
             sums = from_fn(|u| sums[u] + f32::from(*value) * horizontal[u]);

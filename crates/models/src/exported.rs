@@ -6,6 +6,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use clap::ValueEnum;
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 use crate::families::{convnext, vit};
@@ -48,7 +49,7 @@ impl Model {
             return Ok(*model);
         }
         let graph = &*Box::leak(Box::new(Graph::parse(json)?));
-        let checksum = format!("{:x}", Sha256::digest(json));
+        let checksum = HEXLOWER.encode(&Sha256::digest(json));
         let flops_at_224 =
             graph.flops as f64 * (224.0 / (graph.image_size.area() as f64).sqrt()).powi(2);
         let model = Self(Box::leak(Box::new(Spec {

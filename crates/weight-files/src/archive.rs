@@ -28,13 +28,11 @@ impl<R: Read + Seek> Archive<R> {
     /// Opens a `file` of so many `bytes`.
     pub fn open(file: R, bytes: u64) -> Result<Self, Unusable> {
         let zip = ZipArchive::new(file).map_err(|error| Unusable::Zip(error.to_string()))?;
-        let is_pickle = |name: &&str| *name == "data.pkl" || name.ends_with("/data.pkl");
-        let program = zip.file_names().find(is_pickle);
-        let prefix = program
-            .ok_or(Unusable::NotTorch)?
-            .trim_end_matches("data.pkl");
+        let program = (zip.file_names().flatten())
+            .find(|name| name == "data.pkl" || name.ends_with("/data.pkl"))
+            .ok_or(Unusable::NotTorch)?;
         let mut archive = Self {
-            prefix: prefix.to_owned(),
+            prefix: program.trim_end_matches("data.pkl").to_owned(),
             zip,
             budget: bytes,
         };

@@ -126,7 +126,7 @@ fn cells(rgb: &[u8], size: ImageSize) -> [Cell; PIXELS] {
     let [down, across] =
         [height, width].map(|side| Vec::from_iter((0..SIDE).map(|cell| span(cell, side))));
     let (mut columns, mut partial) = (vec![0_u32; 3 * width], vec![0_u16; 3 * width]);
-    for (cells, rows) in cells.chunks_exact_mut(SIDE).zip(&down) {
+    for (cells, rows) in cells.as_chunks_mut::<SIDE>().0.iter_mut().zip(&down) {
         columns.fill(0);
         for rows in rows.chunks(ROWS_IN_16_BITS) {
             for (row, weight) in rows {

@@ -56,7 +56,7 @@ def pulled(engine: Engine, image: str) -> bool:
 
 def debian(engine: Engine, images: dict[str, str], state: Path) -> None:
     """Debian as debootstrap installs it, with this machine's certificates and proxies."""
-    suite = images["RUST"].rsplit("-", 1)[1]  # As in `rust:1.95.0-slim-bookworm`.
+    suite = images["RUST"].rsplit("-", 1)[1]  # As in `rust:1.100.1-slim-bookworm`.
     folder = state / f"debian-{suite}"
     if not (folder / "etc/debian_version").is_file():
         # Without a trace of one that was interrupted.

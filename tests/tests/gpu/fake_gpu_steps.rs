@@ -183,8 +183,8 @@ fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], repl
     assert_eq!(said.matches(&warning).count(), 1, "{said}");
     assert!(!trace.contains("record nccl"), "a collective is captured");
     let between: Vec<&str> = trace.split(": launch graph\n").skip(1).collect();
-    let count = |step: &[&str]| 2 + step.concat().matches(": launch ").count();
-    let launches: Vec<usize> = between.chunks_exact(2).map(count).collect();
+    let count = |step: &[&str; 2]| 2 + step.concat().matches(": launch ").count();
+    let launches: Vec<usize> = between.as_chunks().0.iter().map(count).collect();
     println!("{model} on {gpus} GPUs: {launches:?}");
     let few = launches.iter().filter(|launches| **launches <= 30);
     assert!(few.count() >= replayed, "{model}: {launches:?}");

@@ -169,7 +169,7 @@ mod tests {
         let copies = Vec::from_iter((0..15_000).map(|sample| (sample, sample + 15_000)));
         let sample = draw_balanced(&split, label, &copies, 1);
         assert_eq!(sample.len(), MAX_BALANCED);
-        for turn in sample.chunks_exact(500) {
+        for turn in sample.as_chunks::<500>().0 {
             assert_eq!(
                 BTreeSet::from_iter(turn.iter().copied().map(label)).len(),
                 500

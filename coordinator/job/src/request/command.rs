@@ -8,6 +8,8 @@ use coordinator_config::{
     Asked, DataSource, Declaration, RunConfig, Sources, Texts, TrainArgs, Weights,
 };
 use coordinator_core::warning::WarningKind;
+use data_encoding::HEXLOWER;
+use digest_io::IoWrapper;
 use rundir::StoredRun;
 use settings::model::AskedModel;
 use sha2::{Digest, Sha256};
@@ -230,14 +232,14 @@ impl Command {
 /// because each export draws new ones.
 fn sha256(weights: &Path) -> Option<String> {
     let (file, state_dict) = weight_files::named(weights.to_str()?);
-    let mut hasher = Sha256::new();
+    let mut hasher = IoWrapper(Sha256::new());
     let is_partly_random = || !weight_files::listed(file, "untrained_groups").is_empty();
     if !file.is_file() || weight_files::is_untrained(file) || is_partly_random() {
         return None;
     }
     std::io::copy(&mut File::open(file).ok()?, &mut hasher).ok()?;
     let state_dict = state_dict.map(|key| format!("#{key}")).unwrap_or_default();
-    Some(format!("{:x}{state_dict}", hasher.finalize()))
+    Some(HEXLOWER.encode(&hasher.0.finalize()) + &state_dict)
 }
 
 fn initial_weights(config: &RunConfig) -> Option<PathBuf> {

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use coordinator_config::{Asked, DEFAULT_WEIGHTS, LogFormat, Sources, Weights};
+use data_encoding::HEXLOWER;
 use input::text::printable;
 use models::Model;
 use rundir::{BEST_WEIGHTS, HUB_CONFIG};
@@ -144,7 +145,7 @@ fn export(
         .and_then(|name| Path::new(name).canonicalize().ok());
     let version = env!("CARGO_PKG_VERSION");
     let inputs = format!("{version} {EXPORTER_REVISION} {model} {options:?} {local:?}");
-    let key = format!("{:x}", Sha256::digest(inputs));
+    let key = HEXLOWER.encode(&Sha256::digest(inputs));
     let name = model.replace(is_separator, "-");
     let file = cache.join(format!("{name:.100}-{key:.8}.safetensors"));
     // A local folder may have changed since its last export.

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
-use ring::digest::Digest;
+use aws_lc_rs::digest::Digest;
 
 use crate::blob::Blob;
 use crate::checkpoint_files::sound::finite_check;

@@ -282,7 +282,11 @@ fn self_signed(name: &str, is_ca: IsCa) -> (Server, tempfile::NamedTempFile) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, certificate.pem()).unwrap();
     let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = rustls::ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let config = config.with_single_cert(vec![certificate.der().clone()], key);
     let server = Server::with_tls(Some(Arc::new(config.unwrap())), |_, _| reply(200, "", ""));
     (server, file)

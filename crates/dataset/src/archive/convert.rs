@@ -9,6 +9,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 use super::parquet::Parquet;
@@ -146,7 +147,7 @@ fn images_in(converted: &Path) -> Result<Listing> {
 /// Returns a name that changes with the path, the size and the modification time of a file, or the ETag of an object.
 fn key(path: &Path) -> io::Result<String> {
     if let Some(object) = storage::object(path)? {
-        return Ok(format!("{:.32x}", Sha256::digest(object.identity())));
+        return Ok(HEXLOWER.encode(&Sha256::digest(object.identity())[..16]));
     }
     let metadata = fs::metadata(path)?;
     let mut hash = Sha256::new();
@@ -154,7 +155,7 @@ fn key(path: &Path) -> io::Result<String> {
     hash.update(metadata.len().to_le_bytes());
     hash.update(metadata.mtime().to_le_bytes());
     hash.update(metadata.mtime_nsec().to_le_bytes());
-    Ok(format!("{:.32x}", hash.finalize()))
+    Ok(HEXLOWER.encode(&hash.finalize()[..16]))
 }
 
 fn append(tar: &mut tar::Builder<impl Write>, name: &str, bytes: &[u8]) -> io::Result<()> {

@@ -50,6 +50,7 @@ use std::path::{Path, PathBuf};
 
 use self::notes::{Note, Notes};
 pub use crate::extension::Companions;
+use data_encoding::HEXLOWER;
 pub use error::ManifestError;
 use error::Result;
 pub use form::exists;
@@ -306,7 +307,7 @@ impl Manifest {
                 hash.update(group.to_le_bytes());
             }
         }
-        format!("{:x}", hash.finalize())
+        HEXLOWER.encode(&hash.finalize())
     }
 
     /// Returns the manifest as an older version would have listed the same data, if that matches

@@ -13,6 +13,7 @@ use std::io;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 
+use data_encoding::HEXLOWER;
 use dataset::manifest::CATEGORIES;
 use sha2::{Digest, Sha256};
 
@@ -94,7 +95,8 @@ fn draw_class(dir: &Path, shape: Shape, images: usize) -> Result<String, DataErr
             path: path.clone(),
             reason: error.to_string(),
         })?;
-        lines += &format!("{:x} {} {name}\n", Sha256::digest(&jpeg), jpeg.len());
+        let checksum = HEXLOWER.encode(&Sha256::digest(&jpeg));
+        lines += &format!("{checksum} {} {name}\n", jpeg.len());
         fs::write(&path, jpeg).map_err(DataError::io("write", &path))?;
     }
     Ok(lines)
@@ -180,7 +182,7 @@ mod tests {
             }
         }
         assert_eq!(
-            format!("{VERSION}{:x}", hash.finalize()),
+            format!("{VERSION}{}", HEXLOWER.encode(&hash.finalize())),
             "drawn shapes 1\nb18f163a89328aa2be989497a8e8958b3b321375bca3110d2c826b1f5112533d"
         );
     }

@@ -1,6 +1,6 @@
 //! Errors in reading and writing weight files. Their messages suggest a fix where there is one.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use tch::{Kind, TchError};
 use weight_files::Unusable;
@@ -9,7 +9,7 @@ use weight_files::Unusable;
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {cause}", path.display())]
 pub struct WeightsError {
-    pub path: PathBuf,
+    pub path: Box<Path>,
     pub cause: Cause,
 }
 
@@ -32,7 +32,7 @@ pub enum Cause {
 
 impl Cause {
     pub(super) fn in_file(self, path: &Path) -> WeightsError {
-        let path = path.to_owned();
+        let path = path.into();
         WeightsError { path, cause: self }
     }
 }

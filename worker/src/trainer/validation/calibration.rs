@@ -92,7 +92,7 @@ mod tests {
         assert_eq!((sums.len(), sums[0]), (SUMS, 2.0));
         for (temperature, at_temperature) in TEMPERATURES
             .iter()
-            .zip(sums[1..].chunks_exact(OF_TEMPERATURE))
+            .zip(sums[1..].as_chunks::<OF_TEMPERATURE>().0)
         {
             let probability = 1.0 / (1.0 + (-3.0 / temperature).exp());
             let loss = -(probability.ln() + (1.0 - probability).ln());

@@ -136,10 +136,7 @@ impl Dataset {
         };
         let find = |paths: &[String]| paths.iter().map(find_one).collect::<Result<Vec<u32>, _>>();
         let pairs = find(split.duplicates.as_flattened())?;
-        self.duplicate_pairs = pairs
-            .chunks_exact(2)
-            .map(|pair| (pair[0], pair[1]))
-            .collect();
+        self.duplicate_pairs = Vec::from_iter(pairs.as_chunks().0.iter().map(|&[a, b]| (a, b)));
         self.flipped_classes.clone_from(&split.flipped_classes);
         self.split_state = split.state;
         self.split = Some(Split {

@@ -197,7 +197,7 @@ fn a_sweep_goes_round_the_training_set_until_it_has_its_steps() {
     };
     assert_eq!(plan.global_counts, [2; SWEEP_STEPS]);
     assert!(plan.lr_factors[1] > 1.0 && plan.lr_factors[1] < 1.2);
-    let mut rounds: Vec<Vec<u32>> = plan.samples.chunks_exact(6).map(<[u32]>::to_vec).collect();
+    let mut rounds = plan.samples.as_chunks::<6>().0.to_vec();
     assert_ne!(rounds[0], rounds[1]);
     rounds.iter_mut().for_each(|round| round.sort_unstable());
     assert!(rounds.iter().all(|round| *round == rounds[0]), "{rounds:?}");

@@ -15,7 +15,7 @@ use crate::manifest::error::counted;
 const TOP: usize = 10;
 /// The CSV delimiters that are detected. Excel writes semicolons in locales with a decimal comma, and tabs in text
 /// exports.
-pub const DELIMITERS: [u8; 3] = [b',', b';', b'\t'];
+pub const DELIMITERS: [u8; 3] = *b",;\t";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Separator {

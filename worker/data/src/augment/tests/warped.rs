@@ -47,7 +47,7 @@ fn differences(one: &Tensor, other: &Tensor) -> [f64; 2] {
 #[test]
 fn the_host_and_the_device_are_within_a_few_levels_of_torchvision() {
     let (picture, cases) = RECORDED.split_at((3 * SOURCE * SOURCE) as usize);
-    let cases = cases.chunks_exact(48 + (3 * OUTPUT * OUTPUT) as usize);
+    let (cases, _) = cases.as_chunks::<{ 48 + (3 * OUTPUT * OUTPUT) as usize }>();
     assert_eq!(cases.len(), 4);
     let (from, to) = (ImageSize::square(SOURCE), ImageSize::square(OUTPUT));
     for case in cases {

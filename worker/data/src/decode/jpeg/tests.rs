@@ -2,6 +2,7 @@
 //! markers, and progressive and arithmetic coding. `tests/fixtures/record_jpegs.py` generated them and
 //! recorded Pillow's output. Set `JPEGS` to test another file from that script.
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 use super::*;
@@ -52,7 +53,7 @@ fn drafts_have_the_very_pixels_of_pillow() {
         .into_iter()
         .flat_map(|(jpeg, _)| pixels(jpeg, 6).unwrap());
     assert_eq!(
-        format!("{:x}", Sha256::digest(Vec::from_iter(drafts))),
+        HEXLOWER.encode(&Sha256::digest(Vec::from_iter(drafts))),
         "1e588466cf040c333ac40ab63a6749293ea154d0ec075165cd8995227082f55c"
     );
 }

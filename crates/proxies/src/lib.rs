@@ -29,13 +29,27 @@ pub struct ProxyVariable {
 impl ProxyVariable {
     /// Returns the proxy, or the message for a value that is not the URL of one.
     pub fn parse(&self) -> Result<Proxy, String> {
-        Proxy::new(self.value.trim()).map_err(|_| {
+        Proxy::new(self.value.trim()).and_then(tunnelling).map_err(|_| {
             format!(
                 "{} is not the URL of a proxy; write it as http://HOST:PORT or socks5h://HOST:PORT",
                 self.name
             )
         })
     }
+}
+
+/// Sends plain HTTP through a tunnel too. Otherwise a refusal by the proxy would look like one by the server.
+fn tunnelling(proxy: Proxy) -> Result<Proxy, ureq::Error> {
+    let mut builder = Proxy::builder(proxy.protocol())
+        .host(proxy.host())
+        .port(proxy.port());
+    if let Some(name) = proxy.username() {
+        builder = builder.username(name);
+    }
+    if let Some(password) = proxy.password() {
+        builder = builder.password(password);
+    }
+    builder.force_tunnel(true).build()
 }
 
 #[derive(Default)]
@@ -163,6 +177,31 @@ mod tests {
             let set = [("https_proxy", "http://a"), ("NO_PROXY", list)];
             let proxy = chosen(&set, &format!("https://{host}/file"));
             assert_eq!(proxy.is_none(), direct, "{host} with {list}");
+        }
+    }
+
+    #[test]
+    fn a_tunnel_keeps_each_part_of_the_proxy() {
+        for value in [
+            "hub",
+            "https://a%40b:c%2F@hub:1",
+            "socks5h://[::1]",
+            "socks5://a@hub",
+        ] {
+            let variable = ProxyVariable {
+                name: "http_proxy",
+                value: value.to_owned(),
+            };
+            let [given, used] = [Proxy::new(value).unwrap(), variable.parse().unwrap()];
+            assert!(used.force_tunnel());
+            assert_eq!(
+                (used.protocol(), used.host(), used.port()),
+                (given.protocol(), given.host(), given.port())
+            );
+            assert_eq!(
+                (used.username(), used.password()),
+                (given.username(), given.password())
+            );
         }
     }
 }

@@ -35,17 +35,26 @@ def metadata(architecture: str) -> dict[str, Any]:
     return json.loads(subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout)
 
 
+def compiled(package: str, architecture: str) -> set[tuple[str, str]]:
+    """The names and versions of the crates in a program. The metadata also has optional ones that no feature enables."""
+    target = f"--target={architecture}-unknown-linux-gnu"
+    command = ["cargo", "tree", "--locked", f"--package={package}", target, "--edges=normal,no-proc-macro", "--prefix=none"]
+    tree = subprocess.run(command, cwd=ROOT, capture_output=True, check=True, text=True).stdout
+    return set(re.findall(r"^(\S+) v(\S+)", tree, re.MULTILINE))
+
+
 def of_program(package: str, architecture: str) -> dict[Crate, set[Crate]]:
     """Each crate whose code is in a program, with those of them that it depends on. Code of build
     scripts and procedural macros runs in the compiler only."""
     workspace = metadata(architecture)
     known = {one["id"]: one for one in workspace["packages"]}
     nodes = {one["id"]: one for one in workspace["resolve"]["nodes"]}
+    in_program = compiled(package, architecture)
 
     def compiled_in(dependency: dict[str, Any]) -> bool:
         kinds = {kind["kind"] for kind in dependency["dep_kinds"]}
-        targets = known[dependency["pkg"]]["targets"]
-        return None in kinds and not any("proc-macro" in target["kind"] for target in targets)
+        about = known[dependency["pkg"]]
+        return None in kinds and (about["name"], about["version"]) in in_program
 
     (root,) = (each for each in workspace["workspace_members"] if known[each]["name"] == package)
     found: dict[str, list[str]] = {}

@@ -169,7 +169,7 @@ $(STAMP):
 	command -v "$$1" >/dev/null 2>&1 || \
 	    fail "a C++ compiler ($$1); on Debian or Ubuntu: apt install g++"; \
 	"$$@" -std=c++20 -fsyntax-only -x c++ /dev/null 2>/dev/null || \
-	    fail "C++20 in $$1; install a newer g++, and name it in CXX"; \
+	    fail "C++20 in $$1; install a newer g++, name it in CXX, and its gcc in CC"; \
 	for python in python3 python3.14 python3.13 python3.12 python3.11 python3.10 none; do \
 	    test "$$python" != none || \
 	        fail "Python 3.10 to 3.14 with venv; on Debian or Ubuntu: apt install python3 python3-venv"; \

@@ -18,8 +18,10 @@ format-check:
 clippy: setup
 	cargo clippy $(TESTED) $(UNLINKED) --all-targets -- -D warnings
 
+# The tests build the whole workspace, for which Cargo can find versions even if it finds none for `make train`.
 .PHONY: dependency-check
 dependency-check:
+	cargo tree --locked --depth 0 -p coordinator -p worker
 	@PATH="$(abspath $(TARGET)/tools/bin):$$PATH"; \
 	if ! command -v cargo-deny >/dev/null 2>&1; then \
 	    echo "SKIPPED: licences, sources and advisories of dependencies: cargo-deny is not installed" \
@@ -226,7 +228,7 @@ observability: setup ## Test alerts and dashboards with a real Prometheus and re
 # GRAFANA_TOKEN or GRAFANA_USER=NAME:PASSWORD is for a Grafana that admits nobody else; RUN= selects a run.
 # Without GRAFANA=, the queries go to a Prometheus that scrapes a coordinator with 64 simulated workers.
 .PHONY: grafana-test
-grafana-test: ## Ask a Grafana for the data of each panel, with screenshots (GRAFANA=URL RUN=)
+grafana-test: $(if $(GRAFANA),node) ## Ask a Grafana for the data of each panel, with screenshots (GRAFANA=URL RUN=)
 ifdef GRAFANA
 	$(NPM) $(TARGET)/grafana-test $(firstword $(PAGE_TEST))
 	PAGE_TEST_MODULES="$(abspath $(TARGET)/grafana-test)" $(TOOLS) python3 tests/observability/grafana.py \

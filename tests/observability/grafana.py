@@ -87,7 +87,7 @@ def main():
     except (Failed, OSError, ValueError) as error:
         sys.exit(f"{error}\nIs {url} the address of a Grafana, and does it admit you? --token or --user is for one that asks")
     if given.screenshots:
-        need({"node": "nodejs", os.environ.get("CHROMIUM", "chromium"): "chromium"})
+        need({os.environ.get("CHROMIUM", "chromium"): "chromium"})
         wrong += screenshots(url, headers, run, began, ended, given.screenshots.resolve())
         print(f"screenshots: {given.screenshots}")
     if wrong:

@@ -158,9 +158,10 @@ def test_next_month_keeps_the_settings_and_the_split(strict: ft.Run, data: Path)
 
 
 def test_next_month_keeps_the_gate(data: Path) -> None:
-    ft.train(data, **SETTINGS | {"epochs": 1, "required_score": 0.01, "run_dir": "first"})
-    run = ft.train(data, pretrained="first", workers=1, device="cpu", threads_per_worker=1)
-    assert run.settings["required_score"] == 0.01
+    with pytest.raises(ft.ScoreError):
+        ft.train(data, **SETTINGS | {"epochs": 1, "required_score": 0.99, "run_dir": "first"})
+    with pytest.raises(ft.ScoreError):
+        ft.train(data, pretrained="first", workers=1, device="cpu", threads_per_worker=1)
 
 
 def test_a_sweep_does_not_validate_on_the_images_of_a_refitted_head(strict: ft.Run, data: Path) -> None:

@@ -21,6 +21,8 @@ TABLE = re.compile(r"^(<!-- table: (?P<name>\w+) -->\n\n)(?:\|.*\n)*", re.MULTIL
 
 # The revision whose accuracy the page shows.
 REVISION = "994b1a21"
+# The validation loss of each epoch in the notebook from which the project grew.
+NOTEBOOK_LOSSES = [0.361, 0.306, 0.264, 0.222, 0.208, 0.252, 0.358, 0.300]
 SPEED_RESULTS = {
     "Zen 3, fp32": "amd-epyc-2-cores-fp32",
     "Xeon, fp32": "intel-xeon-processor-2-00ghz-2-cores-fp32",
@@ -42,13 +44,9 @@ PIPELINES = {
 }
 # The title of each row, the measurement and its figure, and the peer's measurement and title.
 HOST_ROWS = [
-    (f"an epoch {PIPELINES['plain']}", "plain", "epoch", "baseline plain", "e2ac17a3"),
-    (f"an epoch {PIPELINES['host']}", "host", "epoch", "baseline host", "e2ac17a3"),
-    (f"an epoch {PIPELINES['device']}", "device", "epoch", "DataLoader", "DataLoader"),
-    (f"an epoch {PIPELINES['uploaded']}", "uploaded", "epoch", "DataLoader", "DataLoader"),
-    ("everything but the epochs", "plain", "rest", "baseline plain", "e2ac17a3"),
-    ("a checkpoint of 335 MB", "checkpoint", "seconds", "baseline checkpoint", "e2ac17a3"),
-    ("the same checkpoint", "checkpoint", "seconds", "torch.save", "`torch.save`"),
+    *((f"an epoch {PIPELINES[name]}", name, "epoch", "DataLoader", "DataLoader") for name in ("host", "uploaded", "device")),
+    ("the same epoch", "device", "epoch", "plain", "finetune without augmentation"),
+    ("a checkpoint of 335 MB", "checkpoint", "seconds", "torch.save", "`torch.save`"),
 ]
 DATA_SETS = {
     "aerial": "aerial scenes",
@@ -135,6 +133,14 @@ def default_recipe() -> str:
     return markdown(["Test accuracy in %", "`transfer`", "`default`", "Lead", "Ratio of CPU time"], rows)
 
 
+def notebook() -> str:
+    result = json.loads((BENCHMARKS / "accuracy/notebook.json").read_text())
+    curves = [NOTEBOOK_LOSSES, result["validation_loss"]]
+    columns = [[f"{min(curve):.3f}", str(curve.index(min(curve)) + 1), str(len(curve))] for curve in curves]
+    titles = ["best validation loss", "in epoch", "stopped after epoch"]
+    return markdown(["Caltech101", "The notebook", "`--recipe notebook`"], zip(titles, *columns, strict=True))
+
+
 def multilayer_scale() -> str:
     def cell(run: dict[str, float]) -> str:
         return f"{run['accuracy']:.1f} %, {run['seconds']} s, {run['mb']:,} MB"
@@ -165,7 +171,7 @@ def label_errors() -> str:
         ["test accuracy before the corrections", f"{100 * result['before']:.1f} %"],
         ["and after them", f"{100 * result['after']:.1f} %"],
     ]
-    return markdown([f"Revision {result['revision']} on an {result['processor']}", "Result"], rows)
+    return markdown(["Eight classes of Caltech101", "Result"], rows)
 
 
 def speed_result(machine: str) -> Any:
@@ -303,7 +309,7 @@ TABLES: dict[str, Callable[[], str]] = {
     table.__name__: table
     for table in (
         *(recovery, scaling, host, host_steps, large_job, accuracy),
-        default_recipe,
+        *(default_recipe, notebook),
         *(multilayer_scale, label_errors, training, steps, inference, interfaces, students),
     )
 }

@@ -12,6 +12,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import mission
 import notebook
 import pages
 import pictures
@@ -128,7 +129,7 @@ def main() -> None:
         check(session, page)
         session.run("demo", "coordinator train demo --workers 2")
         shrink(session, page)
-    pages.fill(lambda name: excerpt(session, name))
+    pages.fill(lambda name: excerpt(session, name), lambda name: name != mission.OUTPUT)
     notebook.execute(ROOT / "docs/getting-started/quickstart.ipynb", session)
 
 

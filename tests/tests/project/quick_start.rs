@@ -5,14 +5,17 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use integration_tests::tasks::coloured;
-use integration_tests::{assert_lacks, coordinator, events, printed, read, sorted, words};
+use integration_tests::{
+    assert_contains, assert_lacks, coordinator, events, printed, read, sorted, words,
+};
 use serde_json::{Value, json};
 
 use crate::results::review::content;
 use crate::training::backbones::write_weights;
 
-/// These commands build the programs and put them on the path, which has happened before a test runs.
-const SET_UP: [&str; 3] = [
+/// These commands build the programs and put them on the path, which has happened before a test runs, or download images.
+const SET_UP: [&str; 4] = [
+    "coordinator fetch caltech101",
     "make train",
     "make test",
     r#"export PATH="$PWD/target/release:$PATH""#,
@@ -96,6 +99,7 @@ fn run_the_commands(models: &[&str], variables: &[(&str, &str)]) {
     for model in models {
         write_weights(here, model);
     }
+    symlink(here.join("photos"), here.join("data/caltech101")).unwrap();
     for line in commands().into_iter().filter(|line| !SET_UP.contains(line)) {
         let line = line.replace("decisions-*.csv", DECISIONS);
         let Some(arguments) = line.strip_prefix("coordinator ") else {
@@ -121,10 +125,11 @@ fn run_the_commands(models: &[&str], variables: &[(&str, &str)]) {
             }
         }
     }
-    // The second run is named by its time, and digits sort before letters.
-    let [corrected, first] = &sorted(&here.join("runs"))[..] else {
-        panic!("the README starts two runs");
+    // The last run is named by its time, and digits sort before letters.
+    let [corrected, caltech, first] = &sorted(&here.join("runs"))[..] else {
+        panic!("the README starts three runs");
     };
+    assert_contains(&read(caltech.join("metrics.jsonl")), &[r#""world_size":2"#]);
     assert!(!events(first, "recipe_chosen").is_empty());
     assert!(corrected.join("model.onnx").is_file());
     let comparison: Value = serde_json::from_str(&read(corrected.join("comparison.json"))).unwrap();

@@ -170,9 +170,16 @@ fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], repl
         "--stall-timeout=170",
         "--grace=170",
     ];
+    let features = match model {
+        "convnext_tiny" => 768,
+        "efficientnet_b0" => 1280,
+        "vit_small_patch14_dinov2" => 384,
+        _ => 128,
+    };
     let mut run = Run::start_with(&[further, &ours].concat(), |command| {
         gpu.prepare(command, "0,1,2,3,4,5,6,7");
         command.env("FAKEGPU_TRACE", "1");
+        command.env("FAKEGPU_IDENTITY_ROWS", (features + 1).to_string());
     });
     run.until("a group", |run| !run.events("formed").is_empty());
     let rank_0 = run.workers()[0];

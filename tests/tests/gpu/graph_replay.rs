@@ -285,8 +285,10 @@ mod slow {
         for recipe in ["auto --freeze=none", "transfer", "quick", "strong"] {
             compare_recipe(recipe, &[1]);
         }
-        compare_recipe("default", &[1, 2]);
-        compare_recipe("transfer", &[2]);
+        compare_recipe("default", &[1]);
+        // With a batch of less than two groups, these would fall back to SyncBatchNorm.
+        compare_recipe("default --batch-norm=ghost", &[2]);
+        compare_recipe("transfer --batch-norm=ghost", &[2]);
         compare_recipe("finetune --epochs=3", &[1, 2]);
         compare_recipe("notebook", &[1, 2]);
     }

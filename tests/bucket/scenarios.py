@@ -5,6 +5,7 @@ import json
 import os
 import random
 import re
+import secrets
 import shutil
 import signal
 import socket
@@ -535,7 +536,8 @@ class Data(Scenario):
         # After training, the run reads the files of its 5 validation images for inputs.jpg. The disk cache has 2.
         training = Counter(requests[1][: -(5 - 2)])
         # The input profile reads each file once more, and only the disk cache can serve that.
-        self.assertEqual(Counter(training.values()), {1: 5, 2: 13, 3: 24 - 13 - 5})
+        # The search for duplicates, which follows the first epoch, also reads the files that neither cache has.
+        self.assertEqual(Counter(training.values()), {1: 5, 2: 13, 4: 24 - 13 - 5})
 
     def check_weights(self, machine: Machine, *job: str) -> None:
         local = undisturbed((*job, f"--data={self.images}"))
@@ -573,10 +575,14 @@ class Data(Scenario):
     def test_workers_read_the_bucket_or_the_coordinator(self) -> None:
         coordinator, reader, served = self.machine(), self.machine(), self.machine()
         job = (*self.JOB, "--workers=2")
-        coordinator.start(*job, f"--data={self.data}", "--no-spawn", "--listen=127.0.0.1:0", "--run-dir=run")
+        token = self.folder / f"{self.name}.token"
+        token.touch(0o600)
+        token.write_text(secrets.token_urlsafe())
+        shared = f"--token-file={token}"
+        coordinator.start(*job, f"--data={self.data}", "--no-spawn", "--listen=127.0.0.1:0", "--run-dir=run", shared)
         address = coordinator.printed(r"worker --coordinator ([^\s`]+)")[1]
-        reader.start(f"--coordinator={address}", program="worker")
-        served.start(f"--coordinator={address}", "--data=coordinator", program="worker", variables=WRONG_SECRET)
+        reader.start(f"--coordinator={address}", shared, program="worker")
+        served.start(f"--coordinator={address}", shared, "--data=coordinator", program="worker", variables=WRONG_SECRET)
         for machine in (coordinator, reader, served):
             machine.ends()
         self.assertEqual((len(self.image_requests(reader)), served.proxy.answered), (24, []))

@@ -3,7 +3,11 @@
 import json
 
 from reviews import upload_photos_and_inbox
-from scenarios import BEST, DEMO, SMALL, STORE, Data, Scenario, store
+from scenarios import BEST, SMALL, STORE, Data, Scenario, store
+
+# Enough images to learn from. Between models that only guess, rounding would decide.
+LEARNING = (*SMALL, "--data=demo", "--limit-per-class=100", "--global-batch=16", "--patience=99", "--model=tiny",
+            "--pretrained=none", "--test-fraction=0.2", "--validation-fraction=0.3")
 
 
 class Students(Scenario):
@@ -19,7 +23,7 @@ class Students(Scenario):
 
     def test_a_better_teacher_that_fits_is_delivered_and_outlives_its_run(self) -> None:
         teacher = self.machine()
-        teacher.run(*DEMO, "--model=tiny", "--pretrained=none", "--epochs=6", "--test-fraction=0.2", "--run-dir=run")
+        teacher.run(*LEARNING, "--epochs=6", "--run-dir=run")
         flags = (*SMALL, "--model=tiny", "--pretrained=none", "--epochs=1", "--max-model-size=3",
                  "--layer-lr=uniform=1e-9")
         settings = dict(flag.removeprefix("--").split("=", 1) for flag in flags)
@@ -38,10 +42,8 @@ class Students(Scenario):
         self.assertEqual((reader.disk / "model.onnx").read_bytes(), objects["model.onnx"])
 
     def test_the_test_figures_follow_an_ensemble(self) -> None:
-        flags = ("--model=tiny", "--pretrained=none", "--epochs=2", "--test-fraction=0.2", "--validation-fraction=0.4")
         machine = self.machine()
-        # Whether an ensemble of such weak models lowers the loss depends on the rounding.
-        machine.run("sweep", *DEMO, *flags, "--precision=fp32", "--vary=seed=1,2,3", f"--run-dir={self.url}")
+        machine.run("sweep", *LEARNING, "--epochs=4", "--vary=seed=1,2,3", f"--run-dir={self.url}")
         own = store().request("GET", f"{self.key}/test.json")
         self.assertIn("ensemble: test accuracy", machine.run("ensemble", self.url))
         self.assertIn("ensemble of ", self.machine().run("compare", self.url))

@@ -3,7 +3,7 @@
 import json
 
 from reviews import upload_photos_and_inbox
-from scenarios import BEST, SMALL, STORE, Data, Scenario, store
+from scenarios import BEST, DEMO, SMALL, STORE, Data, Scenario, store
 
 # Enough images to learn from. Between models that only guess, rounding would decide.
 LEARNING = (*SMALL, "--data=demo", "--limit-per-class=100", "--global-batch=16", "--patience=99", "--model=tiny",

@@ -286,7 +286,7 @@ mod slow {
             compare_recipe(recipe, &[1]);
         }
         compare_recipe("default", &[1]);
-        // With a batch of less than two groups, these would fall back to SyncBatchNorm.
+        // A batch of 6 is too small for ghost BatchNorm on two ranks, so these would default to SyncBatchNorm.
         compare_recipe("default --batch-norm=ghost", &[2]);
         compare_recipe("transfer --batch-norm=ghost", &[2]);
         compare_recipe("finetune --epochs=3", &[1, 2]);

@@ -139,17 +139,15 @@ examples: setup $(if $(PYTHON),,$(PYTHON_STAMP) $(UV)) ## Generate the transcrip
 	$(if $(PYTHON),,$(call install,$(PYTHON_TEST)/venv,-r docs/examples/requirements.txt))
 	$(TARGET)/release/coordinator fetch caltech101 --data-dir data
 	$(TARGET)/release/coordinator fetch weights --model auto --data-dir data
-	$(WITH_PACKAGE) docs/examples --programs $(TARGET)/release --state $(TARGET)/examples $(ARGS)
-	$(MAKE) --no-print-directory bench-tables
+	$(WITH_PACKAGE) docs/examples --programs $(TARGET)/release --state $(TARGET)/examples $(STORE_RESULT) $(ARGS)
 
 .PHONY: bench-notebook
-bench-notebook: setup $(if $(PYTHON),,$(PYTHON_STAMP) $(UV)) ## Run the README's job on all of Caltech101, for its transcript, picture and table (PYTHON=)
+bench-notebook: setup $(if $(PYTHON),,$(PYTHON_STAMP) $(UV)) ## Run the README's job on all of Caltech101, for its transcript and picture (PYTHON=)
 	$(BUILD)
 	$(if $(PYTHON),,$(call install,$(PYTHON_TEST)/venv,-r docs/examples/requirements.txt))
 	$(TARGET)/release/coordinator fetch caltech101 --data-dir data
 	$(TARGET)/release/coordinator fetch weights --model resnet18 --data-dir data
-	$(WITH_PACKAGE) docs/examples/mission.py --programs $(TARGET)/release --state $(TARGET)/mission
-	$(MAKE) --no-print-directory bench-tables
+	$(WITH_PACKAGE) docs/examples/mission.py --programs $(TARGET)/release --state $(TARGET)/mission $(STORE_RESULT)
 
 # A retry can hide a race, and the release profile lets integers wrap around. NEXTEST_RETRIES takes precedence over
 # .config/nextest.toml. Without the wrapper of .ci/run, Cargo would compile the workspace again for the buckets.

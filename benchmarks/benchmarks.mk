@@ -1,15 +1,57 @@
 # The measurements of accuracy and speed. The Makefile includes this file.
 
-##@ Benchmarks of accuracy
+##@ The page of benchmarks
+
+# A benchmark of the page writes its figures to RESULT=FILE.
+STORE_RESULT = $(if $(RESULT),--result $(RESULT))
+# The results are in a folder that is named after the last commit that changed the product.
+PRODUCT := Cargo.lock Cargo.toml coordinator crates proto worker python/finetune_rs
+MEASURED = benchmarks/results/$(shell git log -1 --abbrev=8 --format=%h -- $(PRODUCT))
+HELD_OUT := aerial beetles birds faces fruit magnets numerals scans screws sperm
+
+# The target and the settings that measure each result.
+measure-notebook := bench-notebook
+measure-label-errors := examples
+measure-recovery := chaos ONLY=figures
+measure-scaling := bench-scaling DATA=$(TARGET)/recipes/aerial ARGS="--jobs notebook resnet18 --setups '1 Gbit/s' --peer"
+measure-host := bench-host DATA=data/caltech101/101_ObjectCategories
+measure-job := bench-job DATA=data/caltech101 WEIGHTS=data/weights/resnet18.tv_in1k.safetensors LIMIT=3 PRECISION=fp32 \
+    WORKERS=2 VARIANTS="tuned ours"
+measure-steps := bench-step PRECISION=fp32 THREADS=2 ROUNDS=3
+measure-interfaces := bench-interfaces ROUNDS=2
+FIGURES := recovery scaling host job steps interfaces label-errors notebook
+
+# SOURCES=DIR has the repositories of the sets HELD_OUT, which benchmarks/accuracy/README.md names. What is stored for this
+# revision is not measured again, so an interrupted run continues. Only accuracies are measured side by side.
+.PHONY: bench
+bench: override PYTHON := $(PYTHON_TEST)/venv/bin/python
+bench: setup $(PYTHON_STAMP) $(UV) ## Measure every figure of docs/reference/benchmarks.md, and write its tables (root; SOURCES=)
+	@git diff --quiet HEAD -- $(PRODUCT) || { echo "the results are named after a commit: commit your changes" >&2; exit 1; }
+	$(BUILD)
+	$(call install,$(PYTHON_TEST)/venv,-r docs/examples/requirements.txt)
+	for what in caltech101 'weights --model resnet18' 'weights --model auto'; do \
+	    $(TARGET)/release/coordinator fetch $$what --data-dir data; \
+	done
+	mkdir -p $(MEASURED)
+	seq $$(nproc) | xargs -P0 -I{} $(MAKE) --no-print-directory recipes PYTHON=$(PYTHON) SETS="$(HELD_OUT)" \
+	    ARGS="--workers 1 --threads 1 --results $(MEASURED)/accuracy.jsonl"
+	$(MAKE) --no-print-directory --jobs=1 PYTHON=$(PYTHON) $(FIGURES:%=$(MEASURED)/%.json)
+	rm -rf $(filter-out $(MEASURED),$(wildcard benchmarks/results/*))
+	$(MAKE) --no-print-directory bench-tables
+
+benchmarks/results/%.json:
+	$(MAKE) --no-print-directory $(measure-$(notdir $*)) RESULT=$@
 
 .PHONY: bench-tables
-bench-tables: ## Write the tables of docs/reference/benchmarks.md from the stored results (needs Python 3.11)
+bench-tables: ## Write the tables of that page from the stored results (needs Python 3.11)
 	$(TOOLS) python3 benchmarks/page.py
+
+##@ Benchmarks of accuracy
 
 # SOURCES=DIR has the repositories that benchmarks/accuracy/sets.py names, and WEIGHTS=DIR the files NAME.safetensors.
 # SETS= has names of sets, `development` (the default), `held-out` or `tasks`. RUNS="--recipe auto; --model auto" are flags of
 # the coordinator. PYTHON= has timm and scikit-learn. `ARGS=--help` lists the other options.
-# What is in benchmarks/accuracy/results.jsonl is not measured again.
+# What is in target/recipes/results.jsonl is not measured again.
 .PHONY: recipes
 recipes: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare --recipe auto with a timm probe and a fine-tuning script (SOURCES= WEIGHTS= SETS= RUNS= ARGS=)
 	$(BUILD)
@@ -55,22 +97,15 @@ model-sweep: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Export and train a model 
 CACHE_BYTECODE = $(CACHING_TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) -c 'import torch.distributed.run, torchvision'
 
 # DATA= LIMIT= SIZE= EPOCHS= GLOBAL_BATCH= WEIGHTS= DEVICE=cuda PRECISION=fp32 WORKERS="1 2" VARIANTS= ROUNDS= DRY=1
-# RECORD=1 replaces the committed results; otherwise they go below target/.
-BENCH_ARGS = --programs $(TARGET)/release \
-    --results $(if $(RECORD),benchmarks/speed/results,$(TARGET)/bench/results) \
+BENCH_ARGS = --programs $(TARGET)/release --result $(or $(RESULT),$(TARGET)/bench/job.json) \
     $(if $(DATA),--data "$(DATA)") $(if $(LIMIT),--limit $(LIMIT)) $(if $(SIZE),--size $(SIZE)) \
     $(if $(EPOCHS),--epochs $(EPOCHS)) $(if $(GLOBAL_BATCH),--global-batch $(GLOBAL_BATCH)) \
     $(if $(WEIGHTS),--weights "$(WEIGHTS)") $(if $(DEVICE),--device $(DEVICE)) \
     $(if $(WORKERS),--workers $(WORKERS)) $(if $(VARIANTS),--variants $(VARIANTS)) \
     $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(PRECISION),--precision $(PRECISION))
 
-# One after the other, because they would slow each other.
-.PHONY: bench
-bench: ## Run bench-job, bench-step and bench-interfaces
-	$(MAKE) --no-print-directory --jobs=1 bench-job $(if $(DRY)$(filter cuda,$(DEVICE)),,bench-step bench-interfaces)
-
 .PHONY: bench-job
-bench-job: ## Compare a job with PyTorch, and inference with ONNX Runtime (DATA= WEIGHTS= DEVICE=cuda PRECISION=fp32; RECORD=1 keeps results; DRY=1 prints commands)
+bench-job: ## Compare a job with PyTorch, and inference with ONNX Runtime (DATA= WEIGHTS= DEVICE=cuda PRECISION=fp32; DRY=1 prints commands)
 ifdef DRY
 	$(TOOLS) python3 benchmarks/speed/test.py
 	$(TOOLS) python3 benchmarks/speed/main.py $(BENCH_ARGS) --dry
@@ -84,34 +119,34 @@ endif
 
 # CASES="convnext_tiny:64:16 ..." are MODEL:PIXELS:BATCH. THREADS= ROUNDS= CLOCK=cpu; PYTHON= has timm.
 .PHONY: bench-step
-bench-step: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare a training step of each model with timm (CASES= THREADS= PRECISION= RECORD=1 PYTHON=)
+bench-step: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare a training step of each model with timm (CASES= THREADS= PRECISION= PYTHON=)
 	cargo build $(TESTED) --example step
 	$(CACHING_TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/step.py --programs $(TARGET)/release \
 	    $(if $(CASES),--cases $(CASES)) $(if $(THREADS),--threads $(THREADS)) $(if $(ROUNDS),--rounds $(ROUNDS)) \
 	    $(if $(CLOCK),--clock $(CLOCK)) $(if $(filter-out auto,$(PRECISION)),--precision $(PRECISION)) \
-	    $(if $(RECORD),--result benchmarks/speed/steps.jsonl)
+	    $(STORE_RESULT)
 
 # ONLY= is a part of the names of the cases, such as `predict`.
 .PHONY: bench-interfaces
-bench-interfaces: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare the commands and Python with ONNX Runtime, timm and scikit-learn (ONLY= RECORD=1 PYTHON=)
+bench-interfaces: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare the commands and Python with ONNX Runtime, timm and scikit-learn (ONLY= PYTHON=)
 	$(BUILD)
 	$(TARGET)/release/coordinator fetch weights --model resnet18 --data-dir data
 	$(WITH_PACKAGE) benchmarks/speed/interfaces.py --weights data/weights/resnet18.tv_in1k.safetensors \
-	    $(if $(ONLY),--only "$(ONLY)") $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(RECORD),--result benchmarks/speed/interfaces.jsonl)
+	    $(if $(ONLY),--only "$(ONLY)") $(if $(ROUNDS),--rounds $(ROUNDS)) $(STORE_RESULT)
 
 .PHONY: bench-input
 bench-input: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Compare the input pipeline with torchvision's DataLoader (PHOTOS= PYTHON= ARGS=)
 	cargo build $(TESTED) --example pipeline
 	$(TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/input_pipeline.py --programs $(TARGET)/release $(ARGS) $(PHOTOS)
 
-# BASELINE= has the programs of another revision. RECORD=1 replaces the committed result.
+# BASELINE= has the programs of another revision.
 .PHONY: bench-host
 bench-host: build-tests $(if $(PYTHON),,$(BENCH_STAMP)) ## Measure the host's work on the fake GPU, beside DataLoader and torch.save (DATA= BASELINE= PYTHON= ARGS=)
 	$(TARGET)/release/coordinator fetch weights --model resnet18 --data-dir data
 	$(if $(DATA),,$(TARGET)/release/coordinator fetch caltech101 --data-dir data)
 	$(CACHING_TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/host.py --programs $(TARGET)/release \
 	    --data "$(or $(DATA),data/caltech101)" --weights data/weights/resnet18.tv_in1k.safetensors \
-	    --result $(if $(RECORD),benchmarks/speed,$(TARGET))/host.json $(if $(BASELINE),--baseline "$(BASELINE)") $(ARGS)
+	    $(STORE_RESULT) $(if $(BASELINE),--baseline "$(BASELINE)") $(ARGS)
 
 .PHONY: bench-large-job
 bench-large-job: build-tests ## Run jobs of 100,000 and a million images on eight fake GPUs, and kill a worker (ARGS=)
@@ -128,7 +163,8 @@ bench-scaling: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Time one model on one ma
 	$(BUILD)
 	for model in resnet18 convnext_tiny; do $(TARGET)/release/coordinator fetch weights --model $$model --data-dir data; done
 	$(CACHE_BYTECODE)
-	$(CACHING_TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/scaling.py --programs $(TARGET)/release --data "$(DATA)" $(ARGS)
+	$(CACHING_TOOLS) $(or $(PYTHON),$(BENCH)/bin/python) benchmarks/speed/scaling.py --programs $(TARGET)/release --data "$(DATA)" \
+	    $(STORE_RESULT) $(ARGS)
 
 .PHONY: bench-exported
 bench-exported: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare the training speed of exported models with PyTorch DDP (PYTHON= ARGS=)

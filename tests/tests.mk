@@ -128,7 +128,7 @@ simulate: ## Simulate a million random schedules of a cluster (SIMULATIONS= sets
 .PHONY: chaos
 chaos: setup ## Kill and stop processes at each point of a run (MINUTES=10 at random; FLAGS="--spares=1"; GPU=fake; SEED= repeats)
 	cargo build $(TESTED)
-	MINUTES="$(MINUTES)" SEED="$(SEED)" ONLY="$(ONLY)" FLAGS="$(FLAGS)" GPU="$(GPU)" \
+	MINUTES="$(MINUTES)" SEED="$(SEED)" ONLY="$(ONLY)" FLAGS="$(FLAGS)" GPU="$(GPU)" RESULT="$(RESULT)" \
 	    $(TARGET)/release/chaos
 
 # It stops and cuts off processes, fills disks, and sets clocks: all in namespaces of its own.

@@ -6,9 +6,9 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tools import Failed
+from tools import ROOT, Failed
 
-RESULTS = Path(__file__).with_name("results.jsonl")
+RESULTS = ROOT / "target/recipes/results.jsonl"
 
 
 @dataclass(frozen=True)

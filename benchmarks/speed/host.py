@@ -1,7 +1,7 @@
 """Measures what a GPU would wait for: the host's work in a run on the fake GPU, whose kernels take no time.
 
 The peers are PyTorch's DataLoader and torch.save, and with --baseline the programs of another revision. All take
-turns in each round. `make bench-tables` shows a result that was stored as benchmarks/speed/host.json.
+turns in each round.
 """
 
 import json
@@ -20,7 +20,7 @@ from statistics import median
 from typing import Any
 
 import host_peers
-from tools import ROOT, Failed, run, say, until
+from tools import Failed, say, until
 from tools.coordinator import Run, arguments, family, lines
 from tools.fake_gpu import fake_gpus
 
@@ -150,7 +150,7 @@ def main() -> None:
     parser.add_argument("--weights", type=path, required=True, metavar="FILE", help="those of ResNet18")
     parser.add_argument("--baseline", type=path, metavar="DIR", help="the programs of another revision")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--result", type=path, required=True, metavar="FILE")
+    parser.add_argument("--result", type=path, metavar="FILE", help="receives the figures of each round")
     given = parser.parse_args()
     ours = Bench(given.programs, given.data, given.weights)
     baseline = given.baseline and Bench(given.baseline, given.data, given.weights)
@@ -159,8 +159,8 @@ def main() -> None:
         say(f"round {number + 1} of {given.rounds}")
         rounds.append(one_round(ours, baseline))
     steps = {pipeline: ours.step(pipeline) for pipeline in PIPELINES}
-    revision = run("git", "describe", "--always", "--dirty", cwd=ROOT).strip()
-    given.result.write_text(json.dumps({"revision": revision, "steps": steps, "rounds": rounds}, indent=1) + "\n")
+    if given.result:
+        given.result.write_text(json.dumps({"steps": steps, "rounds": rounds}) + "\n")
     for name in rounds[0]:
         for figure in rounds[0][name]:
             values = sorted(each[name][figure] for each in rounds)

@@ -65,7 +65,7 @@ def main() -> None:
             medians.append(median(ratios))
     print(f"\nThe geometric mean of the ratios is {geometric_mean(medians):.2f}.")
     if options.result:
-        options.result.write_text("".join(json.dumps(result) + "\n" for result in results))
+        options.result.write_text(json.dumps(results) + "\n")
 
 
 def cases(folder: Path, weights: Path) -> Iterator[Case]:

@@ -26,12 +26,6 @@ def describe(python, scripts):
             "date": datetime.date.today().isoformat()}
 
 
-def slug(machine):
-    """A file name for the machine."""
-    words = " ".join(gpu.split(",")[0] for gpu in machine["gpus"]) or f"{machine['cpu']} {machine['cores']} cores"
-    return re.sub(r"[^a-z0-9]+", "-", re.sub(r"\((R|TM)\)", "", words).lower()).strip("-")
-
-
 def sentence(machine):
     parts = [f"{machine['cores']} cores of {machine['cpu']} ({', '.join(machine['flags'])})",
              f"{machine['memory_gib']} GiB", *machine["gpus"], f"torch {machine['torch']}",

@@ -1,6 +1,6 @@
 """`make bench-job`: this project and PyTorch on the same images, samples and steps.
 
-Reads the settings, runs all programs in turn, and prints the results; with --results it
+Reads the settings, runs all programs in turn, and prints the results; with --result it
 writes them. commands.py has the command lines, measure.py the measurement, table.py the summary.
 """
 
@@ -32,7 +32,7 @@ SCRATCH = ",".join(f"{group}=1e-3" for group in ("stem", "layer1", "layer2", "la
 def settings():
     parser = arguments(__doc__)
     parser.add_argument("--python", default=sys.executable, help="the Python that has torch and torchvision")
-    parser.add_argument("--results", type=pathlib.Path, help="folder for the results")
+    parser.add_argument("--result", type=pathlib.Path, help="file for the results")
     parser.add_argument("--data", type=pathlib.Path)
     parser.add_argument("--weights", type=pathlib.Path)
     parser.add_argument("--limit", type=int, help="images of each class")
@@ -107,22 +107,19 @@ def main():
                 f"Every time counts from exec; `import torch, torchvision` takes "
                 f"{described['torch_import_seconds']:.1f} s of PyTorch's.",
         "runs": runs, "inference": inferred}
-    recorded = [json.loads(path.read_text()) for path in SCRIPTS.glob("results/*.json")]
+    recorded = [json.loads(path.read_text()) for path in SCRIPTS.parent.glob("results/*/job.json")]
     slower = regression.find(result, recorded)
-    text = table.markdown(result)
-    print(f"\n{text}")
-    if given.results and not slower:
-        given.results.mkdir(parents=True, exist_ok=True)
-        name = given.results / f"{machine.slug(described)}-{precision}"
-        fields = (f" {json.dumps(key)}: {json.dumps(value)}" for key, value in result.items())
-        name.with_suffix(".json").write_text("{\n" + ",\n".join(fields) + "\n}\n")
-        name.with_suffix(".md").write_text(text)
-        print(f"written: {name}.md, .json")
+    print(f"\n{table.markdown(result)}")
+    failed = slower or any(table.differences(measured) for measured in runs.values())
+    if given.result and not failed:
+        given.result.parent.mkdir(parents=True, exist_ok=True)
+        given.result.write_text(json.dumps(result) + "\n")
+        print(f"written: {given.result}")
     for name in regression.ratios(result).keys() - {name for each in recorded for name in regression.ratios(each)}:
         print(f"not compared, as no ratio is recorded: {name}")
     for line in slower:
         print(line, file=sys.stderr)
-    return 1 if slower or any(table.differences(measured) for measured in runs.values()) else 0
+    return 1 if failed else 0
 
 
 def check_split(paths, seed, out):

@@ -198,12 +198,15 @@ def main() -> None:
     parser.add_argument("--setups", nargs="*", choices=others, default=others, help="what to compare with one machine")
     titles = [setup.title for setup in SETUPS if setup != CEILING]
     parser.add_argument("--peer", nargs="*", choices=titles, default=[GIGABIT.title], help="the setups of PyTorch")
+    parser.add_argument("--result", type=Path, metavar="FILE", help="receives the figures of each round")
     given = parser.parse_args()
     need({"ip": "iproute2", "tc": "iproute2", "taskset": "util-linux"})
     if os.geteuid() != 0 or len(os.sched_getaffinity(0)) < 2:
         parser.error("it needs root, for network namespaces, and two processors")
     stop_once()
     rounds = [{name: one_round(name, seed, given) for name in given.jobs} for seed in range(given.rounds)]
+    if given.result:
+        given.result.write_text(json.dumps(rounds, default=asdict) + "\n")
     for name in given.jobs:
         header = [name, "Exchange", "Training, s", "Speed-up", "Printed", "Whole job", "Loss", "Test accuracy"]
         rows = [row(title, [results[name] for results in rounds]) for title in rounds[0][name]]

@@ -57,7 +57,7 @@ def main() -> None:
         seconds = [[round(each, 4) for each in turn] for turn in turns]
         results.append({"case": case, "precision": options.precision, "threads": options.threads, "seconds": seconds})
     if options.result:
-        options.result.write_text("".join(json.dumps(result) + "\n" for result in results))
+        options.result.write_text(json.dumps(results) + "\n")
 
 
 def example(options: argparse.Namespace, model: str, batch: str, size: str) -> list[str]:

@@ -1,13 +1,12 @@
 """`make examples`: runs the commands of the README and of the guides on photographs of Caltech101.
 
-It writes their outputs into the pages, takes the screenshots, executes the notebook, and stores how many of the
+It writes their outputs into the pages, takes the screenshots, executes the notebook, and counts how many of the
 planted label errors the review has found. This takes about ten CPU minutes.
 """
 
 import json
 import re
 import shutil
-import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -23,7 +22,7 @@ from session import Session
 from tools import ROOT, Failed, until
 from tools.coordinator import arguments
 
-LABEL_ERRORS = ROOT / "benchmarks/accuracy/label_errors.json"
+LABEL_ERRORS = "label-errors.json"
 # The pages show only these parts of long outputs.
 EXCERPTS = {
     "findings": r"^image analysis.*?\n(?=\n)",
@@ -65,14 +64,12 @@ def store_label_errors(session: Session, truth: dict[str, str], queue: list[str]
     compared = json.loads(comparison.read_text())
     split = json.loads((session.folder / "runs/first/split.json").read_text())
     result = {
-        "revision": subprocess.check_output(["git", "rev-parse", "--short=8", "HEAD"], cwd=ROOT, text=True).strip(),
-        "processor": re.findall(r"^model name\s*: (.*)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)[0],
         "planted": sum(is_mislabelled(path, truth) for path in split["train"]),
         "doubted": len(queue),
         "places": [place for place, path in enumerate(queue, 1) if is_mislabelled(path, truth)],
         **{key: compared[key] for key in ("images", "before", "after", "interval")},
     }
-    LABEL_ERRORS.write_text(json.dumps(result) + "\n")
+    (session.outputs / LABEL_ERRORS).write_text(json.dumps(result) + "\n")
 
 
 def check(session: Session, page: Page) -> None:
@@ -86,7 +83,7 @@ def shrink(session: Session, page: Page) -> None:
     if not session.has_run("student"):
         (comparison,) = session.folder.glob("runs/*/comparison.json")
         teacher = f"runs/{comparison.parent.name}"
-        command = f"coordinator --teacher {teacher} --unlabelled inbox --max-model-size 20 --image-size 128"
+        command = f"coordinator train --teacher {teacher} --unlabelled inbox --max-model-size 20 --image-size 128"
         with ThreadPoolExecutor() as pool:
             session.written = b""
             running = pool.submit(session.run, "student", command)
@@ -114,6 +111,7 @@ def main() -> None:
     parser.add_argument("--weights", type=Path, default=ROOT / "data/weights", metavar="DIR")
     parser.add_argument("--state", type=Path, default=ROOT / "target/examples", metavar="DIR")
     parser.add_argument("--resume", action="store_true", help="keep the results of the commands that have succeeded")
+    parser.add_argument("--result", type=Path, metavar="FILE", help="receives the counts of label errors")
     given = parser.parse_args()
     folder = given.state.resolve() / "work"
     if not given.resume:
@@ -131,6 +129,8 @@ def main() -> None:
         shrink(session, page)
     pages.fill(lambda name: excerpt(session, name), lambda name: name != mission.OUTPUT)
     notebook.execute(ROOT / "docs/getting-started/quickstart.ipynb", session)
+    if given.result:
+        shutil.copyfile(session.outputs / LABEL_ERRORS, given.result)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,6 @@
 """`make bench-notebook`: runs the README's distributed job on all of Caltech101, and kills one of its workers.
 
-It writes the output into the README, photographs the live page, and stores the validation curve. This takes about
-40 minutes on two cores.
+It writes the output into the README, and photographs the live page. This takes about 40 minutes on two cores.
 """
 
 import json
@@ -21,7 +20,6 @@ from tools import ROOT, Failed, until
 from tools.coordinator import arguments, family
 
 OUTPUT = "mission"
-RESULT = ROOT / "benchmarks/accuracy/notebook.json"
 # The epoch and the step after which the worker is killed.
 KILLED_AFTER = (2, 20)
 
@@ -59,16 +57,17 @@ def photograph_the_last_epoch(session: Session, running: Future[None]) -> None:
             pictures.photograph(page, session, OUTPUT, height=860)
 
 
-def store_the_curve(run: Path) -> None:
+def store_the_curve(run: Path, result: Path) -> None:
     epochs = [json.loads(line) for line in (run / "metrics.jsonl").read_text().splitlines()]
     curve = {key: [round(epoch[key], 4) for epoch in epochs] for key in ("validation_loss", "validation_accuracy")}
-    RESULT.write_text(json.dumps(curve) + "\n")
+    result.write_text(json.dumps(curve) + "\n")
 
 
 def main() -> None:
     parser = arguments(__doc__)
     parser.add_argument("--data-dir", type=Path, default=ROOT / "data", metavar="DIR")
     parser.add_argument("--state", type=Path, default=ROOT / "target/mission", metavar="DIR")
+    parser.add_argument("--result", type=Path, metavar="FILE", help="receives the validation curve")
     given = parser.parse_args()
     folder = given.state.resolve()
     shutil.rmtree(folder, ignore_errors=True)
@@ -81,9 +80,10 @@ def main() -> None:
         kill_a_worker(session, running)
         photograph_the_last_epoch(session, running)
         running.result()
-    (run,) = folder.glob("runs/*/metrics.jsonl")
-    store_the_curve(run.parent)
     pages.fill(session.output, lambda name: name == OUTPUT)
+    if given.result:
+        (run,) = folder.glob("runs/*/metrics.jsonl")
+        store_the_curve(run.parent, given.result)
 
 
 if __name__ == "__main__":

@@ -4,35 +4,42 @@ use std::time::Duration;
 
 use integration_tests::fault::kill_and_recover;
 use integration_tests::table::median_and_maximum;
-use integration_tests::{Run, caught, words};
+use integration_tests::{Run, caught, variable, words};
 
 /// The number of samples in each measurement.
 const SAMPLES: usize = 12;
 
 /// Measures and prints the recovery time with a spare worker, with a replacement and with neither. Returns
 /// whether all three measurements succeeded.
-pub(crate) fn run(seed: u64) -> bool {
+pub(crate) fn run(seed: u64) -> anyhow::Result<bool> {
     let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     println!("\nload: {}", load.trim());
     println!("\n| SIGKILL of a worker | samples | median | maximum |\n|---|---:|---:|---:|");
     let mut random = fastrand::Rng::with_seed(seed);
-    let line = |name: &str, measured: Result<Vec<f64>, String>| match measured {
-        Ok(seconds) => {
-            let samples = seconds.len();
-            println!("| {name} | {samples} | {} |", median_and_maximum(seconds));
-            true
-        }
-        Err(panic) => {
-            println!("| {name} | {panic} | |");
-            false
-        }
-    };
     let spared = caught(|| apart(&["--max-restarts=0", "--spares=1"], &mut random));
     let replaced = caught(|| replaced(&mut random));
     let shrunk = caught(|| apart(&["--max-restarts=0", "--rejoin-timeout=0"], &mut random));
-    line("with a spare", spared)
-        & line("with a replacement", replaced)
-        & line("without a replacement", shrunk)
+    let measured = [
+        ("with a new worker", replaced),
+        ("with a spare worker", spared),
+        ("with the remaining worker", shrunk),
+    ];
+    let mut succeeded = Vec::new();
+    for (name, seconds) in &measured {
+        match seconds {
+            Ok(seconds) => {
+                let figures = median_and_maximum(seconds.clone());
+                println!("| {name} | {} | {figures} |", seconds.len());
+                succeeded.push((name, seconds));
+            }
+            Err(panic) => println!("| {name} | {panic} | |"),
+        }
+    }
+    let is_complete = succeeded.len() == measured.len();
+    if is_complete && let Some(file) = variable("RESULT") {
+        std::fs::write(file, serde_json::to_string(&succeeded)? + "\n")?;
+    }
+    Ok(is_complete)
 }
 
 /// Starts a practically endless run with 50 steps per epoch. With the short epochs of the other runs, a third

@@ -7,6 +7,7 @@
 //! - `FLAGS` adds coordinator flags, such as `--batch-norm=sync --spares=1 --verify-every=3`.
 //! - `GPU=fake` kills workers on the fake GPU, for 4 minutes or `MINUTES`.
 //! - `ONLY` selects the faults whose name contains it. `ONLY=figures` only measures recovery times.
+//! - `RESULT` names a JSON file for the recovery times.
 
 #![allow(clippy::expect_used, reason = "a test harness fails by panicking")]
 
@@ -35,7 +36,7 @@ fn main() -> anyhow::Result<ExitCode> {
         let only = variable("ONLY");
         let figures = only.as_deref().is_none_or(|only| only == "figures");
         let same = matrix::run(&settings, only.as_deref(), seed);
-        same & (!figures || figures::run(seed))
+        same & (!figures || figures::run(seed)?)
     };
     Ok(if same {
         println!("\nall results are the same");

@@ -1,7 +1,7 @@
 //! `make gpu-check` runs the checks that need a real GPU, each of which is a row of the resulting table. With
 //! `DRY=1`, it runs them as far as possible on the fake GPU of `tests/fakegpu/`.
 //!
-//! It needs neither cargo nor Python, except for the row that runs `make bench`.
+//! It needs neither cargo nor Python, except for the row that runs `make bench-job`.
 
 #![allow(
     clippy::expect_used,

@@ -146,7 +146,7 @@ pub(crate) const ROWS: &[Row] = &[
         part: 4,
         number: 10,
         check: speed::beside_pytorch,
-        run: "`make bench DEVICE=cuda WORKERS=1 EPOCHS=8 ROUNDS=1`",
+        run: "`make bench-job DEVICE=cuda WORKERS=1 EPOCHS=8 ROUNDS=1`",
         must: "losses agree; images/s ≥ those of tuned PyTorch",
     },
     Row {

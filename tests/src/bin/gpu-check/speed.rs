@@ -155,27 +155,24 @@ pub(crate) fn beside_pytorch(setting: &Setting, seen: &mut Seen) -> Result<(), W
     }
     let mut command = Command::new("make");
     command.current_dir(&root);
-    command.args(["bench", "DEVICE=cuda", "WORKERS=1", "EPOCHS=8", "ROUNDS=1"]);
+    command.arg("bench-job");
+    command.args(["DEVICE=cuda", "WORKERS=1", "EPOCHS=8", "ROUNDS=1"]);
     if setting.dry {
         command.arg("DRY=1");
     }
     let (good, text) = output(&mut command);
     let last = text.lines().last().unwrap_or_default();
-    assert!(good, "make bench fails: {last}\n{text}");
+    assert!(good, "make bench-job fails: {last}\n{text}");
     if setting.dry {
         seen.add("commands", text.matches("--device cuda").count());
         return Ok(());
     }
-    let written = text
-        .lines()
-        .find_map(|line| line.strip_prefix("written: ")?.strip_suffix(".md, .json"));
-    let written = written
-        .map(|name| root.join(format!("{name}.json")))
-        .expect("a file of results");
+    let written = text.lines().find_map(|line| line.strip_prefix("written: "));
+    let written = root.join(written.expect("a file of results"));
     let results = std::fs::read(written).expect("the results");
     let results: Value = serde_json::from_slice(&results).expect("results in JSON");
-    let ours = images_per_second(&results, "ours");
-    let tuned = images_per_second(&results, "tuned");
+    let ours = images_per_second(&results, "1", "ours");
+    let tuned = images_per_second(&results, "1", "tuned");
     seen.figure("images/s", ours);
     seen.figure("of tuned PyTorch", tuned);
     assert!(
@@ -186,8 +183,8 @@ pub(crate) fn beside_pytorch(setting: &Setting, seen: &mut Seen) -> Result<(), W
 }
 
 /// Returns a benchmark variant's throughput, from the median time of the epochs after the first.
-fn images_per_second(results: &Value, variant: &str) -> f64 {
-    let epochs = results["runs"]["1"][variant][0]["epochs"].as_array();
+fn images_per_second(results: &Value, workers: &str, variant: &str) -> f64 {
+    let epochs = results["runs"][workers][variant][0]["epochs"].as_array();
     let later = epochs.into_iter().flatten().skip(1);
     let seconds = later.filter_map(|epoch| epoch["train_seconds"].as_f64());
     let median = median(seconds.collect()).unwrap_or(f64::NAN);
@@ -200,12 +197,13 @@ mod tests {
 
     #[test]
     fn committed_results_are_read() {
-        let file = "../benchmarks/speed/results/amd-epyc-2-cores.json";
-        let text =
-            std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).expect("results");
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../benchmarks/results");
+        let revision = folder.read_dir().expect("results").flatten().next();
+        let file = revision.expect("a revision").path().join("job.json");
+        let text = std::fs::read(file).expect("results");
         let results: Value = serde_json::from_slice(&text).expect("JSON");
         for variant in ["ours", "tuned"] {
-            let speed = images_per_second(&results, variant);
+            let speed = images_per_second(&results, "2", variant);
             assert!(speed > 10.0 && speed < 200.0, "{variant}: {speed}");
         }
     }

@@ -72,7 +72,7 @@ train: setup ## Set up, build, and train two workers on the built-in demo set (A
 # A wrapper of your own, such as sccache, takes precedence.
 build-tests test reference: export RUSTC_WRAPPER ?= $(CURDIR)/tests/rustc-wrapper
 # Huge pages avoid most page faults in the many processes that load libtorch.
-test: export GLIBC_TUNABLES ?= glibc.malloc.hugetlb=1:glibc.malloc.top_pad=4194304
+test release-check: export GLIBC_TUNABLES ?= glibc.malloc.hugetlb=1:glibc.malloc.top_pad=4194304
 # Some tests start workers with several threads, which would otherwise spin while they wait for each other.
 test: export GOMP_SPINCOUNT ?= 0
 # A worker configures malloc like this, so that large tensors cause no new page faults. A test's thread cannot.
@@ -151,14 +151,20 @@ bench-notebook: setup $(if $(PYTHON),,$(PYTHON_STAMP) $(UV)) ## Run the README's
 
 # A retry can hide a race, and the release profile lets integers wrap around. NEXTEST_RETRIES takes precedence over
 # .config/nextest.toml. Without the wrapper of .ci/run, Cargo would compile the workspace again for the buckets.
-# The last targets run side by side, because the bucket scenarios often wait.
+# asan has a build of its own, which needs no second pass of Clippy, and takes the processors whenever the tests wait.
 .PHONY: release-check
 release-check: export CARGO_PROFILE_RELEASE_OVERFLOW_CHECKS := true
 release-check: export NEXTEST_RETRIES := 0
 release-check: export RUSTC_WORKSPACE_WRAPPER := $(CURDIR)/.ci/rustc
-release-check: ## Run all of CI with the slow tests, all bucket scenarios and asan, with overflow checks and without retries
-	SLOW_TESTS=1 .ci/run
-	$(MAKE) --no-print-directory --jobs=2 --keep-going bucket-full-test asan integrations-test
+release-check: setup ## Run all of CI with the slow tests, all bucket scenarios and asan, with overflow checks and without retries
+	mkdir -p $(TARGET)
+	RUSTC_WORKSPACE_WRAPPER= nice -n 19 $(MAKE) --no-print-directory asan >$(TARGET)/asan.log 2>&1 & \
+	code=0; \
+	SLOW_TESTS=1 BUCKET_TEST= .ci/run || code=$$?; \
+	$(MAKE) --no-print-directory --jobs=2 --keep-going bucket-full-test integrations-test || code=$$?; \
+	wait $$! || code=$$?; \
+	cat $(TARGET)/asan.log; \
+	exit $$code
 
 .PHONY: clean
 clean: ## Remove what was built; .venv and runs stay

@@ -10,21 +10,25 @@ from typing import TypeVar
 
 from proxy import Proxy
 from store import KEY, SECRET
-from tools import Failed, until
+from tools import Failed, run, until
 from tools.coordinator import kill
 
 T = TypeVar("T")
+INHERITED = ("GLIBC_TUNABLES", "LD_LIBRARY_PATH", "PYTHONPATH")
 
 
 class Machine:
     """Its commands know only the proxy, both as the store and as the source of temporary credentials."""
+
+    # A demo set that the machine copies when a command names it, which saves the seconds of generating it.
+    demo: Path | None = None
 
     def __init__(self, programs: Path, disk: Path, proxy: Proxy, variables: Mapping[str, str] = {}) -> None:
         self.programs, self.disk, self.proxy = programs, disk, proxy
         self.log = disk.with_suffix(".log")
         self.process: subprocess.Popen[bytes] | None = None
         self.environment = {
-            **{name: os.environ[name] for name in ("LD_LIBRARY_PATH", "PYTHONPATH") if name in os.environ},
+            **{name: os.environ[name] for name in INHERITED if name in os.environ},
             "PATH": f"{programs}:{os.environ['PATH']}",
             "HOME": str(disk),
             "OMP_NUM_THREADS": "1",
@@ -39,6 +43,9 @@ class Machine:
 
     def start(self, *arguments: object, program: str = "coordinator", variables: Mapping[str, str] = {}) -> None:
         self.disk.mkdir(exist_ok=True)
+        if self.demo and "--data=demo" in arguments and not (self.disk / "data/demo").exists():
+            (self.disk / "data").mkdir(exist_ok=True)
+            run("cp", "-R", self.demo, self.disk / "data/demo")
         with self.log.open("w") as log:
             self.process = subprocess.Popen(
                 [self.programs / program, *map(str, arguments)], cwd=self.disk, env={**self.environment, **variables},

@@ -81,6 +81,8 @@ def undisturbed(job: Sequence[str]) -> Path:
 
 
 class Scenario(RunTest):
+    generates_the_demo_set = False
+
     def setUp(self) -> None:
         self.name = self._testMethodName
         self.key = f"runs/{self.name}"
@@ -97,6 +99,8 @@ class Scenario(RunTest):
         proxy.faults = faults or Faults()
         disk = self.folder / f"{self.name}-{self.machines}"
         machine = Machine(self.programs, disk, proxy, store().variables(proxy.url))
+        if not self.generates_the_demo_set:
+            machine.demo = undisturbed(JOB).parent / "data/demo"
         self.addCleanup(proxy.close)
         self.addCleanup(machine.lose)
         return machine
@@ -157,6 +161,8 @@ class Scenario(RunTest):
 
 
 class Short(Scenario):
+    generates_the_demo_set = True
+
     def test_a_sweep_survives_the_loss_of_its_machine(self) -> None:
         first, second = self.machine(), self.machine()
         first.start(*self.command(SWEEP))

@@ -1,4 +1,4 @@
-"""`make bench-tables`: writes the tables of docs/reference/benchmarks.md from the stored results.
+"""`make bench-tables`: writes the tables of docs/reference/benchmarks.md from the results that `make bench` stored.
 
 Each table of that page follows a comment that names it. With --check, nothing is written, and the exit code is 1 if a
 table is stale. It is always 1 if the README quotes other figures.
@@ -8,7 +8,6 @@ import argparse
 import json
 import re
 import sys
-import tomllib
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from statistics import mean, median, stdev
@@ -19,15 +18,9 @@ PAGE = BENCHMARKS.parent / "docs/reference/benchmarks.md"
 README = BENCHMARKS.parent / "README.md"
 TABLE = re.compile(r"^(<!-- table: (?P<name>\w+) -->\n\n)(?:\|.*\n)*", re.MULTILINE)
 
-# The revision whose accuracy the page shows.
-REVISION = "994b1a21"
 # The validation loss of each epoch in the notebook from which the project grew.
 NOTEBOOK_LOSSES = [0.361, 0.306, 0.264, 0.222, 0.208, 0.252, 0.358, 0.300]
-SPEED_RESULTS = {
-    "Zen 3, fp32": "amd-epyc-2-cores-fp32",
-    "Xeon, fp32": "intel-xeon-processor-2-00ghz-2-cores-fp32",
-    "Zen 5, bf16": "amd-epyc-2-cores",
-}
+SCALING_JOBS = {"notebook": "ResNet18, 224 px, batch 128", "resnet18": "ResNet18, 64 px, auto recipe"}
 MODELS = {
     "resnet18": "ResNet18",
     "resnet50": "ResNet50",
@@ -37,32 +30,26 @@ MODELS = {
     "mobilenetv3_large_100": "MobileNetV3",
 }
 PIPELINES = {
-    "plain": "without augmentation",
     "host": "augmented on the host",
     "device": "augmented on the device",
     "uploaded": "uploaded, and augmented on the device",
 }
 # The title of each row, the measurement and its figure, and the peer's measurement and title.
 HOST_ROWS = [
-    *((f"an epoch {PIPELINES[name]}", name, "epoch", "DataLoader", "DataLoader") for name in ("host", "uploaded", "device")),
-    ("the same epoch", "device", "epoch", "plain", "finetune without augmentation"),
+    *((f"an epoch {title}", name, "epoch", "DataLoader", "DataLoader") for name, title in PIPELINES.items()),
     ("a checkpoint of 335 MB", "checkpoint", "seconds", "torch.save", "`torch.save`"),
 ]
 DATA_SETS = {
     "aerial": "aerial scenes",
     "beetles": "tiger beetles",
     "birds": "bird species",
-    "erythrocytes": "shapes of red blood cells",
     "faces": "facial expressions",
     "fruit": "fruit in shops",
-    "groceries": "packaged groceries",
     "magnets": "defects of magnetic tiles",
     "numerals": "handwritten Thai digits",
     "scans": "brain tumours in MRI",
     "screws": "wear on ball screws",
-    "skin": "skin lesions",
     "sperm": "sperm heads",
-    "spoken": "spectrograms of spoken digits",
 }
 
 
@@ -78,27 +65,24 @@ def mean_and_error(values: Sequence[float]) -> str:
     return f"{signed(mean(values))} ± {stdev(values) / len(values) ** 0.5:.1f}"
 
 
-def summary(name: str) -> Any:
-    return tomllib.loads((BENCHMARKS / "summaries.toml").read_text())[name]
+def results_folder() -> Path:
+    folders = sorted((BENCHMARKS / "results").iterdir())
+    if len(folders) != 1:
+        sys.exit(f"the results must be of one revision, but there are {len(folders)}: finish `make bench`")
+    return folders[0]
 
 
-def stored_results(revision: str, method: str) -> dict[str, dict[str, Any]]:
-    """Returns the results of a revision and of both peers by set and method, for the sets on which `method` has run.
-
-    A peer's result is taken from the file of experiments only if the main file has none.
-    """
-    files = [BENCHMARKS / "accuracy" / name for name in ("experiments.jsonl", "results.jsonl")]
-    by_set: dict[str, dict[str, Any]] = {}
-    for line in (line for file in files for line in file.read_text().splitlines()):
-        result = json.loads(line)
-        job = result["job"]
-        if job["revision"] in (None, revision):
-            by_set.setdefault(job["set"], {})[job["method"]] = result
-    return {name: methods for name, methods in sorted(by_set.items()) if method in methods}
+def stored(name: str) -> Any:
+    return json.loads((results_folder() / f"{name}.json").read_text())
 
 
 def accuracy_results() -> dict[str, dict[str, Any]]:
-    return stored_results(REVISION, "--recipe auto")
+    """Returns the results by data set and method."""
+    by_set: dict[str, dict[str, Any]] = {name: {} for name in DATA_SETS}
+    for line in (results_folder() / "accuracy.jsonl").read_text().splitlines():
+        result = json.loads(line)
+        by_set[result["job"]["set"]][result["job"]["method"]] = result
+    return by_set
 
 
 def better_peer(methods: dict[str, Any]) -> float:
@@ -109,61 +93,35 @@ def lead(methods: dict[str, Any]) -> float:
     return float(methods["--recipe auto"]["points"] - better_peer(methods))
 
 
+def cpu_seconds(methods: dict[str, Any]) -> float:
+    return float(methods["--recipe auto"]["outcome"]["cpu_seconds"])
+
+
 def accuracy() -> str:
     results = accuracy_results()
     rows = []
     for name, methods in results.items():
         points = [f"{methods[method]['points']:.1f}" for method in ("probe", "script", "--recipe auto")]
-        seconds = methods["--recipe auto"]["outcome"]["cpu_seconds"]
-        rows.append([DATA_SETS[name], *points, signed(lead(methods)), f"{seconds:.0f}"])
+        rows.append([DATA_SETS[name], *points, signed(lead(methods)), f"{cpu_seconds(methods):.0f}"])
     rows.append(["mean", "", "", "", mean_and_error([lead(methods) for methods in results.values()]), ""])
     return markdown(["Test accuracy in %", "Probe", "Script", "`--recipe auto`", "Lead", "CPU seconds"], rows)
 
 
-def default_recipe() -> str:
-    results = [json.loads(line) for line in (BENCHMARKS / "accuracy/default_recipe.jsonl").read_text().splitlines()]
-    by_job = {(result["job"]["set"], bool(result["job"]["method"])): result for result in results}
-    rows, leads = [], []
-    for name in ("flowers", "sports", "wildfires", "fundus", "rooms"):
-        transfer, default = by_job[name, False], by_job[name, True]
-        leads.append(default["points"] - transfer["points"])
-        cost = default["outcome"]["cpu_seconds"] / transfer["outcome"]["cpu_seconds"]
-        rows.append([name, f"{transfer['points']:.1f}", f"{default['points']:.1f}", signed(leads[-1]), f"{cost:.1f}"])
-    rows.append(["mean", "", "", mean_and_error(leads), ""])
-    return markdown(["Test accuracy in %", "`transfer`", "`default`", "Lead", "Ratio of CPU time"], rows)
-
-
 def notebook() -> str:
-    result = json.loads((BENCHMARKS / "accuracy/notebook.json").read_text())
-    curves = [NOTEBOOK_LOSSES, result["validation_loss"]]
+    curves = [NOTEBOOK_LOSSES, stored("notebook")["validation_loss"]]
     columns = [[f"{min(curve):.3f}", str(curve.index(min(curve)) + 1), str(len(curve))] for curve in curves]
     titles = ["best validation loss", "in epoch", "stopped after epoch"]
     return markdown(["Caltech101", "The notebook", "`--recipe notebook`"], zip(titles, *columns, strict=True))
 
 
-def multilayer_scale() -> str:
-    def cell(run: dict[str, float]) -> str:
-        return f"{run['accuracy']:.1f} %, {run['seconds']} s, {run['mb']:,} MB"
-
-    rows = [
-        [f"{row['images']:,}", cell(row["probe"]), cell(row["multilayer"])]
-        for row in summary("multilayer_scale")["rows"]
-    ]
-    return markdown(["Images", "`--head probe`", "`--head multilayer`"], rows)
-
-
-def review_result() -> Any:
-    return json.loads((BENCHMARKS / "accuracy/label_errors.json").read_text())
-
-
 def errors_at_the_front() -> int:
     """Returns the number of planted errors among as many of the review's first images as there are planted errors."""
-    result = review_result()
+    result = stored("label-errors")
     return sum(place <= result["planted"] for place in result["places"])
 
 
 def label_errors() -> str:
-    result = review_result()
+    result = stored("label-errors")
     rows = [
         ["wrong labels in the training set", str(result["planted"])],
         [f"of these, among the first {result['planted']} images of the review", str(errors_at_the_front())],
@@ -174,42 +132,37 @@ def label_errors() -> str:
     return markdown(["Eight classes of Caltech101", "Result"], rows)
 
 
-def speed_result(machine: str) -> Any:
-    return json.loads((BENCHMARKS / f"speed/results/{SPEED_RESULTS[machine]}.json").read_text())
-
-
-def job_seconds(machine: str) -> tuple[float, float]:
-    """Returns the median times of PyTorch and of finetune with two workers."""
-    runs = speed_result(machine)["runs"]["2"]
-    return median(run["job"] for run in runs["tuned"]), median(run["job"] for run in runs["ours"])
-
-
-def speed_ratio(machine: str) -> float:
-    theirs, ours = job_seconds(machine)
-    return theirs / ours
+def job_seconds() -> list[tuple[float, float]]:
+    """Returns the times of PyTorch and of finetune in each round."""
+    runs = stored("job")["runs"]["2"]
+    return [(theirs["job"], ours["job"]) for theirs, ours in zip(runs["tuned"], runs["ours"], strict=True)]
 
 
 def training() -> str:
-    rows = []
-    for machine in SPEED_RESULTS:
-        times = [f"{seconds:.1f} s" for seconds in job_seconds(machine)]
-        rows.append([machine, str(speed_result(machine)["images"]), *times, f"{speed_ratio(machine):.2f}"])
-    return markdown(["Whole job", "Training images", "PyTorch", "finetune", "Ratio"], rows)
+    job, seconds = stored("job"), job_seconds()
+    runs = [job["runs"]["2"][variant] for variant in ("tuned", "ours")]
+    losses = [f"{mean(run['epochs'][-1]['validation_loss'] for run in rounds):.3f}" for rounds in runs]
+    times = [f"{median(column):.1f} s" for column in zip(*seconds, strict=True)]
+    rows = [["whole job", *times, ratio_of(seconds)], ["validation loss", *losses, ""]]
+    return markdown([f"{job['images']} training images", "PyTorch", "finetune", "Ratio (range)"], rows)
 
 
-def turns(name: str) -> list[Any]:
-    return [json.loads(line) for line in (BENCHMARKS / f"speed/{name}.jsonl").read_text().splitlines()]
+def median_and_range(values: Sequence[float]) -> str:
+    return f"{median(values):.2f} ({min(values):.2f} to {max(values):.2f})"
+
+
+def ratios(seconds: Sequence[Sequence[float]]) -> list[float]:
+    """Returns the peer's time divided by finetune's, for each round."""
+    return [theirs / ours for theirs, ours in seconds]
 
 
 def ratio_of(seconds: Sequence[Sequence[float]]) -> str:
-    """Returns the median and the range of the peer's time divided by finetune's."""
-    ratios = [theirs / ours for theirs, ours in seconds]
-    return f"{median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+    return median_and_range(ratios(seconds))
 
 
 def steps() -> str:
     rows = []
-    for result in turns("steps"):
+    for result in stored("steps"):
         model, _, batch = result["case"].split(":")
         rates = [f"{int(batch) / median(column):.1f}" for column in zip(*result["seconds"], strict=True)]
         rows.append([MODELS[model], *rates, ratio_of(result["seconds"])])
@@ -218,7 +171,7 @@ def steps() -> str:
 
 def interfaces() -> str:
     rows = []
-    for result in turns("interfaces"):
+    for result in stored("interfaces"):
         times = [f"{median(column):.3g} s" for column in zip(*result["seconds"], strict=True)]
         rows.append([result["case"], result["peer"], *times, ratio_of(result["seconds"])])
     return markdown(["Case", "Peer", "Its time", "finetune's", "Ratio (range)"], rows)
@@ -226,109 +179,62 @@ def interfaces() -> str:
 
 def inference() -> str:
     rows = []
-    for model, rates in speed_result("Zen 3, fp32")["inference"].items():
+    for model, rates in stored("job")["inference"].items():
         theirs, ours = median(rates["onnxruntime"]), median(rates["ours"])
         rows.append([MODELS[model], f"{theirs:.3g}", f"{ours:.3g}", f"{ours / theirs:.2f}"])
     return markdown(["Images per second", "ONNX Runtime", "finetune", "Ratio"], rows)
 
 
+def training_seconds(job: str) -> list[tuple[float, float]]:
+    """Returns the times on one machine and on two in each round."""
+    return [(each[job]["one machine"]["training"], each[job]["1 Gbit/s"]["training"]) for each in stored("scaling")]
+
+
 def scaling() -> str:
     rows = []
-    for row in summary("scaling")["rows"]:
-        middle, least, most = row["speed_up"]
-        speed_up = f"{middle:.2f} ({least:.2f} to {most:.2f})"
-        rows.append([row["job"], row["link"], f"{row['one_machine_seconds']} s", speed_up])
-    return markdown(["Job", "Link", "One machine", "Speed-up on two"], rows)
+    for job, title in SCALING_JOBS.items():
+        seconds = training_seconds(job)
+        rows.append([title, f"{median(one for one, _ in seconds):.0f} s", ratio_of(seconds)])
+    return markdown(["Job", "One machine", "Speed-up on two (range)"], rows)
 
 
 def recovery() -> str:
-    times = summary("recovery")["seconds"]
-    rows = [[f"with {who}", f"{middle:.2f} s", f"{most:.2f} s"] for who, (middle, most) in times.items()]
+    rows = [[title, f"{median(seconds):.2f} s", f"{max(seconds):.2f} s"] for title, seconds in stored("recovery")]
     return markdown(["The run continues", "Median", "Maximum"], rows)
 
 
-def host_result() -> Any:
-    return json.loads((BENCHMARKS / "speed/host.json").read_text())
-
-
-def median_and_range(values: Sequence[float]) -> str:
-    return f"{median(values):.2f} ({min(values):.2f} to {max(values):.2f})"
-
-
 def host() -> str:
-    rounds = host_result()["rounds"]
+    rounds = stored("host")["rounds"]
     rows = []
     for title, ours, figure, peer, peer_title in HOST_ROWS:
         seconds, theirs = ([each[name][figure] for each in rounds] for name in (ours, peer))
-        ratios = [one / other for one, other in zip(seconds, theirs, strict=True)]
-        rows.append([title, f"{median(seconds):.2f}", peer_title, f"{median(theirs):.2f}", median_and_range(ratios)])
-    return markdown(["Seconds", "finetune", "Peer", "The peer's", "Ratio"], rows)
+        ratio = ratio_of(list(zip(theirs, seconds, strict=True)))
+        rows.append([title, f"{median(seconds):.2f}", peer_title, f"{median(theirs):.2f}", ratio])
+    return markdown(["Seconds", "finetune", "Peer", "The peer's", "Ratio (range)"], rows)
 
 
 def share_of_the_loader() -> float:
-    return float(median(each["device"]["epoch"] / each["DataLoader"]["epoch"] for each in host_result()["rounds"]))
-
-
-def host_steps() -> str:
-    steps = host_result()["steps"]
-    rows = [
-        [title, f"{steps[name]['launches']:.0f}", f"{steps[name]['bytes'] / 1e6:.1f} MB"]
-        for name, title in PIPELINES.items()
-    ]
-    return markdown(["A step of 128 images", "Launches", "Uploaded"], rows)
-
-
-def large_job() -> str:
-    rows = [
-        [f"{row['images']:,}", *(f"{row[key]} s" for key in ("first_step", "end"))]
-        + [f"{row[key]:,} MB" for key in ("coordinator", "worker")]
-        for row in summary("large_job")["rows"]
-    ]
-    return markdown(["Images", "CPU time to the first step", "To the end", "Coordinator", "Largest worker"], rows)
-
-
-def distance_to_teacher() -> list[float]:
-    return [row["int8"] - row["teacher"] for row in summary("students")["sets"].values()]
-
-
-def students() -> str:
-    sets = summary("students")["sets"]
-    gains = [row["int8"] - row["alone"] for row in sets.values()]
-    distances = distance_to_teacher()
-    rows = []
-    for (name, row), distance, gain in zip(sets.items(), distances, gains, strict=True):
-        points = [f"{row[key]:.1f}" for key in ("teacher", "alone", "int8")]
-        times = [f"{row['ms']:.1f} ms", f"{row['cost']:.1f}"]
-        rows.append([DATA_SETS[name], *points, signed(distance), signed(gain), *times])
-    rows.append(["mean", "", "", "", mean_and_error(distances), mean_and_error(gains), "", ""])
-    header = ["Test accuracy in %", "Teacher", "Alone", "Student", "Against teacher", "Against alone"]
-    return markdown([*header, "Latency", "Cost"], rows)
+    return float(median(each["device"]["epoch"] / each["DataLoader"]["epoch"] for each in stored("host")["rounds"]))
 
 
 TABLES: dict[str, Callable[[], str]] = {
     table.__name__: table
-    for table in (
-        *(recovery, scaling, host, host_steps, large_job, accuracy),
-        *(default_recipe, notebook),
-        *(multilayer_scale, label_errors, training, steps, inference, interfaces, students),
-    )
+    for table in (notebook, recovery, scaling, host, accuracy, label_errors, training, steps, inference, interfaces)
 }
 
 
 def headlines() -> list[str]:
     """Returns the phrases in which the README quotes the results."""
     leads = [lead(methods) for methods in accuracy_results().values()]
-    planted = review_result()["planted"]
-    distances = distance_to_teacher()
+    planted = stored("label-errors")["planted"]
     return [
-        f"after {summary('recovery')['seconds']['a new worker'][0]:.1f} seconds",
-        f"ResNet18 {summary('scaling')['rows'][0]['speed_up'][0]:.1f} times as fast",
+        f"after {median(dict(stored('recovery'))['with a new worker']):.1f} seconds",
+        f"ResNet18 {median(ratios(training_seconds('notebook'))):.1f} times as fast",
         f"{100 * share_of_the_loader():.0f} % of the CPU time of PyTorch's DataLoader",
         f"{errors_at_the_front()} of the {planted} wrong training labels into the first {planted} places",
-        f"lead of {mean_and_error(leads).removeprefix('+')} points",
-        f"{speed_ratio('Xeon, fp32'):.1f} to {speed_ratio('Zen 3, fp32'):.1f} times as fast",
-        f"lead was only {speed_ratio('Zen 5, bf16'):.1f}",
-        f"{-mean(distances):.1f} points on average, and {-min(distances):.1f} at worst",
+        f"from {-min(leads):.0f} points worse to {max(leads):.0f} better",
+        f"a job takes about {median(cpu_seconds(methods) for methods in accuracy_results().values()) / 60:.0f} minutes",
+        f"runs {median(ratios(job_seconds())):.1f} times as fast",
     ]
 
 

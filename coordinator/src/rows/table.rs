@@ -34,6 +34,7 @@ impl<'a> Table<'a> {
         };
         let mut taken = HashSet::from(["path", "error"].map(str::to_owned));
         let mut warning = "warning".to_owned();
+        // A heading that is already taken gets a trailing underscore.
         for column in columns.iter_mut().chain([&mut warning]) {
             while !taken.insert(column.clone()) {
                 column.push('_');

@@ -97,9 +97,11 @@ pub const TEST: &str = "test.json";
 /// The score of the initial weights, which stored runs may have in place of a [`COMPARISON`].
 pub const EARLIER_MODEL: &str = "earlier-model.json";
 pub const BAD_FILES: &str = "bad-files.jsonl";
+/// The width and height of a typical image. A run that streams has none.
 pub const ORIGINAL_SIZE: &str = "original-size.json";
 pub const WARNINGS: &str = "warnings.json";
 pub const BEST_WEIGHTS: &str = "best.safetensors";
+/// The members' weight files as the `uint8` tensors `0`, `1` and so on, with their factors in the metadata's `ensemble`.
 pub const ENSEMBLE: &str = "ensemble.safetensors";
 /// The figures of the ensemble on the validation set.
 pub const ENSEMBLE_VALIDATION: &str = "ensemble-validation.json";
@@ -113,6 +115,7 @@ pub const PREDICTIONS: &str = "predictions.png";
 pub const CURVES: &str = "curves.png";
 pub const INPUTS: &str = "inputs.jpg";
 pub const LR_FINDER: &str = "lr-finder.png";
+/// The worst held-out mistakes, each with its picture as a JPEG in Base64.
 pub const MISTAKES: &str = "mistakes.json";
 pub const MODEL_CARD: &str = "model-card.md";
 pub const HUB_CONFIG: &str = "config.json";

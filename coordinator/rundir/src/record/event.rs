@@ -31,7 +31,7 @@ impl JournalLine {
     }
 }
 
-/// An event in the journal. `docs/reference/run-directory.md` describes the fields.
+/// An event in the journal. `docs/reference/run-directory.md` describes those that other programs read.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum JournalEntry {
@@ -76,6 +76,7 @@ pub enum JournalEntry {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         failure: String,
     },
+    /// A local worker's process has ended.
     Exited {
         local_rank: u32,
         how: String,
@@ -93,11 +94,13 @@ pub enum JournalEntry {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         broken: String,
     },
+    /// `--model auto` has chosen the candidate with the lowest loss.
     ModelSelected {
         model: String,
         samples: usize,
         candidates: Vec<CandidateScore>,
     },
+    /// The images of the trials, by their line in `files.jsonl`.
     TrialSample {
         train: Vec<u32>,
         validation: Vec<u32>,
@@ -125,6 +128,7 @@ pub enum JournalEntry {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         fastest_machine: String,
     },
+    /// Each rank gets this many `samples` of a batch, with the expected `gain`.
     Rebalanced {
         epoch: u32,
         samples: Vec<u32>,
@@ -146,6 +150,7 @@ pub enum JournalEntry {
         to: String,
         line: String,
     },
+    /// The `host` is refused for its `losses` of workers within `seconds`.
     Quarantined {
         host: String,
         losses: u32,
@@ -161,6 +166,7 @@ pub enum JournalEntry {
         hosts: Vec<String>,
         cause: String,
     },
+    /// The ranks in `who` have another checksum than the `agreeing` ones.
     StatesDiffer {
         #[serde(flatten, with = "PositionFields")]
         position: Position,

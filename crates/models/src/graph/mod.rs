@@ -1,7 +1,7 @@
 //! The architecture of an exported model: stages of ATen operators, which `finetune_rs.exporter` writes as JSON.
 //!
 //! The JSON is untrusted input. [`Graph::parse`] checks it in `validate`, and prepares it for the worker's
-//! interpreter in `optimize`. `docs/reference/exported-models.md` describes the format and its limits.
+//! interpreter in `optimize`. `docs/reference/exported-models.md` lists the limits that users meet.
 
 mod optimize;
 mod program;

@@ -5,6 +5,7 @@ use scoring::{Objective, stratified_sample};
 
 // Workers get the soft targets in one message of at most 64 MiB.
 pub(super) const MAX_IMAGES: usize = 100_000;
+/// Beyond this many targets, each image keeps only its largest probabilities, and a regression takes fewer images.
 pub(super) const MAX_TARGETS: usize = 1_500_000;
 
 /// Returns the most images that get soft targets. A regression needs all its targets, whereas small probabilities can go.

@@ -85,7 +85,7 @@ const POSITIONAL_DATA: &str = "positional_data";
 fn positional_data() -> Arg {
     Arg::new(POSITIONAL_DATA)
         .value_name("DATA")
-        .help("The data set; the same as --data DATA")
+        .help("The same as --data DATA")
         .help_heading(None)
         .conflicts_with(coordinator_config::help::DATA)
         .value_parser(|text: &str| match text {

@@ -25,8 +25,7 @@ class Settings(TypedDict, total=False):
     validation: Any | None
     """Validation set with the same classes as --data. Command-line default: a fraction of --data."""
     corrections: StrPath | Sequence[StrPath] | None
-    """Train with corrected and new labels: the CSV files that the page of `coordinator review` saves. Command-line
-    default: none."""
+    """Comma-separated CSV files of corrected and new labels, from `coordinator review`. Command-line default: none."""
     unlabelled: StrPath | None
     """Folder, archive, shards or list of images without labels. Command-line default: none."""
     task: Literal["single-label", "multi-label", "regression"] | None
@@ -34,25 +33,24 @@ class Settings(TypedDict, total=False):
     classes_from: Literal["folders", "leaf-folders", "leaf-paths", "list"] | None
     """Where the classes come from. Command-line default: detected."""
     path_column: str | int | None
-    """Column of the list that holds the image paths, by name or by number from 1. Command-line default: detected."""
+    """The list's column of image paths, by name or number from 1. Command-line default: detected."""
     label_column: str | int | Sequence[str | int] | None
-    """Column of the list that holds the labels, by name or by number from 1. Command-line default: detected."""
+    """The list's column of labels, by name or number from 1. Command-line default: detected."""
     presence_column: str | int | None
-    """Column of the list that says whether the label of its row is present, such as a confidence of 0 or 1.
-    Command-line default: detected."""
+    """The list's column that says whether a row's label is present, such as a 0/1 confidence. Command-line default:
+    detected."""
     empty_cells: Literal["unknown", "negative"] | None
     """What an empty cell means for --task multi-label. Command-line default: detected."""
     minus_one: Literal["unknown", "negative", "positive"] | None
     """What a label's -1 means for --task multi-label. Command-line default: detected."""
     group_column: str | int | None
-    """Column of the list that names each image's group, such as a patient or a video. Command-line default:
-    detected."""
+    """The list's column of groups, such as patients or videos. Command-line default: detected."""
     group_pattern: str | None
     """Regular expression that finds each image's group in its file name or path, such as '^(patient\\d+)_'.
     Command-line default: none."""
     exclude: str | Sequence[str] | None
-    """Leave out the files, folders and labels that match one of these comma-separated patterns, such as
-    '*_mask.png,thumbnails'. Command-line default: none."""
+    """Leave out files, folders and labels that match these comma-separated patterns, such as '*_mask.png,thumbnails'.
+    Command-line default: none."""
     image_size: int | str | Sequence[int] | None
     """Image size in pixels, or HxW. Command-line default: 224; demo: 64."""
     resize: Literal["squash", "crop", "letterbox"] | None
@@ -60,12 +58,12 @@ class Settings(TypedDict, total=False):
     exif_orientation: Literal["ignore", "apply"] | None
     """Whether to apply the EXIF orientation of JPEG, PNG and WebP files. Command-line default: `apply`."""
     transparency: Literal["auto", "white", "black", "ignore"] | None
-    """The background on which transparent images are composited. Command-line default: `auto`."""
+    """The background of transparent images. Command-line default: `auto`."""
     bit_depth: Literal["auto", 8, 10, 12, 14, 16] | None
-    """How many bits of the values in a 16-bit image are in use. Command-line default: `auto`."""
+    """How many bits of a 16-bit image are in use. Command-line default: `auto`."""
     bands: str | Sequence[int] | Literal["auto", "rgb", "all"] | None
-    """Bands of the files that the model gets: `rgb`, `all`, or their numbers from 1, such as 4,3,2 or 1-8. Command-line
-    default: `auto`."""
+    """Bands that the model gets: `rgb`, `all`, or numbers from 1, such as 4,3,2 or 1-8. Command-line default:
+    `auto`."""
     band_names: str | Literal["auto", "none"] | None
     """Names of the bands that the model gets, such as B4,B3,B2. Command-line default: `auto`."""
     intensity_range: str | Sequence[float] | Literal["auto", "none", "per-image"] | None
@@ -79,20 +77,17 @@ class Settings(TypedDict, total=False):
     """Decode a large JPEG at 1/2, 1/4 or 1/8 of its size, as long as both sides keep this many pixels, like Pillow's
     Image.draft. Command-line default: `0`."""
     mean: str | Sequence[float] | None
-    """Mean that is subtracted from pixels on a scale of 0 to 1, as in torchvision's Normalize. Command-line default:
-    `0.485,0.456,0.406`."""
+    """Mean of torchvision's Normalize, on a scale of 0 to 1. Command-line default: `0.485,0.456,0.406`."""
     std: str | Sequence[float] | None
-    """Standard deviation by which pixels are then divided. Command-line default: `0.229,0.224,0.225`."""
+    """Standard deviation of torchvision's Normalize. Command-line default: `0.229,0.224,0.225`."""
     validation_fraction: float | None
     """Fraction of the images held out for validation, between 0 and 1. Command-line default: `0.2`."""
     test_fraction: float | None
-    """Fraction of the images held out as a test set, on which the best weights are evaluated once, at the end of the
-    run. Command-line default: `0`."""
+    """Fraction of the images held out for one final test of the best weights. Command-line default: `0`."""
     split: Literal["stratified", "random"] | None
     """How the validation set is sampled. Command-line default: `stratified`."""
     limit_per_class: int | None
-    """Use at most K images per class; in data that is already split, K per class and split. Command-line default:
-    all."""
+    """Use at most K images per class, and per split if the data has splits. Command-line default: all."""
     strict_data: bool | None
     """Fail on an image that cannot be decoded, instead of skipping and counting it. Command-line default: `false`."""
     streaming: Literal["auto", "on", "off"] | None
@@ -118,7 +113,7 @@ class Settings(TypedDict, total=False):
     max_model_size: float | None
     """Largest size of the ONNX file that the run then exports, in MB. Command-line default: no limit."""
     max_latency: float | None
-    """Longest time that the model may take for one image, in milliseconds. Command-line default: no limit."""
+    """Longest inference time for one image, in milliseconds. Command-line default: no limit."""
     pretrained: StrPath | bool | None
     """Initial weights: a file, a run, or `none`. Command-line default: auto."""
     epochs: int | None
@@ -130,11 +125,10 @@ class Settings(TypedDict, total=False):
     """What chooses the best epoch and the winner, such as balanced_accuracy, f1_macro or roc_auc. Command-line default:
     loss."""
     min_recall: str | None
-    """Give one class or label a threshold at which it reaches this recall, such as defect=0.95. Command-line default:
-    none."""
+    """Give one class or label a threshold that reaches this recall, such as defect=0.95. Command-line default: none."""
     patience: int | None
-    """Early stopping: stop after N epochs in a row without a better --metric. Command-line default: `2`; `3` with
-    random weights."""
+    """Early stopping: stop after N epochs without a better --metric. Command-line default: `2`; `3` with random
+    weights."""
     min_delta: float | None
     """Early stopping: --metric counts as improved only if it changes by more than this. Command-line default: `0`."""
     early_stopping_start: int | None
@@ -151,7 +145,7 @@ class Settings(TypedDict, total=False):
     auto."""
     layer_decay: float | None
     """Layer-wise learning rate decay, as timm's --layer-decay: each parameter group's rate is multiplied by this factor
-    once for every group between it and the output; 1 disables it. Command-line default: `1`."""
+    once per later group; 1 disables it. Command-line default: `1`."""
     lr_finder: bool | None
     """Run a learning rate range test instead of training. Command-line default: `false`."""
     lr_schedule: Literal["constant", "step", "cosine"] | None
@@ -168,15 +162,14 @@ class Settings(TypedDict, total=False):
     head: Literal["random", "fitted", "soft", "probe", "multilayer"] | None
     """How the head is initialized. Command-line default: `soft`; `random` with random weights."""
     refit: bool | None
-    """Fit the head of --head probe or multilayer once more on the training and the validation images, and save that
-    one, as refit does in scikit-learn's searches. Command-line default: `false`."""
+    """Refit --head probe or multilayer on the training and validation images, as scikit-learn's refit. Command-line
+    default: `false`."""
     augment: Literal["none", "flip", "standard", "randaugment"] | None
     """Data augmentation of the training images; each level includes the previous ones. Command-line default: `none`."""
     augment_on: Literal["host", "device", "auto"] | None
     """Where images are cropped, flipped and rotated. Command-line default: `host`."""
     crop_scale: float | None
-    """Smallest area of a random crop as a fraction of the image, as the lower end of RandomResizedCrop's scale.
-    Command-line default: `0.08`."""
+    """Smallest share of the image in a random crop, as in RandomResizedCrop's scale. Command-line default: `0.08`."""
     affine_degrees: float | None
     """Largest rotation of a random affine transform, as torchvision's RandomAffine. Command-line default: `0`."""
     hflip: float | Literal["auto"] | None
@@ -216,11 +209,11 @@ class Settings(TypedDict, total=False):
     """Class weights of the training loss and of linear probes, as the weight argument of torch.nn.CrossEntropyLoss.
     Command-line default: `none`."""
     freeze: str | Sequence[str] | None
-    """Parameter groups to freeze until --unfreeze-epoch, such as `stem,layer1`, as with requires_grad_(False);
-    docs/reference/models.md lists the groups of each model. Command-line default: `none`."""
+    """Parameter groups to freeze until --unfreeze-epoch, such as `stem,layer1`, as with requires_grad_(False); see
+    docs/reference/models.md. Command-line default: `none`."""
     freeze_batch_norm: bool | None
-    """Also freeze BatchNorm's running statistics, as in eval() mode, in the frozen groups at the start of the network.
-    Command-line default: `false`."""
+    """Also freeze BatchNorm's running statistics, as in eval() mode, in the leading frozen groups. Command-line
+    default: `false`."""
     unfreeze_epoch: int | None
     """First epoch in which the groups of --freeze are trained; 0 keeps them frozen. Command-line default: `0`."""
     ema: float | None
@@ -232,7 +225,7 @@ class Settings(TypedDict, total=False):
     """Precise BN: before each validation, recompute BatchNorm's statistics from up to N training images, as
     torch.optim.swa_utils.update_bn; 0 disables it. Command-line default: `256`; `0` with random weights."""
     convolution: Literal["auto", "direct", "fused"] | None
-    """The kernels for convolutions and the other layers on a CPU. Command-line default: `auto`."""
+    """The CPU kernels for convolutions and other layers. Command-line default: `auto`."""
     gradient_compression: Literal["none", "bf16"] | None
     """The format in which workers all-reduce their gradients. Command-line default: `none`."""
     balance: Literal["auto", "off"] | None
@@ -240,22 +233,19 @@ class Settings(TypedDict, total=False):
     data_parallel: Literal["all", "one-machine"] | None
     """Which workers may train one model together. Command-line default: `all`."""
     micro_batch: int | Literal["auto"] | None
-    """Gradient accumulation: the number of samples per forward and backward pass of a worker. Command-line default:
-    `auto`."""
+    """Gradient accumulation: samples per forward and backward pass of a worker. Command-line default: `auto`."""
     device: Literal["auto", "cpu", "cuda"] | None
-    """Device that the workers compute on; auto uses GPUs if there is one for each worker. Command-line default:
-    `auto`."""
+    """Device that the workers compute on. Command-line default: `auto`."""
     precision: Literal["auto", "fp32", "bf16", "fp16"] | None
-    """Precision of the forward and backward passes; auto uses mixed precision where the hardware is faster with it.
-    Command-line default: `auto`."""
+    """Precision of the forward and backward passes; auto may use mixed precision. Command-line default: `auto`."""
     threads_per_worker: int | None
     """CPU threads per worker, as in torch.set_num_threads; at most the CPU count of its machine. Command-line default:
     the workers of a machine share its processors."""
     worker_binary: StrPath | None
     """Path of the worker executable. Command-line default: `worker` beside this executable."""
     collective_timeout: int | None
-    """Timeout of one collective operation such as all-reduce, in seconds, as init_process_group's timeout; must be
-    shorter than --stall-timeout. Command-line default: `20`."""
+    """Timeout of a collective such as all-reduce, in seconds, as in init_process_group; must be shorter than
+    --stall-timeout. Command-line default: `20`."""
     verify_every: int | None
     """Compare the checksums of all ranks' states every N steps, and replace a rank that differs; 0 compares them only
     at the end of each epoch. Command-line default: `0`."""
@@ -266,12 +256,11 @@ class Settings(TypedDict, total=False):
     """Elastic training: let workers join a running job, up to N in total. Command-line default: the value of
     --workers."""
     spares: int | None
-    """Number of standby workers in addition to --workers. Command-line default: `0`."""
+    """Number of standby workers besides --workers. Command-line default: `0`."""
     start_timeout: int | None
     """With --no-spawn: seconds to wait for missing workers before training starts. Command-line default: no limit."""
     rejoin_timeout: int | None
-    """Seconds to wait for the replacement of a lost worker before training continues with fewer workers. Command-line
-    default: `30`."""
+    """Seconds to wait for a lost worker's replacement before continuing without it. Command-line default: `30`."""
     quarantine: str | None
     """Refuse workers from a host that lost LOSSES workers within the last SECONDS; `off` disables this. Command-line
     default: `5:600`."""
@@ -307,14 +296,13 @@ class Settings(TypedDict, total=False):
     """Seconds to keep serving the live page and /metrics after the run, so that Prometheus scrapes the final values; at
     most 15 if the run did not complete. Command-line default: 15 if /metrics was ever read, else 0."""
     no_tensorboard: bool | None
-    """Do not write TensorBoard event files to the run directory's tensorboard/ folder. Command-line default:
-    `false`."""
+    """Write no TensorBoard event files to the run's tensorboard/ folder. Command-line default: `false`."""
     mlflow_uri: str | None
     """MLflow tracking server that gets the settings, the curves, the results and the model, such as http://HOST:5000.
     Command-line default: none."""
     otlp_endpoint: str | None
-    """OpenTelemetry collector that receives the traces of the coordinator and the workers by OTLP over gRPC, such as
-    http://HOST:4317. Command-line default: none."""
+    """OpenTelemetry collector that receives all traces by OTLP over gRPC, such as http://HOST:4317. Command-line
+    default: none."""
     log_format: Literal["text", "json"] | None
     """Format of the logs on stderr; RUST_LOG sets their level. Command-line default: `text`."""
 
@@ -327,8 +315,7 @@ class TrainSettings(Settings, total=False):
     resume_if_exists: bool | None
     """Resume the run in --run-dir if it exists, otherwise start it there."""
     upload_timeout: int | None
-    """For a run in a bucket: how long to retry the upload of the results while the store is unavailable. Command-line
-    default: `600`."""
+    """How long to retry uploading the results to an unavailable bucket. Command-line default: `600`."""
     ensemble: int | None
     """After a sweep or --recipe auto, combine up to K candidates into an ensemble, as `coordinator ensemble` does."""
 
@@ -354,18 +341,17 @@ class EvaluateOptions(TypedDict, total=False):
     report: StrPath | None
     """Also write an HTML report with per-class metrics, the confusion matrix and the worst mistakes."""
     presence_column: str | int | None
-    """Column of --data that says whether the label of its row is present, or `none`. Command-line default: as in the
-    run."""
+    """Column of --data that says whether a row's label is present, or `none`. Command-line default: as in the run."""
     empty_cells: Literal["unknown", "negative"] | None
     """What an empty cell of --data means for a multi-label run. Command-line default: as in the run."""
     minus_one: Literal["unknown", "negative", "positive"] | None
     """What a -1 in --data means for a multi-label run. Command-line default: as in the run."""
     force: bool | None
-    """Overwrite the --report file if it exists."""
+    """Overwrite an existing --report file."""
     worker_binary: StrPath | None
     """Path of the worker program. Command-line default: `worker` next to this program."""
     workers: int | None
-    """Number of worker processes to divide the images among. Command-line default: `1`."""
+    """Number of workers that share the images. Command-line default: `1`."""
     device: Literal["auto", "cpu", "cuda"] | None
     """Device on which the workers run the model. Command-line default: `auto`."""
 
@@ -384,7 +370,7 @@ class ExportOptions(TypedDict, total=False):
     raw: bool | None
     """Export the ONNX model without preprocessing: it takes normalised tensors and returns logits."""
     force: bool | None
-    """Overwrite the output file if it exists."""
+    """Overwrite an existing output file."""
 
 
 class PredictOptions(TypedDict, total=False):
@@ -398,13 +384,13 @@ class PredictOptions(TypedDict, total=False):
     worker_binary: StrPath | None
     """Path of the worker program. Command-line default: `worker` next to this program."""
     workers: int | None
-    """Number of worker processes to divide the images among. Command-line default: `1`."""
+    """Number of workers that share the images. Command-line default: `1`."""
     device: Literal["auto", "cpu", "cuda"] | None
     """Device on which the workers run the model. Command-line default: `auto`."""
     path_column: str | int | None
-    """Column of a list that holds the image paths, by name or by number from 1. Command-line default: detected."""
+    """A list's column of image paths, by name or number from 1. Command-line default: detected."""
     allow_unreadable: bool | None
-    """Do not fail because some images cannot be read."""
+    """Report unreadable images without failing."""
     threads: int | None
     """Number of CPU threads, for images but not for a data set. Default: all."""
 
@@ -413,17 +399,17 @@ class EmbedOptions(TypedDict, total=False):
     """The keywords of `Run.embed`."""
 
     force: bool | None
-    """Overwrite the array and its list of paths if they exist."""
+    """Overwrite an existing array and list of paths."""
     workers: int | None
-    """Number of worker processes to divide the images among. Command-line default: one per GPU, or 1."""
+    """Number of workers that share the images. Command-line default: one per GPU, or 1."""
     worker_binary: StrPath | None
     """Path of the worker program. Command-line default: `worker` next to this program."""
     device: Literal["auto", "cpu", "cuda"] | None
     """Device on which the workers run the model. Command-line default: `auto`."""
     path_column: str | int | None
-    """Column of a list that holds the image paths, by name or by number from 1. Command-line default: detected."""
+    """A list's column of image paths, by name or number from 1. Command-line default: detected."""
     allow_unreadable: bool | None
-    """Do not fail because some images cannot be read."""
+    """Report unreadable images without failing."""
 
 
 class ReviewOptions(TypedDict, total=False):
@@ -432,7 +418,7 @@ class ReviewOptions(TypedDict, total=False):
     count: int | None
     """Most images in each queue, up to 1000. Command-line default: `120`."""
     force: bool | None
-    """Overwrite the --output file if it exists."""
+    """Overwrite an existing --output file."""
     worker_binary: StrPath | None
     """Path of the worker program. Command-line default: `worker` next to this program."""
     device: Literal["auto", "cpu", "cuda"] | None
@@ -459,12 +445,12 @@ class FirstReviewOptions(ReviewOptions, total=False):
     task: Literal["single-label", "multi-label", "regression"] | None
     """Without a run: what the images are labelled with. Command-line default: single-label."""
     model: StrPath | None
-    """Without a run: the pretrained model that tells which images are similar. Command-line default: convnext_tiny."""
+    """Without a run: the pretrained model that measures similarity. Command-line default: convnext_tiny."""
     pretrained: StrPath | bool | None
     """Without a run: the weights of --model. Command-line default: as in training."""
     image_size: int | str | Sequence[int] | None
-    """Without a run: the input size of the model. Command-line default: as in training."""
+    """Without a run: the model's input size. Command-line default: as in training."""
     bands: str | Sequence[int] | Literal["auto", "rgb", "all"] | None
-    """Without a run: the bands that the model gets, as in training. Command-line default: auto."""
+    """Without a run: the input bands, as in training. Command-line default: auto."""
     intensity_range: str | Sequence[float] | Literal["auto", "none", "per-image"] | None
     """Without a run: the values that become black and white, as in training. Command-line default: auto."""

@@ -34,12 +34,13 @@ pub struct Cli {
     #[arg(long, value_name = "NAME", env = "FINETUNE_TLS_SERVER_NAME")]
     pub tls_server_name: Option<String>,
 
-    /// File with the join token, which must match the coordinator's --token-file
+    /// File with the same join token as the coordinator's --token-file
     #[arg(long, value_name = "FILE", env = "FINETUNE_TOKEN_FILE")]
     pub token_file: Option<PathBuf>,
 
-    /// Data directory, archive, shards or CSV image list on this machine. `demo` generates the demo data set,
-    /// `coordinator` downloads the images from the coordinator, and a URL such as `s3://BUCKET/photos` reads a bucket [default: the coordinator's --data]
+    /// Data directory, archive, shards or CSV image list on this machine. `demo` generates the demo set, `coordinator`
+    /// downloads the coordinator's images, and a URL such as `s3://BUCKET/photos` reads a bucket [default: the
+    /// coordinator's --data]
     #[arg(long, value_name = "DIR|FILE|demo|coordinator", env = "FINETUNE_DATA")]
     pub data: Option<String>,
 
@@ -56,8 +57,8 @@ pub struct Cli {
     )]
     pub cache_dir: PathBuf,
 
-    /// Space for downloaded images in --cache-dir, in MiB. With --data coordinator, a larger data set is refused. Of
-    /// data in a bucket, the rest is read again when it is needed [default: no limit; for a bucket, half of the free space]
+    /// Space for downloaded images in --cache-dir, in MiB. With --data coordinator, a larger data set is refused. From
+    /// a bucket, the rest is read again when needed [default: no limit; for a bucket, half of the free space]
     #[arg(long, value_name = "MIB", env = "FINETUNE_DOWNLOAD_LIMIT")]
     pub download_limit: Option<u64>,
 
@@ -77,9 +78,8 @@ pub struct Cli {
     #[arg(long, value_name = "N|UUID", env = "FINETUNE_GPU")]
     pub gpu: Option<String>,
 
-    /// Start this many workers on this machine, each with a GPU of its own if there are GPUs, and restart those
-    /// that fail. `gpu` starts one per visible GPU. `auto` does the same, or starts one worker if there is no
-    /// GPU [default: this process is the only worker]
+    /// Start this many workers, each with its own GPU if there are any, and restart those that fail. `gpu` starts one
+    /// per visible GPU. So does `auto`, which starts one worker without GPUs [default: this process is the only worker]
     #[arg(
         long,
         value_name = "N|gpu|auto",
@@ -93,8 +93,7 @@ pub struct Cli {
     #[arg(long, value_name = "FILE", env = "FINETUNE_HEALTH_FILE")]
     pub health_file: Option<PathBuf>,
 
-    /// File that signals preemption. When it appears, the worker leaves the run at the next step boundary, as
-    /// on SIGTERM
+    /// File whose appearance signals preemption. The worker then leaves after its step, as on SIGTERM
     #[arg(long, value_name = "FILE", env = "FINETUNE_PREEMPTION_FILE")]
     pub preemption_file: Option<PathBuf>,
 
@@ -102,7 +101,7 @@ pub struct Cli {
     #[arg(long, value_enum, default_value_t = LogFormat::Text, env = "FINETUNE_LOG_FORMAT")]
     pub log_format: LogFormat,
 
-    /// How long to retry the first connection to the coordinator, in seconds
+    /// Seconds to retry the first connection to the coordinator
     #[arg(long, value_name = "SECONDS", default_value_t = 30)]
     pub connect_timeout: u32,
 

@@ -262,8 +262,8 @@ pub(super) fn help() -> String {
     let recipes = Vec::from_iter(Preset::value_variants().iter().filter_map(flags));
     format!(
         "A preset of hyperparameters for a new run [default: default]\n\n\
-         Any other flag changes only its own setting. auto chooses whatever you do not set by trials. For a pretrained \
-         ResNet18, {}. `coordinator check` shows the values for other models",
+         Any other flag changes only its own setting. For a pretrained ResNet18, {}. `coordinator check` shows the \
+         values for other models",
         recipes.join("; ")
     )
 }

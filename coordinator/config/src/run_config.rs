@@ -79,8 +79,8 @@ pub struct RunConfig {
 
     /// Run directory to create, for weights, checkpoints, metrics and reports
     ///
-    /// With a URL such as `s3://BUCKET/runs/a`, the run works in a local directory and is copied to the bucket in
-    /// the background, so that another machine can resume it
+    /// A run at a URL such as `s3://BUCKET/runs/a` works locally and is uploaded in the background, so another machine
+    /// can resume it
     #[arg(long, value_name = "DIR", default_value = "runs/TIME", help_heading = RUN)]
     pub run_dir: PathBuf,
 
@@ -93,14 +93,13 @@ pub struct RunConfig {
     /// Folder with one sub-folder per class, a list, an archive, or shards [default: data/caltech101 if it exists,
     /// else demo]
     ///
-    /// A folder has the layout of torchvision's ImageFolder, with image, DICOM or .npy
-    /// files at any depth. Folders named `train`, `val` and `test`, at the top or in each class, are
-    /// used as the split. A list is a .csv, .tsv, .txt, .jsonl or .json file with each image's path and label, such
-    /// as `path,label,split`. Kaggle, Hugging Face, Roboflow and Label Studio layouts are detected, and `check` shows
-    /// how they are read. A .zip or .tar file of such a folder is read without unpacking. WebDataset .tar shards
-    /// and Hugging Face .parquet files are given as one file, as their folder, or in brace notation, such as
-    /// `train-{000..123}.tar` in quotes. `demo` is a built-in data set, on which a smaller ResNet18 trains unless you
-    /// pass --model or --pretrained. Data at a URL such as `s3://BUCKET/photos` is read from the bucket
+    /// A folder follows torchvision's ImageFolder, with image, DICOM or .npy files at any depth. Folders named `train`,
+    /// `val` and `test`, at the top or in each class, define the split. A list is a .csv, .tsv, .txt, .jsonl or .json
+    /// file with each image's path and label, such as `path,label,split`. Kaggle, Hugging Face, Roboflow and Label
+    /// Studio layouts are detected, and `check` shows how they are read. A .zip or .tar file of such a folder is read
+    /// without unpacking. WebDataset .tar shards and Hugging Face .parquet files are given as a file, a folder, or a
+    /// quoted pattern such as `train-{000..123}.tar`. `demo` is a built-in data set, on which a smaller ResNet18 trains
+    /// unless you pass --model or --pretrained. A URL such as `s3://BUCKET/photos` reads a bucket
     #[arg(long, value_name = "DIR|FILE|demo", default_value = "demo", hide_default_value = true,
         help_heading = DATA)]
     #[setting(is_input, is_path)]
@@ -108,23 +107,22 @@ pub struct RunConfig {
 
     /// Validation set with the same classes as --data [default: a fraction of --data]
     ///
-    /// It is a folder, archive, shards or list of the same kind as --data
+    /// It has the same format as --data
     #[arg(long, value_name = "DIR|FILE", help_heading = DATA)]
     #[setting(is_input, is_path)]
     pub validation: Option<PathBuf>,
 
-    /// Train with corrected and new labels: the CSV files that the page of `coordinator review` saves [default: none]
+    /// Comma-separated CSV files of corrected and new labels, from `coordinator review` [default: none]
     ///
-    /// Separate several files by commas. They correct labels, leave out unusable images and add newly labelled ones,
-    /// without changing --data. The images keep the sets that they had in the reviewed run, with which this one is compared at its end
+    /// They can also leave out images, and do not change --data. The run keeps the split of the reviewed run, and is
+    /// compared with it
     #[arg(long, value_name = "FILES", help_heading = DATA)]
     #[setting(is_input, is_private)]
     pub corrections: Option<String>,
 
     /// Folder, archive, shards or list of images without labels [default: none]
     ///
-    /// A student trains on them too; see --teacher. With --corrections, it says where the newly labelled images
-    /// are, if they have moved since the review
+    /// A student of --teacher trains on them too. With --corrections, it locates newly labelled images that have moved
     #[arg(long, value_name = "DIR|FILE", help_heading = DATA)]
     #[setting(is_input, is_path)]
     pub unlabelled: Option<PathBuf>,
@@ -140,8 +138,7 @@ pub struct RunConfig {
     #[setting(on_resume = OnResume::SAMPLES, decides_split)]
     pub validation_fraction: f64,
 
-    /// Fraction of the images held out as a test set, on which the best weights are evaluated once, at the
-    /// end of the run
+    /// Fraction of the images held out for one final test of the best weights
     #[arg(long, value_name = "FRACTION", default_value = "0", value_parser = below_one, help_heading = DATA)]
     #[setting(on_resume = OnResume::SAMPLES, decides_split)]
     pub test_fraction: f64,
@@ -151,7 +148,7 @@ pub struct RunConfig {
     #[setting(on_resume = OnResume::SAMPLES, decides_split)]
     pub split: SplitMethod,
 
-    /// Use at most K images per class; in data that is already split, K per class and split [default: all]
+    /// Use at most K images per class, and per split if the data has splits [default: all]
     #[arg(long, value_name = "K", value_parser = whole::<usize>(1..=u32::MAX.into()), help_heading = DATA)]
     #[setting(on_resume = OnResume::SAMPLES, decides_split)]
     pub limit_per_class: Option<usize>,
@@ -162,8 +159,7 @@ pub struct RunConfig {
         help_heading = DATA)]
     pub strict_data: bool,
 
-    /// Whether training starts before the images are decoded. With sound files and without duplicates, the result is
-    /// the same
+    /// Whether training starts before the images are decoded. Only damaged files and duplicates change the result
     #[arg(long, value_name = "KIND", default_value = "auto", help_heading = DATA)]
     #[setting(on_resume = OnResume::Fixed("it decides how corrupt images and duplicates are split"), decides_split)]
     pub streaming: Streaming,
@@ -187,8 +183,8 @@ pub struct RunConfig {
 
     /// How much work --recipe auto spends [default: normal]
     ///
-    /// The budget follows the number of images and never the measured speed, so the choices are reproducible.
-    /// With --max-time, that time is the budget, and the effort only sets which backbones and image sizes are tried
+    /// The budget follows the number of images, not the measured speed. With --max-time as the budget, the effort only
+    /// selects backbones and image sizes
     #[arg(long, value_name = "LEVEL", help_heading = RECIPE)]
     #[setting(on_resume = OnResume::Fixed("the trials were planned with it"), is_shared)]
     pub effort: Option<Effort>,
@@ -225,7 +221,7 @@ pub struct RunConfig {
     #[setting(on_resume = LIMIT)]
     pub max_model_size: Option<f64>,
 
-    /// Longest time that the model may take for one image, in milliseconds [default: no limit]
+    /// Longest inference time for one image, in milliseconds [default: no limit]
     ///
     /// It is measured on one CPU thread of this machine, without preprocessing, and sets the student's image size.
     /// Otherwise it works like --max-model-size
@@ -235,13 +231,12 @@ pub struct RunConfig {
 
     /// Initial weights: a file, a run, or `none` [default: auto]
     ///
-    /// The file is a .safetensors or .pth state dict with timm's parameter names, as for timm's
-    /// --initial-checkpoint; FILE#KEY selects one of several state dicts in a checkpoint. A run directory
-    /// stands for that run's best weights, and `latest` for the newest run in runs/. Without --recipe, --model
-    /// and --config, the new run also takes that run's settings. `none` trains from
-    /// scratch. `auto` uses the pretrained weights of --model, and downloads them once from the Hugging Face
-    /// Hub into ~/.cache/finetune, unless they are in data/weights. A failed download ends the run. The demo set
-    /// downloads nothing, and the model tiny has no pretrained weights. Workers get the file from the coordinator
+    /// The file is a .safetensors or .pth state dict with timm's parameter names, as for timm's --initial-checkpoint;
+    /// FILE#KEY selects one of several. A run directory or `latest` gives that run's best weights, and without
+    /// --recipe, --model and --config also its settings. `none` trains from scratch. `auto` downloads the weights of
+    /// --model from the Hugging Face Hub into ~/.cache/finetune, unless they are there or in data/weights. A failed
+    /// download ends the run. The demo set downloads nothing, and the model tiny has no pretrained weights. Workers get
+    /// the file from the coordinator
     #[arg(long, value_name = "FILE|RUN|none", default_value = "auto", hide_default_value = true,
         value_parser = weights, help_heading = RECIPE)]
     #[setting(asked = Weights, on_resume = OnResume::Initial, is_path)]
@@ -253,10 +248,9 @@ pub struct RunConfig {
     #[setting(on_resume = OnResume::Limit)]
     pub epochs: u32,
 
-    /// Time limit, such as `90s`, `1h30m` or `2d`; in a sweep, of each candidate and fold. The run ends before an epoch that would exceed it, judging by
-    /// the epochs so far. An epoch that overruns it all the same, such as a long first one, is cut short and
-    /// validated. --epochs remains the maximum, and a cosine schedule spans the epochs that fit. Time spent waiting
-    /// for workers or before a resume counts too
+    /// Time limit, such as `90s`, `1h30m` or `2d`; in a sweep, of each candidate and fold. The run starts no epoch that
+    /// is expected to exceed it. One that overruns is cut short and validated. --epochs remains the maximum, and a
+    /// cosine schedule spans the epochs that fit. Time spent waiting for workers or before a resume counts too
     #[arg(long, value_name = "TIME|none", default_value = "none", value_parser = time, help_heading = RECIPE)]
     #[setting(text = time_text, on_resume = OnResume::Limit, is_shared)]
     pub max_time: OrNone<Duration>,
@@ -268,7 +262,7 @@ pub struct RunConfig {
     #[setting(on_resume = BEST, is_shared)]
     pub metric: Option<Criterion>,
 
-    /// Give one class or label a threshold at which it reaches this recall, such as defect=0.95 [default: none]
+    /// Give one class or label a threshold that reaches this recall, such as defect=0.95 [default: none]
     ///
     /// The validation set chooses the threshold. All figures, `predict` and the ONNX and HTML exports apply it
     #[arg(long, value_name = "CLASS=RECALL", help_heading = RECIPE)]
@@ -277,14 +271,14 @@ pub struct RunConfig {
 
     /// End with exit code 13 if --metric is worse than this, and keep the run [default: none]
     ///
-    /// It is judged on the test set, or else on the validation set. If --metric is the loss, it applies to the accuracy,
-    /// mAP or MAE. A percentage is written as a fraction, such as 0.9
+    /// It is judged on the test set, or else on the validation set. If --metric is the loss, it applies to the
+    /// accuracy, mAP or MAE. Write 90 % as 0.9
     #[arg(long, value_name = "SCORE", value_parser = not_negative, help_heading = RUN)]
     pub required_score: Option<f64>,
 
-    /// Early stopping: stop after N epochs in a row without a better --metric. A value of --epochs or
-    /// more disables it. The count begins with the last scheduled phase: at --unfreeze-epoch, after the warmup, at the
-    /// last size of --image-size-schedule, or at the first decay of --lr-schedule step
+    /// Early stopping: stop after N epochs without a better --metric. A value of --epochs or more disables it. The
+    /// count begins with the last scheduled phase: at --unfreeze-epoch, after the warmup, at the last size of
+    /// --image-size-schedule, or at the first decay of --lr-schedule step
     #[arg(long, value_name = "N", default_value = "3", value_parser = whole::<u32>(1..), help_heading = RECIPE)]
     #[setting(on_resume = OnResume::Limit, is_of_steps)]
     pub patience: u32,
@@ -294,18 +288,17 @@ pub struct RunConfig {
     #[setting(on_resume = BEST, is_of_steps)]
     pub min_delta: f64,
 
-    /// Early stopping: compare the epochs from epoch N on. Until then, the newest weights count as the best,
-    /// which keeps a small validation set from preferring an epoch that was merely lucky
+    /// Early stopping: compare the epochs from epoch N on. Until then, the newest weights count as the best, so that no
+    /// lucky early epoch wins
     #[arg(long, value_name = "N", default_value = "1", value_parser = whole::<u32>(1..), help_heading = RECIPE)]
     #[setting(on_resume = BEST, is_of_steps)]
     pub early_stopping_start: u32,
 
     /// Batch size summed over workers [default: 32, or more for many images]
     ///
-    /// This is the global batch size, whereas the batch_size of a DataLoader under PyTorch's DDP is per
-    /// process: 4 workers with --batch-size 128 take 32 samples each. The default grows to 64 for 32,000 images, and to
-    /// 128 for 64,000. That of --recipe auto does too, and reaches 256 for 128,000. From random weights, it is 64 from
-    /// 2,560 training images, and 128 from 5,120
+    /// Unlike batch_size in PyTorch's DDP, it is global: 4 workers with --batch-size 128 take 32 samples each. The
+    /// default grows to 64 for 32,000 images, and to 128 for 64,000. That of --recipe auto does too, and reaches 256
+    /// for 128,000. From random weights, it is 64 from 2,560 training images, and 128 from 5,120
     #[arg(long, visible_alias = "batch-size", value_name = "N", default_value_t = DEFAULT_BATCH,
         hide_default_value = true, value_parser = whole::<usize>(1..),
         help_heading = RECIPE)]
@@ -314,33 +307,32 @@ pub struct RunConfig {
 
     /// Learning rate, such as 1e-4, or one per parameter group [default: auto]
     ///
-    /// A number, or `uniform=1e-4`, applies to all layers. A list such as `fc=1e-3,layer4=1e-4` sets the
-    /// rates of parameter groups, as in torch.optim; docs/reference/models.md lists the groups of each model. The
-    /// presets are `notebook` (alias `layerwise`: 1e-5 in the first layers to 1e-3 in the last), `readme`
-    /// (alias `layerwise-low`: 1e-6 to 1e-3) and `scratch` (1e-3). `auto` also applies to groups that a list
-    /// omits. For a pretrained ResNet, it rises from 1.6e-4 in the first layers to 5e-4 in the last; `coordinator check`
-    /// shows it for other models and recipes. With random weights it is scratch, or 3e-3 for the demo set
+    /// A number, or `uniform=1e-4`, applies to all layers. A list such as `fc=1e-3,layer4=1e-4` names the groups in
+    /// docs/reference/models.md. The presets are `notebook` (alias `layerwise`: 1e-5 in the first layers to 1e-3 in the
+    /// last), `readme` (alias `layerwise-low`: 1e-6 to 1e-3) and `scratch` (1e-3). `auto` also applies to groups that a
+    /// list omits. For a pretrained ResNet, it rises from 1.6e-4 in the first layers to 5e-4 in the last; `coordinator
+    /// check` shows it for other models and recipes. With random weights it is scratch, or 3e-3 for the demo set
     #[arg(long, visible_alias = "lr", value_name = "LR|LRS", default_value = "auto",
         hide_default_value = true, value_parser = layer_lr::listed, help_heading = RECIPE)]
     #[setting(asked = Rates, on_resume = OnResume::Training, is_of_steps)]
     pub layer_lr: GroupLrs,
 
-    /// Layer-wise learning rate decay, as timm's --layer-decay: each parameter group's rate is multiplied by
-    /// this factor once for every group between it and the output; 1 disables it
+    /// Layer-wise learning rate decay, as timm's --layer-decay: each parameter group's rate is multiplied by this
+    /// factor once per later group; 1 disables it
     #[arg(long, value_name = "FACTOR", default_value = "1", value_parser = above_zero, help_heading = RECIPE)]
     #[setting(on_resume = OnResume::Training, is_of_steps)]
     pub layer_decay: f64,
 
-    /// Run a learning rate range test instead of training. Over 100 steps, the rates rise from 1/1000 to 30
-    /// times --lr. The run then plots the loss in lr-finder.png and proposes a --lr
+    /// Run a learning rate range test instead of training. It tries 1/1000 to 30 times --lr in 100 steps, plots the
+    /// loss in lr-finder.png, and proposes a --lr
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
         action = ArgAction::Set, default_missing_value = "true", default_value = "false",
         help_heading = RECIPE)]
     #[setting(on_resume = OnResume::Fixed("a range test is separate from training"))]
     pub lr_finder: bool,
 
-    /// Learning rate schedule, as timm's --sched. After a resume with a different --epochs, the remaining
-    /// epochs follow the new schedule [default: cosine; random weights: constant]
+    /// Learning rate schedule, as timm's --sched. It adapts to a different --epochs on resume [default: cosine; random
+    /// weights: constant]
     #[arg(long, value_name = "KIND", default_value = "constant", hide_default_value = true, help_heading = RECIPE)]
     #[setting(on_resume = OnResume::Training, is_of_steps)]
     pub lr_schedule: LrSchedule,
@@ -375,15 +367,15 @@ pub struct RunConfig {
     #[setting(is_of_steps, affects_speed)]
     pub balance: Balance,
 
-    /// Which workers may train one model together. With one-machine, those of other machines train further
-    /// candidates, or stand by as spares. --recipe auto chooses that if the network would slow a model down
+    /// Which workers may train one model together. The others train further candidates, or are spares. --recipe auto
+    /// chooses one-machine on a slow network
     #[arg(long, value_name = "KIND", default_value = "all", help_heading = COMPUTE)]
     #[setting(on_resume = OnResume::Training)]
     pub data_parallel: DataParallel,
 
-    /// Gradient accumulation: the number of samples per forward and backward pass of a worker. auto uses the
-    /// worker's whole share of the batch, or as many samples as fit in memory. With --batch-norm per-rank,
-    /// BatchNorm uses the statistics of each micro-batch
+    /// Gradient accumulation: samples per forward and backward pass of a worker. auto uses the worker's whole share of
+    /// the batch, or as many samples as fit in memory. With --batch-norm per-rank, BatchNorm uses the statistics of
+    /// each micro-batch
     #[arg(long, value_name = "auto|N", default_value = "auto", value_parser = samples, help_heading = COMPUTE)]
     #[setting(text = samples_text, on_resume = OnResume::Training, is_shared, affects_speed)]
     pub micro_batch: OrNone<NonZeroU32>,
@@ -393,12 +385,12 @@ pub struct RunConfig {
     #[arg(long, value_name = "N", default_value = "0", value_parser = whole::<u32>(0..), help_heading = FAULTS)]
     pub verify_every: u32,
 
-    /// Device that the workers compute on; auto uses GPUs if there is one for each worker
+    /// Device that the workers compute on
     #[arg(long, value_name = "DEVICE", default_value = "auto", help_heading = COMPUTE)]
     #[setting(affects_speed)]
     pub device: Device,
 
-    /// Precision of the forward and backward passes; auto uses mixed precision where the hardware is faster with it
+    /// Precision of the forward and backward passes; auto may use mixed precision
     #[arg(long, value_name = "KIND", default_value = "auto", help_heading = COMPUTE)]
     #[setting(on_resume = OnResume::Training, is_shared, affects_speed)]
     pub precision: Precision,
@@ -423,17 +415,16 @@ pub struct RunConfig {
         value_parser = whole::<usize>(1..), help_heading = FAULTS)]
     pub max_workers: usize,
 
-    /// Number of standby workers in addition to --workers. A spare loads the data in advance, so it can
-    /// replace a lost worker at once
+    /// Number of standby workers besides --workers. They preload the data, to replace a lost worker at once
     #[arg(long, value_name = "K", default_value = "0", value_parser = whole::<usize>(0..), help_heading = FAULTS)]
     pub spares: usize,
 
-    /// With --no-spawn: seconds to wait for missing workers before training starts. The run then fails, and names
-    /// the hosts whose workers have joined [default: no limit]
+    /// With --no-spawn: seconds to wait for missing workers before training starts. The run then fails, and names the
+    /// hosts that joined [default: no limit]
     #[arg(long, value_name = "SECONDS", value_parser = seconds(1..=DAY), help_heading = FAULTS)]
     pub start_timeout: Option<Duration>,
 
-    /// Seconds to wait for the replacement of a lost worker before training continues with fewer workers
+    /// Seconds to wait for a lost worker's replacement before continuing without it
     #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds(0..=DAY),
         help_heading = FAULTS)]
     pub rejoin_timeout: Duration,
@@ -450,16 +441,16 @@ pub struct RunConfig {
     #[arg(long, value_name = "N", default_value = "3", value_parser = whole::<u32>(0..), help_heading = FAULTS)]
     pub max_restarts: u32,
 
-    /// Seconds without progress after which a worker is replaced. The timeout grows with the durations that
-    /// the run measures; `coordinator check --json` lists it for each phase
+    /// Seconds without progress after which a worker is replaced. It grows with the measured durations; `coordinator
+    /// check --json` lists it for each phase
     #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = seconds(1..=DAY),
         help_heading = FAULTS)]
     pub stall_timeout: Duration,
 
     /// Extra checkpoints every N steps or N seconds [default: epoch; recipe auto: auto]
     ///
-    /// They come besides the one after each epoch: every N steps (`50`), every N seconds (`30s`), or none (`epoch`).
-    /// `auto` also leaves out every second epoch, and the last but one, if saving takes more than 5 % of an epoch
+    /// Examples are `50` and `30s`. `epoch` saves only the usual one after each epoch. `auto` also leaves out every
+    /// second epoch, and the last but one, if saving takes more than 5 % of an epoch
     #[arg(long, value_name = "N|Ns|epoch|auto", default_value = "epoch", hide_default_value = true, value_parser = cadence, help_heading = FAULTS)]
     #[setting(text = cadence_text)]
     pub checkpoint_every: Cadence,
@@ -475,8 +466,8 @@ pub struct RunConfig {
         help_heading = FAULTS)]
     pub grace: Duration,
 
-    /// Timeout of one collective operation such as all-reduce, in seconds, as init_process_group's timeout;
-    /// must be shorter than --stall-timeout
+    /// Timeout of a collective such as all-reduce, in seconds, as in init_process_group; must be shorter than
+    /// --stall-timeout
     #[arg(long, value_name = "SECONDS", default_value = "20", value_parser = seconds(1..=DAY),
         help_heading = COMPUTE)]
     pub collective_timeout: Duration,
@@ -486,9 +477,8 @@ pub struct RunConfig {
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:0", value_parser = address, help_heading = NETWORK)]
     pub listen: SocketAddr,
 
-    /// The coordinator's certificate for mutual TLS, in PEM. It needs --tls-key and --tls-ca, and workers
-    /// must then present a certificate signed by --tls-ca. All three files are reloaded for each connection
-    /// [default: none]
+    /// The coordinator's certificate for mutual TLS, in PEM. It needs --tls-key and --tls-ca. All three files are
+    /// reloaded for each connection [default: none]
     #[arg(long, value_name = "FILE", help_heading = NETWORK)]
     #[setting(is_path)]
     pub tls_cert: Option<PathBuf>,
@@ -526,7 +516,7 @@ pub struct RunConfig {
     #[arg(long, value_name = "SECONDS", value_parser = seconds(0..), help_heading = NETWORK)]
     pub metrics_linger: Option<Duration>,
 
-    /// Do not write TensorBoard event files to the run directory's tensorboard/ folder
+    /// Write no TensorBoard event files to the run's tensorboard/ folder
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
         action = ArgAction::Set, default_missing_value = "true", default_value = "false",
         help_heading = NETWORK)]
@@ -539,8 +529,7 @@ pub struct RunConfig {
     #[arg(long, value_name = "URL", help_heading = NETWORK)]
     pub mlflow_uri: Option<String>,
 
-    /// OpenTelemetry collector that receives the traces of the coordinator and the workers by OTLP over gRPC,
-    /// such as http://HOST:4317 [default: none]
+    /// OpenTelemetry collector that receives all traces by OTLP over gRPC, such as http://HOST:4317 [default: none]
     #[arg(long, value_name = "URL", help_heading = NETWORK)]
     pub otlp_endpoint: Option<String>,
 
@@ -548,7 +537,7 @@ pub struct RunConfig {
     #[arg(long, value_name = "FORMAT", default_value = "text", help_heading = NETWORK)]
     pub log_format: LogFormat,
 
-    /// Also print the details of a run, such as its caches, the results of each class and its files, and wrap no lines
+    /// Also print details such as caches, per-class results and files, and wrap no lines
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
         action = ArgAction::Set, default_missing_value = "true", default_value = "false",
         help_heading = NETWORK)]

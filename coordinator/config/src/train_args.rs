@@ -16,7 +16,7 @@ pub const MAX_ENSEMBLE: u64 = 16;
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Run")]
 pub struct TrainArgs {
-    /// TOML file with settings. Pass the config.toml of an earlier run to repeat that run
+    /// TOML file with settings. An earlier run's config.toml repeats that run
     #[arg(long, value_name = "FILE", env = "FINETUNE_CONFIG")]
     pub config: Option<PathBuf>,
 
@@ -27,8 +27,8 @@ pub struct TrainArgs {
     #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "run_dir"])]
     pub resume: Option<PathBuf>,
 
-    /// Resume the run in --run-dir if it exists, otherwise start it there. For supervisors that restart the
-    /// same command, such as Kubernetes. A run with other data or other settings is refused
+    /// Resume the run in --run-dir if it exists, otherwise start it there. For supervisors that restart the same
+    /// command, such as Kubernetes. Other data or settings are refused
     #[arg(
         long,
         env = "FINETUNE_RESUME_IF_EXISTS",
@@ -37,8 +37,8 @@ pub struct TrainArgs {
     )]
     pub resume_if_exists: bool,
 
-    /// For a run in a bucket: how long to retry the upload of the results while the store is unavailable. It also
-    /// limits the wait for a slow MLflow server
+    /// How long to retry uploading the results to an unavailable bucket. It also limits the wait for a slow MLflow
+    /// server
     #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = seconds(0..=u32::MAX.into()))]
     pub upload_timeout: Duration,
 
@@ -46,8 +46,8 @@ pub struct TrainArgs {
     #[arg(long)]
     pub json: bool,
 
-    /// Instead of training, cross-validate a linear probe on the pretrained features in K folds, for a data
-    /// set that is too small for a split. Prints the accuracy, and writes no run directory
+    /// Only cross-validate a linear probe in K folds, for data that is too small to split. Prints the accuracy, and
+    /// writes no run directory
     #[arg(
         long,
         value_name = "K",
@@ -58,7 +58,8 @@ pub struct TrainArgs {
 
     /// After a sweep or --recipe auto, combine up to K candidates into an ensemble, as `coordinator ensemble` does
     ///
-    /// After a sweep with --folds, it joins up to K folds of the winning configuration. It needs the worker program and the images on the coordinator's machine
+    /// After a sweep with --folds, it joins up to K folds of the winner. It needs the worker program and the images on
+    /// the coordinator's machine
     #[arg(long, value_name = "K", value_parser = whole::<u32>(2..=MAX_ENSEMBLE), conflicts_with = "folds")]
     pub ensemble: Option<u32>,
     #[command(flatten)]
@@ -81,8 +82,8 @@ pub struct SweepArgs {
     pub train: TrainArgs,
 }
 
-const FOLDS: &str = "Cross-validate: train each configuration K times, with another part of the training and validation \
-    images held out each time. The winner's out-of-fold predictions are pooled. It needs no --vary";
+const FOLDS: &str = "Cross-validate each configuration in K folds of the training and validation images. The winner's \
+    out-of-fold predictions are pooled. It needs no --vary";
 
 impl From<SweepArgs> for TrainArgs {
     fn from(SweepArgs { vary, mut train }: SweepArgs) -> Self {

@@ -160,12 +160,12 @@ display_as_word!(Streaming, Device, Precision, LogFormat);
 pub enum Preset {
     /// Fine-tune all layers of one model, with layer-wise learning rates and early stopping
     Default,
-    /// Try several models, and keep the best. It chooses the backbone, the image size, a linear head or fine-tuning,
-    /// and the hyperparameters, by trials and by comparing finished models. Whatever you set stays as you set it
+    /// Try several models, and keep the best. Trials choose whatever you do not set: the backbone, the image size, a
+    /// linear head or fine-tuning, and the hyperparameters
     Auto,
     /// Train only a linear classifier (fastest). This linear probe of the frozen backbone has a cross-validated L2 penalty
     Probe,
-    /// Repeat the notebook from which this program grew. It trains all layers with Adam, in batches of 128
+    /// Repeat the reference notebook: train all layers with Adam, in batches of 128
     Notebook,
     /// Fit a linear probe, then train the last stages
     Finetune,
@@ -217,7 +217,7 @@ pub enum LrSchedule {
     Constant,
     /// Multiply them by --lr-gamma every --lr-step-epochs epochs, as StepLR
     Step,
-    /// Anneal them towards 0 along half a cosine, as CosineAnnealingLR
+    /// Anneal them towards 0, as CosineAnnealingLR
     Cosine,
 }
 
@@ -233,7 +233,7 @@ pub enum LrInterval {
 /// How a global batch is divided among the workers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Balance {
-    /// In proportion to each worker's speed in earlier epochs
+    /// In proportion to each worker's speed
     Auto,
     /// In equal shares
     Off,

@@ -39,7 +39,7 @@ pub struct FetchArgs {
     #[arg(long, value_name = "NAME", default_value = "resnet18", value_parser = Model::names_or_auto())]
     pub model: String,
 
-    /// Architecture of the machine that the CUDA libraries are for; by default, that of this machine
+    /// CPU architecture for the CUDA libraries; by default, this machine's
     #[arg(long, value_enum)]
     pub arch: Option<cuda::Architecture>,
 

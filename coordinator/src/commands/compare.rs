@@ -36,12 +36,12 @@ pub struct CompareArgs {
     #[arg(long, short, value_name = "FILE")]
     pub output: Option<PathBuf>,
 
-    /// Overwrite the --output file if it exists
+    /// Overwrite an existing --output file
     #[arg(long)]
     pub force: bool,
 
-    /// Apply the models of two runs to the images that both have held out, with the labels of the second, and
-    /// print the change with its paired confidence interval
+    /// Test two runs on the images that both held out, with the second's labels, and print the change with its paired
+    /// confidence interval
     #[arg(long, conflicts_with = "output")]
     pub paired: bool,
 

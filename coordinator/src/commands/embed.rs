@@ -42,15 +42,15 @@ pub struct EmbedArgs {
     #[command(flatten)]
     pub images: ImageArgs,
 
-    /// File for the float32 array, which has one row per image. The paths are written to FILE.csv
+    /// File for the float32 array, with one row per image. The paths go to FILE.csv
     #[arg(long, short, value_name = "FILE.npy")]
     pub output: PathBuf,
 
-    /// Overwrite the array and its list of paths if they exist
+    /// Overwrite an existing array and list of paths
     #[arg(long)]
     pub force: bool,
 
-    /// Use this pretrained model instead of a run. It takes the same values as in training
+    /// Use this pretrained model instead of a run, named as in training
     #[arg(long, value_name = "NAME")]
     pub model: Option<String>,
 
@@ -75,7 +75,7 @@ pub struct EmbedArgs {
     )]
     pub intensity_range: Option<String>,
 
-    /// Number of worker processes to divide the images among [default: one per GPU, or 1]
+    /// Number of workers that share the images [default: one per GPU, or 1]
     #[arg(long, short, value_name = "N")]
     pub workers: Option<NonZeroUsize>,
 

@@ -13,7 +13,7 @@ use coordinator_job::stored::run_change::OwnedRun;
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct EnsembleArgs {
-    /// Run directory of a sweep or of --recipe auto, or `latest` for the newest run in runs/ that has weights
+    /// Run directory of a sweep or of --recipe auto, or `latest`
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
     /// Most candidates to combine. 1 removes the ensemble [default: 3; after --folds, all folds up to 16]

@@ -27,7 +27,7 @@ use rundir::{ENSEMBLE, check_output, write_output};
 // A fixed width keeps a narrow terminal from wrapping the lines of the Python example.
 #[command(after_help = after_help(), term_width = 100)]
 pub struct ExportArgs {
-    /// Run directory, or `latest` for the newest run in runs/ that has weights
+    /// Run directory, or `latest` for the newest with weights
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
 
@@ -61,7 +61,7 @@ pub struct ExportArgs {
     #[arg(long)]
     pub raw: bool,
 
-    /// Overwrite the output file if it exists
+    /// Overwrite an existing output file
     #[arg(long)]
     pub force: bool,
 }
@@ -118,7 +118,7 @@ pub enum Format {
     Hf,
     /// A standalone HTML page that classifies photos in the browser, offline
     Html,
-    /// The run's images with their corrected labels and their sets, as a list for --data and other tools
+    /// A list of the run's images, corrected labels and sets, for --data and other tools
     Csv,
 }
 

@@ -10,7 +10,7 @@ use coordinator_job::output::print;
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = "For example:  coordinator man | man -l -")]
 pub struct ManArgs {
-    /// Write the man pages of all commands to this directory, instead of printing the main page
+    /// Write all man pages to this directory instead
     #[arg(long, short, value_name = "DIR")]
     pub output: Option<PathBuf>,
 }

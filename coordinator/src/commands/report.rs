@@ -25,7 +25,7 @@ pub struct ReportArgs {
     #[arg(long, short, value_name = "FILE")]
     pub output: Option<PathBuf>,
 
-    /// Overwrite the --output file if it exists
+    /// Overwrite an existing --output file
     #[arg(long, requires = "output")]
     pub force: bool,
 }

@@ -14,8 +14,7 @@ pub struct SettingsArgs {
     #[arg(long, value_name = "FILE", env = "FINETUNE_CONFIG")]
     pub config: Option<PathBuf>,
 
-    /// Unless a source sets run-dir, create an empty directory with the name that a new run would get, and print it
-    /// under the key `reserved`
+    /// Unless a source sets run-dir, create a new run's empty directory, and print it as `reserved`
     #[arg(long)]
     pub reserve: bool,
 

@@ -18,7 +18,7 @@ pub struct UploadArgs {
     #[arg(value_name = "URL")]
     pub run: String,
 
-    /// Only print the local directory in which the run works
+    /// Only print the run's local working directory
     #[arg(long)]
     pub dry_run: bool,
 }

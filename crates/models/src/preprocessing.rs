@@ -42,15 +42,15 @@ pub struct Preprocessing {
     #[arg(long, value_name = "KIND", default_value = "apply")]
     pub exif_orientation: ExifOrientation,
 
-    /// The background on which transparent images are composited
+    /// The background of transparent images
     #[arg(long, value_name = "KIND", default_value = "auto")]
     pub transparency: Transparency,
 
-    /// How many bits of the values in a 16-bit image are in use
+    /// How many bits of a 16-bit image are in use
     #[arg(long, value_name = "BITS", default_value = "auto")]
     pub bit_depth: BitDepth,
 
-    /// Bands of the files that the model gets: `rgb`, `all`, or their numbers from 1, such as 4,3,2 or 1-8
+    /// Bands that the model gets: `rgb`, `all`, or numbers from 1, such as 4,3,2 or 1-8
     ///
     /// The pages of a TIFF file count as bands. `auto` takes all bands but transparency. `rgb` takes the grey levels or
     /// the colours. A model takes up to 64
@@ -59,16 +59,16 @@ pub struct Preprocessing {
 
     /// Names of the bands that the model gets, such as B4,B3,B2
     ///
-    /// A TIFF file that has bands of these names gives those, wherever they are. Other files give the positions of
-    /// --bands. `auto` takes the names that most training images have
+    /// A TIFF file with these names is read by name, and other files by --bands. `auto` takes the names that most
+    /// training images have
     #[arg(long, value_name = "auto|none|NAMES", default_value = "auto")]
     pub band_names: BandNames,
 
     /// Values that become black and white, for all bands or for each, such as -160:240 for a CT window
     ///
-    /// `auto` estimates a range for each band from the training images if they are DICOM files or arrays, or if their
-    /// values are negative or span only a narrow range. Otherwise it is `none`, which reads them as photographs.
-    /// `per-image` scales each image by its own percentiles, which suits MRI
+    /// `auto` estimates each band's range from the training images if they are DICOM files or arrays, or have negative
+    /// or narrowly spread values. Otherwise it is `none`, as for photographs. `per-image` scales each image by its own
+    /// percentiles, which suits MRI
     #[arg(
         long,
         value_name = "auto|none|per-image|LOW:HIGH",
@@ -99,13 +99,13 @@ pub struct Preprocessing {
     #[setting(is_inherited = false)]
     pub jpeg_draft: u32,
 
-    /// Mean that is subtracted from pixels on a scale of 0 to 1, as in torchvision's Normalize. Weights that state
-    /// their own, in their metadata or in timm's config.json, change the default
+    /// Mean of torchvision's Normalize, on a scale of 0 to 1. The weights' metadata or timm's config.json can change
+    /// the default
     #[arg(long, value_name = "R,G,B", default_value = IMAGENET_MEAN)]
     #[setting(is_inherited = false)]
     pub mean: Channels,
 
-    /// Standard deviation by which pixels are then divided. Its default follows the weights too
+    /// Standard deviation of torchvision's Normalize. Its default follows the weights too
     #[arg(long, value_name = "R,G,B", default_value = IMAGENET_STD, value_parser = Channels::positive)]
     #[setting(is_inherited = false)]
     pub std: Channels,
@@ -172,13 +172,12 @@ impl fmt::Display for Channels {
 /// How an image is resized to the input size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub enum Resize {
-    /// Each side is scaled by its own factor, as torchvision's Resize((H, W)) does
+    /// Scale each side separately, as torchvision's Resize((H, W))
     #[default]
     Squash,
-    /// The image is scaled to cover the size, and the middle kept: torchvision's Resize, CenterCrop
+    /// Scale and keep the middle, as torchvision's Resize and CenterCrop
     Crop,
-    /// The image is scaled to fit the size, and the rest filled with the mean colour of ImageNet, as by Pillow's
-    /// ImageOps.pad
+    /// Scale to fit, and pad with ImageNet's mean colour, as Pillow's ImageOps.pad
     Letterbox,
 }
 
@@ -203,20 +202,20 @@ pub enum PresentationTags {
 /// How an alpha channel or a transparent colour is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Transparency {
-    /// White, but black for an image that would vanish on white, such as white strokes
+    /// White, or black if the image would vanish on white
     Auto,
     /// White for every image
     White,
     /// Black for every image
     Black,
-    /// Drop the alpha channel and use the colours stored under it, as torchvision's ImageFolder does
+    /// Drop the alpha channel, as torchvision's ImageFolder does
     Ignore,
 }
 
 /// The number of significant bits in a 16-bit sample. Higher values saturate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum BitDepth {
-    /// For each image, the lowest of these depths that holds its highest value
+    /// The lowest depth that holds each image's highest value
     Auto,
     /// White is 255
     #[value(name = "8")]

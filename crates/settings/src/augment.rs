@@ -14,8 +14,8 @@ pub enum Augment {
     None,
     /// Flip images with the probabilities --hflip and --vflip, as torchvision's RandomHorizontalFlip
     Flip,
-    /// Also crop at random, as torchvision's RandomResizedCrop. Crops are taken from a second cached copy at
-    /// 8/7 of --image-size, so decoded images take 2.3 times the memory
+    /// Also crop at random, as torchvision's RandomResizedCrop. Crops come from a second copy at 8/7 of --image-size,
+    /// so decoded images take 2.3 times the memory
     Standard,
     /// Also apply two random operations of magnitude 9, as torchvision's RandAugment
     Randaugment,
@@ -26,9 +26,9 @@ pub enum Augment {
 pub enum AugmentOn {
     /// On the CPU, with the pixels of torchvision's crops and flips
     Host,
-    /// On the device that trains, with one call of grid_sample for each batch
+    /// On the training device, which frees the CPU if that is a GPU
     Device,
-    /// On the device if it is a GPU and --augment is not randaugment, and otherwise on the host
+    /// `device` on a GPU, except with --augment randaugment; otherwise `host`
     Auto,
 }
 

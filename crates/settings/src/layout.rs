@@ -19,17 +19,17 @@ pub struct Layout {
     #[arg(long, value_name = "SOURCE")]
     pub classes_from: Option<ClassesFrom>,
 
-    /// Column of the list that holds the image paths, by name or by number from 1 [default: detected]
+    /// The list's column of image paths, by name or number from 1 [default: detected]
     #[arg(long, value_name = "NAME")]
     pub path_column: Option<String>,
 
-    /// Column of the list that holds the labels, by name or by number from 1. Several, separated by commas, are
-    /// one-hot columns, the labels of --task multi-label, or the targets of --task regression [default: detected]
+    /// The list's column of labels, by name or number from 1. Several, separated by commas, are one-hot columns, the
+    /// labels of --task multi-label, or the targets of --task regression [default: detected]
     #[arg(long, value_name = "NAME")]
     pub label_column: Option<String>,
 
-    /// Column of the list that says whether the label of its row is present, such as a confidence of 0 or 1. With
-    /// `none`, every row counts as present [default: detected]
+    /// The list's column that says whether a row's label is present, such as a 0/1 confidence. `none` counts every row
+    /// as present [default: detected]
     #[arg(long, value_name = "NAME")]
     pub presence_column: Option<String>,
 
@@ -41,12 +41,12 @@ pub struct Layout {
 
     /// What a label's -1 means for --task multi-label [default: detected]
     ///
-    /// By default, it is negative if all cells are -1 or 1. Otherwise, this flag is required
+    /// It is required unless all cells are -1 or 1, which makes -1 negative
     #[arg(long, value_name = "MEANING")]
     pub minus_one: Option<MinusOne>,
 
-    /// Column of the list that names each image's group, such as a patient or a video. The split keeps a group
-    /// in one set. `none` ignores the data's groups and folds [default: detected]
+    /// The list's column of groups, such as patients or videos. The split keeps a group in one set. `none` ignores the
+    /// data's groups and folds [default: detected]
     #[arg(long, value_name = "NAME")]
     pub group_column: Option<String>,
 
@@ -56,8 +56,8 @@ pub struct Layout {
     #[setting(is_private)]
     pub group_pattern: Option<String>,
 
-    /// Leave out the files, folders and labels that match one of these comma-separated patterns, such as
-    /// '*_mask.png,thumbnails' [default: none]
+    /// Leave out files, folders and labels that match these comma-separated patterns, such as '*_mask.png,thumbnails'
+    /// [default: none]
     #[arg(long, value_name = "GLOB", allow_negative_numbers = true)]
     #[setting(is_private)]
     pub exclude: Option<String>,
@@ -102,6 +102,6 @@ pub enum ClassesFrom {
     LeafFolders,
     /// The same folders, named by their paths, so that `Greek/1` and `Latin/1` are two classes
     LeafPaths,
-    /// The list that lies in the data folder
+    /// The list in the data folder
     List,
 }

@@ -30,8 +30,8 @@ pub struct Training {
     #[arg(long, value_name = "KIND", default_value = "random")]
     pub head: Head,
 
-    /// Fit the head of --head probe or multilayer once more on the training and the validation images, and save that one,
-    /// as refit does in scikit-learn's searches. The validation metrics are those of the probe before the refit
+    /// Refit --head probe or multilayer on the training and validation images, as scikit-learn's refit. The validation
+    /// metrics are those before the refit
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, action = ArgAction::Set,
         default_value = "false", default_missing_value = "true")]
     #[setting(on_resume = OnResume::Fixed("checkpoints hold the refitted head"))]
@@ -43,14 +43,13 @@ pub struct Training {
     #[setting(on_resume = OnResume::Fixed("the cached images depend on it"), is_of_steps, is_shared, affects_speed)]
     pub augment: Augment,
 
-    /// Where images are cropped, flipped and rotated. On a GPU, `device` frees the CPU cores of that work. It makes
-    /// the images of `host`, apart from rounding. --recipe auto uses `auto`
+    /// Where images are cropped, flipped and rotated. The results differ only in rounding. --recipe auto uses `auto`
     #[arg(long, value_name = "PLACE", default_value = "host")]
     #[setting(is_of_steps, is_shared)]
     pub augment_on: AugmentOn,
 
-    /// Smallest area of a random crop as a fraction of the image, as the lower end of RandomResizedCrop's scale. It
-    /// applies from --augment standard on
+    /// Smallest share of the image in a random crop, as in RandomResizedCrop's scale. It applies from --augment
+    /// standard on
     #[arg(long, value_name = "FRACTION", default_value = "0.08", value_parser = between)]
     #[setting(is_of_steps, is_shared)]
     pub crop_scale: f64,
@@ -62,7 +61,7 @@ pub struct Training {
     pub affine_degrees: f64,
 
     /// Probability of a horizontal flip, as timm's --hflip. It applies from --augment flip on. `auto` is 0.5, but 0 if
-    /// the run finds two classes that the flip turns into each other
+    /// the flip turns one class into another
     #[arg(long, value_name = "P|auto", default_value = "auto")]
     #[setting(is_of_steps, is_shared)]
     pub hflip: FlipChance,
@@ -97,9 +96,8 @@ pub struct Training {
     #[setting(is_of_steps)]
     pub cutmix: f64,
 
-    /// Stochastic depth, such as 0.1, as timm's --drop-path; 0 disables it. In training, each sample skips each residual
-    /// branch with a probability that rises linearly over the blocks, from 0 to this rate. The random draws depend only
-    /// on --seed, the epoch and the image
+    /// Stochastic depth, such as 0.1, as timm's --drop-path; 0 disables it. The probability of skipping a residual
+    /// branch rises linearly over the blocks to this rate. The draws are seeded as for --augment
     #[arg(long, value_name = "RATE", default_value = "0", value_parser = below_one)]
     #[setting(is_of_steps)]
     pub drop_path: f64,
@@ -149,16 +147,16 @@ pub struct Training {
     #[setting(is_shared)]
     pub class_weights: ClassWeights,
 
-    /// Parameter groups to freeze until --unfreeze-epoch, such as `stem,layer1`, as with
-    /// requires_grad_(False); docs/reference/models.md lists the groups of each model. Their BatchNorm statistics still
-    /// follow --batch-norm, unless you pass --freeze-batch-norm
+    /// Parameter groups to freeze until --unfreeze-epoch, such as `stem,layer1`, as with requires_grad_(False); see
+    /// docs/reference/models.md. Their BatchNorm statistics still follow --batch-norm, unless you pass
+    /// --freeze-batch-norm
     #[arg(long, value_name = "GROUPS", default_value = "none", value_parser = groups)]
     #[setting(text = groups_text, is_of_steps)]
     pub freeze: Groups,
 
-    /// Also freeze BatchNorm's running statistics, as in eval() mode, in the frozen groups at the start of
-    /// the network. This enables the feature cache: their output is computed once per image, unless the image
-    /// is augmented or several GPUs train. Models without BatchNorm do not need this flag
+    /// Also freeze BatchNorm's running statistics, as in eval() mode, in the leading frozen groups. This enables the
+    /// feature cache: their output is computed once per image, unless the image is augmented or several GPUs train.
+    /// Models without BatchNorm do not need this flag
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, action = ArgAction::Set,
         default_value = "false", default_missing_value = "true")]
     #[setting(is_of_steps)]
@@ -184,13 +182,13 @@ pub struct Training {
 
     /// Precise BN: before each validation, recompute BatchNorm's statistics from up to N training images, as
     /// torch.optim.swa_utils.update_bn; 0 disables it. They are validated and saved in place of the running statistics,
-    /// which lag behind the weights in a short run. Training itself does not change. N is at least 32.
-    /// With a fitted head, it starts after 30 steps
+    /// which lag in a short run. Training does not change. N is at least 32. With a fitted head, it starts after 30
+    /// steps
     #[arg(long, value_name = "N", default_value = "0", value_parser = precise_images)]
     #[setting(is_of_steps, is_shared)]
     pub precise_batch_norm: u32,
 
-    /// The kernels for convolutions and the other layers on a CPU. They differ only in rounding and speed
+    /// The CPU kernels for convolutions and other layers. They differ only in rounding and speed
     #[arg(
         long,
         value_name = "KIND",
@@ -313,8 +311,8 @@ pub enum Head {
     Fitted,
     /// The same linear probe with its logits scaled by 0.3, which leaves a loss for the backbone to learn from
     Soft,
-    /// A linear probe with a cross-validated L2 penalty. It counts as epoch 1 and is validated like any
-    /// epoch, so fine-tuning is kept only if it lowers the validation loss
+    /// A linear probe with a cross-validated L2 penalty. It is validated as epoch 1, so fine-tuning is kept only if it
+    /// lowers the validation loss
     Probe,
     /// A ridge regression on six blocks of a frozen backbone, which --recipe auto tries unasked. On CPUs, it
     /// often replaces fine-tuning, in far less time. timm cannot load this head
@@ -361,13 +359,13 @@ pub enum ClassWeights {
 /// The statistics that BatchNorm normalizes with in training.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum BatchNorm {
-    /// Each worker uses the statistics of its own samples, as under plain DistributedDataParallel
+    /// Each worker uses its own samples, as under DistributedDataParallel
     PerRank,
-    /// Each group of 16 samples of the global batch uses its own statistics, and workers get whole groups
+    /// Each group of 16 samples uses its own statistics, and workers get whole groups
     Ghost,
-    /// All workers use the statistics of the global batch, as with torch.nn.SyncBatchNorm
+    /// All workers use the global batch, as with torch.nn.SyncBatchNorm
     Sync,
-    /// The running statistics are used and never updated, as in eval() mode
+    /// The running statistics stay fixed, as in eval() mode
     Frozen,
 }
 

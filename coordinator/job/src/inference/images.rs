@@ -23,16 +23,16 @@ const STANDARD_INPUT: &str = "-";
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct ImageArgs {
-    /// Image files, folders (searched recursively), archives, shards, parquet files, lists as for training or with
-    /// one path per line, or - to read one path per line from standard input
+    /// Image files, folders (searched recursively), archives, shards, parquet files, lists as for training or with one
+    /// path per line, or - for paths on standard input
     #[arg(value_name = "PATH")]
     pub paths: Vec<PathBuf>,
 
-    /// Column of a list that holds the image paths, by name or by number from 1 [default: detected]
+    /// A list's column of image paths, by name or number from 1 [default: detected]
     #[arg(long, value_name = "NAME")]
     pub path_column: Option<String>,
 
-    /// Do not fail because some images cannot be read. They are still reported
+    /// Report unreadable images without failing
     #[arg(long)]
     pub allow_unreadable: bool,
 }

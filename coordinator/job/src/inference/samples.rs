@@ -57,7 +57,7 @@ impl SplitChoice {
 /// How the cells of a list in `--data` are read, if it is written differently from the run's own.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct CellArgs {
-    /// Column of --data that says whether the label of its row is present, or `none` [default: as in the run]
+    /// Column of --data that says whether a row's label is present, or `none` [default: as in the run]
     #[arg(long, value_name = "NAME", requires = "data")]
     presence_column: Option<String>,
 

@@ -31,7 +31,7 @@ const READ_AHEAD: usize = 8 * BATCH_SIZE;
 /// The flags that select the worker processes of an inference command.
 #[derive(Debug, Clone, clap::Args)]
 pub struct WorkerArgs {
-    /// Number of worker processes to divide the images among
+    /// Number of workers that share the images
     #[arg(long, short, value_name = "N", default_value_t = NonZeroUsize::MIN)]
     pub workers: NonZeroUsize,
 

@@ -10,7 +10,7 @@ pub(super) enum Action {
     /// versions; with --run, the checkpoints that no resume needs
     Prune,
     /// Also remove downloads, cached features and exports of PyTorch models, and the demo set; with --run, the
-    /// checkpoints of the candidates that lost, which then cannot be resumed
+    /// checkpoints of losing candidates, which then cannot be resumed
     Clean,
 }
 

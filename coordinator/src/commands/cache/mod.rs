@@ -24,12 +24,11 @@ use coordinator_job::output::print;
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct CacheArgs {
-    /// What to do. Files that are in use, results that await an upload, and your own files are never removed
+    /// What to do. Files in use, results awaiting upload, and your own files are never removed
     #[arg(value_enum, default_value = "list")]
     action: Action,
 
-    /// Treat the candidates' checkpoints in this finished sweep or auto run instead of the cache; `latest` is the newest
-    /// run in runs/
+    /// Act on the candidates' checkpoints in this finished sweep or auto run (or `latest`) instead of the cache
     #[arg(long, value_name = "RUN")]
     run: Option<PathBuf>,
 

@@ -45,11 +45,11 @@ pub struct CheckArgs {
     #[arg(long, value_name = "FILE.html", requires = "images")]
     pub report: Option<PathBuf>,
 
-    /// Overwrite the --report file if it exists
+    /// Overwrite an existing --report file
     #[arg(long, requires = "report")]
     pub force: bool,
 
-    /// Check resuming the run in DIR (or `latest`) instead of starting a new run
+    /// Check resuming the run in DIR (or `latest`)
     #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "run_dir"])]
     pub resume: Option<PathBuf>,
 

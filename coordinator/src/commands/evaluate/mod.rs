@@ -28,7 +28,7 @@ use scoring::MISTAKES;
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct EvaluateArgs {
-    /// Run directory, or `latest` for the newest run in runs/ that has weights
+    /// Run directory, or `latest` for the newest with weights
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
 
@@ -42,9 +42,8 @@ pub struct EvaluateArgs {
     #[arg(long, value_enum, value_name = "PART")]
     pub part: Option<SplitChoice>,
 
-    /// Print one JSON object with the metrics, the confusion matrix and the path of every misclassified
-    /// image. Above 10,000 classes the matrix is sparse: `confusion_counts` lists `[true class, predicted
-    /// class, count]`
+    /// Print the metrics, the confusion matrix and all misclassified paths as JSON. Above 10,000 classes the matrix is
+    /// sparse: `confusion_counts` lists `[true class, predicted class, count]`
     #[arg(long)]
     pub json: bool,
 
@@ -52,7 +51,7 @@ pub struct EvaluateArgs {
     #[arg(long, value_name = "FILE.html")]
     pub report: Option<PathBuf>,
 
-    /// Overwrite the --report file if it exists
+    /// Overwrite an existing --report file
     #[arg(long, requires = "report")]
     pub force: bool,
 

@@ -31,7 +31,7 @@ const TOP: usize = 5;
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP, group = clap::ArgGroup::new("files").multiple(true))]
 pub struct PredictArgs {
-    /// Run directory, `latest` for the newest run in runs/ that has weights, or a run's best.safetensors
+    /// Run directory, `latest` for the newest with weights, or a run's best.safetensors
     #[arg(value_name = "RUN")]
     pub run: PathBuf,
 
@@ -51,7 +51,7 @@ pub struct PredictArgs {
     #[arg(long)]
     pub json: bool,
 
-    /// Write a table with one row per image, instead of printing the predictions
+    /// Write one row per image to this file instead of printing
     #[arg(
         long,
         short,
@@ -61,11 +61,11 @@ pub struct PredictArgs {
     )]
     pub output: Option<PathBuf>,
 
-    /// Also draw the images (at most 25) into this PNG, each with its prediction and a class activation map
+    /// Also draw up to 25 images with their predictions and class activation maps
     #[arg(long, value_name = "FILE.png", group = "files")]
     pub grid: Option<PathBuf>,
 
-    /// Overwrite the --output or --grid file if it exists
+    /// Overwrite an existing --output or --grid file
     #[arg(long, requires = "files")]
     pub force: bool,
 

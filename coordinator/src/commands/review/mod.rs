@@ -46,8 +46,7 @@ const MAX_UNLABELLED: usize = 500_000;
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct ReviewArgs {
-    /// Run directory, or `latest` for the newest run in runs/ that has weights. Without a run, the page offers a diverse
-    /// first batch of --unlabelled
+    /// Run directory, or `latest`. Without a run, the page offers a diverse first batch of --unlabelled
     #[arg(value_name = "RUN", required_unless_present = "unlabelled")]
     pub run: Option<PathBuf>,
 
@@ -64,7 +63,7 @@ pub struct ReviewArgs {
     #[arg(long, short, value_name = "FILE.html")]
     pub output: Option<PathBuf>,
 
-    /// Overwrite the --output file if it exists
+    /// Overwrite an existing --output file
     #[arg(long)]
     pub force: bool,
 
@@ -73,7 +72,7 @@ pub struct ReviewArgs {
         .map(|name| Objective::named(&name).unwrap_or_default()))]
     pub task: Option<Objective>,
 
-    /// Without a run: the pretrained model that tells which images are similar [default: convnext_tiny]
+    /// Without a run: the pretrained model that measures similarity [default: convnext_tiny]
     #[arg(long, value_name = "NAME")]
     pub model: Option<String>,
 
@@ -81,11 +80,11 @@ pub struct ReviewArgs {
     #[arg(long, value_name = "PATH", requires = "model")]
     pub pretrained: Option<String>,
 
-    /// Without a run: the input size of the model [default: as in training]
+    /// Without a run: the model's input size [default: as in training]
     #[arg(long, value_name = "PIXELS|HxW")]
     pub image_size: Option<String>,
 
-    /// Without a run: the bands that the model gets, as in training [default: auto]
+    /// Without a run: the input bands, as in training [default: auto]
     #[arg(long, value_name = "auto|rgb|all|BANDS")]
     pub bands: Option<String>,
 

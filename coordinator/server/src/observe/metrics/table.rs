@@ -105,13 +105,13 @@ table! {
     build_info: Gauge ["version"]
         "Always 1. The label holds the coordinator's version.";
     run_info: Gauge ["run", "model", "dataset"]
-        "Always 1. The labels hold the names of the run, the model and the data set.";
+        "Always 1. The labels name the run, model and data set.";
     workers_lost_total: Counter []
-        "Number of workers that were lost because they crashed, hung or were disconnected.";
+        "Workers that crashed, hung or were disconnected.";
     hosts_quarantined_total: Counter []
-        "Number of times that a host was quarantined for losing workers repeatedly (`--quarantine`).";
+        "Quarantines of hosts that lost workers repeatedly (`--quarantine`).";
     state_mismatches_total: Counter []
-        "Number of checksum comparisons in which the ranks' model or optimizer states differed.";
+        "Checksum comparisons in which the ranks' model or optimizer states differed.";
     recovery_duration_seconds: Histogram ["cause"]
         "Time from a failure until a new process group is ready. The cause is `worker_died`, `worker_evicted` or \
          `group_broke` (a collective failed).";
@@ -121,7 +121,7 @@ table! {
     worker_last_heartbeat_timestamp_seconds: Gauge ["rank"]
         "Unix time of the rank's last heartbeat. NaN until the first process group has formed.";
     micro_batch_samples: Gauge ["rank"]
-        "Micro-batch size of the rank's last step: the number of samples per forward pass. 0 before the first step.";
+        "Samples per forward pass in the rank's last step. 0 before the first step.";
     batch_share_ratio: Gauge ["rank"]
         "Fraction of the global batch that the rank processes, from 0 to 1. `--balance` adjusts it. 0 before the \
          first epoch.";
@@ -132,34 +132,33 @@ table! {
         "The training throughput divided by that of one worker, which is timed before training. Below 1, one worker \
          would be faster. NaN with one rank, before the first epoch has ended, and in a run that was not timed.";
     checkpoint_last_success_timestamp_seconds: Gauge []
-        "Unix time at which the last checkpoint was durably written. 0 before the first checkpoint.";
+        "Unix time of the last durable checkpoint. 0 before the first.";
     checkpoint_bytes: Gauge []
-        "Size of the last checkpoint, in bytes. 0 before the first checkpoint.";
+        "Size of the last checkpoint. 0 before the first.";
     checkpoint_lag_steps: Gauge []
-        "Number of steps since the last durable checkpoint. They would be repeated if all processes crashed now.";
+        "Steps since the last durable checkpoint, which a crash of all processes would repeat.";
     bucket_checkpoint_timestamp_seconds: Gauge []
-        "Unix time at which the newest checkpoint in the run's bucket was written. 0 before the first one, and for a \
-         local run.";
+        "Unix time of the newest checkpoint in the run's bucket. 0 before the first, and for a local run.";
     bucket_lag_seconds: Gauge []
-        "Time for which changes of the run have been waiting for their upload to its bucket. 0 for a local run.";
+        "How long the run's changes have awaited upload to its bucket. 0 for a local run.";
     run_state: Gauge ["state"]
-        "1 for the run's current state, and 0 for the others. The states are `waiting`, `preparing`, `training`, \
-         `validating`, `finishing`, `finished` and `failed`.";
+        "1 for the current state, otherwise 0: `waiting`, `preparing`, `training`, `validating`, `finishing`, \
+         `finished` and `failed`.";
     stop_reason_info: Gauge ["reason"]
-        "1 for the reason why the run stopped, and otherwise 0. The reasons are `patience`, `max_epochs`, \
-         `max_time`, `non_finite_loss`, `interrupted` and `worker_lost`.";
+        "1 for the reason why the run stopped, otherwise 0: `patience`, `max_epochs`, `max_time`, `non_finite_loss`, \
+         `interrupted` and `worker_lost`.";
     epoch: Gauge []
         "The current or last completed epoch, counted from 1. 0 before the first epoch.";
     epochs_target: Gauge []
         "Maximum number of epochs of the run.";
     epoch_steps: Gauge []
-        "Number of steps of the current epoch that all ranks have completed.";
+        "Steps of the current epoch that all ranks have completed.";
     epoch_steps_target: Gauge []
         "Number of steps per epoch. 0 before the first epoch.";
     steps_total: Counter []
-        "Number of optimizer steps that all ranks have completed.";
+        "Optimizer steps that all ranks have completed.";
     samples_total: Counter ["split"]
-        "Number of images processed by all ranks together. The split is `train` or `validation`.";
+        "Images processed by all ranks. The split is `train` or `validation`.";
     last_step_timestamp_seconds: Gauge []
         "Unix time of the last step that all ranks completed. 0 before the first step.";
     loss: Gauge ["split"]
@@ -175,14 +174,14 @@ table! {
          `recall` and `f1` for `--task multi-label`, and `mae`, `rmse` and `r2` for `--task regression`. NaN before \
          the first validation.";
     best_validation_loss: Gauge []
-        "Validation loss of the best epoch according to early stopping. A later loss can be lower by less than \
-         `--min-delta`. NaN before the first validation.";
+        "Validation loss of the best epoch. A later loss can be lower by less than `--min-delta`. NaN before the first \
+         validation.";
     best_epoch: Gauge []
         "The best epoch according to early stopping, counted from 1. 0 before the first validation.";
     early_stop_wait_epochs: Gauge []
-        "Number of epochs without improvement since the best epoch.";
+        "Epochs without improvement since the best epoch.";
     early_stop_patience_epochs: Gauge []
-        "Number of epochs without improvement after which early stopping ends the run (`--patience`).";
+        "Epochs without improvement that end the run (`--patience`).";
     learning_rate: Gauge ["group"]
         "Learning rate of the parameter group in the current epoch. 0 before the first epoch.";
     step_duration_seconds: Histogram ["rank"]
@@ -191,22 +190,22 @@ table! {
         "Wall time that the rank spends in a phase: `data_wait`, `forward_backward`, `allreduce_wait` and \
          `optimizer` per step, and `validation` per epoch.";
     workers: Gauge ["state"]
-        "Number of workers that are `expected` (including spares), `joined` (connected), `healthy` (in the current \
-         process group) or `lost` (and not yet replaced).";
+        "Workers that are `expected` (including spares), `joined` (connected), `healthy` (in the current process \
+         group) or `lost` (and not yet replaced).";
     generation: Gauge []
-        "Sequence number of the current process group. It increases whenever the group is formed again, as when \
-         workers join or leave.";
+        "Sequence number of the current process group. It increases with each new group, as when workers join or \
+         leave.";
     stage_info: Gauge ["stage", "state"]
-        "Always 1, with one series per stage of the job. The labels hold its name and its state: `pending`, `running`, \
-         `stopped`, `finished` or `skipped`.";
+        "Always 1, with one series per stage of the job. The state is `pending`, `running`, `stopped`, `finished` or \
+         `skipped`.";
     stage_work: Gauge ["stage", "state"]
         "Work of the stage that is `done` or `remaining`, in its own unit, such as trials, candidates, epochs or images.";
     candidates: Gauge ["state"]
-        "Number of candidates of a study that are `waiting`, `running`, `finished` or `failed`. Absent without a study.";
+        "Candidates of a study that are `waiting`, `running`, `finished` or `failed`. Absent without a study.";
     candidate_info: Gauge ["candidate", "configuration"]
         "Always 1, with one series per candidate of a study. The labels hold its number and its configuration.";
     candidate_workers: Gauge ["candidate"]
-        "Number of workers that are training the candidate.";
+        "Workers that are training the candidate.";
     candidate_progress_ratio: Gauge ["candidate"]
         "Fraction of the candidate's epochs that is done, from 0 to 1. 1 once it has finished, even if it stopped early.";
     candidate_validation_loss: Gauge ["candidate"]
@@ -217,21 +216,20 @@ table! {
     data_bandwidth_limit_bytes_per_second: Gauge []
         "Bandwidth limit for sending images, shared by all workers (`--data-bandwidth`).";
     decode_errors_total: Counter []
-        "Number of images that were skipped because they could not be decoded.";
+        "Images skipped because they could not be decoded.";
     grpc_server_handled_total: Counter ["grpc_type", "grpc_service", "grpc_method", "grpc_code"]
-        "Number of RPCs whose response has started, by its initial status code. A stream that fails later counts as \
-         `OK`.";
+        "RPCs whose response has started, by its initial status code. A stream that fails later counts as `OK`.";
     grpc_server_handling_seconds: Histogram ["grpc_type", "grpc_service", "grpc_method"]
         "Time from the start of an RPC to the start of its response. This covers the whole transfer for `Upload`, \
          but only the registration for `Session`.";
     driver_queue_length: Gauge []
-        "Number of messages waiting for the driver, the coordinator's event loop.";
+        "Messages waiting for the driver, the coordinator's event loop.";
     recorder_queue_length: Gauge []
-        "Number of records and files waiting to be written to the run directory.";
+        "Records and files waiting to be written to the run directory.";
     driver_events_total: Counter []
-        "Number of messages that the driver, the coordinator's event loop, has processed.";
+        "Messages that the driver has processed.";
     driver_busy_seconds_total: Counter []
-        "Total time that the driver, the coordinator's event loop, has spent processing messages.";
+        "Time that the driver has spent processing messages.";
 }
 
 /// Returns histogram buckets that double from 1 ms to 16.384 s. A step takes 5 ms on a GPU and seconds on a

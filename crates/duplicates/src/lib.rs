@@ -6,7 +6,7 @@
 //! It also finds classes that are each other's mirror images: `flips` from the signatures, and `contrast` from the
 //! outputs of any model.
 //!
-//! docs/development/design-decisions.md says what the thresholds find.
+//! docs/concepts/splits.md says what the thresholds find.
 
 mod compare;
 mod contrast;

@@ -57,7 +57,7 @@ fn by_image(
             let in_pnm =
                 || (format == ImageFormat::Pnm).then(|| orientation::pnm_comment(bytes))?;
             orientation::wanted(
-                exif.as_deref().or_else(in_png),
+                exif.or_else(in_png).as_deref(),
                 xmp.as_deref().or_else(in_pnm),
             )
         }

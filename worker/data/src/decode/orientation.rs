@@ -1,6 +1,10 @@
 //! Reads and applies an image's orientation tag. Like Pillow's `Image.getexif`, it looks in EXIF first and
 //! then in XMP.
 
+use std::io::{Read, read_to_string};
+
+use data_encoding::HEXLOWER_PERMISSIVE;
+use flate2::read::ZlibDecoder;
 use image::metadata::Orientation;
 use image::{DynamicImage, RgbImage};
 use models::ImageSize;
@@ -10,29 +14,83 @@ use super::Image;
 /// The identifier that precedes EXIF data in a JPEG, and in some files of other formats.
 pub(super) const EXIF: &[u8] = b"Exif\0\0";
 
-/// Returns the orientation in the metadata. `exif` is a TIFF structure, with or without the [`EXIF`] prefix,
+/// The keyword of the text chunk in which exiv2, GIMP and ImageMagick store the EXIF data of a PNG.
+const RAW_PROFILE: &[u8] = b"Raw profile type exif\0";
+/// So much of a compressed profile is read, which is Pillow's limit for a text chunk.
+const MAX_PROFILE_BYTES: u64 = 1 << 20;
+
+/// Returns the orientation in the metadata. `exif` is a TIFF structure after any number of [`EXIF`] prefixes,
 /// and `xmp` is XML.
 pub(super) fn wanted(exif: Option<&[u8]>, xmp: Option<&[u8]>) -> Orientation {
-    let exif = exif.map(|chunk| chunk.strip_prefix(EXIF).unwrap_or(chunk));
-    exif.and_then(Orientation::from_exif_chunk)
+    exif.and_then(in_exif)
         .or_else(|| xmp.and_then(in_xmp))
         .unwrap_or(Orientation::NoTransforms)
 }
 
-/// Returns the `eXIf` chunk of a PNG. The decoder misses one that follows the pixels, where ImageMagick puts it.
-pub(super) fn png_exif(png: &[u8]) -> Option<&[u8]> {
-    let mut rest = png.get(8..)?;
-    loop {
-        let (length, chunk) = rest.split_first_chunk()?;
+/// Returns the orientation tag of the first directory. The standard makes it a SHORT, and the `image` crate reads no
+/// other type, but some cameras write a LONG.
+fn in_exif(mut tiff: &[u8]) -> Option<Orientation> {
+    while let Some(rest) = tiff.strip_prefix(EXIF) {
+        tiff = rest;
+    }
+    let is_big_endian = match tiff.first_chunk::<4>()? {
+        b"MM\0*" => true,
+        b"II*\0" => false,
+        _ => return None,
+    };
+    let number = |at: usize, length: usize| {
+        let bytes = tiff.get(at..at + length)?.iter();
+        let append = |number, byte: &u8| number << 8 | usize::from(*byte);
+        Some(match is_big_endian {
+            true => bytes.fold(0, append),
+            false => bytes.rfold(0, append),
+        })
+    };
+    // A directory has a count, and then entries with a tag, a type, a count and a value.
+    let directory = number(4, 4)?;
+    let mut entries = (directory + 2..).step_by(12).take(number(directory, 2)?);
+    let entry = entries.find(|&entry| number(entry, 2) == Some(0x112))?;
+    let length = match number(entry + 2, 2)? {
+        3 => 2,
+        4 => 4,
+        _ => return None,
+    };
+    Orientation::from_exif(number(entry + 8, length)?.try_into().ok()?)
+}
+
+/// Returns the `eXIf` chunk of a PNG, or else its raw profile. The decoder misses a chunk that follows the pixels,
+/// where ImageMagick puts it.
+pub(super) fn png_exif(png: &[u8]) -> Option<Vec<u8>> {
+    match png_chunks(png).find(|(kind, _)| *kind == b"eXIf") {
+        Some((_, exif)) => Some(exif.to_vec()),
+        None => png_chunks(png).find_map(|(kind, data)| raw_profile(*kind, data)),
+    }
+}
+
+/// Returns the type and the data of each chunk.
+fn png_chunks(png: &[u8]) -> impl Iterator<Item = (&[u8; 4], &[u8])> {
+    let mut rest = png.get(8..);
+    std::iter::from_fn(move || {
+        let (length, chunk) = rest?.split_first_chunk()?;
         let (kind, chunk) = chunk.split_first_chunk::<4>()?;
         let (data, after) = chunk.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        match kind {
-            b"eXIf" => return Some(data),
-            b"IEND" => return None,
-            // A checksum of 4 bytes ends each chunk.
-            _ => rest = after.get(4..)?,
-        }
-    }
+        // A checksum of 4 bytes ends each chunk.
+        rest = after.get(4..);
+        (kind != b"IEND").then_some((kind, data))
+    })
+}
+
+/// Decodes a text chunk with the keyword [`RAW_PROFILE`]. Lines of hexadecimal digits follow a header of three lines.
+fn raw_profile(kind: [u8; 4], data: &[u8]) -> Option<Vec<u8>> {
+    let data = data.strip_prefix(RAW_PROFILE)?;
+    let text = match &kind {
+        b"tEXt" => read_to_string(data),
+        // The first byte names the compression, of which there is only one.
+        b"zTXt" => read_to_string(ZlibDecoder::new(data.get(1..)?).take(MAX_PROFILE_BYTES)),
+        _ => return None,
+    };
+    let digits = String::from_iter(text.ok()?.lines().skip(3));
+    HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()
 }
 
 /// Returns the comment on the second line of a PPM or PGM file. The Python client puts an image's orientation there.

@@ -1,7 +1,9 @@
 //! Tests of transparency, bit depth and orientation, against pixels that are computed here.
 
-use std::io::Cursor;
+use std::io::{Cursor, Write};
 
+use data_encoding::HEXLOWER;
+use flate2::write::ZlibEncoder;
 use image::{DynamicImage, ImageBuffer, ImageFormat, Luma, Rgb, Rgba, RgbaImage};
 use worker_data::Transform;
 use worker_data::decode::decode_bytes;
@@ -169,6 +171,37 @@ fn all_orientations_apply_when_exif_follows_the_pixels_of_a_png() {
         let file = [start, &chunk[..], &[orientation], &[0; 10], end].concat();
         assert_eq!(reds(&file, &[]), expected);
         assert_eq!(reds(&file, &[("exif-orientation", "ignore")]), upright[0]);
+    }
+}
+
+#[test]
+fn an_orientation_applies_in_each_form_that_pillow_reads() {
+    let image = ImageBuffer::<Luma<u8>, _>::from_raw(2, 2, vec![1, 2, 3, 4]).unwrap();
+    let png = encoded(image, ImageFormat::Png);
+    let (start, end) = png.split_at(png.len() - 12);
+    let short = b"MM\0*\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01\0\x06\0\0\0\0\0\0";
+    let long = b"MM\0*\0\0\0\x08\0\x01\x01\x12\0\x04\0\0\0\x01\0\0\0\x06\0\0\0\0";
+    let little = b"II*\0\x08\0\0\0\x01\0\x12\x01\x04\0\x01\0\0\0\x06\0\0\0\0\0\0\0";
+    let prefixed = |times| [&b"Exif\0\0".repeat(times), &short[..]].concat();
+    let digits = HEXLOWER.encode(&prefixed(1));
+    let profile = format!("\nexif\n      32\n{}\n{}\n", &digits[..40], &digits[40..]);
+    let keyword = "Raw profile type exif\0";
+    let header = format!("{keyword}\0").into_bytes();
+    let mut compressed = ZlibEncoder::new(header, flate2::Compression::fast());
+    compressed.write_all(profile.as_bytes()).unwrap();
+    for (kind, data) in [
+        (b"eXIf", long.to_vec()),
+        (b"eXIf", little.to_vec()),
+        (b"eXIf", prefixed(2)),
+        (b"tEXt", format!("{keyword}{profile}").into_bytes()),
+        (b"zTXt", compressed.finish().unwrap()),
+    ] {
+        let with = |data: &[u8]| {
+            let length = u32::try_from(data.len()).unwrap().to_be_bytes();
+            reds(&[start, &length, kind, data, &[0; 4], end].concat(), &[])
+        };
+        assert_eq!(with(&data), [3, 1, 4, 2], "{data:?}");
+        assert_eq!(with(&data[..data.len() / 2]), [1, 2, 3, 4], "{data:?}");
     }
 }
 

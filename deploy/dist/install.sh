@@ -164,9 +164,9 @@ case :$PATH: in
 *) echo "add it to the search path: export PATH=\"$prefix/bin:\$PATH\"" ;;
 esac
 if [ "$kind" = none ]; then
-    echo "start: coordinator --no-spawn --help"
+    echo "start: coordinator train --no-spawn --help"
 else
-    echo "start: coordinator --workers 2 --data demo"
+    echo "start: coordinator train demo --workers 2"
 fi
 undo="rm -r \"$place\" \"$prefix/bin/coordinator\""
 [ "$kind" = none ] || undo="$undo \"$prefix/bin/worker\""

@@ -108,7 +108,7 @@ impl RunConfig {
     /// Returns the command that resumes the run with unchanged settings.
     pub fn resume_command(&self) -> String {
         let directory = quoted(&bucket::cache::origin(&self.run_dir).to_string_lossy());
-        format!("coordinator --resume {directory}")
+        format!("coordinator train --resume {directory}")
     }
 
     /// Returns the changes of the settings that affect results.

@@ -26,7 +26,7 @@ pub(super) fn heading(run_dir: &Path) -> String {
         |folder| format!("{FOLDER}{:?}.\n", folder.display().to_string()),
     );
     format!(
-        "{FIRST}{:?}.\n{folder}# `coordinator --config THIS_FILE` repeats it.\n\n",
+        "{FIRST}{:?}.\n{folder}# `coordinator train --config THIS_FILE` repeats it.\n\n",
         run_dir.display().to_string()
     )
 }

@@ -36,7 +36,7 @@ pub fn bytes(count: u64) -> String {
 /// Says how to continue after a loss that is not finite. In fp16, an overflow is the first suspect.
 pub fn retry(run_dir: &Path, lower_lrs: &str, is_fp16: bool) -> String {
     let resume = format!(
-        "coordinator --resume {}",
+        "coordinator train --resume {}",
         quoted(&run_dir.to_string_lossy())
     );
     let continues = "continues from the last epoch with a finite loss";

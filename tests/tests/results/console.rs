@@ -58,7 +58,7 @@ time N s
 model tiny at N px, linear probe, weights of epoch N
 test accuracy N % of N test images (N % CI N to N %; baseline N %)
 report RUN/report.html
-next coordinator --workers auto --data DIR --recipe auto to train on your own images, with a folder in DIR for each class
+next coordinator train DIR --recipe auto --workers auto to train on your own images, with a folder in DIR for each class
 ";
     assert_console(&ended, LINES_OF_A_RUN, expected);
 }
@@ -81,7 +81,7 @@ stopped after N epoch: the loss became NaN or infinite
 time N s
 weights none yet: they are saved after the first epoch with a finite loss
 report RUN/report.html
-next `coordinator --resume RUN --lr uniform=N` continues from the last epoch with a finite loss, with lower learning rates
+next `coordinator train --resume RUN --lr uniform=N` continues from the last epoch with a finite loss, with lower learning rates
 ";
     assert_console(&ended, LINES_OF_A_RUN, expected);
 }

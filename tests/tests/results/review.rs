@@ -293,7 +293,9 @@ fn other_settings_are_named_before_training_with_a_command_that_repeats_the_revi
 
     assert_lacks(&other.text("model-card.md"), &["config.toml --corrections"]);
 
-    let (_, rest) = before_training.split_once("`coordinator --config").unwrap();
+    let (_, rest) = before_training
+        .split_once("`coordinator train --config")
+        .unwrap();
     let (arguments, _) = rest.split_once('`').unwrap();
     let mut shell = std::process::Command::new("sh");
     shell

@@ -235,7 +235,7 @@ pub(crate) fn check_resume(sources: &Sources) -> Result<(), Failure> {
     {
         let config = sources.file.clone().unwrap_or_default();
         return Err(Failure::usage(printable(&format!(
-            "a resume cannot change the labels; start a new run with `coordinator --config {} --corrections {}`",
+            "a resume cannot change the labels; start a new run with `coordinator train --config {} --corrections {}`",
             quoted(&config.to_string_lossy()),
             quoted(&names)
         ))));

@@ -79,7 +79,7 @@ pub fn note_stages_left(run: &Path) {
     let name = name.display();
     let remedy = match left.state {
         RunState::Running => "wait for its job".to_owned(),
-        _ => format!("`coordinator --resume {name}` completes its job"),
+        _ => format!("`coordinator train --resume {name}` completes its job"),
     };
     let note = format!("{name} may not have its final model ({line}): {remedy}");
     eprintln!("{}", printable(&note));

@@ -27,12 +27,12 @@ pub(super) fn section(report: &Report) -> Section {
     let mut body = Html::default();
     body.raw("<p>Repeat the run in a new run directory:</p>\n");
     body.push(command(
-        "--config",
+        "train --config",
         &path.join(report.weights()).with_file_name(CONFIG),
     ));
     if !matches!(report.run.state, RunState::Ended(_)) {
         body.raw("<p>Resume this run from its last checkpoint:</p>\n");
-        body.push(command("--resume", path));
+        body.push(command("train --resume", path));
     }
     body.raw("<p>Evaluate the model on other images, or regenerate this report:</p>\n");
     body.push(command("evaluate --data DIR", path));

@@ -113,7 +113,10 @@ fn rows(manifest: &Manifest, objective: Objective) -> BTreeMap<Option<PathBuf>, 
 }
 
 fn command(file: &Path, layout: &Layout) -> String {
-    let mut command = format!("coordinator --data {}", quoted(&file.to_string_lossy()));
+    let mut command = format!(
+        "coordinator train --data {}",
+        quoted(&file.to_string_lossy())
+    );
     if !layout.objective().has_classes() {
         command += &format!(" --task {}", layout.objective().name());
     }

@@ -240,7 +240,7 @@ impl ReviewArgs {
             name: report::facts::name(collection),
             task: self.task.unwrap_or_default().name(),
             command: format!(
-                "coordinator --workers auto --recipe auto --data {}{settings}",
+                "coordinator train --workers auto --recipe auto --data {}{settings}",
                 argument(collection)
             ),
             ..Page::default()

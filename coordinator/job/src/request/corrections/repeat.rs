@@ -24,7 +24,7 @@ pub fn effective(run: &StoredRun) -> Result<Asked, StoreError> {
 pub fn command(run: &StoredRun, data: &Path) -> Result<String, StoreError> {
     let word = |path: &Path| quoted(&path.to_string_lossy());
     let config = bucket::cache::origin(&run.path).join(CONFIG);
-    let mut command = format!("coordinator --config {}", word(&config));
+    let mut command = format!("coordinator train --config {}", word(&config));
     if !names_its_data(&effective(run)?) {
         command += &format!(" --data {}", word(data));
     }

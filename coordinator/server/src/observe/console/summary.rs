@@ -219,7 +219,10 @@ fn suggestions(summary: &Summary) -> Vec<Suggestion> {
         ..explained(arguments, purpose)
     };
     if summary.reason == StopReason::Interrupted {
-        return vec![obvious(format!("--resume {run}"), "to continue this run")];
+        return vec![obvious(
+            format!("train --resume {run}"),
+            "to continue this run",
+        )];
     }
     let mut next = Vec::new();
     if summary.best_epoch.is_some() {
@@ -241,16 +244,19 @@ fn suggestions(summary: &Summary) -> Vec<Suggestion> {
     if summary.diverged && summary.best_epoch.is_some() {
         let again = "to train again with a tenth of the learning rates, because the loss is far worse than chance";
         let config = quoted(&summary.run_dir.join(CONFIG).to_string_lossy());
-        let arguments = format!("--config {config} --lr {}", summary.lower_lrs);
+        let arguments = format!("train --config {config} --lr {}", summary.lower_lrs);
         next.push(explained(arguments, again));
     } else if summary.reason == StopReason::MaxEpochs && summary.improves {
         let epochs = 2 * summary.epochs;
         let more = "to train for longer, because the validation loss was still improving";
-        next.push(explained(format!("--resume {run} --epochs {epochs}"), more));
+        next.push(explained(
+            format!("train --resume {run} --epochs {epochs}"),
+            more,
+        ));
     }
     if summary.demo {
         let own = "to train on your own images, with a folder in DIR for each class";
-        let arguments = "--workers auto --data DIR --recipe auto".to_owned();
+        let arguments = "train DIR --recipe auto --workers auto".to_owned();
         next.push(explained(arguments, own));
     }
     next

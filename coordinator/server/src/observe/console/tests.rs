@@ -249,7 +249,7 @@ fn the_default_summary_has_every_warning_and_ends_with_one_figure_and_one_comman
     let text = summary::text(&end, Style::Brief);
     assert_eq!(text.matches("95 % CI").count(), 1, "{text}");
     let report = format!(" {}\n", end.run_dir.join("report.html").display());
-    let resume = format!("coordinator --resume '{}'", end.run_dir.display());
+    let resume = format!("coordinator train --resume '{}'", end.run_dir.display());
     assert_contains(&text, &["93.75 % of 16 test images", &report, &resume]);
 }
 
@@ -375,7 +375,7 @@ fn the_summary_says_why_how_good_and_where() {
          best.safetensors the trained weights\n\
          to classify an image:\n  target/release/coordinator predict runs/one photo.jpg\n\
          to train on your own images, with a folder in DIR for each class:\n  \
-         target/release/coordinator --workers auto --data DIR --recipe auto"
+         target/release/coordinator train DIR --recipe auto --workers auto"
     );
     let says = |end: &Summary, expected| assert_contains(&verbose(end), &[expected]);
     let with_delta = Summary {
@@ -409,21 +409,24 @@ fn the_summary_says_why_how_good_and_where() {
     let line = "disk space       2.0 GB; `coordinator cache clean --run runs/one` frees 500.0 MB";
     says(&end, line);
     end.reason = StopReason::MaxEpochs;
-    says(&end, "coordinator --resume runs/one --epochs 16\n");
+    says(&end, "coordinator train --resume runs/one --epochs 16\n");
     end.diverged = true;
-    let line = "coordinator --config runs/one/config.toml --lr uniform=1e-4\n";
+    let line = "coordinator train --config runs/one/config.toml --lr uniform=1e-4\n";
     says(&end, line);
     end.is_test_missed = true;
     says(&end, "\n  test             not evaluated: no worker");
     (end.reason, end.epochs, end.best_epoch) = (StopReason::Interrupted, 1, None);
     says(&end, "interrupted after 1 epoch\n");
     says(&end, "none yet");
-    says(&end, "\n  target/release/coordinator --resume runs/one");
+    says(
+        &end,
+        "\n  target/release/coordinator train --resume runs/one",
+    );
     end.reason = StopReason::NonFiniteLoss;
-    let line = "`coordinator --resume runs/one --lr uniform=1e-4` continues";
+    let line = "`coordinator train --resume runs/one --lr uniform=1e-4` continues";
     says(&end, line);
     end.is_fp16 = true;
-    let line = "`coordinator --resume runs/one --precision fp32` continues";
+    let line = "`coordinator train --resume runs/one --precision fp32` continues";
     says(&end, line);
 }
 

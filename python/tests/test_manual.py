@@ -1,16 +1,24 @@
 """Runs the shell and Python examples of getting started and the guides, as they are printed and in their order.
 
 The examples find the files that they name: small generated data sets, random "pretrained" weights and finished runs.
-Environment variables keep the runs short.
+Environment variables keep the runs short. A command that does not run here must be listed with its reason.
 """
 
+import contextlib
 import csv
+import functools
+import hashlib
 import io
+import json
 import re
+import shlex
 import shutil
+import socket
 import subprocess
 import sys
 import tarfile
+import threading
+from http.server import HTTPServer, SimpleHTTPRequestHandler
 from pathlib import Path
 
 import numpy as np
@@ -21,23 +29,51 @@ import timm
 import torch
 import torchvision
 from PIL import Image
-from support import COLOURS, review_content, save_decisions
+from support import COLOURS, review_content, save_decisions, wait_until
+from test_mlflow import Server
+from tools.fake_gpu import fake_gpus
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
+README = DOCS.parent / "README.md"
 BLOCK = re.compile(r"^```(sh|python)\n(.*?)^```", re.MULTILINE | re.DOTALL)
-
-# `make install-test`, `engine-test`, `k8s-test`, `slurm-test` and `bucket-test` cover these pages.
-TESTED_ELSEWHERE = {"installation", "docker", "kubernetes", "slurm", "spot-instances"}
-PAGES = [
-    page
-    for section in ("getting-started", "guides")
-    for page in sorted((DOCS / section).glob("*.md"))
-    if page.stem not in TESTED_ELSEWHERE
-]
-# An example with one of these needs GPUs, other machines, a bucket or another project's program.
-CANNOT_RUN = re.compile(
-    r"--device cuda|no.spawn|http://HOST|s3://|^(onnx2tf|torchrun|tensorboard|wandb|mlflow|import mlflow|import wandb)"
+ANY_BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
+# Code of several words in a sentence is a command, unless it only names a command, an option or an output.
+NO_COMMAND = re.compile(
+    r"coordinator \w+$|cargo install$|(worker|export|embed|photos) --[\w-]+( \w+)?$|test accuracy|interrupted |via "
 )
+
+MANUAL = {page.stem: page for name in ("getting-started", "guides") for page in sorted((DOCS / name).glob("*.md"))}
+# Each command of these pages is in one of the two lists below.
+TESTED_ELSEWHERE = {"installation", "docker", "kubernetes", "slurm", "spot-instances"}
+PAGES = [page for name, page in MANUAL.items() if name not in TESTED_ELSEWHERE]
+# These commands need a server, a fake GPU or a checkout, so each has a test of its own in this file.
+OWN_TESTS = {
+    "checkout": r"^make train$|^export PATH=",
+    "download": r"^coordinator fetch (caltech101|weights)$",
+    "fake GPU": r"^CUDA_VISIBLE_DEVICES=.* --device cuda$",
+    "MLflow": r"--mlflow-uri http://HOST:5000$",
+    "remote workers": r"--no-spawn|^worker --coordinator http://HOST:7000 ",
+    "service": r"^(gunicorn|curl) ",
+    "token": r"> deploy/k8s/base/join-token\)$",
+}
+# These commands do not run here. Each reason names the test that runs the command, or one like it, if there is one.
+NOT_RUN_HERE = {
+    r"^make test$": "It is a step of .ci/run.",
+    r"^coordinator doctor$": "It takes long. tests/tests/gpu/doctor.rs runs it.",
+    r"^(import wandb|mlflow server$)": "They need large packages: `make integrations-test`.",
+    r"s3://": "It needs a bucket: `make bucket-test`.",
+    r"^(pip install|cargo install|export LIBTORCH=|sh install\.sh)": "It needs a build: `make install-test`.",
+    r"(^| )docker ": "It needs Docker: `make engine-test`.",
+    r"^(kubectl|kind|minikube) ": "It needs Kubernetes: `make k8s-test`.",
+    r"^(sbatch|scontrol) ": "It needs Slurm: `make slurm-test`.",
+    r"^onnx2tf ": "It needs Python 3.12: `make litert-test`.",
+    r"^tensorboard ": "It is another project's server. `make export-test` reads the files with its library.",
+    r"^coordinator fetch cuda ": "It downloads 2.8 GB.",
+    r"^(rsync|ssh) ": "It needs another machine.",
+    r"^wsl ": "It needs Windows.",
+    r"^torchrun ": "It is timm's command, for comparison.",
+}
+SET_APART = re.compile("|".join([*OWN_TESTS.values(), *NOT_RUN_HERE]))
 
 SHORT_RUNS = {
     "FINETUNE_DEVICE": "cpu",
@@ -74,8 +110,56 @@ HUB_MODEL = "mobilenetv4_conv_small.e2400_r224_in1k"
 def examples(page):
     """Yields the language and the code of each command and of each Python block."""
     for language, code in BLOCK.findall(page.read_text()):
-        parts = [code] if language == "python" else code.replace("\\\n", "").splitlines()
-        yield from ((language, part) for part in parts if part.strip() and not part.startswith("#"))
+        if language == "python":
+            yield language, code
+        else:
+            lines = code.replace("\\\n", "").splitlines()
+            yield from ((language, line) for line in lines if line.strip() and not line.startswith("#"))
+
+
+def inline_commands(page):
+    spans = re.findall(r"`([^`\n]+)`", ANY_BLOCK.sub("", page.read_text()))
+    return [span for span in spans if re.match(r"[a-z][\w-]* \S", span) and not NO_COMMAND.match(span)]
+
+
+def commands(page):
+    """Returns the code of the page's examples and inline commands."""
+    return [code for _, code in examples(page)] + inline_commands(page)
+
+
+def commands_for(test, page):
+    return [code for code in commands(MANUAL[page]) if re.search(OWN_TESTS[test], code)]
+
+
+def shell(code):
+    """Runs a command that must succeed, and returns its standard output."""
+    ended = subprocess.run(["sh", "-e", "-c", code], check=False, stdout=subprocess.PIPE, text=True)
+    assert ended.returncode == 0, f"{code}\n{ended.stdout}"
+    return ended.stdout
+
+
+@contextlib.contextmanager
+def in_background(arguments, **options):
+    with subprocess.Popen(arguments, **options) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+
+
+@contextlib.contextmanager
+def serving(server):
+    """Yields the URL of an HTTP server on loopback."""
+    with server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
+def built_programs():
+    return Path(shutil.which("coordinator")).parent
 
 
 def seemingly_trained(model):
@@ -181,30 +265,59 @@ def workplace(photos, tmp_path_factory):
         yield folder
 
 
+@pytest.fixture
+def inputs(workplace, working_directory, monkeypatch):
+    """Fills the working directory with the inputs of all examples, and with a copy of the finished run."""
+    for entry in workplace.iterdir():
+        if entry.name != "runs":
+            Path(entry.name).symlink_to(entry)
+    shutil.copytree(workplace / "runs", "runs")
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+
+
+def test_every_command_runs_or_is_listed_with_its_reason():
+    """tests/tests/project/quick_start.rs fails for a command in the README's blocks that it cannot run."""
+    listed = inline_commands(README)
+    for name, page in MANUAL.items():
+        languages = [language for language, _ in ANY_BLOCK.findall(page.read_text())]
+        assert set(languages) <= {"sh", "python", "text", "csv", "yaml"}, name
+        assert sum(language in ("sh", "python") for language in languages) == len(BLOCK.findall(page.read_text()))
+        listed += commands(page) if name in TESTED_ELSEWHERE else inline_commands(page)
+    assert [code for code in listed if not SET_APART.search(code)] == []
+    everything = listed + [code for page in PAGES for code in commands(page)]
+    assert [pattern for pattern in NOT_RUN_HERE if not any(re.search(pattern, code) for code in everything)] == []
+    # A test takes its commands from these pages only.
+    pages = {test: [name for name in MANUAL if commands_for(test, name)] for test in OWN_TESTS}
+    assert pages == {
+        "checkout": ["installation"],
+        "download": ["first-run", "slurm"],
+        "fake GPU": ["distributed"],
+        "MLflow": ["monitoring"],
+        "remote workers": ["distributed"],
+        "service": ["prediction"],
+        "token": ["kubernetes"],
+    }
+
+
 @pytest.mark.filterwarnings("ignore::finetune_rs.ResultWarning")
 def test_the_python_example_of_the_readme_runs(workplace, monkeypatch, capsys):
     """tests/tests/project/quick_start.rs runs its shell commands."""
     for name in ("photos", "photo.jpg", "data"):
         Path(name).symlink_to(workplace / name)
     monkeypatch.setenv("FINETUNE_LIMIT_PER_CLASS", "8")
-    readme = DOCS.parent / "README.md"
-    (code,) = (code for language, code in examples(readme) if language == "python")
-    exec(compile(code, str(readme), "exec"), {})  # noqa: S102
+    (code,) = (code for language, code in examples(README) if language == "python")
+    exec(compile(code, str(README), "exec"), {})  # noqa: S102
     assert capsys.readouterr().out.splitlines()[-1] in COLOURS
 
 
 @pytest.mark.filterwarnings("ignore::finetune_rs.ResultWarning")
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
-def test_the_examples_of_a_page_run(page, workplace, monkeypatch):
-    for entry in workplace.iterdir():
-        if entry.name != "runs":
-            Path(entry.name).symlink_to(entry)
-    shutil.copytree(workplace / "runs", "runs")
+def test_the_examples_of_a_page_run(page, inputs, monkeypatch):
     for name in "AB":
         shutil.copytree("runs/TIME", f"runs/{name}")
     for name, value in PAGE_VARIABLES.get(page.stem, {}).items():
         monkeypatch.setenv(name, value)
-    runnable = [(language, code) for language, code in examples(page) if not CANNOT_RUN.search(code)]
+    runnable = [(language, code) for language, code in examples(page) if not SET_APART.search(code)]
     assert runnable
     variables = {}
     for language, code in runnable:
@@ -218,3 +331,119 @@ def test_the_examples_of_a_page_run(page, workplace, monkeypatch):
                 save_decisions("decisions-2643ae24.csv", content, content["unlabelled"], COLOURS)
         else:
             exec(compile(code, str(page), "exec"), variables)  # noqa: S102
+
+
+def test_make_train_trains_and_the_exports_find_the_programs(inputs, monkeypatch):
+    """The programs are built already, so make skips the installation and Cargo."""
+    train, export, *mentions = commands_for("checkout", "installation")
+    assert set(mentions) <= {train}
+    for name in ("Makefile", "python", "worker"):
+        Path(name).symlink_to(DOCS.parent / name)
+    Path("target").mkdir()
+    Path("target/release").symlink_to(built_programs())
+    for name in ("CARGO_TARGET_DIR", "MAKEFLAGS", "ARGS", "FINETUNE_MODEL", "PYTHONPATH"):
+        monkeypatch.delenv(name, raising=False)
+    for name, value in (FEW_IMAGES | {"FINETUNE_RUN_DIR": "runs/demo"}).items():
+        monkeypatch.setenv(name, value)
+    shell(f"{train} --assume-old=setup BUILD=true")
+    assert Path("runs/demo/report.html").is_file()
+    package = f"{shlex.quote(sys.executable)} -c 'import finetune_rs; print(finetune_rs.__file__)'"
+    program, module = map(Path, shell(f"{export}; command -v coordinator; {package}").splitlines())
+    assert program == Path.cwd() / "target/release/coordinator"
+    assert module.samefile("python/finetune_rs/__init__.py")
+
+
+def test_the_downloads_arrive_from_a_mirror(photos, tmp_path, monkeypatch):
+    mirror = tmp_path / "mirror"
+    mirror.mkdir()
+    with tarfile.open(mirror / "CALTECH101", "w:gz") as archive:
+        archive.add(photos, "101_ObjectCategories")
+    safetensors.torch.save_file({"fc.bias": torch.zeros(3)}, mirror / "WEIGHTS")
+    for name in ("HF_HUB_CACHE", "TORCH_HOME", "XDG_CACHE_HOME"):
+        monkeypatch.setenv(name, str(tmp_path / "cache"))
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    with serving(HTTPServer(("127.0.0.1", 0), functools.partial(SimpleHTTPRequestHandler, directory=mirror))) as url:
+        for file in mirror.iterdir():
+            monkeypatch.setenv(f"FINETUNE_FETCH_{file.name}_URL", f"{url}/{file.name}")
+            monkeypatch.setenv(f"FINETUNE_FETCH_{file.name}_SHA256", hashlib.sha256(file.read_bytes()).hexdigest())
+        for code in commands_for("download", "first-run") + commands_for("download", "slurm"):
+            shell(code)
+    assert len(list(Path("data/caltech101").rglob("*.png"))) == len(list(photos.rglob("*.png")))
+    (weights,) = Path("cache/finetune/weights").glob("*.safetensors")
+    assert weights.read_bytes() == (mirror / "WEIGHTS").read_bytes()
+
+
+def test_the_command_for_chosen_gpus_trains_on_fake_ones(inputs, monkeypatch):
+    (code,) = commands_for("fake GPU", "distributed")
+    shell("coordinator train photos --model tiny --pretrained none --run-dir tiny")
+    # Without their metadata, the weights pass for pretrained ones.
+    safetensors.torch.save_file(safetensors.torch.load_file("tiny/best.safetensors"), "tiny.safetensors")
+    for name, value in {"MODEL": "tiny", "PRETRAINED": "tiny.safetensors", "EPOCHS": "4", "PRECISION": "bf16"}.items():
+        monkeypatch.setenv(f"FINETUNE_{name}", value)
+    # `--head soft` factorizes a matrix with a row for each feature of the tiny model, and one for the bias.
+    with fake_gpus(built_programs(), FAKEGPU_IDENTITY_ROWS="129"):
+        assert "NCCL" in shell(f"{code} 2>&1")
+
+
+def test_the_command_for_mlflow_logs_to_its_experiment(inputs, monkeypatch):
+    class ServerWithExperiment(Server):
+        def answer(self, method, body):
+            if method == "experiments/get-by-name" and body["experiment_name"] == "photos":
+                return {"experiment": {"experiment_id": "7"}}
+            if method == "runs/create":
+                experiments.append(body["experiment_id"])
+            return super().answer(method, body)
+
+    (code,) = commands_for("MLflow", "monitoring")
+    for name in ("MLFLOW_EXPERIMENT_ID", "MLFLOW_TRACKING_USERNAME"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("MLFLOW_TRACKING_TOKEN", "secret-token")
+    server, experiments = ServerWithExperiment(), []
+    with serving(server) as url:
+        shell(code.replace("http://HOST:5000", url))
+    assert experiments == ["7"]
+    assert server.runs[0]["info"]["status"] == "FINISHED"
+
+
+def test_a_launcher_joins_the_elastic_run(inputs):
+    """One launcher on loopback starts the eight workers, on the CPU.
+
+    tests/tests/training/auto_recipe.rs runs the guide's other coordinator, with workers on two hosts.
+    """
+    (token,) = (code for code in commands(MANUAL["distributed"]) if "umask" in code)
+    _, launcher, elastic = commands_for("remote workers", "distributed")
+    shell(token)
+    log = Path("coordinator.log")
+    arguments = shlex.split(elastic.replace("0.0.0.0:7000", "127.0.0.1:0"))
+    assert "127.0.0.1:0" in arguments
+    with log.open("w") as output, in_background(arguments, stdout=output, stderr=output) as coordinator:
+        hint = re.compile(r"`worker --coordinator (http://127\.0\.0\.1:\d+) ")
+        wait_until(lambda: hint.search(log.read_text()) or coordinator.poll() is not None)
+        assert coordinator.poll() is None, log.read_text()
+        launcher = launcher.replace("http://HOST:7000", hint.search(log.read_text())[1])
+        with in_background(shlex.split(launcher.replace("--nproc-per-node gpu", "--nproc-per-node 8"))) as workers:
+            assert workers.wait(900) == 0, log.read_text()
+        assert coordinator.wait(900) == 0, log.read_text()
+
+
+def test_curl_gets_a_prediction_from_the_service(inputs, monkeypatch):
+    """test_serving.py checks the answers to concurrent requests."""
+    (code,) = (code for _, code in examples(MANUAL["prediction"]) if code.startswith("# service.py"))
+    Path("service.py").write_text(code)
+    gunicorn, curl = commands_for("service", "prediction")
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        descriptor, (_, port) = listener.fileno(), listener.getsockname()
+        monkeypatch.setenv("GUNICORN_CMD_ARGS", f"--bind=fd://{descriptor} --timeout=300 --no-control-socket")
+        assert curl.endswith(" localhost:8000")
+        with in_background([sys.executable, "-m", *shlex.split(gunicorn)], pass_fds=[descriptor]):
+            answer = shell(curl.replace("localhost:8000", f"--max-time 300 127.0.0.1:{port}"))
+    assert json.loads(answer)["label"] in COLOURS
+
+
+def test_the_token_for_kubernetes_is_private_and_long():
+    (code,) = commands_for("token", "kubernetes")
+    token = Path("deploy/k8s/base/join-token")
+    token.parent.mkdir(parents=True)
+    shell(code)
+    assert token.stat().st_mode & 0o777 == 0o600
+    assert len(token.read_text().strip()) >= 32

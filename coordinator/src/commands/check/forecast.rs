@@ -11,7 +11,7 @@ use rundir::{StoredRun, run_directories};
 use serde::Serialize;
 
 /// The forward passes of MobileNetV3 at 224 px that one core of an AMD Zen 3 does in a second, in fp32. The first trials
-/// in `benchmarks/accuracy/results.jsonl` measured that.
+/// of `make recipes` measure that.
 const CORE_SPEED: f64 = 60.0;
 
 #[derive(Debug, PartialEq, Eq, Serialize)]

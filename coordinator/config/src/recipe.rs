@@ -262,7 +262,7 @@ pub(super) fn help() -> String {
     let recipes = Vec::from_iter(Preset::value_variants().iter().filter_map(flags));
     format!(
         "A preset of hyperparameters for a new run [default: default]\n\n\
-         Any other flag changes only its own setting. For a pretrained ResNet18, {}. `coordinator check` shows the \
+         Other flags override its values. For a pretrained ResNet18, {}. `coordinator check` shows the \
          values for other models",
         recipes.join("; ")
     )

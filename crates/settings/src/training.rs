@@ -108,7 +108,7 @@ pub struct Training {
     pub optimizer: Optimizer,
 
     /// Weight decay, as in torch.optim: an L2 penalty for adam and sgd, and decoupled weight decay for adamw.
-    /// It applies to all parameters, unless you pass --filter-bias-and-norm
+    /// It applies to all parameters that --filter-bias-and-norm does not exempt
     #[arg(long, value_name = "FACTOR", default_value = "0", value_parser = not_negative)]
     #[setting(is_of_steps)]
     pub weight_decay: f64,

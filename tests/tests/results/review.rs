@@ -329,7 +329,7 @@ fn cells(list: &str) -> Vec<String> {
 fn assert_list_is_the_same_data(project: &Project, run: &Ended) -> String {
     let file = project.path("exported.csv");
     let [said, _] = run.ask("export", &[&flag("output", &file), "--force"], 0);
-    let (_, flags) = said.split_once("  coordinator ").unwrap();
+    let (_, flags) = said.split_once("  coordinator train ").unwrap();
     let again = project.train(flags.trim());
     for set in ["train", "validation", "test"] {
         assert_eq!(again.images(set).len(), run.images(set).len(), "{set}");

@@ -293,9 +293,8 @@ fn other_settings_are_named_before_training_with_a_command_that_repeats_the_revi
 
     assert_lacks(&other.text("model-card.md"), &["config.toml --corrections"]);
 
-    let (_, rest) = before_training
-        .split_once("`coordinator train --config")
-        .unwrap();
+    let suggestion = "`coordinator train --config";
+    let (_, rest) = before_training.split_once(suggestion).unwrap();
     let (arguments, _) = rest.split_once('`').unwrap();
     let mut shell = std::process::Command::new("sh");
     shell

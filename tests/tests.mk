@@ -275,7 +275,11 @@ INTEGRATIONS := $(TARGET)/integrations/venv
 
 # CI does not run this. PYTHON= names an installation that has tests/integrations/requirements.txt.
 .PHONY: integrations-test
-integrations-test: setup $(if $(PYTHON),,$(UV)) ## Test against a real MLflow server, Weights & Biases and transformers (PYTHON=)
+integrations-test: setup $(if $(PYTHON),,$(UV)) ## Test with the real MLflow, Weights & Biases, TensorBoard, transformers and CUDA download (PYTHON=)
+	@for tool in ssh rsync; do \
+	    command -v "$$tool" >/dev/null 2>&1 || { \
+	        echo "missing: $$tool; on Debian or Ubuntu: apt install openssh-client rsync" >&2; exit 1; }; \
+	done
 	cargo build $(TESTED) --bins
 	$(if $(PYTHON),,$(call install,$(INTEGRATIONS),-r tests/integrations/requirements.txt))
 	PYTHONPATH="$(CURDIR)/python" PATH="$(abspath $(TARGET)/release):$$PATH" \
@@ -295,7 +299,8 @@ LINTED := benchmarks/speed/inference.py benchmarks/speed/input_pipeline.py bench
 LINTED_WITH_BUCKET := benchmarks/bucket
 # Tests that are linted only.
 LINTED_TESTS := tests/deploy/check/compiler_wrapper.py tests/export/awkward.py tests/export/contract.py \
-    tests/export/tasks.py tests/bucket tests/deploy/study.py tests/deploy/fine_tuning.py docs/examples
+    tests/export/tasks.py tests/bucket tests/deploy/study.py tests/deploy/fine_tuning.py docs/examples \
+    tests/integrations/test_commands.py
 # Ruff would take the folder that `make train` creates for the module benchmarks/accuracy/runs.py, and move its import.
 IMPORT_ORDER := --config 'lint.isort.known-third-party=["runs"]'
 

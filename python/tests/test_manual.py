@@ -60,16 +60,14 @@ OWN_TESTS = {
 NOT_RUN_HERE = {
     r"^make test$": "It is a step of .ci/run.",
     r"^coordinator doctor$": "It takes long. tests/tests/gpu/doctor.rs runs it.",
-    r"^(import wandb|mlflow server$)": "They need large packages: `make integrations-test`.",
+    r"^(import wandb|mlflow server$|tensorboard |ssh )": "They need further programs: `make integrations-test`.",
+    r"^(coordinator fetch cuda|rsync) ": "They download and copy gigabytes: `make integrations-test`.",
     r"s3://": "It needs a bucket: `make bucket-test`.",
     r"^(pip install|cargo install|export LIBTORCH=|sh install\.sh)": "It needs a build: `make install-test`.",
     r"(^| )docker ": "It needs Docker: `make engine-test`.",
     r"^(kubectl|kind|minikube) ": "It needs Kubernetes: `make k8s-test`.",
     r"^(sbatch|scontrol) ": "It needs Slurm: `make slurm-test`.",
     r"^onnx2tf ": "It needs Python 3.12: `make litert-test`.",
-    r"^tensorboard ": "It is another project's server. `make export-test` reads the files with its library.",
-    r"^coordinator fetch cuda ": "It downloads 2.8 GB.",
-    r"^(rsync|ssh) ": "It needs another machine.",
     r"^wsl ": "It needs Windows.",
     r"^torchrun ": "It is timm's command, for comparison.",
 }

@@ -1,4 +1,4 @@
-"""Tests against the real MLflow, Weights & Biases, timm and transformers. Nothing leaves this machine."""
+"""Tests against the real MLflow, Weights & Biases, timm and transformers. Nothing is sent to their services."""
 
 import os
 from pathlib import Path

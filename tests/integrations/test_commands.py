@@ -92,7 +92,9 @@ def test_the_live_page_opens_through_ssh():
                 address = f"http://127.0.0.1:{local}/{secret}/"
                 wait_until(lambda: answer(tunnel, address))
                 assert "<html" in answer(tunnel, address)
-                wait_until(lambda: '"training"' in (answer(tunnel, f"{address}status") or ""))
+                # Only the address with the secret shows the names of classes.
+                wait_until(lambda: '"green"' in (answer(tunnel, f"{address}status") or ""))
+                assert '"green"' not in answer(tunnel, f"http://127.0.0.1:{local}/status")
 
         async def serve():
             keys = [asyncssh.generate_private_key("ssh-ed25519")]
@@ -105,7 +107,7 @@ def test_the_live_page_opens_through_ssh():
         asyncio.run(serve())
 
 
-def test_an_offline_machine_uses_the_copied_cuda_libraries(tmp_path, monkeypatch):
+def test_an_offline_machine_uses_the_copied_cuda_libraries(tmp_path):
     """This downloads the libraries from the package index that pip is configured with."""
     here, there = tmp_path / "here", tmp_path / "there"
     there.mkdir()
@@ -114,18 +116,16 @@ def test_an_offline_machine_uses_the_copied_cuda_libraries(tmp_path, monkeypatch
     remote_shell.write_text(f'#!/bin/sh\nshift\ncd {shlex.quote(str(there))} && exec "$@"\n')
     remote_shell.chmod(0o755)
     fetch, copy = (command(INSTALLATION, start) for start in ("coordinator fetch cuda", "rsync "))
-    monkeypatch.delenv("XDG_CACHE_HOME", raising=False)
-    monkeypatch.setenv("XDG_CONFIG_HOME", os.environ.get("XDG_CONFIG_HOME", str(Path.home() / ".config")))
 
     def exit_code(code, home, **variables):
-        environment = os.environ | {"HOME": str(home)} | variables
+        environment = os.environ | {"XDG_CACHE_HOME": str(home / ".cache")} | variables
         return subprocess.run(["sh", "-c", code], env=environment, check=False).returncode
 
     try:
         assert exit_code(fetch, here) == 0
         offline = {"PIP_INDEX_URL": f"http://127.0.0.1:{free_port()}/simple"}
         assert exit_code(fetch, there, **offline) == 11
-        assert exit_code(copy, here, RSYNC_RSH=str(remote_shell)) == 0
+        assert exit_code(copy, here, HOME=str(here), RSYNC_RSH=str(remote_shell)) == 0
         assert exit_code(fetch, there, **offline) == 0
         assert list(there.glob(".cache/finetune/cuda/*/torch/lib/libtorch_cuda.so"))
     finally:

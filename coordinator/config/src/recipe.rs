@@ -262,8 +262,8 @@ pub(super) fn help() -> String {
     let recipes = Vec::from_iter(Preset::value_variants().iter().filter_map(flags));
     format!(
         "A preset of hyperparameters for a new run [default: default]\n\n\
-         Its values replace the defaults for random weights, and other flags override them. For a pretrained \
-         ResNet18, {}. `coordinator check` shows the values for other models",
+         Each recipe starts from the defaults of a run with random weights. Other flags override its values. For a \
+         pretrained ResNet18, {}. `coordinator check` shows the values for other models",
         recipes.join("; ")
     )
 }

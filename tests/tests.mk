@@ -282,7 +282,7 @@ integrations-test: setup $(if $(PYTHON),,$(UV)) ## Test with the real MLflow, We
 	done
 	cargo build $(TESTED) --bins
 	$(if $(PYTHON),,$(call install,$(INTEGRATIONS),-r tests/integrations/requirements.txt))
-	PYTHONPATH="$(CURDIR)/python" PATH="$(abspath $(TARGET)/release):$$PATH" \
+	PYTHONPATH="$(CURDIR)/python:$(CURDIR)/tests" PATH="$(abspath $(TARGET)/release):$$PATH" \
 	    $(or $(PYTHON),$(INTEGRATIONS)/bin/python) -m pytest -p no:cacheprovider tests/integrations
 
 ##@ Tests of deployments

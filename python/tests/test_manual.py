@@ -33,6 +33,8 @@ from support import COLOURS, review_content, save_decisions, wait_until
 from test_mlflow import Server
 from tools.fake_gpu import fake_gpus
 
+from tools import in_background
+
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 README = DOCS.parent / "README.md"
 BLOCK = re.compile(r"^```(sh|python)\n(.*?)^```", re.MULTILINE | re.DOTALL)
@@ -134,15 +136,6 @@ def shell(code):
     ended = subprocess.run(["sh", "-e", "-c", code], check=False, stdout=subprocess.PIPE, text=True)
     assert ended.returncode == 0, f"{code}\n{ended.stdout}"
     return ended.stdout
-
-
-@contextlib.contextmanager
-def in_background(arguments, **options):
-    with subprocess.Popen(arguments, **options) as process:
-        try:
-            yield process
-        finally:
-            process.terminate()
 
 
 @contextlib.contextmanager

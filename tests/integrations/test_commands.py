@@ -1,13 +1,11 @@
 """Runs the manual's commands that need TensorBoard, ssh, rsync or the real CUDA libraries."""
 
 import asyncio
-import contextlib
 import json
 import os
 import re
 import shlex
 import shutil
-import socket
 import subprocess
 import sys
 import urllib.request
@@ -17,6 +15,7 @@ import asyncssh
 import finetune_rs as ft
 import pytest
 from test_trackers import GUIDE, SMALL, wait_until
+from tools import free_port, in_background
 
 INSTALLATION = GUIDE.parents[1] / "getting-started/installation.md"
 
@@ -24,20 +23,6 @@ INSTALLATION = GUIDE.parents[1] / "getting-started/installation.md"
 def command(page, start):
     (code,) = re.findall(rf"(?:^|`)({start}[^`\n]*)", page.read_text(), re.MULTILINE)
     return code
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return free.getsockname()[1]
-
-
-@contextlib.contextmanager
-def in_background(arguments, **options):
-    with subprocess.Popen(arguments, **options) as process:
-        try:
-            yield process
-        finally:
-            process.terminate()
 
 
 def answer(server, url):

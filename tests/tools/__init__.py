@@ -12,10 +12,11 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from types import FrameType
-from typing import TypeVar
+from typing import Any, TypeVar
 
 ROOT = Path(__file__).resolve().parents[2]
 STOPPING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -101,6 +102,16 @@ def run(
         whole = f" (all of it: {log})" if log else ""
         raise Failed(f"{' '.join(map(str, command))}: exit code {code}{whole}\n  {tail}")
     return output
+
+
+@contextmanager
+def in_background(arguments: Sequence[str | Path], **options: Any) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs a program for the duration of a `with` block."""
+    with subprocess.Popen(arguments, **options) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
 
 
 def free_port() -> int:

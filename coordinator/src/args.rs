@@ -27,6 +27,7 @@ use crate::commands::settings::SettingsArgs;
 use crate::commands::upload::UploadArgs;
 use crate::foreign_flags::with_tips;
 use crate::help::{self, Detail};
+use crate::repeats;
 
 /// Fine-tunes an image classifier with data-parallel worker processes under one coordinator.
 #[derive(Debug, Parser)]
@@ -54,15 +55,16 @@ impl Cli {
         let command = with_tips(command).mut_subcommand("train", with_tips);
         let command = command.mut_subcommand("sweep", with_tips);
         let command = command.mut_subcommand("settings", with_tips);
-        command_line::parse_as(command, arguments).map(|Checked(cli)| cli)
+        command_line::parse_as(repeats::counted(command), arguments).map(|Checked(cli)| cli)
     }
 }
 
-/// A command line whose paths have been checked.
+/// A command line whose paths and repeated flags have been checked.
 struct Checked(Cli);
 
 impl FromArgMatches for Checked {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        repeats::check(matches)?;
         crate::paths::check(&Cli::command(), matches)?;
         let mut cli = Cli::from_arg_matches(matches)?;
         if let Some(settings) = cli.command.as_mut().and_then(Command::settings_with_data)

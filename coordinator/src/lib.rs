@@ -7,6 +7,7 @@ mod help;
 pub mod log_format;
 pub mod outputs;
 mod paths;
+mod repeats;
 mod rows;
 mod run_json;
 mod run_table;

@@ -251,8 +251,9 @@ impl Args for Asked {
             Some(key::WORKERS) => flag.value_parser(str::parse::<Workers>),
             // The help shows the recipes, which need the defaults of this declaration.
             Some(key::RECIPE) => flag.long_help(recipe::help()),
-            // Repeating another flag overrides it, which here would drop a person's work.
+            // Repeating another flag overrides it, which here would drop a person's work, or train on unwanted files.
             Some(key::CORRECTIONS) => flag.action(ArgAction::Append).num_args(1..),
+            Some(key::EXCLUDE) => flag.action(ArgAction::Append),
             _ => flag,
         })
     }
@@ -270,10 +271,8 @@ impl FromArgMatches for Asked {
             if matches.value_source(id) != Some(ValueSource::CommandLine) {
                 continue;
             }
-            let value = matches.get_raw(id).and_then(|mut values| match id {
-                key::CORRECTIONS => Some(Vec::from_iter(values).join(OsStr::new(","))),
-                _ => values.next_back().map(OsStr::to_owned),
-            });
+            let values = matches.get_raw(id).map(Vec::from_iter);
+            let value = values.map(|values| values.join(OsStr::new(",")));
             let (Some(name), Some(value)) = (argument.get_long(), value) else {
                 continue;
             };

@@ -52,8 +52,8 @@ impl Exclusion {
         })
     }
 
-    /// Returns the flag that also leaves out `more`. It repeats the current patterns, because only the last
-    /// `--exclude` of a command counts.
+    /// Returns the flag that also leaves out `more`. It repeats the current patterns, because a flag replaces
+    /// those of a variable or a configuration file.
     pub(super) fn flag_with(&self, more: &str) -> String {
         let comma = if self.globs.is_empty() { "" } else { "," };
         format!(

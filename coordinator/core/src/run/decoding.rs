@@ -363,7 +363,7 @@ impl Run {
     }
 
     fn make_split(&mut self) -> Result<(), DataError> {
-        self.dataset.min_recall(&self.spec)?;
+        self.spec.min_recall_among(&self.dataset.classes)?;
         let bad = match self.streams() {
             true => self.dataset.new_bad_files(),
             false => self.dataset.check_decoded(self.spec.strict_data)?,

@@ -136,7 +136,10 @@ impl Run {
         // The probe's folds were drawn before a late search, so the copies of an image may give its target away.
         let out_of_fold = out_of_fold.filter(|_| !self.streams());
         let evaluator = Evaluator {
-            min_recall: self.dataset.min_recall(&self.spec).unwrap_or_default(),
+            min_recall: self
+                .spec
+                .min_recall_among(&self.dataset.classes)
+                .unwrap_or_default(),
             ..self.dataset.evaluator()
         };
         let temperature = calibration.map_or(1.0, |fitted| fitted.temperature);

@@ -1,10 +1,12 @@
-//! The settings that determine the behavior of the state machine. Data only.
+//! The settings that determine the behavior of the state machine.
 
 use std::time::Duration;
 
+use scoring::MinRecall;
+
 use crate::budget::Budget;
 use crate::early_stopping::Rule;
-use crate::event::{Objective, Precision};
+use crate::event::{DataError, Objective, Precision};
 use crate::scaling::{Exchange, ExchangeConstraints};
 use crate::schedule::Schedule;
 use crate::search::Space;
@@ -148,5 +150,21 @@ impl RunSpec {
     /// Returns the total number of workers that the run expects, including the spares.
     pub fn wanted(&self) -> usize {
         self.workers + self.spares
+    }
+
+    /// Finds the class or label whose recall the run has to reach, if there is such a demand.
+    pub fn min_recall_among(&self, classes: &[String]) -> Result<Option<MinRecall>, DataError> {
+        let Some((name, recall)) = &self.min_recall else {
+            return Ok(None);
+        };
+        let output = classes.iter().position(|class| class == name);
+        let output = output.ok_or_else(|| DataError::UnknownOutput {
+            name: name.clone(),
+            known: classes.to_vec(),
+        })?;
+        Ok(Some(MinRecall {
+            output: output as u32,
+            recall: *recall,
+        }))
     }
 }

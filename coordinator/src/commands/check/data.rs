@@ -107,6 +107,8 @@ pub(super) fn look(
             if let (Some(run), Some(split)) = (resumed, &split) {
                 same_files(split, run.files()?, &manifest).map_err(error::data)?;
             }
+            spec.min_recall_among(&manifest.classes)
+                .map_err(error::data)?;
             let mut found = divide(manifest, spec, split).map_err(error::data)?;
             if source
                 .annotations
@@ -379,5 +381,14 @@ pub(super) mod tests {
         let config = config(&root.path().join("none"), "no-spawn = true");
         let data = look(&config, &run_spec(&config), None).unwrap();
         assert!(data.absent.unwrap().contains("other machines"));
+    }
+
+    #[test]
+    fn the_class_of_a_minimum_recall_must_exist() {
+        let root = folder(10, 5);
+        assert!(found(root.path(), "min-recall = 'bee=0.9'").is_ok());
+        let refused = found(root.path(), "min-recall = 'wasp=0.9'").unwrap_err();
+        let cause = "names wasp, but the data has only ant";
+        assert!(format!("{refused:?}").contains(cause), "{refused:?}");
     }
 }

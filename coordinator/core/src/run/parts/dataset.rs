@@ -23,7 +23,7 @@ pub(crate) struct Dataset {
     objective: Objective,
     /// The SHA-256 over the files' paths and sizes, once it is known.
     fingerprint: Option<String>,
-    classes: Vec<String>,
+    pub(crate) classes: Vec<String>,
     /// The data set's files, indexed by sample.
     files: Vec<DataFile>,
     /// The samples that cannot be decoded, each with the decoder's error message.
@@ -319,28 +319,6 @@ impl Dataset {
             fine_tuned: &self.fine_tuned,
             min_recall: None,
         }
-    }
-
-    /// Finds the class or label whose recall the `spec` demands, if it does.
-    pub(crate) fn min_recall(
-        &self,
-        spec: &crate::RunSpec,
-    ) -> Result<Option<scoring::MinRecall>, DataError> {
-        let Some((name, recall)) = &spec.min_recall else {
-            return Ok(None);
-        };
-        let output = self
-            .classes
-            .iter()
-            .position(|class| class == name)
-            .ok_or_else(|| DataError::UnknownOutput {
-                name: name.clone(),
-                known: self.classes.clone(),
-            })?;
-        Ok(Some(scoring::MinRecall {
-            output: output as u32,
-            recall: *recall,
-        }))
     }
 
     /// Computes the class centroids for out-of-distribution detection from the validation features in

@@ -59,7 +59,7 @@ impl Cli {
     }
 }
 
-/// A command line whose paths and repeated flags have been checked.
+/// A parsed command line that has no URL in place of a local path, and no second `--config` or `--min-recall`.
 struct Checked(Cli);
 
 impl FromArgMatches for Checked {
@@ -230,6 +230,40 @@ mod tests {
         let given: Asked = toml::from_str("workers = 2\nno-spawn = true").unwrap();
         assert_eq!(named.settings, given);
         assert!(read(&["--workers", "2", "train"]).is_err());
+    }
+
+    #[test]
+    fn a_second_file_or_recall_is_refused_by_every_command() {
+        for command in ["", " train", " sweep", " check", " settings"] {
+            for (first, second, reason) in [
+                ("--config a.toml", "--config=b.toml", "takes one file"),
+                (
+                    "--min-recall a=0.9",
+                    "--min-recall b=0.8",
+                    "takes one class",
+                ),
+            ] {
+                let line = format!("coordinator{command} {first}");
+                assert!(parse(&line).is_ok());
+                let refusal = format!("{:?}", parse(&format!("{line} {second}")).unwrap_err());
+                assert!(refusal.contains(reason), "{line}: {refusal}");
+            }
+        }
+    }
+
+    #[test]
+    fn patterns_to_exclude_add_up_and_other_values_replace_each_other() {
+        let line = "coordinator --exclude *.{a,b},c --epochs 2 --exclude -1 --epochs 3 --exclude=d";
+        let settings = parse(line).unwrap().train.settings;
+        assert_eq!(settings.layout.exclude.unwrap(), "*.{a,b},c,-1,d");
+        assert_eq!(settings.epochs, Some(3));
+    }
+
+    #[test]
+    fn a_backslash_cannot_cancel_the_next_pattern_to_exclude() {
+        assert!(parse(r"coordinator --exclude ant --exclude thumbs\").is_ok());
+        let refusal = parse(r"coordinator --exclude thumbs\ --exclude ant").unwrap_err();
+        assert!(format!("{refusal:?}").contains("must not end with a backslash"));
     }
 
     #[test]

@@ -251,7 +251,7 @@ impl Args for Asked {
             Some(key::WORKERS) => flag.value_parser(str::parse::<Workers>),
             // The help shows the recipes, which need the defaults of this declaration.
             Some(key::RECIPE) => flag.long_help(recipe::help()),
-            // Repeating another flag overrides it, which here would drop a person's work, or train on unwanted files.
+            // These two collect all their values, like argparse's action="append". Other flags keep only the last.
             Some(key::CORRECTIONS) => flag.action(ArgAction::Append).num_args(1..),
             Some(key::EXCLUDE) => flag.action(ArgAction::Append),
             _ => flag,
@@ -271,11 +271,20 @@ impl FromArgMatches for Asked {
             if matches.value_source(id) != Some(ValueSource::CommandLine) {
                 continue;
             }
-            let values = matches.get_raw(id).map(Vec::from_iter);
-            let value = values.map(|values| values.join(OsStr::new(",")));
-            let (Some(name), Some(value)) = (argument.get_long(), value) else {
+            let values = Vec::from_iter(matches.get_raw(id).into_iter().flatten());
+            let (Some(name), [earlier @ .., _]) = (argument.get_long(), values.as_slice()) else {
                 continue;
             };
+            // The values are joined by commas, and in a glob, a backslash would escape the comma after it.
+            let escapes_comma = |value: &&&OsStr| value.as_encoded_bytes().ends_with(b"\\");
+            if let Some(value) = earlier.iter().find(escapes_comma) {
+                let wrong = format!(
+                    "--{name} {} must not end with a backslash\n",
+                    value.display()
+                );
+                return Err(clap::Error::raw(ErrorKind::InvalidValue, wrong));
+            }
+            let value = values.join(OsStr::new(","));
             let text = value.to_str().ok_or_else(|| {
                 let wrong = format!("--{name} {} is not valid UTF-8\n", value.display());
                 clap::Error::raw(ErrorKind::InvalidUtf8, wrong)

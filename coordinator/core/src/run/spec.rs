@@ -152,7 +152,8 @@ impl RunSpec {
         self.workers + self.spares
     }
 
-    /// Finds the class or label whose recall the run has to reach, if there is such a demand.
+    /// Resolves the class name of `--min-recall` to its index in `classes`. Returns `None` without that setting, and
+    /// fails for an unknown name.
     pub fn min_recall_among(&self, classes: &[String]) -> Result<Option<MinRecall>, DataError> {
         let Some((name, recall)) = &self.min_recall else {
             return Ok(None);

@@ -52,8 +52,8 @@ impl Exclusion {
         })
     }
 
-    /// Returns the flag that also leaves out `more`. It repeats the current patterns, because a flag replaces
-    /// those of a variable or a configuration file.
+    /// Returns an `--exclude` flag to suggest, with the current patterns and `more`. It needs the current ones, because
+    /// the flag overrides `FINETUNE_EXCLUDE` and the configuration file.
     pub(super) fn flag_with(&self, more: &str) -> String {
         let comma = if self.globs.is_empty() { "" } else { "," };
         format!(

@@ -37,7 +37,7 @@ def emulate() -> dict[str, str]:
         cpuinfo.writelines(f"processor : {index}\n{CORE}\n" for index in range(os.cpu_count() or 1))
         run("mount", "--bind", cpuinfo.name, "/proc/cpuinfo")
     # A worker sets its defaults only while it has one thread, and qemu adds another.
-    source = (ROOT / "worker/c10d/src/environment.rs").read_text()
+    source = (ROOT / "worker/cuda/src/environment.rs").read_text()
     defaults = dict(re.findall(r'^    \("(\w+)", "(.+)"\),$', source, re.MULTILINE))
     return {**os.environ, **defaults, "QEMU_LD_PREFIX": "/usr/aarch64-linux-gnu", "QEMU_CPU": "neoverse-n1"}
 

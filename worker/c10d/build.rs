@@ -1,115 +1,25 @@
-//! Compiles the C++ shim against the libtorch in `LIBTORCH`. If the CUDA and NCCL headers are installed next
-//! to it, also compiles the NCCL bindings into a separate shared library.
+//! Compiles the C++ shim against the libtorch in `LIBTORCH`.
 
-use std::path::{Path, PathBuf};
-use std::{env, fs};
+use std::path::Path;
 
 use shim::build::{self, BuildError, system_include};
 
-/// The C++ sources that every binary links.
-const SHIM: [&str; 4] = ["store.cc", "process_group.cc", "reducer.cc", "cuda.cc"];
-/// The C++ sources that need CUDA.
-const NCCL: [&str; 2] = ["nccl.cc", "graph.cc"];
-
-/// The file name of the NCCL bindings, which are loaded at run time.
-const NCCL_LIBRARY: &str = "libc10d_nccl.so";
+const SOURCES: [&str; 3] = ["store.cc", "process_group.cc", "reducer.cc"];
 
 fn main() -> Result<(), BuildError> {
     println!("cargo:rerun-if-changed=csrc");
     // Clippy links nothing, and would compile the C++ code a second time.
     if cfg!(clippy) {
-        println!("cargo:rustc-env=C10D_NCCL_BUILT=");
         return Ok(());
     }
     let libtorch = build::libtorch()?;
-    let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?);
-    let mut shim = compiler(&libtorch);
+    let mut shim = build::compiler(&libtorch);
+    shim.define("USE_DISTRIBUTED", None)
+        .define("USE_C10D_GLOO", None);
+    system_include(&mut shim, Path::new("csrc/gloo_forward"));
     build::openmp(&mut shim)?;
-    shim.file(build::unit("all.cc", &SHIM)?);
+    shim.file(build::unit("all.cc", &SOURCES)?);
     shim.compile("c10d_shim");
     build::link(&libtorch);
-    let nccl = build_nccl(&libtorch, &out)?.unwrap_or_default();
-    println!("cargo:rustc-env=C10D_NCCL_BUILT={}", nccl.display());
     Ok(())
-}
-
-/// Returns the compiler settings shared by the shim and the NCCL bindings.
-fn compiler(libtorch: &Path) -> cc::Build {
-    let mut build = build::compiler(libtorch);
-    build
-        .define("USE_DISTRIBUTED", None)
-        .define("USE_C10D_GLOO", None);
-    system_include(&mut build, Path::new("csrc/gloo_forward"));
-    build
-}
-
-/// The include directories of NVIDIA's wheels under `nvidia/`, each with a header that it must contain.
-const CUDA_INCLUDES: [(&str, &str); 3] = [
-    ("cu13/include", "cuda_runtime_api.h"),
-    ("cu13/include/cccl", "cuda/std/complex"),
-    ("nccl/include", "nccl.h"),
-];
-
-/// Returns whether all headers of CUDA and NCCL are installed, and prints a warning if not.
-fn has_cuda_headers(nvidia: &Path) -> bool {
-    let headers = CUDA_INCLUDES.map(|(folder, header)| nvidia.join(folder).join(header));
-    let Some(missing) = headers.iter().find(|header| !header.exists()) else {
-        for header in headers {
-            println!("cargo:rerun-if-changed={}", header.display());
-        }
-        return true;
-    };
-    // Notice headers that are installed later. cargo treats a missing path as changed, and would rebuild every time.
-    if nvidia.exists() {
-        println!("cargo:rerun-if-changed={}", nvidia.display());
-    }
-    println!(
-        "cargo:warning=building without GPU support: {} is missing; `make setup` installs the headers",
-        missing.display()
-    );
-    false
-}
-
-/// Builds `libc10d_nccl.so` and copies it next to the binaries. Returns its path, or `None` if a header is
-/// missing.
-fn build_nccl(libtorch: &Path, out: &Path) -> Result<Option<PathBuf>, BuildError> {
-    let nvidia = libtorch.join("../nvidia");
-    if !has_cuda_headers(&nvidia) {
-        return Ok(None);
-    }
-
-    let mut build = compiler(libtorch);
-    build.define("USE_C10D_NCCL", None).define("USE_CUDA", None);
-    system_include(&mut build, Path::new("csrc/cuda_forward"));
-    for (folder, _) in CUDA_INCLUDES {
-        system_include(&mut build, &nvidia.join(folder));
-    }
-    let library = out.join(NCCL_LIBRARY);
-    let mut command = build.get_compiler().to_command();
-    command
-        .args([
-            "-shared",
-            "-fPIC",
-            "-fvisibility=hidden",
-            "-fvisibility-inlines-hidden",
-        ])
-        .arg(build::unit("gpu.cc", &NCCL)?)
-        .arg("-o")
-        .arg(&library)
-        .arg(format!("-L{}", libtorch.join("lib").display()))
-        .arg(format!("-L{}", nvidia.join("cu13/lib").display()))
-        .args(["-ltorch_cuda", "-lc10_cuda", "-ltorch_cpu", "-lc10"])
-        .arg("-l:libcudart.so.13")
-        // libtorch_cuda's own dependencies (cuDNN and the like) need not be here.
-        .args(["-Wl,-z,defs", "-Wl,--allow-shlib-undefined"]);
-    if !command.status()?.success() {
-        return Err(format!("compiling {NCCL:?} failed: {command:?}").into());
-    }
-
-    // OUT_DIR is target/<profile>/build/<package>/<hash>/out. A deployed binary looks for the
-    // library beside itself.
-    if let Some(profile) = out.ancestors().nth(4) {
-        fs::copy(&library, profile.join(NCCL_LIBRARY))?;
-    }
-    Ok(Some(library))
 }

@@ -7,7 +7,7 @@ use std::error::Error;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use c10d::cuda::Cuda;
+use cuda::Cuda;
 use models::{ImageSize, InputShape};
 use settings::training::Training;
 use tch::{Device, Kind, Reduction, Tensor};
@@ -58,7 +58,7 @@ fn training(words: &[String]) -> Result<Training, Box<dyn Error>> {
 fn chosen(name: &str) -> Result<Device, Box<dyn Error>> {
     match name {
         "cpu" => Ok(Device::Cpu),
-        "cuda" => match c10d::cuda::load()? {
+        "cuda" => match cuda::load()? {
             Cuda::Ready { .. } => Ok(Device::Cuda(0)),
             Cuda::Absent { reason } | Cuda::Unusable { reason } => {
                 Err(format!("no usable GPU: {reason}").into())

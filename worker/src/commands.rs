@@ -30,7 +30,7 @@ fn done<A: Parser>(arguments: &[OsString], run: fn(&A) -> Result<(), InferenceEr
         Ok(arguments) => arguments,
         Err(refusal) => return refusal.report(false).into(),
     };
-    let prepared = c10d::environment::prepare(None, None);
+    let prepared = cuda::environment::prepare(None, None);
     kernels::keep_freed_memory();
     let done = prepared.map_err(|error| InferenceError::Device(error.into()));
     let done = done.and_then(|()| Ok(bucket::data::inherit()?));

@@ -10,5 +10,6 @@ pub mod inference;
 pub mod launcher;
 pub mod model;
 pub mod objective;
+pub mod policy;
 mod probe;
 pub mod trainer;

@@ -33,7 +33,7 @@ fn main() {
     let started = c10d::process::StartupState::now();
     // Set environment variables first, while the process has only one thread.
     let interface = agent::interface(cli.advertise.as_deref());
-    if let Err(error) = c10d::environment::prepare(cli.gpu.as_deref(), interface.as_deref()) {
+    if let Err(error) = cuda::environment::prepare(cli.gpu.as_deref(), interface.as_deref()) {
         report_fatal(json, &error.to_string());
         std::process::exit(2);
     }

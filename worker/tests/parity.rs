@@ -19,7 +19,7 @@ mod recipes;
 
 use std::collections::BTreeMap;
 
-use c10d::cuda::Cuda;
+use cuda::Cuda;
 use models::Model;
 use serde::Deserialize;
 use settings::training::Convolution;
@@ -65,7 +65,7 @@ struct DecayedAdam {
 fn device() -> Device {
     match std::env::var("DEVICE").as_deref() {
         Ok("cuda") => {
-            let found = c10d::cuda::load().unwrap();
+            let found = cuda::load().unwrap();
             assert!(matches!(found, Cuda::Ready { .. }), "{found:?}");
             Device::Cuda(0)
         }

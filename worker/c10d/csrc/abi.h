@@ -39,14 +39,6 @@ struct Timings {
   int64_t allreduce_wait;
 };
 
-struct DeviceInfo {
-  char name[256];
-  uint8_t uuid[16];
-  int32_t capability_major;
-  int32_t capability_minor;
-  uint64_t total_memory;
-};
-
 // Takes ownership of `listen_fd`, bound to `port`, also when it fails.
 Status c10d_store_serve(
     const char* host, uint16_t port, const char* key, int listen_fd, int64_t timeout_ms, ShimStore** out);
@@ -81,32 +73,5 @@ Status c10d_reducer_prepare_for_forward(ShimReducer* reducer);
 Status c10d_reducer_prepare_for_backward(ShimReducer* reducer, at::Tensor* loss);
 Status c10d_reducer_timings(ShimReducer* reducer, Timings* out);
 void c10d_reducer_free(ShimReducer* reducer);
-
-// Loads libtorch_cuda from the directory of libtorch_cpu or from the library path. On failure, returns
-// kFailed with the reason.
-Status c10d_cuda_load_libtorch();
-// Loads libc10d_nccl.so from `path`.
-Status c10d_cuda_load_shim(const char* path);
-Status c10d_cuda_device_count(int32_t* out);
-Status c10d_cuda_device_info(int32_t index, DeviceInfo* out);
-Status c10d_cuda_synchronize(int32_t index);
-Status c10d_cuda_empty_cache();
-Status c10d_cuda_free_memory(int32_t index, uint64_t* out);
-// Queues an asynchronous device-to-host copy of `from` on the current stream. The copy is complete once
-// `*event` has been waited for. The caller frees `*event` if it is not NULL, even on failure.
-Status c10d_cuda_copy_to_host(at::Tensor* from, at::Tensor** out, void** event);
-Status c10d_cuda_event_wait(void* event);
-void c10d_cuda_event_free(void* event);
-// Allocates a uint8 tensor in pinned host memory.
-Status c10d_cuda_pinned(int32_t index, int64_t bytes, at::Tensor** out);
-// Queues a host-to-device copy on the device's copy stream. The current stream may use `*out` after `join`.
-Status c10d_cuda_upload(int32_t index, at::Tensor* from, at::Tensor** out);
-Status c10d_cuda_upload_join(at::Tensor* uploaded);
-// CUDA graph capture: between `begin` and `end`, this thread's GPU work is recorded instead of run. After a
-// successful `begin`, the caller must always call `end`, and later `free`.
-Status c10d_cuda_graph_begin(int32_t index, void** out);
-Status c10d_cuda_graph_end(void* graph);
-Status c10d_cuda_graph_replay(void* graph);
-void c10d_cuda_graph_free(void* graph);
 
 } // extern "C"

@@ -1,7 +1,7 @@
 // A Gloo backend that can be aborted. In libtorch 2.16, Gloo's own Backend::abort is empty.
 #pragma once
 
-#include "guarded_backend.h"
+#include <guarded_backend.h>
 
 #include <torch/csrc/distributed/c10d/ProcessGroupGloo.hpp>
 

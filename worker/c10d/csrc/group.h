@@ -2,7 +2,7 @@
 #pragma once
 
 #include "abi.h"
-#include "guarded_backend.h"
+#include <guarded_backend.h>
 
 #include <status.h>
 

@@ -1,7 +1,7 @@
 // Process groups behind the C interface: Gloo here, NCCL through csrc/cuda.cc.
 #include "abortable_gloo.h"
 #include "group.h"
-#include "nccl_backend.h"
+#include <nccl_backend.h>
 #include "store.h"
 
 #include <torch/csrc/distributed/c10d/comm.hpp>

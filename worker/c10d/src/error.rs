@@ -97,44 +97,9 @@ pub enum Error {
         value: String,
     },
 
-    /// The requested GPU is not visible to this process.
-    #[error(
-        "--gpu {gpu} is not visible to this process: give an index below the number of GPUs{}, or a \
-         UUID as `nvidia-smi -L` prints it",
-        .visible.as_ref().map(|list| format!(" in CUDA_VISIBLE_DEVICES={list}")).unwrap_or_default()
-    )]
-    NoSuchGpu {
-        /// The requested GPU index or UUID.
-        gpu: String,
-        /// The value of `CUDA_VISIBLE_DEVICES`, if it is set.
-        visible: Option<String>,
-    },
-
-    /// An environment variable had to be set after other threads had started.
-    #[error("cannot set environment variables safely: the process has {threads} threads")]
-    Threads {
-        /// The number of threads in the process.
-        threads: usize,
-    },
-
-    /// CUDA is available, but this crate's NCCL library could not be loaded.
-    #[error(
-        "CUDA works, but libc10d_nccl.so could not be loaded; put it beside the program \
-         or name it in C10D_NCCL_LIBRARY. tried: {tried}"
-    )]
-    NcclLibrary {
-        /// Each path that was tried, with the loader's error.
-        tried: String,
-    },
-    /// The NCCL library exists, but the loaded libtorch lacks a library or a symbol that it needs.
-    #[error(
-        "libc10d_nccl.so does not load with this libtorch, which may be for another CUDA version than the \
-         worker was built with; check LD_LIBRARY_PATH. tried: {tried}"
-    )]
-    OtherCuda {
-        /// Each path that was tried, with the loader's error.
-        tried: String,
-    },
+    /// The GPU has failed, or has no memory left.
+    #[error(transparent)]
+    Cuda(#[from] cuda::Error),
 }
 
 pub(crate) fn failed(operation: &'static str, cause: impl ToString) -> Error {

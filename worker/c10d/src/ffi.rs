@@ -1,7 +1,7 @@
 //! The shim's C interface, as `csrc/abi.h` declares and documents it. It only
 //! declares functions: the modules above own the handles and uphold the preconditions.
 
-use std::ffi::{c_char, c_void};
+use std::ffi::c_char;
 
 use shim::Status;
 use tch::Tensor;
@@ -27,15 +27,6 @@ pub(crate) struct Timings {
     pub(crate) forward: i64,
     pub(crate) backward_compute: i64,
     pub(crate) allreduce_wait: i64,
-}
-
-#[repr(C)]
-pub(crate) struct DeviceInfo {
-    pub(crate) name: [u8; 256],
-    pub(crate) uuid: [u8; 16],
-    pub(crate) capability_major: i32,
-    pub(crate) capability_minor: i32,
-    pub(crate) total_memory: u64,
 }
 
 type Tensors = *const *mut C_tensor;
@@ -112,32 +103,6 @@ unsafe extern "C" {
     ) -> Status;
     pub(crate) fn c10d_reducer_timings(reducer: *mut ShimReducer, out: *mut Timings) -> Status;
     pub(crate) fn c10d_reducer_free(reducer: *mut ShimReducer);
-
-    pub(crate) fn c10d_cuda_load_libtorch() -> Status;
-    pub(crate) fn c10d_cuda_load_shim(path: *const c_char) -> Status;
-    pub(crate) fn c10d_cuda_device_count(out: *mut i32) -> Status;
-    pub(crate) fn c10d_cuda_device_info(index: i32, out: *mut DeviceInfo) -> Status;
-    pub(crate) fn c10d_cuda_synchronize(index: i32) -> Status;
-    pub(crate) fn c10d_cuda_empty_cache() -> Status;
-    pub(crate) fn c10d_cuda_free_memory(index: i32, out: *mut u64) -> Status;
-    pub(crate) fn c10d_cuda_copy_to_host(
-        from: *mut C_tensor,
-        out: *mut *mut C_tensor,
-        event: *mut *mut c_void,
-    ) -> Status;
-    pub(crate) fn c10d_cuda_pinned(index: i32, bytes: i64, out: *mut *mut C_tensor) -> Status;
-    pub(crate) fn c10d_cuda_upload(
-        index: i32,
-        from: *mut C_tensor,
-        out: *mut *mut C_tensor,
-    ) -> Status;
-    pub(crate) fn c10d_cuda_upload_join(uploaded: *mut C_tensor) -> Status;
-    pub(crate) fn c10d_cuda_event_wait(event: *mut c_void) -> Status;
-    pub(crate) fn c10d_cuda_event_free(event: *mut c_void);
-    pub(crate) fn c10d_cuda_graph_begin(index: i32, out: *mut *mut c_void) -> Status;
-    pub(crate) fn c10d_cuda_graph_end(graph: *mut c_void) -> Status;
-    pub(crate) fn c10d_cuda_graph_replay(graph: *mut c_void) -> Status;
-    pub(crate) fn c10d_cuda_graph_free(graph: *mut c_void);
 }
 
 /// Returns the tensors' raw pointers for the C interface. They are valid while `tensors` is borrowed.

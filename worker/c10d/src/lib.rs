@@ -17,26 +17,17 @@
 
 #![warn(missing_docs)]
 
-pub mod cuda;
-pub mod environment;
 pub mod process;
 
 mod abandon;
-mod cudnn;
 mod error;
 mod ffi;
-mod graph;
-mod host_copy;
 mod process_group;
 mod reducer;
 mod store;
-mod upload;
 mod vote;
 
 pub use error::Error;
-pub use graph::Graph;
-pub use host_copy::HostCopy;
 pub use process_group::{Backend, GroupOptions, ProcessGroup, collectives_ended};
 pub use reducer::{Reducer, ReducerOptions, Timings};
 pub use store::Store;
-pub use upload::{Upload, stage};

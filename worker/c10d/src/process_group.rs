@@ -7,7 +7,6 @@ use std::time::Duration;
 use tch::Tensor;
 
 use crate::abandon::abandonable;
-use crate::cuda::c_index;
 use crate::error::{Context, Error, of};
 use crate::ffi;
 use crate::store::{Store, c_string, millis};
@@ -25,7 +24,7 @@ pub enum Backend {
         /// loopback.
         host: Option<String>,
     },
-    /// NCCL, for tensors on this rank's GPU. Requires [`cuda::load`](crate::cuda::load).
+    /// NCCL, for tensors on this rank's GPU. Requires [`cuda::load`].
     Nccl {
         /// The index of this rank's GPU.
         device: u32,
@@ -140,7 +139,7 @@ impl ProcessGroup {
                 }
             }
             Backend::Nccl { device } => {
-                let device = c_index(*device);
+                let device = cuda::c_index(*device);
                 // SAFETY: as for Gloo; that CUDA is loaded is checked by the shim, that
                 // the device exists by CUDA.
                 unsafe {

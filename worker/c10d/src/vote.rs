@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use protocol::SplitMix64;
 use tch::{Device, Kind, TchError};
 
+use crate::ProcessGroup;
 use crate::error::{Error, failed};
-use crate::{ProcessGroup, stage};
 
 const VOTING: &str = "confirming the collectives";
 
@@ -39,7 +39,7 @@ impl Voter {
         let round = self.round.fetch_add(1, Ordering::Relaxed);
         let copying = |error: TchError| failed(VOTING, error);
         let bytes = ballot(round, group.rank()).to_ne_bytes().to_vec();
-        let pinned = stage(&[bytes], self.gpu)?;
+        let pinned = cuda::stage(&[bytes], self.gpu)?;
         let mut on_host = pinned.f_view_dtype(Kind::Int64).map_err(copying)?;
         // This copy blocks until the stream has finished its earlier work, which includes the collectives.
         let mut sum = on_host.f_to_device(self.gpu).map_err(copying)?;

@@ -273,7 +273,7 @@ impl Cache {
         device: Device,
     ) -> Result<Tensor, DataError> {
         let shape = batch_shape(images.len(), &self.shared.transform.preprocessing, size);
-        Ok(c10d::stage(images, device)?.f_view(shape)?)
+        Ok(cuda::stage(images, device)?.f_view(shape)?)
     }
 
     /// Applies `process` to the bytes of each sample on the decoding threads, and returns the results in order.

@@ -59,7 +59,11 @@ pub enum DataError {
 
     /// A batch could not be copied to the device.
     #[error(transparent)]
-    Upload(#[from] c10d::Error),
+    Upload(#[from] cuda::Error),
+
+    /// A fused GPU kernel could not be launched.
+    #[error(transparent)]
+    Kernel(#[from] kernels::Error),
 
     /// The directory for the demo set contains other files.
     #[error("`{}` is not a demo set and was left unchanged: choose another directory or empty it", .0.display())]

@@ -1,5 +1,6 @@
 //! The part of loading that runs on the device: normalisation, and the augmentations that follow it.
 
+use cuda_kernels::Images;
 use tch::{Device, Kind, Tensor};
 
 use super::augment::Resampler;
@@ -11,6 +12,8 @@ pub(crate) struct RawBatch<T = Tensor> {
     pub(crate) samples: Vec<u32>,
     /// The images, as uint8 `[B, layers * H, W, 3]`.
     pub(crate) pixels: T,
+    /// The rows of `pixels` that belong to the batch, int64 `[B]`, unless all do.
+    pub(crate) rows: Option<T>,
     pub(crate) labels: T,
     /// The input of the [`Resampler`], if there is one.
     pub(crate) warps: Option<T>,
@@ -25,6 +28,7 @@ impl<T> RawBatch<T> {
         Ok(RawBatch {
             samples: self.samples,
             pixels: change(self.pixels)?,
+            rows: self.rows.map(&change).transpose()?,
             labels: change(self.labels)?,
             warps: self.warps.map(change).transpose()?,
         })
@@ -57,11 +61,32 @@ impl Finisher {
     }
 
     pub(crate) fn apply(&mut self, raw: RawBatch) -> Result<Batch, DataError> {
-        let mut images = self.normaliser.apply(&raw.pixels)?;
-        if let (Some(resampler), Some(warps)) = (&self.resampler, &raw.warps) {
-            images = resampler.apply(&images, warps)?;
-        }
+        let [scale, shift] = &self.normaliser.per_channel();
+        let size = self.images.size().sides().map(i64::from);
+        let images = match self.images.kernels {
+            Some(kernels) => kernels.gather(Images {
+                pixels: &raw.pixels,
+                indices: raw.rows.as_ref(),
+                warps: raw.warps.as_ref().map(|warps| (warps, size)),
+                scale,
+                shift,
+            })?,
+            None => self.with_libtorch(&raw)?,
+        };
         self.images
             .finish(&raw.samples, Batch::new(images, raw.labels))
+    }
+
+    fn with_libtorch(&self, raw: &RawBatch) -> Result<Tensor, DataError> {
+        let images = match &raw.rows {
+            Some(rows) => self
+                .normaliser
+                .apply(&raw.pixels.f_index_select(0, rows)?)?,
+            None => self.normaliser.apply(&raw.pixels)?,
+        };
+        Ok(match (&self.resampler, &raw.warps) {
+            (Some(resampler), Some(warps)) => resampler.apply(&images, warps)?,
+            _ => images,
+        })
     }
 }

@@ -7,7 +7,7 @@
 use std::sync::mpsc::{self, Receiver};
 use std::thread::{self, JoinHandle};
 
-use c10d::Upload;
+use cuda::Upload;
 use tch::{Device, Kind};
 
 use super::finisher::{Finisher, RawBatch};
@@ -107,6 +107,7 @@ fn prefetch<T: Send + 'static>(
             let raw = RawBatch {
                 samples: samples.to_vec(),
                 pixels,
+                rows: None,
                 labels: labels.batch(samples, |sample| images.cache().is_bad(sample))?,
                 warps: images.warps(samples)?,
             };

@@ -42,6 +42,11 @@ impl Normaliser {
         })
     }
 
+    /// Returns the scale and the shift of each channel.
+    pub(crate) fn per_channel(&self) -> [Tensor; 2] {
+        [&self.scale, &self.shift].map(|row| row.narrow(0, 0, self.channels))
+    }
+
     /// Converts uint8 `[B, layers * H, W, 3]` to normalised `[B, channels, H, W]` in channels-last format. With one
     /// layer, the input already has that layout.
     pub fn apply(&self, batch: &Tensor) -> Result<Tensor, DataError> {

@@ -28,7 +28,7 @@ impl Resident {
         let chunks = Vec::from_iter(all.chunks(IMAGES_PER_COPY).map(Vec::from));
         let copy = |samples: &[u32], images: Vec<Vec<u8>>| {
             let mut rows = pixels.f_narrow(0, samples[0].into(), samples.len() as i64)?;
-            rows.f_copy_(&cache.stack(&images, size, Device::Cpu)?)?;
+            rows.f_copy_(&cache.stack(&images, size, device)?)?;
             Ok(true)
         };
         cache.load(&chunks, size != cache.size(), |_, image| image, copy)?;
@@ -86,7 +86,8 @@ impl ResidentBatches {
         let rows = |all: &Tensor| all.f_narrow(0, first, count);
         self.finisher.apply(RawBatch {
             samples,
-            pixels: self.pixels.f_index_select(0, &rows(&self.order)?)?,
+            pixels: self.pixels.shallow_clone(),
+            rows: Some(rows(&self.order)?),
             labels: rows(&self.labels)?,
             warps: self.warps.as_ref().map(rows).transpose()?,
         })

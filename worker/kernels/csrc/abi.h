@@ -34,9 +34,9 @@ struct SgdOptions {
 
 // The backward pass of an autograd node.
 struct Backward {
-  // Bit i of `needed` is set if input i needs a gradient. `made` has a null entry for each input, which may receive a new
-  // at::Tensor.
-  Status (*call)(void* context, at::Tensor* grad, at::Tensor** saved, uint64_t needed, at::Tensor** made);
+  // `needed` says for each input whether it needs a gradient. `made` has a null entry for each input, which may receive a
+  // new at::Tensor.
+  Status (*call)(void* context, at::Tensor* grad, at::Tensor** saved, const uint8_t* needed, at::Tensor** made);
   void (*release)(void* context);
   void* context;
 };
@@ -102,9 +102,9 @@ Status kernels_call_operator(
 Status kernels_count_layer(at::Tensor* output);
 uint64_t kernels_layers_computed();
 
-// Returns 0 if this thread's CPU autocast is disabled, 1 if it is bfloat16, and 2 if it is float16.
-int32_t kernels_cpu_autocast();
+// Returns 0 if this thread's autocast for the device type is disabled, 1 if it is bfloat16, and 2 if it is float16.
 // Device types are 0 (CPU) and 1 (CUDA).
+int32_t kernels_autocast(int32_t device_type);
 Status kernels_autocast_enter(int32_t device_type, int32_t half, AutocastState* previous);
 void kernels_autocast_leave(int32_t device_type, const AutocastState* previous);
 

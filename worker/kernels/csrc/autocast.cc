@@ -5,11 +5,12 @@
 
 #include <ATen/autocast_mode.h>
 
-int32_t kernels_cpu_autocast() {
-  if (!at::autocast::is_autocast_enabled(at::kCPU)) {
+int32_t kernels_autocast(int32_t device_type) {
+  const auto device = static_cast<at::DeviceType>(device_type);
+  if (!at::autocast::is_autocast_enabled(device)) {
     return 0;
   }
-  return at::autocast::get_autocast_dtype(at::kCPU) == at::kBFloat16 ? 1 : 2;
+  return at::autocast::get_autocast_dtype(device) == at::kBFloat16 ? 1 : 2;
 }
 
 Status kernels_autocast_enter(int32_t device_type, int32_t half, AutocastState* previous) {

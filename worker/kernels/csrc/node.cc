@@ -56,11 +56,12 @@ struct FusedLayer : torch::autograd::Function<FusedLayer> {
     for (auto& tensor : saved) {
       pointers.push_back(&tensor);
     }
-    uint64_t needed = 0;
+    std::vector<uint8_t> needed;
     for (size_t i = 0; i < holder->inputs; ++i) {
-      needed |= uint64_t{ctx->needs_input_grad(i)} << i;
+      needed.push_back(ctx->needs_input_grad(i));
     }
-    const Status status = holder->backward.call(holder->backward.context, &grads[0], pointers.data(), needed, made.data());
+    const Status status =
+        holder->backward.call(holder->backward.context, &grads[0], pointers.data(), needed.data(), made.data());
     const std::unique_ptr<char, decltype(&std::free)> message(status.message, std::free);
     TORCH_CHECK(status.kind == kOk, message ? message.get() : "");
     // The last entry belongs to the argument `computed`.

@@ -38,10 +38,10 @@ pub fn without_autocast<T>(device: Device, body: impl FnOnce() -> T) -> Result<T
     Ok(body())
 }
 
-/// Returns the dtype of this thread's autocast for the CPU, if it is enabled.
-pub(crate) fn cpu_autocast() -> Option<Kind> {
+/// Returns the dtype of this thread's autocast for `device`'s type, if it is enabled.
+pub fn autocast_kind(device: Device) -> Option<Kind> {
     // SAFETY: the call only reads the state of this thread.
-    match unsafe { ffi::kernels_cpu_autocast() } {
+    match unsafe { ffi::kernels_autocast(device.is_cuda().into()) } {
         0 => None,
         1 => Some(Kind::BFloat16),
         _ => Some(Kind::Half),

@@ -52,7 +52,7 @@ pub(crate) struct Backward {
         *mut c_void,
         *mut C_tensor,
         Tensors,
-        u64,
+        *const bool,
         *mut *mut C_tensor,
     ) -> Status,
     pub(crate) release: unsafe extern "C" fn(*mut c_void),
@@ -144,7 +144,7 @@ unsafe extern "C" {
     pub(crate) fn kernels_count_layer(output: *mut C_tensor) -> Status;
     pub(crate) fn kernels_layers_computed() -> u64;
 
-    pub(crate) fn kernels_cpu_autocast() -> i32;
+    pub(crate) fn kernels_autocast(device_type: i32) -> i32;
     pub(crate) fn kernels_autocast_enter(
         device_type: i32,
         half: i32,

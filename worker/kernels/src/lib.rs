@@ -12,6 +12,7 @@
 
 pub mod fused;
 pub mod jpeg;
+pub mod node;
 pub mod operators;
 pub mod resize;
 pub mod training;
@@ -23,7 +24,6 @@ mod convolution;
 mod error;
 mod ffi;
 mod memory;
-mod node;
 mod norm;
 mod optimizer;
 mod progress;
@@ -32,7 +32,7 @@ mod simd;
 mod tensors;
 mod threads;
 
-pub use autocast::{autocast_bf16, autocast_fp16, without_autocast};
+pub use autocast::{autocast_bf16, autocast_fp16, autocast_kind, without_autocast};
 pub use error::Error;
 pub use memory::keep_freed_memory;
 pub use norm::{BatchNorm, Statistics};

@@ -12,25 +12,26 @@ use crate::error::Error;
 use crate::ffi::{self, pointer};
 
 /// The arguments of a backward pass.
-pub(crate) struct Backward<'a> {
+pub struct Backward<'a> {
     /// The gradient of the output. It has the output's shape, dtype and device.
-    pub(crate) grad: &'a Tensor,
+    pub grad: &'a Tensor,
     /// Autograd has checked that none of these was changed in place.
-    pub(crate) saved: &'a [ManuallyDrop<Tensor>],
-    needed: u64,
+    pub saved: &'a [ManuallyDrop<Tensor>],
+    needed: &'a [bool],
 }
 
 impl Backward<'_> {
     /// Returns whether an input needs a gradient. One that was left out does not.
-    pub(crate) fn needs(&self, input: usize) -> bool {
-        self.needed >> input & 1 == 1
+    pub fn needs(&self, input: usize) -> bool {
+        self.needed.get(input) == Some(&true)
     }
 }
 
 /// The gradient of each input. Entries beyond the inputs are ignored.
-pub(crate) type Gradients = Result<Vec<Option<Tensor>>, Error>;
+pub type Gradients = Result<Vec<Option<Tensor>>, Error>;
 
-type Function = dyn Fn(&Backward<'_>) -> Gradients + Send + Sync;
+/// Computes the gradients.
+pub type Function = dyn Fn(&Backward<'_>) -> Gradients + Send + Sync;
 
 struct Node {
     inputs: usize,
@@ -39,14 +40,17 @@ struct Node {
 }
 
 /// Returns whether autograd is enabled in this thread.
-pub(crate) fn is_grad_enabled() -> bool {
+pub fn is_grad_enabled() -> bool {
     // SAFETY: the call only reads a flag of this thread.
     unsafe { ffi::kernels_is_grad_enabled() != 0 }
 }
 
 /// Returns `output` as a function of `inputs` and an `optional` last input. The output must be a new tensor, and may be among
 /// the `saved` ones.
-pub(crate) fn attach(
+///
+/// # Errors
+/// [`Error::Failed`] if libtorch reports an error.
+pub fn attach(
     output: &Tensor,
     inputs: &[&Tensor],
     optional: Option<&Tensor>,
@@ -83,7 +87,7 @@ unsafe extern "C" fn call(
     context: *mut c_void,
     grad: *mut C_tensor,
     saved: *const *mut C_tensor,
-    needed: u64,
+    needed: *const bool,
     made: *mut *mut C_tensor,
 ) -> Status {
     // SAFETY: the context comes from `attach`. The shim lends the tensors for the call, so they are not dropped here.
@@ -99,7 +103,8 @@ unsafe extern "C" fn call(
     let arguments = Backward {
         grad: &grad,
         saved: &saved,
-        needed,
+        // SAFETY: the shim lends a 0 or a 1 for each input.
+        needed: unsafe { std::slice::from_raw_parts(needed, node.inputs) },
     };
     // tch panics if libtorch runs out of memory, and a panic must not unwind through C++.
     let gradients = match catch_unwind(AssertUnwindSafe(|| (node.backward)(&arguments))) {

@@ -7,9 +7,9 @@
 //! gradient depends on the number of threads. Each function returns [`Error::Refused`] if a tensor has another shape, dtype
 //! or device, or the processor lacks AVX2.
 
-use tch::{Kind, Tensor};
+use tch::{Device, Kind, Tensor};
 
-use crate::autocast::cpu_autocast;
+use crate::autocast::autocast_kind;
 use crate::compute::channelwise::{self, LayerNorm};
 use crate::compute::map::{Shape, Window};
 use crate::compute::{attention, depthwise};
@@ -23,13 +23,13 @@ const LINEAR: Algorithm = Algorithm::Direct(Window::POINTWISE);
 
 /// Returns whether these layers support `input` and would compute in float32.
 pub fn suits(input: &Tensor) -> bool {
-    supports(input) && input.kind() == Kind::Float && cpu_autocast().is_none()
+    supports(input) && input.kind() == Kind::Float && autocast_kind(Device::Cpu).is_none()
 }
 
 /// Returns whether these layers support `input` and would compute in bfloat16. A processor with AMX is left to libtorch,
 /// because they do not use it.
 pub fn suits_bf16(input: &Tensor) -> bool {
-    supports(input) && cpu_autocast() == Some(Kind::BFloat16) && !simd::has_amx()
+    supports(input) && autocast_kind(Device::Cpu) == Some(Kind::BFloat16) && !simd::has_amx()
 }
 
 fn supports(input: &Tensor) -> bool {
@@ -49,7 +49,7 @@ fn input_of(input: &Tensor) -> Result<Dense, Error> {
 
 /// Converts an input as autocast would.
 fn autocast(input: &Tensor) -> Tensor {
-    match cpu_autocast() {
+    match autocast_kind(Device::Cpu) {
         Some(Kind::BFloat16) if tensors::is_map(input) => input.to_kind(Kind::BFloat16),
         _ => input.shallow_clone(),
     }

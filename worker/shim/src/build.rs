@@ -26,6 +26,8 @@ pub fn libtorch() -> Result<PathBuf, BuildError> {
 /// Returns a C++ compiler with the include paths of libtorch and of this crate.
 pub fn compiler(libtorch: &Path) -> cc::Build {
     let include = libtorch.join("include");
+    let shared = Path::new(env!("CARGO_MANIFEST_DIR")).join("include");
+    println!("cargo:rerun-if-changed={}", shared.display());
     let mut build = cc::Build::new();
     build
         .cpp(true)
@@ -37,7 +39,7 @@ pub fn compiler(libtorch: &Path) -> cc::Build {
         .warnings(true)
         .extra_warnings(true)
         .include("csrc")
-        .include(Path::new(env!("CARGO_MANIFEST_DIR")).join("include"));
+        .include(shared);
     for folder in [&include, &include.join("torch/csrc/api/include")] {
         system_include(&mut build, folder);
     }

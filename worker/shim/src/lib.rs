@@ -1,4 +1,4 @@
-//! Code shared by the C++ shims of the crates `c10d` and `kernels`: the status that their functions return
+//! Code shared by the C++ shims of the crates `c10d`, `cuda` and `kernels`: the status that their functions return
 //! (see also `include/status.h`), and helpers for their build scripts. It is independent of libtorch's types
 //! and of what the shims do.
 

@@ -8,7 +8,7 @@ use models::Layer;
 use models::layer::{
     Activation, Attention, Conv, ConvBn, LayerNorm, Linear, ResNetBlock, SqueezeExcite, Tokens,
 };
-use tch::{Device, Tensor};
+use tch::Tensor;
 
 use super::exported;
 use super::norm::{MOMENTUM, Then, batch_norm};
@@ -23,7 +23,7 @@ impl<'a> Forward<'a> {
                 None => (self.layer(layer, &x)?, others),
             };
             // A GPU only queues the work, so a layer counts as progress only on a CPU.
-            if x.device() == Device::Cpu {
+            if self.kernels.are_of_cpu() {
                 kernels::count_layer(&x)?;
             }
         }
@@ -62,7 +62,7 @@ impl<'a> Forward<'a> {
 
     pub(super) fn uses_winograd(self, conv: &Conv, x: &Tensor) -> bool {
         let shape = [conv.kernel, conv.stride, conv.padding, conv.groups];
-        shape == [3, 1, 1, 1] && self.fuses(x) && winograd::is_faster(x, conv.output)
+        shape == [3, 1, 1, 1] && self.kernels.train_on_cpu(x) && winograd::is_faster(x, conv.output)
     }
 
     fn conv_without_bias(self, conv: &Conv, x: &Tensor) -> Result<Tensor, Error> {
@@ -91,7 +91,7 @@ impl<'a> Forward<'a> {
 
     fn conv_bn(self, layer: &ConvBn, x: &Tensor) -> Result<Tensor, Error> {
         let (x, norm) = (self.conv_without_bias(&layer.conv, x)?, self.norm(layer));
-        let forward = |then| batch_norm(norm, &x, then, self.statistics);
+        let forward = |then| batch_norm(self.kernels, norm, &x, then, self.statistics);
         match layer.activation {
             _ if layer.max_pool => forward(Then::ReluMaxPool),
             None => forward(Then::Nothing),
@@ -115,7 +115,7 @@ impl<'a> Forward<'a> {
             Some(conv) => self.conv_bn(conv, x)?,
         };
         let norm = self.norm(&block.last);
-        let forward = |then| batch_norm(norm, &out, then, self.statistics);
+        let forward = |then| batch_norm(self.kernels, norm, &out, then, self.statistics);
         match self.mask(&block.branch) {
             Some(mask) => Ok(add_masked(&shortcut, &forward(Then::Nothing)?, mask).relu_()),
             None => forward(Then::AddRelu(&shortcut)),

@@ -7,6 +7,7 @@ pub mod weights;
 mod drop_path;
 mod exported;
 mod fused;
+mod gpu;
 mod init;
 mod layers;
 mod multilayer;

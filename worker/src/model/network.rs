@@ -21,6 +21,7 @@ use super::pass::Forward;
 use super::random::Generator;
 use super::state::{LoadError, overwrite};
 use super::{exported, init, multilayer, no_grad, pretrained};
+use crate::policy::Kernels;
 
 /// The most stages that [`Network::stage_features`] reads.
 const POOLED_STAGES: usize = 4;
@@ -51,7 +52,7 @@ pub struct Network {
     tensors: HashMap<String, Tensor>,
     constants: Vec<Tensor>,
     parameters: Vec<Parameter>,
-    convolution: Convolution,
+    kernels: Kernels,
     drop_path: Option<DropPath>,
     fused: FusedStages,
 }
@@ -111,16 +112,16 @@ impl Network {
                 .graph()
                 .map_or_else(Vec::new, |graph| exported::constants(graph, device)),
             parameters,
-            convolution: Convolution::Auto,
+            kernels: Kernels::of(device, Convolution::Auto),
             drop_path: None,
             fused: FusedStages::default(),
         }
     }
 
-    /// Sets the algorithms with which a CPU computes.
+    /// Selects the kernels.
     #[must_use]
     pub fn with_convolution(mut self, convolution: Convolution) -> Self {
-        self.convolution = convolution;
+        self.kernels.convolution = convolution;
         self
     }
 
@@ -159,18 +160,17 @@ impl Network {
     }
 
     pub fn convolution(&self) -> Convolution {
-        self.convolution
+        self.kernels.convolution
     }
 
-    /// Returns whether evaluating `inputs` now would use the fused inference kernels. They give an image bitwise the
+    /// Returns whether evaluating `inputs` now would use the CPU's inference kernels. They give an image bitwise the
     /// same features in any batch.
     pub fn fuses(&self, inputs: &Tensor) -> bool {
-        self.convolution != Convolution::Direct
-            && self.model.graph().is_none()
-            && kernels::fused::suits(inputs)
+        self.model.graph().is_none() && self.kernels.infer_on_cpu(inputs)
     }
 
-    /// Creates a network with the same architecture, classes and device, and random weights. It has no stochastic depth.
+    /// Creates a network with the same architecture, classes and device, into which weights are to be loaded. It has no
+    /// stochastic depth.
     pub fn new_like(&self) -> Self {
         let [_, bias] = self.head();
         let (classes, device) = (bias.numel(), bias.device());
@@ -180,9 +180,9 @@ impl Network {
             self.input,
             classes,
             device,
-            Some(0),
+            None,
         )
-        .with_convolution(self.convolution)
+        .with_convolution(self.convolution())
     }
 
     /// Returns float32 logits `[B, classes]` for normalized images `[B, C, H, W]` on the model's device. It
@@ -376,10 +376,30 @@ impl Network {
             let stages: Vec<_> = stages.map(fuse).collect::<Result<_, _>>()?;
             return fused::run(&stages, pass, x);
         }
+        if let Some(output) = self.stages_on_gpu(stages.clone(), x, pass)? {
+            return Ok(output);
+        }
         stages.into_iter().try_fold(x.shallow_clone(), |x, index| {
             self.fused.forget(index);
             pass.layers(self.layers(index), &x)
         })
+    }
+
+    /// Runs a range of stages with the fused GPU kernels, if they support it. The last stage has most of the weights. It
+    /// is an autograd node of its own, so that DDP can all-reduce their gradients while the others are computed.
+    fn stages_on_gpu(
+        &self,
+        stages: Range<usize>,
+        x: &Tensor,
+        pass: Forward<'_>,
+    ) -> Result<Option<Tensor>, Error> {
+        let layers = |stages: Range<usize>| stages.flat_map(|stage| self.layers(stage));
+        let last = self.stage_count() - 1;
+        if stages.start >= last || stages.end <= last {
+            return pass.resnet_on_gpu(layers(stages), x);
+        }
+        let earlier = pass.resnet_on_gpu(layers(stages.start..last), x)?;
+        (earlier.map(|x| self.stages(last..stages.end, &x, pass))).transpose()
     }
 
     /// Returns the layers of a stage. The index after the last stage stands for the pre-logits layers.
@@ -428,7 +448,7 @@ impl Network {
             keys: None,
             masks: None,
             statistics,
-            convolution: self.convolution,
+            kernels: self.kernels,
         }
     }
 

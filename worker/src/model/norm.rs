@@ -1,14 +1,12 @@
-//! BatchNorm, together with the ReLU, residual addition and max pooling that follow it in a ResNet. On a CPU
-//! they run as one fused operation of the `kernels` crate. On a GPU they run as separate libtorch operations.
-//!
-//! libtorch has no fused CUDA operation for them, and normalizes bf16 with its own channels_last kernels
-//! instead of cuDNN's. Fusing them would need an autograd function around cuDNN's graph API
-//! (`cudnn_frontend`), whose headers are in no torch wheel, and a GPU to measure parity and speed on.
+//! BatchNorm, together with the activation, residual addition and max pooling that follow it. On a CPU they run as one
+//! fused operation of the `kernels` crate. Otherwise they are separate libtorch operations.
 
 use kernels::fused::Activation::{self, Identity};
 use kernels::{BatchNorm, Error, Ranks};
 use protocol::Grouping;
-use tch::{Device, Kind, Tensor};
+use tch::{Kind, Tensor};
+
+use crate::policy::Kernels;
 
 /// BatchNorm's momentum for the running statistics, which is PyTorch's default.
 pub const MOMENTUM: f64 = 0.1;
@@ -44,29 +42,30 @@ pub(super) enum Then<'a> {
 
 /// Returns `then(norm(x))`.
 pub(super) fn batch_norm(
+    selected: Kernels,
     norm: BatchNorm,
     x: &Tensor,
     then: Then,
     mode: Statistics,
 ) -> Result<Tensor, Error> {
     let mode = match mode {
-        Statistics::Ghost { before } => return each_group(norm, x, then, before),
+        Statistics::Ghost { before } => return each_group(selected, norm, x, then, before),
         Statistics::Precise { before } => {
             if before == 0 {
                 // A momentum of 1 computes `old + (new - old)`, which is exact only if `old` is 0.
                 let _ = norm.running_mean.shallow_clone().zero_();
                 let _ = norm.running_var.shallow_clone().zero_();
             }
-            return each_group(norm, x, then, before);
+            return each_group(selected, norm, x, then, before);
         }
         Statistics::Batch => kernels::Statistics::Batch,
         Statistics::AllRanks(ranks) => kernels::Statistics::AllRanks(ranks),
         Statistics::Running => kernels::Statistics::Running,
     };
-    if has_kernel(x) {
+    if selected.normalise_on_cpu(x) {
         return fused(norm, x, then, mode);
     }
-    let mut y = normalise(norm, x, mode)?;
+    let mut y = normalise(selected, norm, x, mode)?;
     Ok(match then {
         Then::Nothing => y,
         Then::Relu => y.relu_(),
@@ -95,7 +94,13 @@ fn fused(
 
 /// Normalizes each ghost group as a batch. A momentum of 1 / n for the n-th group makes the running statistics
 /// their mean.
-fn each_group(norm: BatchNorm, x: &Tensor, then: Then, before: usize) -> Result<Tensor, Error> {
+fn each_group(
+    selected: Kernels,
+    norm: BatchNorm,
+    x: &Tensor,
+    then: Then,
+    before: usize,
+) -> Result<Tensor, Error> {
     let nth = |group: usize| BatchNorm {
         momentum: 1.0 / (before + group + 1) as f64,
         ..norm
@@ -104,9 +109,9 @@ fn each_group(norm: BatchNorm, x: &Tensor, then: Then, before: usize) -> Result<
     let size = |group| Grouping::GHOST.samples(length, group..group + 1).len();
     let sizes = &Vec::from_iter((0..Grouping::GHOST.count(length)).map(size));
     if sizes.len() <= 1 {
-        return batch_norm(nth(0), x, then, Statistics::Batch);
+        return batch_norm(selected, nth(0), x, then, Statistics::Batch);
     }
-    if has_kernel(x) {
+    if selected.normalise_on_cpu(x) {
         return fused(norm, x, then, kernels::Statistics::Ghost { sizes, before });
     }
     let sizes = Vec::from_iter(sizes.iter().map(|size| *size as i64));
@@ -117,23 +122,22 @@ fn each_group(norm: BatchNorm, x: &Tensor, then: Then, before: usize) -> Result<
     let groups = x.split_with_sizes(&sizes, 0);
     let outputs = groups.iter().enumerate().map(|(group, x)| {
         let then = shortcuts.get(group).map_or(then, Then::AddRelu);
-        batch_norm(nth(group), x, then, Statistics::Batch)
+        batch_norm(selected, nth(group), x, then, Statistics::Batch)
     });
     Ok(Tensor::cat(&outputs.collect::<Result<Vec<_>, _>>()?, 0))
 }
 
-/// Returns whether the fused kernel supports `x`: a non-empty fp32 or bf16 CPU tensor.
-fn has_kernel(x: &Tensor) -> bool {
-    let kind = matches!(x.kind(), Kind::Float | Kind::BFloat16);
-    x.device() == Device::Cpu && kind && x.numel() > 0
-}
-
 /// Applies BatchNorm without fusing. The result may be changed in place, because autograd saves only the
 /// input.
-fn normalise(norm: BatchNorm, x: &Tensor, mode: kernels::Statistics) -> Result<Tensor, Error> {
+fn normalise(
+    selected: Kernels,
+    norm: BatchNorm,
+    x: &Tensor,
+    mode: kernels::Statistics,
+) -> Result<Tensor, Error> {
     let batch = match mode {
         // On a CPU, only the fused kernel is synchronized, and it has no float16.
-        kernels::Statistics::AllRanks(_) if x.device() == Device::Cpu => {
+        kernels::Statistics::AllRanks(_) if selected.are_of_cpu() => {
             return Ok(norm
                 .forward(&x.to_kind(Kind::Float), None, mode, Identity)?
                 .to_kind(x.kind()));

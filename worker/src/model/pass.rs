@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use models::layer::Branch;
-use settings::training::Convolution;
 use tch::Tensor;
 
 use super::norm::Statistics;
+use crate::policy::Kernels;
 
 /// The factor of each sample, float32 `[B, 1, 1, 1]`, by the name of a residual branch. It is 0 if the sample skips the
 /// branch, and otherwise the inverse of the probability that it does not.
@@ -24,7 +24,7 @@ pub(super) struct Forward<'a> {
     /// In a training step of a built-in model with stochastic depth, the factors of the residual branches.
     pub(super) masks: Option<&'a Masks<'a>>,
     pub(super) statistics: Statistics<'a>,
-    pub(super) convolution: Convolution,
+    pub(super) kernels: Kernels,
 }
 
 impl<'a> Forward<'a> {

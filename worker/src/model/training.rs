@@ -1,25 +1,14 @@
-//! Selects the CPU kernels of training for the layers that they support. libtorch computes all others.
+//! Hands the CPU's training kernels the layers that they support. libtorch computes all others.
 
 use kernels::{Error, training};
 use models::Layer;
 use models::layer::{Activation, Attention, Conv, LayerNorm, SqueezeExcite};
-use settings::training::Convolution;
 use tch::Tensor;
 
 use super::layers::activate;
 use super::pass::Forward;
 
 impl<'a> Forward<'a> {
-    /// Returns whether the training kernels are selected and support `x`. Their speed in bf16 is unmeasured, so `auto`
-    /// leaves that precision to libtorch.
-    pub(super) fn fuses(self, x: &Tensor) -> bool {
-        match self.convolution {
-            Convolution::Direct => false,
-            Convolution::Auto => training::suits(x),
-            Convolution::Fused => training::suits(x) || training::suits_bf16(x),
-        }
-    }
-
     /// Applies the first of `layers`, or the first few, if a kernel supports them. Returns their output and the layers
     /// that remain.
     pub(super) fn fused_layers<'l>(
@@ -27,7 +16,7 @@ impl<'a> Forward<'a> {
         layers: &'l [Layer],
         x: &Tensor,
     ) -> Result<Option<(Tensor, &'l [Layer])>, Error> {
-        if !self.fuses(x) {
+        if !self.kernels.train_on_cpu(x) {
             return Ok(None);
         }
         Ok(match layers {
@@ -78,7 +67,7 @@ impl<'a> Forward<'a> {
         bias: Option<&Tensor>,
         x: &Tensor,
     ) -> Result<Option<Tensor>, Error> {
-        if !self.fuses(x) {
+        if !self.kernels.train_on_cpu(x) {
             return Ok(None);
         }
         let is_depthwise = [conv.input, conv.output] == [conv.groups; 2];

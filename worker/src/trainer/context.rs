@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use protocol::{Activity, Precision, RetainedState};
 use worker_control::TrainError;
-use worker_data::Batches;
+use worker_data::{Augmentation, Augmented, Batches};
 
 use super::activity::ActivityTracker;
 use super::best::profile::InputProfile;
 use super::data::Data;
+use super::data::upload::Upload;
 use super::failure::{collective, weights_failure};
 use super::link::{Download, Link, Outgoing, Scanned, SharedInbox};
 use super::machine::device::{self, Compute};
@@ -20,6 +21,7 @@ use super::replica::Replica;
 use super::setup::{Settings, Setup};
 use crate::features::StoredFeatures;
 use crate::model::weights::Pretrained;
+use crate::policy::Policy;
 
 pub(super) struct Context<'a> {
     pub(super) setup: &'a Setup,
@@ -28,6 +30,7 @@ pub(super) struct Context<'a> {
     pub(super) link: &'a Link,
     pub(super) activity: &'a ActivityTracker,
     pub(super) compute: Compute,
+    pub(super) policy: Policy,
     pub(super) data: Data,
     /// The flips that the last plan left out, which the picture of the inputs leaves out too.
     pub(super) omitted_flips: [bool; 2],
@@ -50,10 +53,13 @@ impl<'a> Context<'a> {
             || device::choose(setup.settings.device),
         )?;
         let mut compute = compute?;
-        // An earlier training thread of this process may have left its memory reserved.
-        compute.empty_cache()?;
         let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         compute.prefer_fused_kernels(&setup.settings, &cpuinfo);
+        let policy = setup.settings.policy(compute.device);
+        tracing::debug!(?policy);
+        compute.compile_kernels(&setup.settings, policy);
+        // An earlier training thread of this process may have left its memory reserved.
+        compute.empty_cache()?;
         Ok(Self {
             setup,
             settings: &setup.settings,
@@ -61,6 +67,7 @@ impl<'a> Context<'a> {
             link,
             activity,
             compute,
+            policy,
             data: data?,
             omitted_flips: [false; 2],
             profile: InputProfile::default(),
@@ -103,15 +110,45 @@ impl<'a> Context<'a> {
         replica: &Replica,
         lists: Vec<Vec<u32>>,
     ) -> Result<Batches, TrainError> {
-        self.data
-            .batches(lists, &self.compute, replica.image_kind())
+        let images = Augmented::plain(self.data.cache.share(self.compute.threads));
+        (self.data).batches(images, &self.data.supervision.labels, lists, replica)
+    }
+
+    /// Returns the training images of an epoch that continues after `completed` steps. They are augmented where the
+    /// policy says.
+    pub(super) fn augmented(&self, augmentation: Augmentation, completed: u32) -> Augmented {
+        let cache = self.data.cache.share(self.compute.threads);
+        let classes = self.data.manifest.classes.len() as u32;
+        let images = Augmented::new(cache, augmentation, completed, classes);
+        match self.policy.augments_on_device {
+            true => images.on_device(),
+            false => images,
+        }
+    }
+
+    /// Returns the job of copying the decoded images to the GPU, if it has memory of its own.
+    pub(super) fn upload(&self) -> Option<Upload> {
+        let gpu = self.compute.gpu().filter(|_| self.policy.has_own_memory)?;
+        // The copies must suit the last epochs of progressive resizing too.
+        let augmentation = Augmentation {
+            smaller: None,
+            ..Augmentation::new(&self.settings.training, self.settings.seed, 1)
+        };
+        let all = &self.data.supervision;
+        Some(Upload {
+            gpu,
+            device: self.compute.device,
+            cache: self.data.cache.share(self.compute.threads),
+            training_size: self.augmented(augmentation, 0).source_on_device(),
+            label_bytes: all.soft_targets.as_ref().unwrap_or(&all.labels).bytes(),
+        })
     }
 
     /// Opens the features that a review has cached on disk, if `replica` is a linear probe that would compute the same.
     pub(super) fn stored_features(&self, replica: &Replica) -> Option<StoredFeatures> {
         let is_usable = replica.frozen_stages() == replica.model.stage_count()
             && replica.precision() == Precision::Fp32
-            && self.compute.gpu().is_none();
+            && self.policy.kernels.are_of_cpu();
         let cache_dir = self.setup.review_cache.as_ref().filter(|_| is_usable)?;
         StoredFeatures::open(cache_dir, &replica.model)
     }

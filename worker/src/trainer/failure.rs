@@ -112,7 +112,7 @@ fn classify(error: impl Display, otherwise: fn(String) -> TrainError) -> TrainEr
 /// Returns [`TrainError::Device`] if `gpu` has failed. After a fault, CUDA answers every call of the process with an
 /// error. This query does not wait for the GPU, which may be in a collective with a lost peer.
 pub(super) fn check_gpu(gpu: Option<u32>) -> Result<(), TrainError> {
-    match gpu.map(|gpu| c10d::cuda::free_memory(gpu).map_err(device)) {
+    match gpu.map(|gpu| cuda::free_memory(gpu).map_err(device)) {
         Some(Err(TrainError::Device(cause))) => {
             Err(TrainError::Device(format!("the GPU has failed: {cause}")))
         }

@@ -39,7 +39,6 @@ pub use machine::processors;
 use protocol::{
     Activity, Chunk, EpochPlan, EpochReport, ProbePlan, Report, SaveState, ValidationSum,
 };
-use recovery::snapshot::Snapshot;
 use recovery::warm_up::WarmUp;
 use recovery::{checkpoint, form};
 use replica::Replica;
@@ -237,6 +236,8 @@ impl Worker<'_> {
                     .map(Done::Timed);
             }
             Task::Step { plan, index } => return self.step(&plan, index),
+            // A single rank has no other to differ from.
+            Task::Checksum if rank(&mut self.rank)?.is_alone() => return Ok(Done::Checksum(0)),
             Task::Checksum => return state(control)?.checksum().map(Done::Checksum),
             Task::RecomputeBatchNorm { plan, index } => {
                 return self.recompute_batch_norm(&plan, index);
@@ -245,7 +246,8 @@ impl Worker<'_> {
             Task::Settle => return epoch(&mut self.epoch)?.settle(context, state(control)?),
             Task::CopyWeights => {
                 context.activity.enter(Activity::Idle);
-                return Snapshot::take(state(control)?.saved_state()).map(Done::Copied);
+                let state = state(control)?;
+                return state.snapshot_of(state.saved_state()).map(Done::Copied);
             }
             Task::Upload(what) => self.upload(what)?,
             Task::Predict(samples) => {
@@ -333,7 +335,14 @@ impl Worker<'_> {
         let replica = state(&mut self.control)?;
         let pass = &mut epoch(&mut self.epoch)?.precise_batch_norm;
         if index == 0 {
-            *pass = Some(PreciseBatchNorm::begin(&self.context, replica, plan)?);
+            *pass = Some(PreciseBatchNorm::begin(
+                &self.context,
+                replica,
+                plan,
+                self.stepper
+                    .micro_batches
+                    .largest(self.context.settings.slice),
+            )?);
         }
         let pass = pass
             .as_mut()

@@ -14,6 +14,8 @@ use tch::{Device, Tensor};
 use tokio::sync::watch;
 pub use worker_data::Transform;
 
+use crate::policy::Policy;
+
 /// The settings that all workers of a run share.
 #[derive(Debug, Clone)]
 pub struct Settings {
@@ -46,6 +48,10 @@ pub struct Settings {
 }
 
 impl Settings {
+    pub(super) fn policy(&self, device: Device) -> Policy {
+        Policy::of(device, &self.training, self.transform.size())
+    }
+
     /// Returns the keys of the random draws for `samples` in `epoch`, or `None` for a built-in model without
     /// stochastic depth, which draws nothing.
     pub(super) fn sample_keys(

@@ -1,7 +1,7 @@
 //! CUDA and NCCL tests: one for any machine, and an ignored one that needs a GPU.
 
-use c10d::cuda::{self, Cuda};
 use c10d::{Backend, Error, ProcessGroup, Reducer, ReducerOptions, Store};
+use cuda::Cuda;
 use tch::{Device, Kind, Tensor};
 
 use crate::ranks::{options, zero_grads};
@@ -28,7 +28,10 @@ fn every_machine_says_whether_it_has_gpus_or_why_not() {
         Cuda::Unusable { reason } => panic!("{reason}"),
         Cuda::Absent { reason } => {
             assert!(!reason.is_empty());
-            assert!(matches!(cuda::device_info(0), Err(Error::Failed { .. })));
+            assert!(matches!(
+                cuda::device_info(0),
+                Err(cuda::Error::Failed { .. })
+            ));
             let error = alone().unwrap_err();
             assert!(matches!(error, Error::Failed { .. }), "{error:?}");
         }
@@ -64,11 +67,11 @@ fn one_rank_trains_and_aborts_on_a_gpu() {
     assert!(matches!(checked, Error::Aborted { .. }), "{checked:?}");
 }
 
-/// `csrc/` comes first in the include path. A `cuda.h` there would leave `CUDA_VERSION` undefined, on which the
+/// The `csrc/` of the crate `cuda` comes first in the include path. A `cuda.h` there would leave `CUDA_VERSION` undefined, on which the
 /// layout of libtorch's classes depends.
 #[test]
 fn no_header_of_the_shim_hides_one_of_cuda_or_nccl() {
-    let csrc = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("csrc");
+    let csrc = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../cuda/csrc");
     for header in ["cuda.h", "cuda_runtime.h", "cuda_runtime_api.h", "nccl.h"] {
         for folder in [csrc.clone(), csrc.join("cuda_forward")] {
             assert!(!folder.join(header).exists(), "{header} in {folder:?}");

@@ -1,6 +1,7 @@
 //! Gathers one epoch's batches from the image cache. They are augmented on the host as they are copied, or later on
 //! the device.
 
+use cuda_kernels::Kernels;
 use models::ImageSize;
 use settings::augment::Augment;
 use tch::{Device, Kind, Tensor};
@@ -19,6 +20,7 @@ pub struct Augmented {
     /// The index of the next batch's step within the epoch.
     step: u32,
     classes: u32,
+    pub(crate) kernels: Option<Kernels>,
 }
 
 impl Augmented {
@@ -31,6 +33,7 @@ impl Augmented {
             warps_on_device: false,
             step: completed,
             classes,
+            kernels: None,
         }
     }
 
@@ -48,6 +51,12 @@ impl Augmented {
             warps_on_device: matches!(kind, Augment::Flip | Augment::Standard) && smaller.is_none(),
             ..self
         }
+    }
+
+    /// Lets these fused GPU kernels gather, warp and normalise the batches. They must be for the batches' device and dtype.
+    #[must_use]
+    pub fn with_kernels(self, kernels: Option<Kernels>) -> Self {
+        Self { kernels, ..self }
     }
 
     pub(crate) fn cache(&self) -> &Cache {
@@ -69,7 +78,7 @@ impl Augmented {
     }
 
     /// Returns the size of the augmented images.
-    fn size(&self) -> ImageSize {
+    pub(crate) fn size(&self) -> ImageSize {
         self.augmentation.smaller.unwrap_or(self.cache.size())
     }
 

@@ -90,7 +90,8 @@ fn per_token(
     };
     let map = x.reshape([*batch, 1, -1, *channels]).permute([0, 3, 1, 2]);
     *channels = -1;
-    pass.fuses(&map)
+    pass.kernels
+        .train_on_cpu(&map)
         .then(|| Ok(kernel(&map)?.permute([0, 2, 3, 1]).reshape(shape)))
         .transpose()
 }

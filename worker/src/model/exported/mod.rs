@@ -94,6 +94,7 @@ impl Frame<'_> {
             return Ok(Vec::new());
         }
         let args = self.values(&node.args)?;
+        let on_cpu = self.pass.kernels.are_of_cpu();
         let own = match (self.pass.keys, node.batch_dim) {
             (Some(keys), Some(batch_dim)) if node.is_random() => {
                 let draws = Draws::new(keys, [self.stage, self.slots.len()], batch_dim);
@@ -103,11 +104,16 @@ impl Frame<'_> {
                 Some(norm::apply(self.pass, node.fusion, self.batch, &args)?)
             }
             _ if node.fusion == Fusion::Mlp => Some(fast::mlp(self.pass, self.batch, &args)?),
-            _ if node.op == ATTENTION && self.device.is_cuda() => Some(strided::attention(&args)?),
-            _ if self.pass.convolution == Convolution::Direct => None,
+            _ if node.op == ATTENTION && !on_cpu => Some(strided::attention(&args)?),
+            _ if self.pass.kernels.convolution == Convolution::Direct => None,
             _ => fast::apply(self.pass, &node.op, &args)?,
         };
-        let results = match own.map(Ok).or_else(|| strided::pointwise(&node.op, &args)) {
+        let pointwise = || {
+            on_cpu
+                .then(|| strided::pointwise(&node.op, &args))
+                .flatten()
+        };
+        let results = match own.map(Ok).or_else(pointwise) {
             Some(result) => vec![result?],
             None => operators::call(&node.op, &args)?,
         };
@@ -120,7 +126,7 @@ impl Frame<'_> {
                 .into());
             }
             // A stage can take minutes on a CPU, so its layers count as progress.
-            if self.device == Device::Cpu && matches!(node.op.as_str(), "conv2d.default" | LINEAR) {
+            if on_cpu && matches!(node.op.as_str(), "conv2d.default" | LINEAR) {
                 kernels::count_layer(result)?;
             }
         }

@@ -69,12 +69,18 @@ pub(super) fn apply(
         _ => true,
     };
     let y = match (shape.len(), rows == batch) {
-        (4, true) if is_fusable => return Ok(batch_norm(norm, x, then, mode)?),
-        (4, true) => batch_norm(norm, x, Then::Nothing, mode)?,
+        (4, true) if is_fusable => return Ok(batch_norm(pass.kernels, norm, x, then, mode)?),
+        (4, true) => batch_norm(pass.kernels, norm, x, Then::Nothing, mode)?,
         // Ghost groups consist of samples, each of which may have several rows, such as one for each token.
         _ => {
             let map = x.f_reshape([batch, rows / batch, channels, -1])?;
-            let y = batch_norm(norm, &map.transpose(1, 2), Then::Nothing, mode)?;
+            let y = batch_norm(
+                pass.kernels,
+                norm,
+                &map.transpose(1, 2),
+                Then::Nothing,
+                mode,
+            )?;
             y.transpose(1, 2).reshape(shape)
         }
     };

@@ -2,7 +2,7 @@
 
 use kernels::operators::{self, Value};
 use models::graph::ATTENTION;
-use tch::{Device, TchError, Tensor};
+use tch::{TchError, Tensor};
 
 use super::Failed;
 
@@ -20,8 +20,7 @@ pub(super) fn pointwise(op: &str, args: &[Value<'_>]) -> Option<Result<Tensor, T
     };
     let (x, weight, stride) = (x.tensor()?, weight.tensor()?, stride.integers()?);
     let (rows, columns) = (*stride.first()?, *stride.last()?);
-    let is_affected = x.device() == Device::Cpu
-        && matches!(weight.size()[..], [_, ..CHANNEL_BLOCK, 1, 1])
+    let is_affected = matches!(weight.size()[..], [_, ..CHANNEL_BLOCK, 1, 1])
         && rows.max(columns) > 1
         && padding.integers()?.iter().all(|side| *side == 0);
     is_affected.then(|| {
@@ -49,7 +48,7 @@ fn dense_copy(tensor: &Tensor) -> Option<Tensor> {
 
 #[cfg(test)]
 mod tests {
-    use tch::Kind;
+    use tch::{Device, Kind};
 
     use super::*;
 

@@ -222,9 +222,13 @@ impl Operation {
                     .transpose()?;
                 last.forward(&inner, Some(projected.as_ref().unwrap_or(x)))
             }
-            Self::NormMaxPool(layer) => {
-                batch_norm(pass.norm(layer), x, Then::ReluMaxPool, Statistics::Running)
-            }
+            Self::NormMaxPool(layer) => batch_norm(
+                pass.kernels,
+                pass.norm(layer),
+                x,
+                Then::ReluMaxPool,
+                Statistics::Running,
+            ),
             Self::LayerNorm(norm) => {
                 let [weight, bias] = ["weight", "bias"].map(|part| pass.get(&norm.name, part));
                 training::layer_norm(x, weight, bias, LayerNorm::EPSILON)

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use kernels::Ranks;
 use protocol::{Assignment, Backend};
 use settings::training::GradientCompression;
-use tch::{Device, Tensor};
+use tch::Tensor;
 use worker_control::TrainError;
 
 use super::reduction::Reduction;
@@ -63,9 +63,8 @@ pub(crate) fn rendezvous(
     }
     let store = open_store(context, inbox, order, connect_timeout)?;
     link.send(Outgoing::Store(store.clone()));
-    let (backend, connect_timeout) = match (order.backend, context.compute.device) {
-        (Backend::Nccl, Device::Cuda(device)) => {
-            let device = device as u32;
+    let (backend, connect_timeout) = match (order.backend, context.compute.gpu()) {
+        (Backend::Nccl, Some(device)) => {
             // NCCL's initialization takes longer with more GPUs, so it gets the timeout that the user can
             // raise.
             (c10d::Backend::Nccl { device }, timeout)

@@ -10,20 +10,15 @@
 use std::rc::Rc;
 use std::time::Instant;
 
-use c10d::HostCopy;
+use cuda::HostCopy;
 use kernels::RecycledGrads;
 use settings::training::GradientCompression;
-use tch::{Device, Kind, Tensor};
+use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
 use crate::model::no_grad;
 use crate::trainer::failure::{collective, device, internal};
 use crate::trainer::replica::Replica;
-
-/// The local batch size up to which a GPU step is bound by kernel launches. Up to this size, a CUDA graph
-/// gains more than overlapping the all-reduce with the backward pass. It is estimated from the launch count,
-/// not measured, and covers the largest batch of `--recipe auto` on two GPUs.
-const SMALL_BATCH: u32 = 128;
 
 /// On a GPU, the all-reduce wait is timed only once in this many steps, because timing synchronizes. It
 /// is a prime, so that the timed steps rarely fall on the same step of every epoch.
@@ -53,6 +48,7 @@ pub(crate) struct Overlapped {
     loss_carrier: Tensor,
     /// Whether the current step has started its all-reduces.
     begun: bool,
+    is_asynchronous: bool,
     clock: WaitTimer,
 }
 
@@ -77,16 +73,16 @@ struct WaitTimer {
 }
 
 impl Reduction {
-    /// Chooses the fastest reduction for this device and a local batch size of at most `samples`.
+    /// Chooses the reduction of the policy for a local batch size of at most `samples`.
     pub(crate) fn choose(
         group: Option<&c10d::ProcessGroup>,
         replica: &Replica,
         samples: u32,
         compression: GradientCompression,
     ) -> Result<Self, TrainError> {
-        match (group, replica.device()) {
+        match (group, replica.policy.flattened_batch) {
             (None, _) => Ok(Self::Alone),
-            (Some(group), Device::Cuda(_)) if samples <= SMALL_BATCH => {
+            (Some(group), Some(most)) if samples <= most => {
                 Self::flattened(group, replica, compression)
             }
             (Some(group), _) => Self::overlapped(group, replica, compression),
@@ -145,6 +141,7 @@ impl Reduction {
             reducer,
             loss_carrier,
             begun: false,
+            is_asynchronous: replica.policy.is_asynchronous,
             clock: WaitTimer::default(),
         }))
     }
@@ -235,8 +232,8 @@ impl Overlapped {
         // A CPU saves passes over memory by not zeroing the buckets. The training kernels overwrite them, and the reducer
         // copies any other new gradient into its place.
         // With several micro-batches, the new gradients would all live beside the buckets until the last one.
-        let reset = match (replica.device(), micro_batches) {
-            (Device::Cpu, [_]) => RecycledGrads::of(replica.optimizer.trained()).map(Some),
+        let reset = match (replica.policy.kernels.are_of_cpu(), micro_batches) {
+            (true, [_]) => RecycledGrads::of(replica.optimizer.trained()).map(Some),
             _ => replica.optimizer.zero_grad().map(|()| None),
         };
         let _recycled = reset.map_err(internal)?;
@@ -263,7 +260,7 @@ impl Overlapped {
 
     fn waited(&mut self) -> Result<f64, TrainError> {
         // On a GPU, reading the timings waits for six CUDA events.
-        let measured = self.clock.measures() || self.loss_carrier.device() == Device::Cpu;
+        let measured = self.clock.measures() || !self.is_asynchronous;
         if measured && let Some(timings) = self.reducer.last_timings().map_err(collective)? {
             self.clock.seconds = timings.allreduce_wait.as_secs_f64();
         }

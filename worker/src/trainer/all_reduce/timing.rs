@@ -140,7 +140,7 @@ impl<'a> Bench<'a> {
         let rates = Vec::from_iter(plan.trained_groups.iter().map(rate));
         replica.optimizer.set_rates(&rates, 1.0).map_err(internal)?;
         let mut stepper = Stepper::new(&settings);
-        if gpu.is_none() {
+        if !replica.policy.has_own_memory {
             let frozen = settings.training.stages_without_gradients(1);
             stepper.micro_batches.limit_to_free_memory(
                 &settings,
@@ -149,7 +149,7 @@ impl<'a> Bench<'a> {
                 settings.neighbours,
             );
         }
-        context.compute.set_cudnn_benchmark(true);
+        replica.expect_shapes(true);
         Ok(Self {
             inbox,
             settings,
@@ -165,7 +165,7 @@ impl<'a> Bench<'a> {
         if samples == 0 {
             return Ok(StepSeconds::default());
         }
-        let timed = if self.gpu.is_some() {
+        let timed = if self.replica.policy.is_asynchronous {
             samples
         } else {
             let [least, most] = SATURATING_BATCH;
@@ -175,7 +175,7 @@ impl<'a> Bench<'a> {
             )
         };
         let batch = self.batch(timed)?;
-        if self.gpu.is_some() {
+        if self.replica.policy.is_asynchronous {
             (1..FIRST_REPLAYED_STEP).try_for_each(|_| self.step(&batch).map(drop))?;
         } else if !std::mem::replace(&mut self.is_warm, true) {
             self.step(&batch.part(&(0..1)))?;
@@ -246,9 +246,7 @@ impl<'a> Bench<'a> {
         };
         let (gpu, started) = (self.gpu, Instant::now());
         let elapsed = || -> Result<f64, TrainError> {
-            gpu.map(c10d::cuda::synchronize)
-                .transpose()
-                .map_err(device)?;
+            gpu.map(cuda::synchronize).transpose().map_err(device)?;
             Ok(started.elapsed().as_secs_f64())
         };
         let (stepper, replica) = (&mut self.stepper, &mut self.replica);

@@ -8,7 +8,7 @@ use super::predict;
 use crate::features::StoredFeatures;
 use crate::model::weights;
 use crate::trainer::context::Context;
-use crate::trainer::data::{frozen, next_batch};
+use crate::trainer::data::next_batch;
 use crate::trainer::failure::internal;
 use crate::trainer::link::{Download, Outgoing, Upload};
 use crate::trainer::recovery::form;
@@ -29,7 +29,7 @@ impl BestModel {
         context: &Context<'_>,
         warmed_up: Option<Replica>,
     ) -> Result<Self, TrainError> {
-        let mut replica = form::create(context, warmed_up, false)?;
+        let mut replica = warmed_up.unwrap_or_else(|| form::empty(context));
         let (file, model) = (context.link.fetch(Download::Best)?, &mut replica.model);
         let entries = weights::parse(&file)
             .map_err(|error| internal(format!("the best weights cannot be read: {error}")))?;
@@ -82,7 +82,7 @@ impl BestModel {
         let batch_size = if context.settings.training.model.is_resnet() {
             chunk.samples.len()
         } else {
-            frozen::fixed_batch_size(best.device())
+            best.policy.padded_batch
         };
         Ok(ValidationSum {
             output_stats: self.output_stats.clone(),

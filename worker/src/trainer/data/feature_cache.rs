@@ -169,7 +169,7 @@ impl FeatureCache {
             Place::Nowhere => {}
             Place::Gpu(gpu, kept) => {
                 let taken = (kept.len() * length) as u64;
-                if taken >= c10d::cuda::free_memory(*gpu)? {
+                if taken >= cuda::free_memory(*gpu)? {
                     return Err(format!("it uses {} MiB of GPU memory", taken >> 20).into());
                 }
                 // Copy, because a view would keep its whole base tensor alive.

@@ -2,7 +2,7 @@
 //! it computes it and stores it in the [`FeatureCache`].
 
 use protocol::Precision;
-use tch::{Device, Tensor};
+use tch::Tensor;
 use worker_control::TrainError;
 
 use super::feature_cache::FeatureCache;
@@ -10,26 +10,20 @@ use crate::model::no_grad;
 use crate::trainer::failure::internal;
 use crate::trainer::replica::Replica;
 
-/// Returns the batch size to which libtorch's frozen forward pass is padded. libtorch selects kernels by batch size, and
-/// an image's output must be bitwise identical however many other images missed the cache.
-pub(crate) fn fixed_batch_size(device: Device) -> usize {
-    if device == Device::Cpu { 4 } else { 32 }
-}
-
 /// Returns the batch size in which to compute `count` of the images in `batch`. The fused kernels need no fixed size.
 fn batch_size(replica: &Replica, batch: &Tensor, count: usize) -> usize {
     let fuses = replica.precision() == Precision::Fp32 && no_grad(|| replica.model.fuses(batch));
     if fuses {
         count.max(1)
     } else {
-        fixed_batch_size(replica.device())
+        replica.policy.padded_batch
     }
 }
 
 /// Returns whether the frozen stages compute each batch whole, instead of the missing images in batches of the
 /// fixed size. A GPU without a cache does so: it promises no exact bits, so padding would only add work.
 pub(crate) fn computes_whole_batches(cache: &FeatureCache, replica: &Replica) -> bool {
-    replica.device() != Device::Cpu && !cache.is_open()
+    replica.policy.has_own_memory && !cache.is_open()
 }
 
 /// Returns the channels_last output of the [frozen stages](Replica::frozen_stages) for `images`, from the
@@ -116,6 +110,7 @@ fn stacked(rows: impl Iterator<Item = Tensor>) -> Tensor {
 mod tests {
     use models::Model;
     use settings::training::Convolution;
+    use tch::Device;
     use tch::kind::FLOAT_CPU;
 
     use super::*;

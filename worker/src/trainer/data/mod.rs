@@ -6,6 +6,7 @@ pub(super) mod frozen;
 pub(super) mod images;
 pub(super) mod prepare;
 mod reading;
+pub(super) mod upload;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,13 +18,12 @@ use tch::{Kind, Tensor};
 use worker_control::TrainError;
 use worker_data::{
     Augmented, Batch, Batches, Cache, Labels, Loader, Manifest, Resident, Transform, demo,
-    fits_in_memory,
 };
 
 use self::images::ImageLink;
-use super::failure::{data_failure, device, environment, internal, loading};
+use super::failure::{data_failure, environment, internal, loading};
 use super::link::Link;
-use super::machine::device::Compute;
+use super::replica::Replica;
 use super::setup::{Images, Setup};
 use crate::objective::{Subset, Supervision};
 use crate::probe::folds::{
@@ -40,16 +40,8 @@ pub(super) struct Data {
     pub(super) duplicates: Vec<Pair>,
     /// The samples on which an earlier run fine-tuned the initial backbone, in ascending order.
     pub(super) fine_tuned: Vec<u32>,
-    location: ImageLocation,
-}
-
-/// The memory from which batches of decoded images are read.
-#[derive(Debug)]
-enum ImageLocation {
-    /// Not yet decided. The choice is made before the first epoch on these images.
-    Undecided,
-    /// The cache in host memory, apart from these copies in GPU memory.
-    Decided(Vec<Resident>),
+    /// The copies of the decoded images in GPU memory. `None` until it is decided which there are.
+    pub(super) copies: Option<Vec<Resident>>,
 }
 
 impl Data {
@@ -81,7 +73,7 @@ impl Data {
             ),
             duplicates: Vec::new(),
             fine_tuned: Vec::new(),
-            location: ImageLocation::Undecided,
+            copies: None,
             manifest,
         })
     }
@@ -114,86 +106,35 @@ impl Data {
         })
     }
 
-    /// Rules out GPU memory unless all images are decoded in advance, because the copy must not start with decoding them.
-    pub(super) fn reset_location(&mut self, streams: bool) {
-        self.location = match streams || self.cache.capacity() < self.cache.images() {
-            true => ImageLocation::Decided(Vec::new()),
-            false => ImageLocation::Undecided,
-        };
-    }
-
-    /// Copies the decoded images to the GPU as far as they fit. It runs before the first epoch, when all workers
-    /// that share the cache have decoded their parts. `training` are the images of an epoch.
-    pub(super) fn choose_location(
-        &mut self,
-        compute: &Compute,
-        training: &Augmented,
-    ) -> Result<(), TrainError> {
-        let ImageLocation::Undecided = self.location else {
-            return Ok(());
-        };
-        self.location = ImageLocation::Decided(Vec::new());
-        let Some(gpu) = compute.gpu() else {
-            return Ok(());
-        };
-        let free = c10d::cuda::free_memory(gpu).map_err(device)?;
-        let (cache, all) = (self.cache.share(compute.threads), &self.supervision);
-        let mut taken = all.soft_targets.as_ref().unwrap_or(&all.labels).bytes();
-        // Training reads more images than validation, so its copy comes first.
-        let for_crops = training
-            .source_on_device()
-            .filter(|size| *size != cache.size());
-        let mut copies = Vec::new();
-        for size in for_crops.into_iter().chain([cache.size()]) {
-            let needed = (cache.images() * cache.transform().preprocessing.bytes_at(size)) as u64;
-            let (needed_mib, free_mib) = (needed >> 20, free >> 20);
-            if fits_in_memory(taken + needed, free) {
-                copies.push(Resident::new(&cache, size, compute.device).map_err(loading)?);
-                taken += needed;
-                tracing::info!(%size, needed_mib, free_mib, "the decoded images are cached in GPU memory");
-            } else {
-                tracing::info!(
-                    %size,
-                    needed_mib,
-                    free_mib,
-                    "the decoded images stay in host memory: they need more than half of the free \
-                     GPU memory"
-                );
-            }
-        }
-        self.location = ImageLocation::Decided(copies);
-        Ok(())
-    }
-
-    /// Returns a loader of `batches` without augmentation, from wherever the images are.
-    pub(super) fn batches(
-        &self,
-        batches: Vec<Vec<u32>>,
-        compute: &Compute,
-        kind: Kind,
-    ) -> Result<Batches, TrainError> {
-        let images = Augmented::plain(self.cache.share(compute.threads));
-        self.batches_of(images, &self.supervision.labels, batches, compute, kind)
+    /// Frees the copies in GPU memory. There will be none unless all images are decoded in advance, because the upload must
+    /// not start with decoding them.
+    pub(super) fn reset_copies(&mut self, streams: bool) {
+        let stay_on_host = streams || self.cache.capacity() < self.cache.images();
+        self.copies = stay_on_host.then(Vec::new);
     }
 
     /// Returns a loader of `batches` of these `images` and `labels`, from GPU memory if a copy there serves them.
-    pub(super) fn batches_of(
+    pub(super) fn batches(
         &self,
         images: Augmented,
         labels: &Labels,
         batches: Vec<Vec<u32>>,
-        compute: &Compute,
-        kind: Kind,
+        replica: &Replica,
     ) -> Result<Batches, TrainError> {
-        if let ImageLocation::Decided(copies) = &self.location
-            && let Some(copy) = copies.iter().find(|copy| copy.serves(&images))
+        let kind = replica.image_kind();
+        let images = images.with_kernels(replica.policy.kernels.of_gpu(kind));
+        if let Some(copy) = self
+            .copies
+            .iter()
+            .flatten()
+            .find(|copy| copy.serves(&images))
         {
             let gathered = copy
                 .batches(images, labels, batches, kind)
                 .map_err(loading)?;
             return Ok(Batches::Resident(Box::new(gathered)));
         }
-        let loader = Loader::new(images, labels.clone(), batches, compute.device, kind);
+        let loader = Loader::new(images, labels.clone(), batches, replica.device(), kind);
         loader.map(Batches::Loaded).map_err(internal)
     }
 

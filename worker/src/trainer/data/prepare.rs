@@ -40,18 +40,27 @@ pub(crate) fn prepare(
     }
     let signs = order.signatures && may_have_duplicates(setup);
     let cache = context.data.cache.share(context.compute.threads);
-    let decode = || decode(&cache, &order.samples, signs, activity, link).map_err(loading);
-    let prepared = match context.compute.gpu() {
-        // A GPU takes seconds to create its context and to load its kernels, which leaves the processors idle.
-        Some(_) => side_by_side("prepare", decode, || warm_up(context))?.0?,
-        // On a CPU, decoding would distort the time of the warm-up.
-        None => decode().inspect(|_| warm_up(context))?,
+    context.data.reset_copies(order.streams);
+    // If other workers decode a part of the images, the first epoch uploads them.
+    let decodes_all = context.data.copies.is_none() && order.samples.len() == cache.images();
+    let upload = (context.upload()).filter(|_| decodes_all && !setup.settings.selects_model);
+    let decode = || -> Result<_, TrainError> {
+        let prepared = decode(&cache, &order.samples, signs, activity, link).map_err(loading)?;
+        // The coordinator decides what becomes of bad files. After an error, the first epoch tries again.
+        let upload = upload.as_ref().filter(|_| prepared.bad.is_empty());
+        Ok((prepared, upload.and_then(|upload| upload.run().ok())))
     };
+    let (prepared, copies) = match context.policy.is_asynchronous {
+        // A GPU takes seconds to create its context and to load its kernels, which leaves the processors idle.
+        true => side_by_side("prepare", decode, || warm_up(context))?.0?,
+        // On a CPU, decoding would distort the time of the warm-up.
+        false => decode().inspect(|_| warm_up(context))?,
+    };
+    context.data.copies = copies.or(context.data.copies.take());
     if order.streams {
         // The coordinator keeps no checksum of a spot check.
         cache.report_again();
     }
-    context.data.reset_location(order.streams);
     if setup.settings.training.frozen_stages(1) > 0 {
         *feature_cache = FeatureCache::of_model(
             context,

@@ -149,17 +149,23 @@ impl<'a> HeadFit<'a> {
         &mut self,
         features: impl Fn(&mut FeatureCache, &Replica, &[u32], &Tensor) -> Result<Tensor, TrainError>,
     ) -> Result<Vec<Tensor>, TrainError> {
-        // cuDNN keeps its first plan for a shape, so the training steps would otherwise never be benchmarked.
-        self.context.compute.set_cudnn_benchmark(true);
+        // cuDNN keeps its first plan for a shape, which a training step may share.
+        self.replica.expect_shapes(true);
         let mut samples = batches(self.plan, false);
         samples.truncate(steps_of_head(self.plan));
+        // All ranks join the same number of steps.
+        let global = self.plan.global_counts.first().copied().unwrap_or(1);
+        let slice = global.div_ceil(self.rank.world_size).max(1) as usize;
+        let joined = samples.chunks((self.replica.policy.inference_batch / slice).max(1));
         let (mut steps, all_reduce) = (Vec::new(), self.rank.all_reduce());
-        let batches = self.context.batches(self.replica, samples.clone())?;
-        for (batch, samples) in batches.zip(&samples) {
+        let lists = joined.clone().map(<[_]>::concat).collect();
+        for (batch, own) in self.context.batches(self.replica, lists)?.zip(joined) {
             self.report_fitting(steps.len());
             self.context.proceed()?;
             let batch = batch.map_err(loading)?;
-            steps.push(features(self.cache, self.replica, samples, &batch.images)?);
+            let rows = features(self.cache, self.replica, &own.concat(), &batch.images)?;
+            let sizes = Vec::from_iter(own.iter().map(|step| step.len() as i64));
+            steps.extend(rows.split_with_sizes(sizes, 0));
             // This acts as a barrier. A rank that ran far ahead would otherwise exceed the collective
             // timeout.
             all_reduce(&mut batch.labels.zeros_like().narrow(0, 0, 1))?;

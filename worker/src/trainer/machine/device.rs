@@ -1,10 +1,12 @@
 //! Selects and configures the device that this worker trains on.
 
-use c10d::cuda::Cuda;
+use cuda::Cuda;
+use protocol::Precision;
 use settings::training::Convolution;
-use tch::Device;
+use tch::{Device, Kind};
 use worker_control::TrainError;
 
+use crate::policy::Policy;
 use crate::trainer::failure::{environment, first_line};
 use crate::trainer::setup::{DeviceChoice, Settings};
 
@@ -53,20 +55,37 @@ impl Compute {
         tch::set_num_threads(threads as i32);
     }
 
-    /// Sets `torch.backends.cudnn.benchmark`, with which cuDNN times all algorithms for each new input shape.
-    /// This only pays off for shapes that recur.
-    pub(crate) fn set_cudnn_benchmark(&self, pays: bool) {
-        if self.gpu().is_some() {
-            tch::Cuda::cudnn_set_benchmark(pays);
+    /// Starts compiling the fused GPU kernels that a run with these settings will need.
+    pub(crate) fn compile_kernels(&self, settings: &Settings, policy: Policy) {
+        if let Some(gpu) = self.gpu().filter(|_| policy.kernels.fuse_on_gpu()) {
+            let mut kinds = vec![kind_of(self.precision(settings)), Kind::Float];
+            kinds.dedup();
+            (kinds.into_iter()).for_each(|kind| cuda_kernels::compile_ahead(gpu, kind));
         }
+    }
+
+    /// Returns the precision of a group of such devices.
+    pub(crate) fn precision(&self, settings: &Settings) -> Precision {
+        let reliable_fp16 = self.gpu().is_some() && !self.unreliable_fp16;
+        let fastest = Precision::fastest(self.native_bf16, reliable_fp16);
+        settings.precision.unwrap_or(fastest)
     }
 
     /// Returns the memory of dropped tensors to the GPU. Until then, it does not count as free, and NCCL cannot use it.
     pub(crate) fn empty_cache(&self) -> Result<(), TrainError> {
         match self.gpu() {
-            Some(_) => c10d::cuda::empty_cache().map_err(crate::trainer::failure::device),
+            Some(_) => cuda::empty_cache().map_err(crate::trainer::failure::device),
             None => Ok(()),
         }
+    }
+}
+
+/// Returns the dtype of the activations.
+pub(crate) fn kind_of(precision: Precision) -> Kind {
+    match precision {
+        Precision::Fp32 => Kind::Float,
+        Precision::Bf16 => Kind::BFloat16,
+        Precision::Fp16 => Kind::Half,
     }
 }
 
@@ -84,9 +103,9 @@ pub(crate) fn choose(asked: DeviceChoice) -> Result<Compute, TrainError> {
     if asked == DeviceChoice::Cpu {
         return Ok(cpu);
     }
-    match c10d::cuda::load() {
+    match cuda::load() {
         Ok(Cuda::Ready { .. }) => {
-            let info = c10d::cuda::device_info(0);
+            let info = cuda::device_info(0);
             let info = info.map_err(|error| TrainError::Device(first_line(error)))?;
             tracing::info!(name = info.name, uuid = info.uuid, "computing on a GPU");
             // Native bf16 needs compute capability 8.0 (Ampere) or later.
@@ -105,7 +124,7 @@ pub(crate) fn choose(asked: DeviceChoice) -> Result<Compute, TrainError> {
         ))),
         // A worker that was assigned a GPU must not fall back to the CPU if that GPU disappears.
         Ok(Cuda::Absent { reason })
-            if asked == DeviceChoice::Auto && !c10d::environment::has_gpus() =>
+            if asked == DeviceChoice::Auto && !cuda::environment::has_gpus() =>
         {
             tracing::info!(reason, "computing on the CPU");
             Ok(cpu)

@@ -20,6 +20,12 @@ pub(crate) fn enter(context: &mut Context<'_>, assignment: &Assignment) {
     context.data.fine_tuned.clone_from(&assignment.fine_tuned);
 }
 
+/// Returns a replica into which weights are to be loaded.
+pub(crate) fn empty(context: &Context<'_>) -> Replica {
+    let classes = context.data.manifest.classes.len();
+    Replica::with_seed(context.settings, classes, context.compute.device, None)
+}
+
 /// Returns a newly initialized replica, reusing the one from the warm-up if there is one.
 pub(crate) fn create(
     context: &Context<'_>,
@@ -65,14 +71,14 @@ pub(crate) fn broadcast(
     // itself.
     let is_newcomer = assignment.origin == Origin::Retained && !retains;
     let sharing = if is_newcomer { 1 } else { settings.neighbours };
-    if context.compute.gpu().is_none() {
+    if !context.policy.has_own_memory {
         // The last epoch trains the most stages.
         let frozen = settings.training.stages_without_gradients(u32::MAX);
         // No rank computes now, or the first would leave less memory for the others.
         micro_batches.limit_to_free_memory(settings, frozen, assignment.precision, sharing);
     }
     let mut rank = RankHandle::new(context, assignment, group);
-    if context.compute.gpu().is_some() {
+    if context.policy.is_asynchronous {
         rank.begin_first_step(settings.collective_timeout)?;
     }
     Ok(rank)

@@ -1,7 +1,7 @@
 //! Host copies of named tensors, which later training steps do not change. A GPU copies asynchronously while
 //! training continues.
 
-use c10d::HostCopy;
+use cuda::HostCopy;
 use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
 
@@ -30,10 +30,13 @@ enum Part {
 }
 
 impl Snapshot {
-    /// Starts copying the current values of `entries` to the host.
-    pub(crate) fn take(entries: Vec<(String, Tensor)>) -> Result<Self, TrainError> {
+    /// Starts copying the current values of `entries` to the host. Those on the device `in_bulk` share their transfers.
+    pub(crate) fn take(
+        entries: Vec<(String, Tensor)>,
+        in_bulk: Option<Device>,
+    ) -> Result<Self, TrainError> {
         let joins =
-            |tensor: &Tensor| tensor.device() != Device::Cpu && tensor.kind() == Kind::Float;
+            |tensor: &Tensor| Some(tensor.device()) == in_bulk && tensor.kind() == Kind::Float;
         Self::take_joining(entries, joins, MAX_JOINED)
     }
 

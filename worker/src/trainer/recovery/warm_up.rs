@@ -4,7 +4,6 @@
 
 use std::time::{Duration, Instant};
 
-use models::InputShape;
 use protocol::Precision;
 use tch::{Device, Kind, Tensor};
 use worker_control::TrainError;
@@ -14,10 +13,7 @@ use crate::model::{Network, Statistics, no_grad};
 use crate::trainer::context::Context;
 use crate::trainer::failure::{catching, first_line, internal, weights_failure};
 use crate::trainer::replica::Replica;
-use crate::trainer::setup::Settings;
-
-/// The batch size of the warm-up. Only cuDNN's benchmarking depends on it, for which a group's first step gets more time.
-const SAMPLES: i64 = 1;
+use crate::trainer::setup::{MicroBatch, Settings};
 
 /// The results of the warm-up: a model and an estimate of the step time.
 #[derive(Default)]
@@ -47,20 +43,28 @@ impl WarmUp {
         }
     }
 
-    /// Builds a replica and runs one sample through it. Keeps the replica and the time if that succeeds.
+    /// Builds a replica and runs one batch through it, which on a CPU has one sample. Keeps the replica and the time if that succeeds.
     fn compute_once(&mut self, context: &Context<'_>) -> Result<(), TrainError> {
-        let (settings, is_gpu) = (context.settings, context.compute.gpu().is_some());
+        let (settings, policy) = (context.settings, context.policy);
         let mut replica = form::create(context, None, false)?;
-        let reliable_fp16 = is_gpu && !context.compute.unreliable_fp16;
-        let fastest = Precision::fastest(context.compute.native_bf16, reliable_fp16);
-        let precision = settings.precision.unwrap_or(fastest);
-        let started = Instant::now();
+        // A GPU loads other kernels for each batch size.
+        let samples = match settings.micro_batch {
+            _ if !policy.is_asynchronous => 1,
+            MicroBatch::Auto => settings.slice,
+            MicroBatch::Samples(most) => settings.slice.min(most),
+        };
+        let (input, started) = (
+            settings.transform.preprocessing.input_shape(),
+            Instant::now(),
+        );
         compute(
             &mut replica,
-            settings.transform.preprocessing.input_shape(),
-            precision,
+            input.channels_last(samples.max(1).into()),
+            context.compute.precision(settings),
         )?;
-        if !is_gpu {
+        // The optimizer and validation compute in fp32.
+        policy.kernels.of_gpu(Kind::Float);
+        if !policy.is_asynchronous {
             self.step = started.elapsed().saturating_mul(settings.slice);
         }
         self.replica = Some(replica);
@@ -95,16 +99,12 @@ fn connect_alone(device: u32) -> Result<(), c10d::Error> {
 }
 
 /// Runs a forward and a backward pass without changing the replica's state.
-fn compute(
-    replica: &mut Replica,
-    input: InputShape,
-    precision: Precision,
-) -> Result<(), TrainError> {
+fn compute(replica: &mut Replica, shape: [i64; 4], precision: Precision) -> Result<(), TrainError> {
     let before = replica.precision();
     replica.compute_in(precision);
-
+    replica.expect_shapes(true);
     let options = (replica.image_kind(), replica.device());
-    let images = Tensor::f_zeros(input.channels_last(SAMPLES), options).map_err(internal)?;
+    let images = Tensor::f_zeros(shape, options).map_err(internal)?;
     let inputs = replica.forward_frozen(&images.permute([0, 3, 1, 2]))?;
     let logits = replica.logits(&inputs, Statistics::Running, None)?;
     let sum = logits.f_sum(Kind::Float).map_err(internal)?;
@@ -123,7 +123,7 @@ mod tests {
     fn a_replica_is_as_fresh_after_it() {
         let mut replica = Replica::new(&settings(), 3, Device::Cpu);
         let fresh = replica.checksum().unwrap();
-        compute(&mut replica, 48.into(), Precision::Bf16).unwrap();
+        compute(&mut replica, [1, 48, 48, 3], Precision::Bf16).unwrap();
         assert_eq!(replica.checksum().unwrap(), fresh);
         assert_eq!(replica.precision(), Precision::Fp32);
         let mut parameters = replica.optimizer.trained().iter();

@@ -19,6 +19,7 @@ use self::ema::Ema;
 use self::optimizer::Optimizer;
 use self::overflows::Overflows;
 use super::failure::{collective, in_mixed_precision, internal, weights_failure};
+use super::machine::device::kind_of;
 use super::recovery::checkpoint::{OUT_OF_FOLD, restore_unused_state};
 use super::recovery::checksum::hash;
 use super::recovery::snapshot::Snapshot;
@@ -26,9 +27,11 @@ use super::setup::Settings;
 use super::step::micro_batch::forward_in_memory;
 use crate::model::state::overwrite;
 use crate::model::{Explained, Network, Statistics, no_grad, weights};
+use crate::policy::Policy;
 
 /// One rank's copy of the model, optimizer, EMA and training position.
 pub(super) struct Replica {
+    pub(super) policy: Policy,
     pub(super) model: Network,
     pub(super) optimizer: Optimizer,
     pub(super) ema: Option<Ema>,
@@ -60,13 +63,22 @@ pub(super) struct Replica {
 impl Replica {
     /// Creates a replica with random weights and a new optimizer.
     pub(super) fn new(settings: &Settings, classes: usize, device: Device) -> Self {
+        Self::with_seed(settings, classes, device, Some(settings.seed))
+    }
+
+    /// Without a `seed`, no weights are drawn.
+    pub(super) fn with_seed(
+        settings: &Settings,
+        classes: usize,
+        device: Device,
+        seed: Option<u64>,
+    ) -> Self {
         let (model, input) = (
             settings.training.model,
             settings.transform.preprocessing.input_shape(),
         );
         let readout = settings.training.head.readout();
-        let model =
-            Network::with_readout(model, readout, input, classes, device, Some(settings.seed));
+        let model = Network::with_readout(model, readout, input, classes, device, seed);
         let model = model
             .with_convolution(settings.training.convolution)
             .with_drop_path(settings.training.drop_path);
@@ -74,6 +86,7 @@ impl Replica {
         let decay = Some(settings.training.ema).filter(|decay| *decay > 0.0);
         let refits = settings.training.refits();
         Self {
+            policy: settings.policy(device),
             refitted_head: refits.then(|| model.head().map(|part| part.zeros_like())),
             frozen_at_first: settings.training.frozen_stages(0),
             unfreeze_epoch: settings.training.unfreeze_epoch,
@@ -97,6 +110,13 @@ impl Replica {
     pub(super) fn compute_in(&mut self, precision: Precision) {
         self.precision = precision;
         self.optimizer.scaler.is_enabled = precision == Precision::Fp16;
+    }
+
+    /// Tells cuDNN whether the shapes of the next convolutions will recur, as `torch.backends.cudnn.benchmark` does. It
+    /// keeps its first plan for each shape.
+    pub(super) fn expect_shapes(&self, recur: bool) {
+        let searches = self.policy.searches_convolutions;
+        cuda::configure_cudnn(searches && recur, !searches);
     }
 
     pub(super) fn device(&self) -> Device {
@@ -160,11 +180,7 @@ impl Replica {
 
     /// Returns the image dtype that [`logits`](Self::logits) takes without a cast.
     pub(super) fn image_kind(&self) -> Kind {
-        match self.precision {
-            Precision::Fp32 => Kind::Float,
-            Precision::Bf16 => Kind::BFloat16,
-            Precision::Fp16 => Kind::Half,
-        }
+        kind_of(self.precision)
     }
 
     /// Loads pretrained weights. The rows of their head are matched with `classes` by name, or by
@@ -272,8 +288,8 @@ impl Replica {
         })
     }
 
-    /// Sets the statistics of the [copy](Self::copy_for_validation) to their mean over one ghost group and the `before`
-    /// earlier ones. `inputs` are the group's output of the frozen stages.
+    /// Sets the statistics of the [copy](Self::copy_for_validation) to their mean over some ghost groups and the `before`
+    /// earlier ones. `inputs` are their output of the frozen stages.
     pub(super) fn add_to_statistics(
         &self,
         inputs: &Tensor,
@@ -473,7 +489,14 @@ impl Replica {
     pub(super) fn snapshot(&self) -> Result<Snapshot, TrainError> {
         let mut entries = self.entries();
         entries.retain(|(name, _)| name != OUT_OF_FOLD || self.position.epoch == 1);
-        Snapshot::take(entries)
+        self.snapshot_of(entries)
+    }
+
+    pub(super) fn snapshot_of(
+        &self,
+        entries: Vec<(String, Tensor)>,
+    ) -> Result<Snapshot, TrainError> {
+        Snapshot::take(entries, self.policy.is_asynchronous.then_some(self.device))
     }
 
     pub(super) fn load_checkpoint(&mut self, bytes: &[u8]) -> Result<(), TrainError> {

@@ -1,6 +1,7 @@
-//! The optimizer, built on libtorch's fused kernels, with a learning rate per parameter group and gradient
+//! The optimizer, built on fused kernels, with a learning rate per parameter group and gradient
 //! clipping by norm. The coordinator decides the learning rates.
 
+use cuda_kernels::AdamParameter;
 use kernels::{AdamOptions, SgdOptions};
 use models::Role;
 use settings::training::{self, Training};
@@ -8,6 +9,7 @@ use tch::{Device, Kind, Tensor};
 
 use super::grad_scaler::GradScaler;
 use crate::model::Parameter;
+use crate::policy::Kernels;
 
 /// An error in an optimizer step.
 #[derive(Debug, thiserror::Error)]
@@ -56,6 +58,7 @@ enum Algorithm {
 #[derive(Debug)]
 pub struct Optimizer {
     pub(crate) scaler: GradScaler,
+    kernels: Kernels,
     clip: Option<Clip>,
     /// The parameters of the groups whose learning rate is not 0.
     trained: Vec<Tensor>,
@@ -83,13 +86,8 @@ impl Optimizer {
         let (count, device) = parameters
             .last()
             .map_or((0, Device::Cpu), |p| (p.group + 1, p.tensor.device()));
-        // A CPU reads a rate as a scalar, and float64 keeps it exact.
-        let kind = if device == Device::Cpu {
-            Kind::Double
-        } else {
-            Kind::Float
-        };
-        let current = Tensor::zeros([count as i64], (kind, device));
+        let kernels = Kernels::of(device, settings.convolution);
+        let current = Tensor::zeros([count as i64], (kernels.learning_rate_kind(), device));
         let mut groups = Vec::new();
         for members in parameters.chunk_by(|one, next| one.group == next.group) {
             let (decayed, others): (Vec<_>, Vec<_>) = members.iter().partition(decays);
@@ -105,6 +103,7 @@ impl Optimizer {
         });
         Self {
             scaler: GradScaler::new(device),
+            kernels,
             clip,
             trained: all.map(Tensor::shallow_clone).collect(),
             groups,
@@ -193,7 +192,20 @@ impl Optimizer {
         if let Some(clip) = &self.clip {
             kernels::clip_grads(&self.trained, &clip.norm, clip.max_norm)?;
         }
-        Ok(groups.clone().try_for_each(|group| group.step(found_inf))?)
+        let of_gpu = self.kernels.of_gpu(Kind::Float);
+        let for_adam = of_gpu.and_then(|_| {
+            groups
+                .clone()
+                .map(Group::for_adam)
+                .collect::<Option<Vec<_>>>()
+        });
+        match of_gpu.zip(for_adam) {
+            Some((kernels, groups)) => {
+                kernels.adam(&Vec::from_iter(groups.into_iter().flatten()), found_inf)?
+            }
+            None => groups.clone().try_for_each(|group| group.step(found_inf))?,
+        }
+        Ok(())
     }
 
     /// Returns the optimizer state under PyTorch's names, sharing its memory. For each parameter, Adam has
@@ -279,6 +291,20 @@ impl Group {
                 kernels::sgd_step(parameters, buffers, rate, found_inf, options)
             }
         }
+    }
+
+    /// Returns the arguments of the GPU kernel for Adam, or `None` for another algorithm.
+    fn for_adam(&self) -> Option<Vec<AdamParameter<'_>>> {
+        let Algorithm::Adam(options, [first, second, steps]) = &self.algorithm else {
+            return None;
+        };
+        let parameter = |(index, values): (usize, &Tensor)| AdamParameter {
+            tensors: [values, &values.grad(), &first[index], &second[index]].map(Tensor::detach),
+            step: &steps[index],
+            learning_rate: &self.learning_rate,
+            options,
+        };
+        Some(self.parameters.iter().enumerate().map(parameter).collect())
     }
 
     /// Checks that every parameter has a gradient, because the fused kernel would silently skip one without.

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
-use c10d::HostCopy;
 use common::trace::{Span, Spans};
+use cuda::HostCopy;
 use protocol::{EpochPlan, EpochReport, Phases};
-use settings::augment::AugmentOn;
 use tch::Tensor;
 use worker_control::{Done, Stepped, TrainError};
-use worker_data::{Augmentation, Augmented, Batches};
+use worker_data::{Augmentation, Batches};
 
 use super::graph::StepKind;
 use crate::trainer::all_reduce::group::RankHandle;
@@ -65,21 +64,16 @@ impl EpochRun {
         )
         .without_flips(plan.omitted_flips);
         context.omitted_flips = plan.omitted_flips;
-        // The copies on the GPU must suit the last epochs of progressive resizing, even if this is an earlier one.
-        let at_full_size = augmented(
-            context,
-            Augmentation {
-                smaller: None,
-                ..augmentation
-            },
-            plan,
-        );
-        context
-            .data
-            .choose_location(&context.compute, &at_full_size)?;
+        if context.data.copies.is_none() {
+            // By now, all workers that share the cache have decoded their parts. After an error, the images stay there.
+            context.data.copies = Some(Vec::new());
+            if let Some(upload) = context.upload() {
+                context.data.copies = Some(upload.run()?);
+            }
+        }
         let (settings, data, compute) = (context.settings, &context.data, &context.compute);
         // Each of several GPUs has its own cache and gets other images in every epoch, so nearly every step would miss.
-        let would_hit = rank.is_alone() || compute.gpu().is_none();
+        let would_hit = rank.is_alone() || !context.policy.has_own_memory;
         if would_hit && replica.frozen_stages() > 0 {
             cache.select(replica.cache_key()?);
         } else {
@@ -96,12 +90,11 @@ impl EpochRun {
             let all = &data.supervision;
             let labels = all.soft_targets.as_ref().unwrap_or(&all.labels);
             let lists = batches(plan, augmentation.mixes());
-            data.batches_of(
-                augmented(context, augmentation, plan),
+            data.batches(
+                context.augmented(augmentation, plan.completed),
                 labels,
                 lists,
-                compute,
-                replica.image_kind(),
+                replica,
             )?
         };
         // The keys of all steps are copied to the device at once, because each copy waits for a GPU.
@@ -199,21 +192,6 @@ impl EpochRun {
                 .with("validation_seconds", report.phases.validation),
             Err(reason) => span.failed(reason),
         });
-    }
-}
-
-/// Returns the training images of the epoch, which are augmented where `--augment-on` says.
-fn augmented(context: &Context<'_>, augmentation: Augmentation, plan: &EpochPlan) -> Augmented {
-    let (data, compute) = (&context.data, &context.compute);
-    let (cache, classes) = (
-        data.cache.share(compute.threads),
-        data.manifest.classes.len() as u32,
-    );
-    let images = Augmented::new(cache, augmentation, plan.completed, classes);
-    match context.settings.training.augment_on {
-        AugmentOn::Device => images.on_device(),
-        AugmentOn::Auto if compute.gpu().is_some() => images.on_device(),
-        AugmentOn::Auto | AugmentOn::Host => images,
     }
 }
 

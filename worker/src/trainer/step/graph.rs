@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use c10d::Graph;
+use cuda::Graph;
 use kernels::Ranks;
 use protocol::Grouping;
 use tch::Tensor;

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Instant;
 
-use c10d::HostCopy;
+use cuda::HostCopy;
 use protocol::{Activity, EpochPlan, Phases};
 use settings::training::Head;
 use tch::{Device, Tensor};
@@ -147,7 +147,7 @@ impl Step<'_> {
             ..StepKind::new(local, global, width, replica.frozen_stages(), batch_norm)
         };
         let usual = (local, global) == (plan.local_counts[0], plan.global_counts[0]);
-        context.compute.set_cudnn_benchmark(usual);
+        replica.expect_shapes(usual);
         let lrs = Vec::from_iter(plan.lrs.values());
         if rank.set_rates(&mut replica.optimizer, &lrs, plan.lr_factors[index])? {
             stepper.graph.forget();
@@ -195,7 +195,11 @@ impl Step<'_> {
             },
         };
         // With other ranks, the next step can fail, so this step's result must not be left pending.
-        epoch.push(begun, replica, gpu.is_none() || !rank.is_alone())
+        epoch.push(
+            begun,
+            replica,
+            !replica.policy.is_asynchronous || !rank.is_alone(),
+        )
     }
 }
 

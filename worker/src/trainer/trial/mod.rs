@@ -56,7 +56,7 @@ impl<'a> Trial<'a> {
         }
         // On a CPU, a multilayer trial preprocesses exactly as training will, so that training can reuse its cached features.
         let is_multilayer = settings.training.head == Head::Multilayer;
-        let is_reused = is_multilayer && context.compute.gpu().is_none();
+        let is_reused = is_multilayer && !context.policy.has_own_memory;
         let may_scale = !is_reused || *own == context.settings.transform.preprocessing;
         let images = match may_scale && can_use_cache(context, *own, &setup.train)? {
             true => context.data.cache.clone(),

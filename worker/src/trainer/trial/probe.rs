@@ -85,7 +85,7 @@ impl Trial<'_> {
         // A run can use only the features of images that were decoded at its size. A GPU's cache ends with the trial.
         let is_reusable = (transform == context.settings.transform
             || readout == Readout::Multilayer)
-            && context.compute.gpu().is_none();
+            && !context.policy.has_own_memory;
         let open = |readout, is_wanted: bool| {
             let mut cache = FeatureCache::default();
             if is_wanted && caches && is_reusable {
@@ -187,7 +187,7 @@ impl Trial<'_> {
         extract: Extract<'_>,
     ) -> Result<Gathered, TrainError> {
         let device = self.replica.device();
-        let batch = if device == Device::Cpu { 16 } else { 32 };
+        let batch = self.replica.policy.trial_batch;
         let own = |round: &[u32]| -> Range<usize> {
             let start = |rank: u32| round.len().min(rank as usize * batch);
             start(rank.rank)..start(rank.rank + 1)
@@ -196,7 +196,7 @@ impl Trial<'_> {
         let mut lists = Vec::from_iter(rounds.clone().map(|round| round[own(round)].to_vec()));
         lists.retain(|list| !list.is_empty());
         // A first batch that does not count loads the kernels, and shows every rank the number of features.
-        let warm_up = &samples[..samples.len().min(frozen::fixed_batch_size(device))];
+        let warm_up = &samples[..samples.len().min(self.replica.policy.padded_batch)];
         lists.insert(0, warm_up.to_vec());
         let mut batches = self.load(lists.clone(), augmentation)?.zip(&lists);
         let mut next = || -> Result<Option<Tensor>, TrainError> {

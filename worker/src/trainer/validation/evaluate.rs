@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use c10d::HostCopy;
+use cuda::HostCopy;
 use protocol::{Chunk, Precision, ValidationSum};
 use tch::{Device, Kind, Reduction, TchError, Tensor};
 use worker_control::TrainError;
@@ -20,9 +20,8 @@ use crate::trainer::data::{Data, frozen, next_batch};
 use crate::trainer::failure::{catching, device, internal};
 use crate::trainer::replica::Replica;
 
-/// The number of chunks of 64 images that a GPU evaluates in one batch at 224 px; fewer for larger images. A
-/// single chunk does not saturate a GPU. A CPU gains nothing from larger batches.
-const CHUNKS_PER_GPU_BATCH: usize = 4;
+/// The number of images in a full chunk.
+const CHUNK: usize = 64;
 
 /// The `k` of top-k accuracy.
 const TOP: i64 = 5;
@@ -80,9 +79,9 @@ impl Validation {
         cache.switch_to(Outputs::OfTraining);
         replica.compute_in(precision);
         launched?;
-        match context.compute.gpu() {
-            Some(_) => Ok(Vec::new()),
-            None => self.sums(&context.data.supervision),
+        match context.policy.is_asynchronous {
+            true => Ok(Vec::new()),
+            false => self.sums(&context.data.supervision),
         }
     }
 
@@ -94,10 +93,8 @@ impl Validation {
         all: &[Chunk],
         index: usize,
     ) -> Result<(), TrainError> {
-        let Context { compute, data, .. } = context;
-        let pixels = context.settings.transform.size().area().max(1);
-        let fit = (CHUNKS_PER_GPU_BATCH * 224 * 224 / pixels).clamp(1, CHUNKS_PER_GPU_BATCH);
-        let at_once = compute.gpu().map_or(1, |_| fit);
+        let data = &context.data;
+        let at_once = (replica.policy.inference_batch / CHUNK).max(1);
         if index == 0 {
             let lists = all.chunks(at_once).map(samples_of).collect();
             self.batches = Some(context.batches(replica, lists)?);
@@ -109,7 +106,7 @@ impl Validation {
             let chunks: Vec<_> = launched.iter().map(header).collect();
             let first = self.pending.first().map_or(&chunks, |first| &first.chunks);
             let samples = |chunks: &[ChunkHeader]| chunks.iter().map(|(_, n)| n).sum::<u32>();
-            compute.set_cudnn_benchmark(samples(first) == samples(&chunks));
+            replica.expect_shapes(samples(first) == samples(&chunks));
             let samples = samples_of(launched);
             let labels = labels_of(&samples, data)?;
             let outputs = if replica.validates_from_cache {

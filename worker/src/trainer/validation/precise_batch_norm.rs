@@ -13,19 +13,26 @@ use crate::trainer::data::feature_cache::FeatureCache;
 use crate::trainer::data::{frozen, next_batch};
 use crate::trainer::replica::Replica;
 
+/// Without gradients, about so many times the samples of a training step fit into memory.
+const MEMORY_FACTOR: usize = 8;
+
 /// The pass of one epoch over the images of precise BN. They are not augmented, like those that the model will predict.
 pub(crate) struct PreciseBatchNorm {
-    groups: Vec<Vec<u32>>,
+    /// The samples of each forward pass.
+    passes: Vec<Vec<u32>>,
+    /// The number of ghost groups in a full pass.
+    at_once: usize,
     batches: Batches,
 }
 
 impl PreciseBatchNorm {
     /// Copies the weights that are validated, and starts the loader. The pass has no groups while the head needs the
-    /// initial statistics.
+    /// initial statistics. `micro_batch` is the number of samples that a training step computes at once.
     pub(crate) fn begin(
         context: &Context<'_>,
         replica: &mut Replica,
         plan: &EpochPlan,
+        micro_batch: u32,
     ) -> Result<Self, TrainError> {
         let steps = plan.completed as usize + plan.local_counts.len();
         let samples = match context
@@ -36,17 +43,21 @@ impl PreciseBatchNorm {
             true => &[][..],
             false => &plan.batch_norm_samples,
         };
-        let groups: Vec<_> = (0..Grouping::GHOST.count(samples.len()))
-            .map(|group| samples[Grouping::GHOST.samples(samples.len(), group..group + 1)].to_vec())
-            .collect();
+        let images = (replica.policy.precise_batch).min(MEMORY_FACTOR * micro_batch as usize);
+        let at_once = (images / Grouping::GHOST.size()).max(1);
+        let pass = |first| Grouping::GHOST.samples(samples.len(), first..first + at_once);
+        let firsts = (0..Grouping::GHOST.count(samples.len())).step_by(at_once);
+        let passes = Vec::from_iter(firsts.map(|first| samples[pass(first)].to_vec()));
         replica.copy_for_validation()?;
         Ok(Self {
-            batches: context.batches(replica, groups.clone())?,
-            groups,
+            batches: context.batches(replica, passes.clone())?,
+            passes,
+            at_once,
         })
     }
 
-    /// Adds the next group, which has this `index`. The last one completes the replica's validated state.
+    /// Adds the next group, which has this `index`. Groups that share a pass are all added with the first of them. The
+    /// last pass completes the replica's validated state.
     pub(crate) fn add_group(
         &mut self,
         context: &Context<'_>,
@@ -54,12 +65,14 @@ impl PreciseBatchNorm {
         cache: &mut FeatureCache,
         index: usize,
     ) -> Result<(), TrainError> {
-        let Some(samples) = self.groups.get(index) else {
+        let pass = index / self.at_once;
+        let Some(samples) = (self.passes.get(pass)).filter(|_| index.is_multiple_of(self.at_once))
+        else {
             return Ok(());
         };
         let images = next_batch(&mut self.batches)?.images;
         // cuDNN keeps its first plan for a shape, which a training step may share.
-        context.compute.set_cudnn_benchmark(true);
+        replica.expect_shapes(true);
         let inputs = if replica.validates_from_cache {
             frozen::outputs(cache, replica, samples, &images)?
         } else {
@@ -68,7 +81,7 @@ impl PreciseBatchNorm {
         // With keys, an exported model runs in train mode. No epoch has the number 0, so each draws the same masks here.
         let keys = context.settings.sample_keys(0, samples, replica.device());
         replica.add_to_statistics(&inputs, keys.as_ref(), index)?;
-        if index + 1 == self.groups.len() {
+        if pass + 1 == self.passes.len() {
             replica.keep_recomputed_statistics();
         }
         Ok(())

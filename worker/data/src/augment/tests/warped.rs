@@ -159,6 +159,7 @@ fn the_device_applies_the_draws_of_the_host_to_rectangles_and_layers() {
             );
             let raw = RawBatch {
                 samples: samples.clone(),
+                rows: None,
                 pixels: Tensor::from_slice(&pixels).view(shape),
                 labels: Tensor::new(),
                 warps: images.warps(&samples).unwrap(),

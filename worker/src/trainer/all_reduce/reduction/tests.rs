@@ -6,6 +6,8 @@ use std::time::Duration;
 use c10d::{Backend, GroupOptions, ProcessGroup, Store};
 use tch::Reduction as Mean;
 
+use tch::Device;
+
 use super::*;
 use crate::model::Statistics;
 use crate::trainer::setup::{DeviceChoice, MicroBatch, Settings, Transform};

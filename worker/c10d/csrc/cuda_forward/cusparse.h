@@ -1,4 +1,0 @@
-// See cuda_math_types.h.
-#pragma once
-
-#include "cuda_math_types.h"

@@ -1,0 +1,66 @@
+//! Selects the kernels of each operation. Whatever gets none of finetune's is computed by plain libtorch.
+
+use kernels::training;
+use settings::training::Convolution;
+use tch::{Device, Kind, Tensor};
+
+/// The kernels of one network or optimizer, as its device and `--convolution` select them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Kernels {
+    device: Device,
+    pub convolution: Convolution,
+}
+
+impl Kernels {
+    pub fn of(device: Device, convolution: Convolution) -> Self {
+        Self {
+            device,
+            convolution,
+        }
+    }
+
+    /// Returns whether libtorch's own kernels are those of a CPU. They have computed a result when they return it.
+    pub fn are_of_cpu(self) -> bool {
+        self.device == Device::Cpu
+    }
+
+    /// Returns whether the CPU's training kernels take `x`. Their speed in bf16 is unmeasured, so `auto` leaves that
+    /// precision to libtorch.
+    pub fn train_on_cpu(self, x: &Tensor) -> bool {
+        match self.convolution {
+            Convolution::Direct => false,
+            Convolution::Auto => training::suits(x),
+            Convolution::Fused => training::suits(x) || training::suits_bf16(x),
+        }
+    }
+
+    /// Returns whether the CPU's inference kernels, which fold BatchNorm into the convolutions, take `x`.
+    pub fn infer_on_cpu(self, x: &Tensor) -> bool {
+        self.convolution != Convolution::Direct && kernels::fused::suits(x)
+    }
+
+    /// Returns whether the CPU's fused BatchNorm takes `x`.
+    pub fn normalise_on_cpu(self, x: &Tensor) -> bool {
+        self.are_of_cpu() && matches!(x.kind(), Kind::Float | Kind::BFloat16) && x.numel() > 0
+    }
+
+    /// Returns whether the fused GPU kernels are selected. They may still fail their check.
+    pub fn fuse_on_gpu(self) -> bool {
+        !self.are_of_cpu() && self.convolution != Convolution::Direct
+    }
+
+    /// Returns the fused GPU kernels for activations of `kind`, if they are selected and work.
+    pub fn of_gpu(self, kind: Kind) -> Option<cuda_kernels::Kernels> {
+        let load = || cuda_kernels::Kernels::of(self.device, kind);
+        self.fuse_on_gpu().then(load).flatten()
+    }
+
+    /// Returns the dtype in which libtorch's fused optimizers read a learning rate. A CPU reads it as a scalar, and
+    /// float64 keeps that exact.
+    pub fn learning_rate_kind(self) -> Kind {
+        match self.are_of_cpu() {
+            true => Kind::Double,
+            false => Kind::Float,
+        }
+    }
+}

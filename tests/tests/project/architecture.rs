@@ -196,9 +196,44 @@ fn the_state_machines_do_no_io_and_read_no_clock() {
 
 #[test]
 fn unsafe_code_is_in_the_crates_that_wrap_libtorch() {
-    let wrappers = ["worker/c10d/", "worker/kernels/", "worker/shim/"];
+    let wrappers = [
+        "worker/c10d/",
+        "worker/cuda/",
+        "worker/cuda-kernels/",
+        "worker/kernels/",
+        "worker/shim/",
+    ];
     let found = files_that(|file| !is_in(file, &wrappers) && has_word(&file.tokens, "unsafe"));
     judge("unsafe", found);
+}
+
+/// The policy makes every choice that depends on the device. Only the worker's start, which selects one, may tell too.
+#[test]
+fn only_the_policy_tests_the_device() {
+    let homes = ["worker/src/policy/", "worker/src/trainer/machine/device.rs"];
+    let tests = [
+        "Device::Cuda",
+        ".is_cuda(",
+        "==Device::Cpu",
+        "!=Device::Cpu",
+        "Device::Cpu=>",
+        "gpu().is_",
+        "gpu.is_",
+        "matchcontext.compute.gpu()",
+    ];
+    let tests_device = |file: &File| {
+        let text = without_tests(file.tokens.clone())
+            .to_string()
+            .replace(' ', "");
+        tests.iter().any(|test| text.contains(test))
+    };
+    let is_bound =
+        |file: &File| is_in(file, &["worker/src/"]) && !is_in(file, &homes) && !is_test(file);
+    judge(
+        "tests of the device",
+        files_that(|file| is_bound(file) && tests_device(file)),
+    );
+    assert!(!files_that(|file| is_in(file, &homes) && tests_device(file)).is_empty());
 }
 
 /// Tests the source parser and the cycle detection on small examples.

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::source::{self, Module};
 
 /// The modules of the worker that are components of their own. The rest of its program is `worker/agent`.
-const OF_THE_WORKER: [&str; 6] = [
+const OF_THE_WORKER: [&str; 7] = [
     "features",
     "inference",
     "model",
     "objective",
+    "policy",
     "probe",
     "trainer",
 ];

@@ -6,19 +6,23 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 /// The source files of the fake GPU: the CUDA runtime, NCCL and the other CUDA libraries.
-const GPU: [&str; 6] = [
+const GPU: [&str; 7] = [
     "runtime.cc",
     "streams.cc",
     "graphs.cc",
     "nccl.cc",
     "trace.cc",
     "libraries.cc",
+    "emulator.cc",
 ];
 /// The source files of the fake NCCL alone, for use with a real GPU.
 const NCCL: [&str; 3] = ["nccl.cc", "trace.cc", "real/device.cc"];
+/// The folder of the project's own GPU kernels, which the fake GPU runs on the CPU.
+const KERNELS: &str = "../worker/cuda-kernels/src";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=fakegpu");
+    println!("cargo:rerun-if-changed={KERNELS}/kernels.cu");
     // Clippy links nothing, and would compile the C++ code a second time.
     if cfg!(clippy) {
         return Ok(());
@@ -59,6 +63,8 @@ fn compiler() -> Result<Option<cc::Build>, Box<dyn Error>> {
     let nvidia = Path::new(&libtorch).canonicalize()?.join("../nvidia");
     let mut build = cc::Build::new();
     build.cpp(true).std("c++20").opt_level(1).debug(false);
+    // The kernels read the same memory through several types.
+    build.include(KERNELS).flag("-fno-strict-aliasing");
     for (folder, header) in [
         ("cu13/include", "cuda_runtime_api.h"),
         ("nccl/include", "nccl.h"),

@@ -37,6 +37,9 @@ const char* kernels();
 // Whether a CUDA graph is being captured, so that calls are recorded instead of executed.
 bool is_recording();
 
+// Makes `stream` part of the capture, if there is one.
+void fork(cudaStream_t stream);
+
 // Adds a node to the CUDA graph that is being captured. Each launch of the graph runs its `work`.
 void record(std::function<void()> work = [] {});
 

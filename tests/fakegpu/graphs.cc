@@ -5,6 +5,7 @@
 #include <cstddef>
 #include <cstdlib>
 #include <mutex>
+#include <set>
 #include <vector>
 
 namespace {
@@ -14,6 +15,8 @@ std::atomic<cudaStream_t> recorded{nullptr};
 using Nodes = std::vector<std::function<void()>>;
 std::mutex lock;
 Nodes nodes;
+// The streams that have waited for another during the capture, and so are part of it.
+std::set<cudaStream_t> forked;
 
 struct Graph {
   Nodes nodes;
@@ -34,6 +37,13 @@ bool fake::is_recording() {
   return recorded != nullptr;
 }
 
+void fake::fork(cudaStream_t stream) {
+  const std::lock_guard guard(lock);
+  if (is_recording()) {
+    forked.insert(stream);
+  }
+}
+
 extern "C" {
 
 cudaError_t cudaStreamBeginCapture(cudaStream_t stream, cudaStreamCaptureMode) {
@@ -51,6 +61,7 @@ cudaError_t cudaStreamEndCapture(cudaStream_t stream, cudaGraph_t* out) {
     return cudaErrorStreamCaptureUnmatched;
   }
   const std::lock_guard guard(lock);
+  forked.clear();
   if (std::getenv("FAKEGPU_INVALIDATES_CAPTURES") != nullptr) {
     nodes.clear();
     return cudaErrorStreamCaptureInvalidated;
@@ -60,8 +71,9 @@ cudaError_t cudaStreamEndCapture(cudaStream_t stream, cudaGraph_t* out) {
 }
 
 cudaError_t cudaStreamIsCapturing(cudaStream_t stream, cudaStreamCaptureStatus* out) {
-  *out = stream != nullptr && stream == recorded ? cudaStreamCaptureStatusActive
-                                                 : cudaStreamCaptureStatusNone;
+  const std::lock_guard guard(lock);
+  const bool is_captured = stream != nullptr && (stream == recorded || forked.contains(stream));
+  *out = is_captured ? cudaStreamCaptureStatusActive : cudaStreamCaptureStatusNone;
   return cudaSuccess;
 }
 

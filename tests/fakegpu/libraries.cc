@@ -1,5 +1,5 @@
-// Stubs for the functions of cuBLAS, cuDNN, the driver, NVRTC and NVSHMEM that libtorch calls. They all
-// report success. The wheels of a CPU setup lack their headers, so a handle is a `void*` here and a status is
+// Stubs for the functions of cuBLAS, cuDNN, the driver, NVRTC and NVSHMEM that libtorch calls. They
+// report success, except for launches of unknown kernels. The wheels of a CPU setup lack their headers, so a handle is a `void*` here and a status is
 // 0.
 #include "device.h"
 
@@ -9,6 +9,8 @@
 
 #define SAYS_YES(name) \
   int name() { return 0; }
+#define REFUSES(name) \
+  int name() { return cudaErrorNotSupported; }
 #define LAUNCHES(name) \
   int name() { \
     fake::trace("launch", #name); \
@@ -149,42 +151,33 @@ int cuGetErrorString(int, const char** out) {
   *out = "an error of the fake driver";
   return 0;
 }
+int cuDeviceGet(int* out, int index) { return number(out, index); }
+int cuDevicePrimaryCtxRetain(void** out, int) { return handle(out); }
 SAYS_YES(cuCtxSetCurrent)
+SAYS_YES(nvrtcGetProgramLog)
 
 // Never called, but libcaffe2_nvrtc.so and libtorch_nvshmem.so take their addresses.
 
-SAYS_YES(cuDeviceGet)
 SAYS_YES(cuDeviceGetAttribute)
-SAYS_YES(cuDevicePrimaryCtxRetain)
 SAYS_YES(cuFuncGetAttribute)
 SAYS_YES(cuFuncSetAttribute)
 SAYS_YES(cuFuncSetCacheConfig)
-SAYS_YES(cuLaunchCooperativeKernel)
-SAYS_YES(cuLaunchKernel)
-SAYS_YES(cuLaunchKernelEx)
+REFUSES(cuLaunchCooperativeKernel)
+REFUSES(cuLaunchKernelEx)
 SAYS_YES(cuLinkAddData_v2)
 SAYS_YES(cuLinkComplete)
 SAYS_YES(cuLinkCreate_v2)
-SAYS_YES(cuModuleGetFunction)
 SAYS_YES(cuModuleLoad)
-SAYS_YES(cuModuleLoadData)
 SAYS_YES(cuModuleLoadDataEx)
 SAYS_YES(cuModuleUnload)
 SAYS_YES(cuOccupancyMaxActiveBlocksPerMultiprocessor)
 SAYS_YES(cuPointerGetAttribute)
 SAYS_YES(cuTensorMapEncodeTiled)
 SAYS_YES(nvrtcAddNameExpression)
-SAYS_YES(nvrtcCompileProgram)
-SAYS_YES(nvrtcCreateProgram)
-SAYS_YES(nvrtcDestroyProgram)
-SAYS_YES(nvrtcGetCUBIN)
-SAYS_YES(nvrtcGetCUBINSize)
 SAYS_YES(nvrtcGetErrorString)
 SAYS_YES(nvrtcGetLoweredName)
 SAYS_YES(nvrtcGetPTX)
 SAYS_YES(nvrtcGetPTXSize)
-SAYS_YES(nvrtcGetProgramLog)
-SAYS_YES(nvrtcGetProgramLogSize)
 SAYS_YES(nvrtcVersion)
 int nvshmem_selected_device_transport;
 

@@ -180,6 +180,7 @@ cudaError_t cudaStreamSynchronize(cudaStream_t stream) {
 cudaError_t cudaStreamWaitEvent(cudaStream_t stream, cudaEvent_t event, unsigned) {
   fake::trace("await", &stream_of(stream) == event_of(event).stream ? "itself" : "another stream");
   fake::before_a_collective(stream);
+  fake::fork(stream);
   Lock lock(streams().lock);
   const auto& awaited = event_of(event).work;
   auto& work = stream_of(stream).work;

@@ -10,15 +10,17 @@ use crate::skip;
 
 /// The libraries that the fake GPU stands in for: the driver's, and those missing from the wheels of a CPU
 /// setup.
-const LIBRARIES: [&str; 10] = [
+const LIBRARIES: [&str; 12] = [
     "libcublas.so.13",
     "libcublasLt.so.13",
+    "libcuda.so",
     "libcuda.so.1",
     "libcudnn.so.9",
     "libcufft.so.12",
     "libcufile.so.0",
     "libcusparse.so.12",
     "libcusparseLt.so.0",
+    "libnvrtc.so",
     "libnvrtc.so.13",
     "libnvshmem_host.so.3",
 ];

@@ -6,6 +6,7 @@ mod doctor;
 mod fake_gpu;
 mod fake_gpu_steps;
 mod first_step;
+mod fused_kernels;
 mod gpu_check;
 mod graph_replay;
 mod input_pipeline;

@@ -1,5 +1,5 @@
-//! Compiles the fake GPU in `fakegpu/`, and a fake NCCL for use with a real GPU, if the CUDA and NCCL headers
-//! are installed beside libtorch.
+//! Compiles the fake GPU in `fakegpu/`, and the libraries with which ranks share a real GPU, if the CUDA and NCCL
+//! headers are installed beside libtorch.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -43,6 +43,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     for (name, build, files) in [
         ("libfakegpu.so", &build, &GPU[..]),
         ("libfakenccl.so", &build, &NCCL),
+        ("libfakehosts.so", &build, &["real/hosts.cc"]),
         ("libfakekernels.so", &with_libtorch, &["kernels.cc"]),
     ] {
         let library = out.join(name);

@@ -1,5 +1,5 @@
 //! Runs processes on the fake GPU of `tests/fakegpu/`, which stands in for CUDA, NCCL, cuBLAS and cuDNN, or
-//! on a real GPU with only NCCL faked.
+//! on a real GPU that several ranks share.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -33,8 +33,9 @@ pub const BUILTINS: &str = "libnvrtc-builtins.so.13.2";
 #[derive(Debug)]
 pub struct FakeGpu {
     preloaded: OsString,
-    /// The directory of stand-in CUDA libraries, or `None` if the real ones are used.
-    libraries: Option<tempfile::TempDir>,
+    /// The directory of a stand-in for `nvidia-smi`, and of those for the CUDA libraries if the GPU is fake.
+    stand_ins: tempfile::TempDir,
+    is_fake: bool,
     /// The directory in which ranks exchange data and tests request faults.
     exchange: tempfile::TempDir,
 }
@@ -52,9 +53,6 @@ impl FakeGpu {
             std::os::unix::fs::symlink(&gpu, libraries.path().join(name)).expect("a link");
         }
         std::fs::copy(&gpu, libraries.path().join(BUILTINS)).expect("a copy");
-        // This hides the machine's own `nvidia-smi`, which does not know the fake GPUs.
-        std::os::unix::fs::symlink("/bin/false", libraries.path().join("nvidia-smi"))
-            .expect("a link");
         let runtime = libraries.path().join(LIBRARIES[0]);
         Some(Self::with(runtime.into(), Some(libraries)))
     }
@@ -71,11 +69,26 @@ impl FakeGpu {
         Some(Self::with(nccl.into(), None))
     }
 
+    /// Returns this machine's real GPUs with the real NCCL, to which ranks that share one appear to be on different
+    /// hosts, or `None` if the library for that was not compiled.
+    pub fn real_as_several_hosts() -> Option<Self> {
+        Some(Self::with(built("libfakehosts.so")?.into(), None))
+    }
+
     /// Returns the fake GPU with the NCCL of [`Self::real_with_fake_nccl`], or `None` if either was not
     /// compiled.
     pub fn with_nccl_of_a_real_one() -> Option<Self> {
+        Self::behind("libfakenccl.so")
+    }
+
+    /// Returns the fake GPU with the library of [`Self::real_as_several_hosts`], or `None` if either was not compiled.
+    pub fn with_hosts_of_a_real_one() -> Option<Self> {
+        Self::behind("libfakehosts.so")
+    }
+
+    fn behind(library: &str) -> Option<Self> {
         let mut gpu = Self::new()?;
-        let mut both = OsString::from(built("libfakenccl.so")?);
+        let mut both = OsString::from(built(library)?);
         both.push(" ");
         both.push(&gpu.preloaded);
         gpu.preloaded = both;
@@ -83,11 +96,18 @@ impl FakeGpu {
     }
 
     fn with(preloaded: OsString, libraries: Option<tempfile::TempDir>) -> Self {
+        let is_fake = libraries.is_some();
+        let stand_ins =
+            libraries.unwrap_or_else(|| tempfile::tempdir().expect("a temporary folder"));
+        // The machine's own `nvidia-smi` does not know the fake GPUs, and would reveal that two names mean one real GPU.
+        std::os::unix::fs::symlink("/bin/false", stand_ins.path().join("nvidia-smi"))
+            .expect("a link");
         let memory = Path::new("/dev/shm");
         let exchange = tempfile::tempdir_in(memory).or_else(|_| tempfile::tempdir());
         Self {
             preloaded,
-            libraries,
+            stand_ins,
+            is_fake,
             exchange: exchange.expect("a temporary folder"),
         }
     }
@@ -239,7 +259,7 @@ impl FakeGpu {
     /// Like [`prepare`](Self::prepare), but a fake GPU computes with the CPU's kernels, also in CUDA graphs.
     pub fn prepare_to_compute(&self, command: &mut Command, visible: &str) {
         self.prepare(command, visible);
-        if self.libraries.is_none() {
+        if !self.is_fake {
             return;
         }
         // A graph relies on the caching allocator to reserve its addresses.
@@ -258,16 +278,16 @@ impl FakeGpu {
             .env("LD_PRELOAD", &self.preloaded)
             .env("CUDA_VISIBLE_DEVICES", visible)
             .env("FAKEGPU_DIR", self.exchange.path());
-        let Some(libraries) = &self.libraries else {
-            return;
-        };
         for variable in ["LD_LIBRARY_PATH", "PATH"] {
-            let mut path = OsString::from(libraries.path());
+            let mut path = OsString::from(self.stand_ins.path());
             if let Some(further) = std::env::var_os(variable) {
                 path.push(":");
                 path.push(further);
             }
             command.env(variable, path);
+        }
+        if !self.is_fake {
+            return;
         }
         command
             // `--head soft` factorizes a matrix with a row for each of the 128 features of `--model tiny`, and

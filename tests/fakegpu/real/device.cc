@@ -1,6 +1,7 @@
 // Adapts a real GPU for `make gpu-check` on one machine: several ranks can share it, and a test can break it
 // for one process. Only `libfakenccl.so`, which is preloaded with the real CUDA runtime, contains this file.
 #include "../device.h"
+#include "sharing.h"
 
 #include <dlfcn.h>
 #include <unistd.h>
@@ -11,12 +12,6 @@
 #include <thread>
 
 namespace {
-
-// Returns the definition of a symbol that this library overrides.
-template <typename Function>
-Function next(Function, const char* name) {
-  return reinterpret_cast<Function>(::dlsym(RTLD_NEXT, name));
-}
 
 // A kernel that writes to an invalid address. Like a device-side assertion, it causes a sticky error that
 // lasts until the process exits.
@@ -74,14 +69,9 @@ bool fake::is_recording() {
 
 void fake::record(std::function<void()>) {}
 
-// Gives each rank a different UUID, because ranks must not appear to share a GPU. The first call also starts
-// the fault watcher, since until then the worker must be single-threaded.
+// The first call also starts the fault watcher, since until then the worker must be single-threaded.
 extern "C" cudaError_t cudaGetDeviceProperties(cudaDeviceProp* out, int index) {
-  const auto error = next(cudaGetDeviceProperties, "cudaGetDeviceProperties")(out, index);
-  const char* const rank = std::getenv("FINETUNE_LOCAL_RANK");
-  if (error == cudaSuccess && rank != nullptr) {
-    out->uuid.bytes[15] = static_cast<char>(out->uuid.bytes[15] + std::atoi(rank));
-  }
+  const auto error = sharing::properties(out, index);
   static const bool watched = [] {
     std::thread(watch).detach();
     return true;

@@ -6,30 +6,64 @@ use std::time::{Duration, Instant};
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::fault::{Fault, PATIENCE, Target, kill_and_recover, steps_lost};
 use integration_tests::injection_point::LOGS;
-use integration_tests::{Cause, METRICS, Run, SMALL, STEADY, assert_lacks, kill, pause, unpause};
+use integration_tests::{
+    Cause, Ended, METRICS, Run, SMALL, STEADY, assert_lacks, kill, pause, unpause,
+};
 
 use crate::report::Seen;
-use crate::runs::{LOSSES, apart, ended_well, steady, steady_with};
+use crate::runs::{LOSSES, apart, ended_well, steady_with};
 use crate::setting::{Setting, Waits};
+
+/// An epoch may take milliseconds, so a run with faults has this flag, and the check stops it.
+const ENDLESS: &str = "--epochs=100000";
+
+/// Switches off TF32, whose rounding depends on the algorithms that cuDNN chooses.
+fn without_tf32(command: &mut Command) -> &mut Command {
+    command.env("NVIDIA_TF32_OVERRIDE", "0")
+}
+
+/// Starts a run with short epochs, and with a learning rate at which rounding errors do not grow.
+fn comparable(setting: &Setting, gpu: &FakeGpu, visible: &str, arguments: &[&str]) -> Run {
+    let calm = ["--limit-per-class=40", "--layer-lr=uniform=1e-6"];
+    let arguments = [setting.pick(&calm[..], &[]), arguments].concat();
+    steady_with(setting, gpu, visible, &arguments, |command| {
+        without_tf32(command);
+    })
+}
+
+/// Checks the losses of a [`comparable`] run against those of one rank without faults.
+fn compare_losses(setting: &Setting, seen: &mut Seen, ended: &Ended) {
+    let epochs = format!("--epochs={}", ended.epochs().len());
+    let expected =
+        (!setting.dry).then(|| ended_well(comparable(setting, &FakeGpu::real(), "0", &[&epochs])));
+    let apart = apart(ended, expected.as_ref(), LOSSES);
+    seen.add("epochs", ended.epochs().len());
+    seen.figure("losses differ by", apart);
+    assert!(apart <= 1e-3, "losses differ by {apart}");
+}
+
+fn train_further(run: &mut Run, epochs: usize) {
+    let least = run.epochs() + epochs;
+    run.until("an epoch", |run| run.epochs() >= least);
+}
+
+/// Interrupts a run, and checks that no process called `std::terminate`.
+fn stopped_well(run: Run) -> Ended {
+    let stopped = run.interrupt().left_no_process();
+    assert_lacks(&stopped.said(), &["terminate called"]);
+    stopped
+}
 
 pub(crate) fn one_worker(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let gpu = &setting.gpu()?;
-    let prepare = |command: &mut Command| gpu.prepare(command, "0");
-    // An epoch takes milliseconds on the fake GPU, so a dry run gets its end only when it is resumed.
-    let flag = format!("--epochs={}", setting.pick(200, 100_000));
-    let recorded = |run: &mut Run, real: usize, dry: usize| {
-        let least = setting.pick(real, dry);
-        run.until("an epoch", |run| run.epochs() >= least);
-    };
-    let expected = (!setting.dry).then(|| ended_well(steady(setting, gpu, "0", &[&flag])));
-
-    let mut run = steady(setting, gpu, "0", &[&flag]);
-    recorded(&mut run, 40, 1);
+    let prepare = |command: &mut Command| gpu.prepare(without_tf32(command), "0");
+    let mut run = comparable(setting, gpu, "0", &[ENDLESS]);
+    train_further(&mut run, 2);
     let worker = run.workers()[0];
     let of_worker = kill_and_recover(&mut run, worker).0;
     seen.figure("after the worker, s", of_worker);
 
-    recorded(&mut run, 80, 3);
+    train_further(&mut run, 2);
     let (run, recovery) = Target::Coordinator.strike(Fault::Kill, run, PATIENCE, |killed| {
         killed.resume_with(&[], prepare)
     });
@@ -39,14 +73,12 @@ pub(crate) fn one_worker(setting: &Setting, seen: &mut Seen) -> Result<(), Waits
     };
     seen.figure("after the coordinator, s", of_coordinator);
 
-    recorded(&mut run, 120, 5);
+    train_further(&mut run, 2);
     let stopped = run.interrupt().left_no_process();
-    let epochs = setting.pick(200, stopped.epochs().len() + 2);
+    let epochs = stopped.epochs().len() + 2;
     let ended = ended_well(stopped.resume_with(&[&format!("--epochs={epochs}")], prepare));
     assert_eq!(ended.epochs().len(), epochs, "the number of epochs");
-    let apart = apart(&ended, expected.as_ref(), LOSSES);
-    seen.figure("losses differ by", apart);
-    assert!(apart <= 1e-3, "losses differ by {apart}");
+    compare_losses(setting, seen, &ended);
     assert!(
         setting.dry || of_worker.max(of_coordinator) < 15.0,
         "a recovery takes too long"
@@ -56,13 +88,14 @@ pub(crate) fn one_worker(setting: &Setting, seen: &mut Seen) -> Result<(), Waits
 
 pub(crate) fn out_of_memory(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let gpu = setting.gpu()?;
-    // These settings need about 400 GiB, and the fixed micro-batch size rules out gradient accumulation.
+    // These settings need over 500 GiB, and the fixed micro-batch size rules out gradient accumulation.
     let absurd = [
         "--data=demo",
         "--limit-per-class=100",
         "--image-size=896",
         "--global-batch=800",
         "--micro-batch=800",
+        "--precision=fp32",
     ];
     let dry = [SMALL, STEADY].concat();
     let one_gpu = ["--workers=1", "--device=cuda"];
@@ -87,9 +120,8 @@ pub(crate) fn out_of_memory(setting: &Setting, seen: &mut Seen) -> Result<(), Wa
 
 pub(crate) fn sticky(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let shared = setting.shared()?;
-    let epochs = format!("--epochs={}", setting.pick(200, 60));
-    let mut run = steady(setting, &shared, "0", &[&epochs]);
-    run.until("an epoch", |run| run.epochs() >= 1);
+    let mut run = comparable(setting, &shared, "0", &[ENDLESS]);
+    train_further(&mut run, 1);
     let broken = run.workers()[0];
     shared.break_gpu_of(broken);
     run.until("a recovery", |run| !run.events("recovered").is_empty());
@@ -99,8 +131,9 @@ pub(crate) fn sticky(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
         !run.workers().contains(&broken),
         "the worker was not replaced"
     );
+    train_further(&mut run, 2);
     // The broken process may print "terminate called", so the logs are not checked for it.
-    run.finish()
+    run.interrupt()
         .left_no_process()
         .lost_workers()
         .assert_are(&[Cause::Device]);
@@ -127,6 +160,9 @@ fn hang(run: &mut Run) -> (u32, f64) {
     let recoveries = |run: &Run| run.events("recovered").len();
     loop {
         let [_, other] = both(run);
+        // Just after a step, another one is likely to follow.
+        let steps = run.steps();
+        run.until("a step", |run| run.steps() > steps);
         let (before, began) = ((timeouts(run), recoveries(run)), Instant::now());
         pause(other);
         run.until(REASON, |run| {
@@ -152,35 +188,49 @@ fn hang_and_recover(run: &mut Run) -> (f64, (f64, u64)) {
     (waited, (seconds, steps_lost(&run.path(), known)))
 }
 
-pub(crate) fn two_ranks(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
-    let epochs = "--epochs=24";
-    let shared = setting.shared()?;
-    let expected = (!setting.dry).then(|| {
-        let one = ended_well(steady(setting, &FakeGpu::real(), "0", &[epochs]));
-        let two = ended_well(steady(setting, &shared, "0,0", &[epochs]));
-        let apart = apart(&two, Some(&one), LOSSES);
-        seen.figure("losses differ by", apart);
-        assert!(apart <= 1e-3, "losses differ by {apart}");
-        one
-    });
-
-    let mut run = steady(setting, &shared, "0,0", &[epochs, TIMEOUT]);
-    run.until("an epoch", |run| run.epochs() >= 1);
-    let [survivor, other] = both(&mut run);
-    let (seconds, lost) = kill_and_recover(&mut run, other);
+/// Lets two ranks train for an epoch, and kills one. Returns the pid of the survivor, the seconds until the next step and
+/// the number of lost steps.
+fn kill_one_of_two(run: &mut Run, seen: &mut Seen) -> (u32, f64, u64) {
+    train_further(run, 1);
+    let [survivor, other] = both(run);
+    let (seconds, lost) = kill_and_recover(run, other);
     seen.figure("after SIGKILL, s", seconds);
-    let known = run.epochs();
-    run.until("another epoch", |run| run.epochs() > known);
+    train_further(run, 1);
+    (survivor, seconds, lost)
+}
+
+/// Ends a run of two ranks after its faults, and checks that they have done no harm.
+fn judge_two_ranks(setting: &Setting, seen: &mut Seen, mut run: Run, survivor: u32, lost: u64) {
+    train_further(&mut run, 1);
+    assert_eq!(both(&mut run)[0], survivor, "the survivor was replaced");
+    let ended = stopped_well(run);
+    seen.add("steps lost", lost);
+    assert_eq!(lost, 0, "steps lost");
+    let sizes = ended.column("world_size");
+    assert!(sizes.iter().all(|size| *size == 2.0), "ranks: {sizes:?}");
+    compare_losses(setting, seen, &ended);
+}
+
+pub(crate) fn two_ranks_over_real_nccl(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
+    let shared = setting.shared_as_hosts()?;
+    let mut run = comparable(setting, &shared, "0,0", &[ENDLESS, "--min-workers=2"]);
+    let (survivor, _, lost) = kill_one_of_two(&mut run, seen);
+    judge_two_ranks(setting, seen, run, survivor, lost);
+    Ok(())
+}
+
+pub(crate) fn two_ranks(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
+    let shared = setting.shared()?;
+    let mut run = comparable(
+        setting,
+        &shared,
+        "0,0",
+        &[ENDLESS, "--min-workers=2", TIMEOUT],
+    );
+    let (survivor, seconds, lost) = kill_one_of_two(&mut run, seen);
     let (waited, (_, also_lost)) = hang_and_recover(&mut run);
     seen.figure("error of a hang, s", waited);
-    assert_eq!(both(&mut run)[0], survivor, "the survivor was replaced");
-    let ended = ended_well(run);
-    let lost = lost + also_lost;
-    seen.add("steps lost", lost);
-    let apart = apart(&ended, expected.as_ref(), LOSSES);
-    seen.figure("losses with faults differ by", apart);
-    assert_eq!(lost, 0, "steps lost");
-    assert!(apart <= 1e-3, "losses with faults differ by {apart}");
+    judge_two_ranks(setting, seen, run, survivor, lost + also_lost);
     if setting.dry {
         return Ok(());
     }
@@ -211,8 +261,7 @@ pub(crate) fn two_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
             let flags = [epochs, "--optimizer=sgd", "--min-workers=2", TIMEOUT];
             steady_with(setting, &gpu, "0,1", &flags, prepare)
         };
-        // Far more epochs than the faults need. The run is interrupted after the last fault.
-        let mut run = start("--epochs=100000");
+        let mut run = start(ENDLESS);
         run.until("an epoch", |run| run.epochs() >= 1);
         let [survivor, _] = both(&mut run);
         let times = setting.pick(10, 1);
@@ -233,8 +282,7 @@ pub(crate) fn two_gpus(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
         seen.figure(format!("NVLS {switch}: slowest recovery, s"), slowest);
         seen.add(format!("NVLS {switch}: steps lost"), lost);
         assert_eq!(lost, 0, "steps lost");
-        let stopped = run.interrupt().left_no_process();
-        assert_lacks(&stopped.said(), &["terminate called"]);
+        let stopped = stopped_well(run);
 
         let epochs = format!("--epochs={}", stopped.epochs().len() + 2);
         let disturbed = ended_well(stopped.resume_with(&[&epochs], prepare));

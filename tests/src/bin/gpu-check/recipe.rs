@@ -1,10 +1,11 @@
-//! The GPU checks of recipes: the default one's accuracy and time on one GPU and on two, and the trials of `auto`.
+//! The GPU checks of recipes: the default one's accuracy and time on one GPU and on two, its repeatability, and the
+//! trials of `auto`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Instant;
 
-use integration_tests::{Ended, METRICS, Run, demo_set, flag, words};
+use integration_tests::{Ended, METRICS, Run, demo_set, flag, kill, words};
 use serde_json::Value;
 
 use crate::report::Seen;
@@ -37,6 +38,8 @@ pub(crate) fn on_one_and_two_gpus(setting: &Setting, seen: &mut Seen) -> Result<
             &format!("--pretrained={}", weights.display()),
             &format!("--workers={gpus}"),
             "--device=cuda",
+            // With an explicit size, all workers train.
+            "--global-batch=32",
         ];
         let arguments = [setting.pick(&[][..], &dry), METRICS, &flags].concat();
         let began = Instant::now();
@@ -62,16 +65,57 @@ pub(crate) fn on_one_and_two_gpus(setting: &Setting, seen: &mut Seen) -> Result<
     Ok(())
 }
 
+/// Returns the flag for the weights of a small run with these `arguments`, and the folder that holds them.
+fn pretrained(arguments: &[&str]) -> (tempfile::TempDir, String) {
+    let small = Run::small(1, &[&["--epochs=1"], arguments].concat()).finish();
+    // Outside its run directory, the file says nothing about the images that it was trained on.
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let weights = folder.path().join("small.safetensors");
+    std::fs::copy(small.path().join("best.safetensors"), &weights).expect("a copy");
+    (folder, flag("pretrained", weights))
+}
+
+/// Makes three runs of the default recipe side by side, so that no result can depend on timing, and kills the worker of one.
+pub(crate) fn repeats(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
+    let gpu = setting.gpu()?;
+    let model = setting.pick("--model=resnet18", "--model=tiny");
+    let (_folder, weights) = pretrained(&[model, "--batch-norm=per-rank", "--image-size=48"]);
+    let size = setting.pick("--image-size=224", "--image-size=33 --limit-per-class=5");
+    let flags = format!(
+        "--data=demo --workers=1 --device=cuda --precision=bf16 --epochs=10 --patience=10 {model} {size}"
+    );
+    let arguments = [&words(&flags)[..], METRICS, &[weights.as_str()]].concat();
+    let [mut killed, first, second] = std::array::from_fn(|_| {
+        Run::start_with(&arguments, |command| gpu.prepare_to_compute(command, "0"))
+    });
+    killed.until("two epochs", |run| run.epochs() >= 2);
+    kill(killed.workers()[0]);
+    let [killed, first, second] = [killed, first, second].map(ended_well);
+    first.assert_said(0, &["recipe: default"]);
+    assert_eq!(killed.events("recovered").len(), 1, "recoveries");
+
+    let is_fused = first.said().contains("using the fused GPU kernels");
+    seen.add("fused kernels", is_fused);
+    let others = [("a second run", second), ("a run with a kill", killed)];
+    let identical = others.map(|(name, other)| {
+        let distance = first.state_distance(&other);
+        seen.add(format!("{name} differs by"), format!("{distance:e}"));
+        distance == 0.0 && first.weights() == other.weights()
+    });
+    assert_eq!(identical, [true; 2], "whether the runs are identical");
+    assert!(
+        setting.dry || is_fused,
+        "no fused kernels:\n{}",
+        first.said()
+    );
+    Ok(())
+}
+
 /// Runs the search of `--recipe auto` on the CPU and on the GPU, from the weights of a small run. Rounding may change
 /// which trials follow a close result, so only those that both runs have are compared.
 pub(crate) fn auto(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let gpu = setting.gpu()?;
-    let small = Run::small(1, &["--epochs=1"]).finish();
-    // Outside its run directory, the file says nothing about the images that it was trained on.
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let weights = folder.path().join("tiny.safetensors");
-    std::fs::copy(small.path().join("best.safetensors"), &weights).expect("a copy");
-    let weights = flag("pretrained", weights);
+    let (_folder, weights) = pretrained(&[]);
     // Only two candidates are compared. A third would train at a learning rate of 3e-3, where rounding errors grow
     // until its validation loss differs by 6 % between the instruction sets of one CPU.
     let search = words(

@@ -1,6 +1,5 @@
-//! The verdicts of the GPU checks, their JSON files, and the Markdown table of all parts.
+//! The verdicts of the GPU checks, their JSON files, and the Markdown table of all rows.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -59,7 +58,7 @@ impl Outcome {
         format!("{number}: {run}: {} ({seconds:.0} s)", self.verdict.text())
     }
 
-    fn json(&self) -> Value {
+    fn json(&self, dry: bool) -> Value {
         let word = match self.verdict {
             CheckOutcome::Passed => "passed",
             CheckOutcome::Failed(_) => "failed",
@@ -68,6 +67,7 @@ impl Outcome {
         let seen: Vec<Value> = self.seen.0.iter().map(|(n, v)| json!([n, v])).collect();
         json!({
             "row": self.number,
+            "dry": dry,
             "run": self.run,
             "must": self.must,
             "seen": seen,
@@ -83,8 +83,7 @@ impl Outcome {
 pub(crate) struct Report {
     folder: PathBuf,
     dry: bool,
-    /// The rows of this invocation, by part.
-    parts: BTreeMap<u32, Vec<Value>>,
+    failed: bool,
 }
 
 impl Report {
@@ -93,37 +92,34 @@ impl Report {
         Ok(Self {
             folder: setting.results.clone(),
             dry: setting.dry,
-            parts: BTreeMap::new(),
+            failed: false,
         })
     }
 
-    /// Adds a row and rewrites its part's file, so that results survive an early exit.
-    pub(crate) fn add(&mut self, part: u32, outcome: Outcome) -> anyhow::Result<()> {
-        let rows = self.parts.entry(part).or_default();
-        rows.push(outcome.json());
-        let file = self.folder.join(format!("part-{part}.json"));
-        let text = json!({ "part": part, "dry": self.dry, "rows": rows });
-        std::fs::write(&file, format!("{text:#}\n"))
+    /// Writes a row's file. It appears at once, because other invocations may be reading the folder.
+    pub(crate) fn add(&mut self, outcome: &Outcome) -> anyhow::Result<()> {
+        self.failed |= matches!(outcome.verdict, CheckOutcome::Failed(_));
+        let file = self.folder.join(format!("row-{}.json", outcome.number));
+        let partial = file.with_added_extension("partial");
+        std::fs::write(&partial, format!("{:#}\n", outcome.json(self.dry)))
+            .and_then(|()| std::fs::rename(&partial, &file))
             .with_context(|| format!("cannot write {}", file.display()))
     }
 
     /// Whether any check of this invocation failed.
     pub(crate) fn failed(&self) -> bool {
-        let mut rows = self.parts.values().flatten();
-        rows.any(|row| row["verdict"] == "failed")
+        self.failed
     }
 
-    /// Returns a table of all parts in the results directory, and writes it there as `table.md`.
+    /// Returns a table of all rows in the results directory, and writes it there as `table.md`.
     pub(crate) fn table(&self) -> anyhow::Result<String> {
         let mut rows = Vec::new();
         for entry in std::fs::read_dir(&self.folder)?.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            if name.starts_with("part-") && name.ends_with(".json") {
-                let part: Value = serde_json::from_slice(&std::fs::read(entry.path())?)
+            if name.starts_with("row-") && name.ends_with(".json") {
+                let row: Value = serde_json::from_slice(&std::fs::read(entry.path())?)
                     .with_context(|| format!("{name} is not JSON"))?;
-                let dry = part["dry"] == true;
-                let found = part["rows"].as_array().into_iter().flatten();
-                rows.extend(found.map(|row| (row["row"].as_u64(), line(row, dry))));
+                rows.push((row["row"].as_u64(), line(&row)));
             }
         }
         rows.sort();
@@ -135,7 +131,7 @@ impl Report {
     }
 }
 
-fn line(row: &Value, dry: bool) -> String {
+fn line(row: &Value) -> String {
     let text = |key: &str| row[key].as_str().unwrap_or_default().replace('|', "/");
     let seen = row["seen"].as_array().into_iter().flatten().map(|pair| {
         let value = pair[1]
@@ -144,7 +140,11 @@ fn line(row: &Value, dry: bool) -> String {
         format!("{} {value}", pair[0].as_str().unwrap_or_default()).replace('|', "/")
     });
     let seen: Vec<String> = seen.collect();
-    let over = if dry { " (over the fake GPU)" } else { "" };
+    let over = if row["dry"] == true {
+        " (over the fake GPU)"
+    } else {
+        ""
+    };
     format!(
         "| {} | {} | {} | {}{over} | {} |\n",
         row["row"],

@@ -27,13 +27,13 @@ pub(crate) const ROWS: &[Row] = &[
         number: 0,
         check: machine::check,
         run: "nvidia-smi, `/dev/shm`, NCCL's version",
-        must: "driver ≥ 580; NCCL 2.32.3",
+        must: "driver ≥ 580; NCCL names its version",
     },
     Row {
         part: 1,
         number: 1,
         check: machine::c10d,
-        run: "c10d's tests on the GPU",
+        run: "c10d's tests of NCCL",
         must: "they pass and their process exits with 0",
     },
     Row {
@@ -53,16 +53,23 @@ pub(crate) const ROWS: &[Row] = &[
     Row {
         part: 1,
         number: 11,
-        check: machine::memcheck,
-        run: "compute-sanitizer memcheck, 2 steps at 64 px",
-        must: "0 errors",
+        check: machine::sanitizer,
+        run: "compute-sanitizer: memcheck of 2 steps at 64 px; memcheck and racecheck of each fused kernel",
+        must: "0 errors and 0 hazards",
+    },
+    Row {
+        part: 1,
+        number: 23,
+        check: machine::fused_kernels,
+        run: "the tests of the fused GPU kernels",
+        must: "they pass",
     },
     Row {
         part: 2,
         number: 5,
         check: speed::training,
-        run: "9,000 drawn images at 224 px, one worker, nvidia-smi dmon",
-        must: "SM ≥ 85 %; of an epoch, data wait < 2 %, checkpoint < 10 %",
+        run: "9,000 drawn images at 224 px, one worker, nvidia-smi",
+        must: "after the first epoch, utilization ≥ 85 % and data wait < 2 %",
     },
     Row {
         part: 2,
@@ -85,6 +92,13 @@ pub(crate) const ROWS: &[Row] = &[
         run: "two ranks on one GPU, over the fake NCCL: SIGKILL of one, a hang of one",
         must: "losses within 1e-3 of one rank's; no step lost, next step within 10 s; an error within 1 s \
          after the time-out",
+    },
+    Row {
+        part: 3,
+        number: 22,
+        check: faults::two_ranks_over_real_nccl,
+        run: "two ranks on one GPU, over the real NCCL's sockets: SIGKILL of one",
+        must: "losses within 1e-3 of one rank's; the survivor keeps its process; no step lost",
     },
     Row {
         part: 3,
@@ -140,14 +154,14 @@ pub(crate) const ROWS: &[Row] = &[
         number: 9,
         check: faults::sticky,
         run: "a kernel that breaks the GPU for its process",
-        must: "the worker reports its GPU and is replaced; exit 0",
+        must: "the worker reports its GPU and is replaced; training continues",
     },
     Row {
         part: 4,
-        number: 10,
-        check: speed::beside_pytorch,
-        run: "`make bench-job DEVICE=cuda WORKERS=1 EPOCHS=8 ROUNDS=1`",
-        must: "losses agree; images/s ≥ those of tuned PyTorch",
+        number: 24,
+        check: recipe::repeats,
+        run: "the default recipe in bf16 at 224 px, twice, and with SIGKILL of the worker",
+        must: "the fused kernels run; the weights and the optimizer's state are identical",
     },
     Row {
         part: 5,

@@ -12,6 +12,8 @@ use crate::setting::{Setting, Waits};
 const FULL: &[&str] = &[
     "--data=demo",
     "--model=resnet18",
+    // With an explicit size, all workers train.
+    "--global-batch=32",
     "--precision=fp32",
     "--batch-norm=frozen",
     "--layer-lr=uniform=1e-5",
@@ -19,12 +21,8 @@ const FULL: &[&str] = &[
     "--seed=11",
 ];
 
-/// Starts a reproducible run with one worker on each `visible` GPU. A dry run uses smaller settings.
-pub(crate) fn steady(setting: &Setting, gpu: &FakeGpu, visible: &str, arguments: &[&str]) -> Run {
-    steady_with(setting, gpu, visible, arguments, |_| {})
-}
-
-/// Like [`steady`], but lets `change` modify the command first.
+/// Starts a reproducible run with one worker on each `visible` GPU, and lets `change` modify its command first. A dry run
+/// uses smaller settings.
 pub(crate) fn steady_with(
     setting: &Setting,
     gpu: &FakeGpu,
@@ -34,7 +32,7 @@ pub(crate) fn steady_with(
 ) -> Run {
     let kind = setting.pick([FULL, METRICS].concat(), [SMALL, STEADY].concat());
     let workers = format!("--workers={}", visible.split(',').count());
-    let ours = ["--device=cuda", "--patience=1000", "--max-restarts=100"];
+    let ours = ["--device=cuda", "--patience=100000", "--max-restarts=100"];
     let arguments = [&kind, &ours[..], &[workers.as_str()], arguments].concat();
     Run::start_with(&arguments, |command| {
         gpu.prepare(command, visible);

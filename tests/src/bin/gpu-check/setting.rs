@@ -66,6 +66,16 @@ impl Setting {
         made.ok_or_else(no_fake)
     }
 
+    /// Like [`Self::shared`], but a real GPU keeps the real NCCL.
+    pub(crate) fn shared_as_hosts(&self) -> Result<FakeGpu, Waits> {
+        let made = if self.dry {
+            FakeGpu::with_hosts_of_a_real_one()
+        } else {
+            FakeGpu::real_as_several_hosts()
+        };
+        made.ok_or_else(no_fake)
+    }
+
     /// Returns `real` on a real GPU, and `dry` in a dry run.
     pub(crate) fn pick<T>(&self, real: T, dry: T) -> T {
         if self.dry { dry } else { real }
@@ -76,15 +86,13 @@ fn no_fake() -> Waits {
     Waits::for_("the headers of CUDA and NCCL, for the libraries of tests/fakegpu")
 }
 
-/// Returns the number of GPUs on this machine, counted as the coordinator does.
+/// Returns the number of GPUs on this machine. In a container, the driver's directory also lists the host's others.
 fn listed() -> usize {
-    let folder = std::fs::read_dir("/proc/driver/nvidia/gpus").map(Iterator::count);
-    folder.ok().filter(|count| *count > 0).unwrap_or_else(|| {
-        let listed = Command::new("nvidia-smi").arg("-L").output();
-        let text = listed.map(|listed| String::from_utf8_lossy(&listed.stdout).into_owned());
-        let text = text.unwrap_or_default();
-        text.lines().filter(|line| line.starts_with("GPU ")).count()
-    })
+    let Ok(listed) = Command::new("nvidia-smi").arg("-L").output() else {
+        return std::fs::read_dir("/proc/driver/nvidia/gpus").map_or(0, Iterator::count);
+    };
+    let text = String::from_utf8_lossy(&listed.stdout);
+    text.lines().filter(|line| line.starts_with("GPU ")).count()
 }
 
 /// The timeout for a program other than a training run.
@@ -148,6 +156,18 @@ pub(crate) fn output(command: &mut Command) -> (bool, String) {
     let text = read(path);
     assert!(exited, "no end of {command:?} within {LIMIT:?}:\n{text}");
     (status.success(), text)
+}
+
+/// Returns the [`output`] of several programs, which run side by side.
+pub(crate) fn outputs<const N: usize>(commands: [Command; N]) -> [(bool, String); N] {
+    std::thread::scope(|scope| {
+        let threads = commands.map(|mut command| scope.spawn(move || output(&mut command)));
+        threads.map(|thread| {
+            thread
+                .join()
+                .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+    })
 }
 
 /// Whether a program can be started.

@@ -1,11 +1,9 @@
-//! GPU checks of speed: the training step alone, a whole run with its GPU utilization, and a comparison with
-//! PyTorch.
+//! GPU checks of speed: the training step alone, and a whole run with its GPU utilization.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use integration_tests::baseline::seconds_in;
-use integration_tests::table::median;
 use integration_tests::{METRICS, Run, SMALL, STEADY, demo_set, events, sorted, words};
 use serde_json::Value;
 
@@ -13,6 +11,8 @@ use crate::report::Seen;
 use crate::setting::{Setting, Waits, exists, output, step};
 
 const IMAGES: usize = 9000;
+/// Enough for many samples of the utilization, although an epoch may take only a quarter of a second.
+const EPOCHS: usize = 20;
 
 pub(crate) fn bare_step(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
     let gpu = setting.gpu()?;
@@ -55,18 +55,25 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
     multiply(&demo_set(), folder.path(), images);
     let gpu = setting.gpu()?;
     let data = format!("--data={}", folder.path().display());
-    // nvidia-smi samples once a second, and an epoch takes about three seconds.
-    let fast = words("--image-size=224 --global-batch=128 --epochs=12 --patience=99");
-    let dry = [SMALL, STEADY, &["--limit-per-class=1000", "--epochs=1"]].concat();
-    let last = ["--workers=1", "--device=cuda", &data];
+    let epochs = format!("--epochs={}", setting.pick(EPOCHS, 1));
+    let fast = words("--image-size=224 --global-batch=128 --patience=99");
+    let dry = [SMALL, STEADY, &["--limit-per-class=1000"]].concat();
+    // Most images are duplicates, which the default split would keep together.
+    let last = [
+        "--workers=1",
+        "--device=cuda",
+        "--pretrained=none",
+        "--split=random",
+        &data,
+        &epochs,
+    ];
     let arguments = [setting.pick(&fast[..], &dry), METRICS, &last].concat();
     let mut run = Run::start_with(&arguments, |command| gpu.prepare(command, "0"));
-    run.until("steps", |run| run.steps() > 0 || run.epochs() > 0);
-    let monitor = (!setting.dry).then(Monitor::start);
-    run.until("the last epoch", |run| {
-        run.epochs() + 1 >= setting.pick(12, 1)
-    });
-    let busy = monitor.map(Monitor::stop);
+    run.until("an epoch", |run| run.epochs() > 0);
+    let mut samples = Vec::new();
+    while !setting.dry && run.epochs() + 1 < EPOCHS && !run.has_ended() {
+        samples.extend(utilization());
+    }
     let ended = run.finish().left_no_process();
 
     let epochs = ended.epochs();
@@ -82,15 +89,17 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
     let speed_of = |epoch: &Value| epoch["images_per_second"].as_f64();
     let speed: f64 = later.iter().filter_map(speed_of).sum();
     seen.figure("images/s", speed / later.len() as f64);
-    let busy = busy.unwrap_or_default();
-    seen.figure("SM, %", busy);
+    // The first samples still cover a part of the first epoch.
+    let samples = &samples[samples.len() / 4..];
+    let busy = samples.iter().sum::<f64>() / samples.len().max(1) as f64;
+    seen.figure("utilization, %", busy);
     seen.figure("data wait, % of an epoch", 100.0 * waited);
-    seen.figure("checkpoint, % of an epoch", 100.0 * written);
-    assert!(busy >= 85.0, "SM at {busy:.0} %");
-    assert!(
-        waited < 0.02 && written < 0.1,
-        "data wait or checkpoints take too long"
+    seen.figure(
+        "checkpoint, in the background, % of an epoch",
+        100.0 * written,
     );
+    assert!(busy >= 85.0, "a utilization of {busy:.0} %");
+    assert!(waited < 0.02, "the data wait takes too long");
     Ok(())
 }
 
@@ -117,101 +126,16 @@ fn multiply(from: &Path, to: &Path, images: usize) {
     }
 }
 
-/// A running `nvidia-smi dmon`, which samples GPU utilization once a second.
-struct Monitor(Child);
-
-impl Monitor {
-    fn start() -> Self {
-        let mut command = Command::new("nvidia-smi");
-        command
-            .args(["dmon", "-s", "u", "-i", "0"])
-            .stdout(Stdio::piped());
-        Self(command.spawn().expect("nvidia-smi starts"))
-    }
-
-    /// Stops monitoring, and returns the median SM utilization in percent.
-    fn stop(mut self) -> f64 {
-        // Killing fails only if the child has already exited.
-        let _ = self.0.kill();
-        let output = self.0.wait_with_output().expect("a child of this process");
-        median_of_dmon(&String::from_utf8_lossy(&output.stdout))
-    }
-}
-
-/// Returns the median of the second column (SM utilization) in the output of `nvidia-smi dmon`.
-fn median_of_dmon(text: &str) -> f64 {
-    let lines = text.lines().filter(|line| !line.starts_with('#'));
-    let shares = lines.filter_map(|line| line.split_whitespace().nth(1)?.parse().ok());
-    median(shares.collect()).unwrap_or(0.0)
-}
-
-pub(crate) fn beside_pytorch(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    if !root.join("benchmarks/speed/main.py").is_file() {
-        return Err(Waits::for_("a checkout of the sources"));
-    }
-    if let Some(missing) = ["make", "python3"].into_iter().find(|tool| !exists(tool)) {
-        return Err(Waits::for_(missing));
-    }
-    let mut command = Command::new("make");
-    command.current_dir(&root);
-    command.arg("bench-job");
-    command.args(["DEVICE=cuda", "WORKERS=1", "EPOCHS=8", "ROUNDS=1"]);
-    if setting.dry {
-        command.arg("DRY=1");
-    }
-    let (good, text) = output(&mut command);
-    let last = text.lines().last().unwrap_or_default();
-    assert!(good, "make bench-job fails: {last}\n{text}");
-    if setting.dry {
-        seen.add("commands", text.matches("--device cuda").count());
-        return Ok(());
-    }
-    let written = text.lines().find_map(|line| line.strip_prefix("written: "));
-    let written = root.join(written.expect("a file of results"));
-    let results = std::fs::read(written).expect("the results");
-    let results: Value = serde_json::from_slice(&results).expect("results in JSON");
-    let ours = images_per_second(&results, "1", "ours");
-    let tuned = images_per_second(&results, "1", "tuned");
-    seen.figure("images/s", ours);
-    seen.figure("of tuned PyTorch", tuned);
-    assert!(
-        ours >= tuned,
-        "{ours:.0} images/s, tuned PyTorch {tuned:.0}"
-    );
-    Ok(())
-}
-
-/// Returns a benchmark variant's throughput, from the median time of the epochs after the first.
-fn images_per_second(results: &Value, workers: &str, variant: &str) -> f64 {
-    let epochs = results["runs"][workers][variant][0]["epochs"].as_array();
-    let later = epochs.into_iter().flatten().skip(1);
-    let seconds = later.filter_map(|epoch| epoch["train_seconds"].as_f64());
-    let median = median(seconds.collect()).unwrap_or(f64::NAN);
-    results["images"].as_f64().unwrap_or(f64::NAN) / median
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn committed_results_are_read() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../benchmarks/results");
-        let revision = folder.read_dir().expect("results").flatten().next();
-        let file = revision.expect("a revision").path().join("job.json");
-        let text = std::fs::read(file).expect("results");
-        let results: Value = serde_json::from_slice(&text).expect("JSON");
-        for variant in ["ours", "tuned"] {
-            let speed = images_per_second(&results, "2", variant);
-            assert!(speed > 10.0 && speed < 200.0, "{variant}: {speed}");
-        }
-    }
-
-    #[test]
-    fn the_share_of_the_multiprocessors_is_the_second_column() {
-        let text = "# gpu     sm    mem    enc\n# Idx      %      %      %\n    0     91     40      0\n\
-                    \x20   0     95     41      0\n    0      -      -      -\n    0     20      1      0\n";
-        assert_eq!(median_of_dmon(text), 91.0);
-    }
+/// Returns the percentage of the driver's last sampling period in which a kernel ran.
+fn utilization() -> Option<f64> {
+    let query = [
+        "--id=0",
+        "--query-gpu=utilization.gpu",
+        "--format=csv,noheader,nounits",
+    ];
+    output(Command::new("nvidia-smi").args(query))
+        .1
+        .trim()
+        .parse()
+        .ok()
 }

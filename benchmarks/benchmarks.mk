@@ -182,3 +182,51 @@ bench-bucket: setup seaweedfs ## Compare runs and data in a bucket with local di
 crowd: setup ## Measure one coordinator with many simulated workers (WORKERS=64 SECONDS=20)
 	cargo build $(TESTED)
 	$(TARGET)/release/crowd $(or $(WORKERS),64) $(or $(SECONDS),20)
+
+##@ The kit for a machine with a GPU
+
+# That machine has its own torch, which is older than the pinned one, and needs neither a compiler nor a network.
+KIT := $(abspath $(TARGET))/gpu-kit
+KIT_TORCH := benchmarks/gpu/torch-2.11
+KIT_PACKAGES := torch==2.11.0 nvidia-nccl-cu13==2.28.9 $(foreach name,runtime cupti nvrtc crt cccl,'nvidia-cuda-$(name)==13.0.*')
+KIT_STAMP := $(KIT)/site/$(firstword $(shell echo $(KIT_PACKAGES) | cksum)).stamp
+KIT_MOST_BYTES := 50000000
+
+# The copies keep their times, so that cargo compiles only what has changed, and the patched files.
+.PHONY: gpu-kit
+gpu-kit: $(KIT_STAMP) ## Pack the GPU checks and benchmarks for a machine with torch 2.11, as target/gpu-kit/gpu-kit.tar.xz
+	rm -rf $(KIT)/source
+	mkdir -p $(KIT)/source
+	git ls-files -z | tar --create --format=posix --null --files-from=- | tar --extract --directory=$(KIT)/source
+	cd $(KIT)/source && GIT_CEILING_DIRECTORIES=$(KIT) git apply $(KIT_TORCH).patch
+	LIBTORCH=$(KIT)/site/torch CXXFLAGS="-include $(KIT)/source/$(KIT_TORCH).h" \
+	    $(MAKE) --no-print-directory --directory=$(KIT)/source gpu-check-programs CARGO_TARGET_DIR=$(KIT)/build
+	$(MAKE) --no-print-directory gpu-kit-pack PROGRAMS=$(KIT)/build/gpu-check/bin SITE_PACKAGES=$(KIT)/site
+
+$(KIT_STAMP): | $(STAMP)
+	rm -rf $(@D)
+	.venv/bin/pip install --quiet --disable-pip-version-check --no-compile --no-deps --target $(@D) \
+	    --python-version 3.12 --ignore-requires-python $(KIT_PACKAGES)
+	touch $@
+
+# PROGRAMS=DIR is the result of gpu-check-programs, and SITE_PACKAGES=DIR has the wheels that it was built with.
+# The programs share much code, which xz finds only within one block and its dictionary. XZ_LEVEL=1 is faster.
+.PHONY: gpu-kit-pack
+gpu-kit-pack:
+	@test -d "$(PROGRAMS)" -a -d "$(SITE_PACKAGES)" || { echo "PROGRAMS= and SITE_PACKAGES= must name folders" >&2; exit 1; }
+	rm -rf $(KIT)/kit $(KIT)/gpu-kit.tar.xz
+	mkdir -p $(KIT)/kit/tools
+	cp -R "$(PROGRAMS)" $(KIT)/kit/bin
+	$(CXX) -std=c++20 -O1 -s -shared -fPIC -isystem "$(SITE_PACKAGES)/nvidia/cu13/include" benchmarks/gpu/trace.cc \
+	    -L"$(SITE_PACKAGES)/nvidia/cu13/lib" -l:libcupti.so.13 -o $(KIT)/kit/bin/libgputrace.so
+	cp benchmarks/gpu/run benchmarks/gpu/*.py $(KIT)/kit
+	cp tests/tools/__init__.py tests/tools/fake_gpu.py $(KIT)/kit/tools
+	git describe --always --dirty > $(KIT)/kit/revision
+	tar --create --file=$(KIT)/gpu-kit.tar --directory=$(KIT) kit
+	xz --force --threads=1 --x86 --lzma2=preset=$(or $(XZ_LEVEL),6),dict=128MiB $(KIT)/gpu-kit.tar
+	@bytes=$$(wc -c < $(KIT)/gpu-kit.tar.xz); echo "$(KIT)/gpu-kit.tar.xz: $$bytes bytes"; \
+	test "$$bytes" -le $(KIT_MOST_BYTES) || { echo "the kit is larger than $(KIT_MOST_BYTES) bytes" >&2; exit 1; }
+
+.PHONY: gpu-kit-check
+gpu-kit-check:
+	git apply --check $(KIT_TORCH).patch

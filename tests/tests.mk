@@ -101,20 +101,22 @@ CHECK := $(TARGET)/gpu-check
 gpu-check: gpu-check-package ## Check everything that needs a GPU (PART=1 to 5; DRY=1 over the fake GPU)
 	PART="$(PART)" DRY="$(DRY)" RESULTS="$(or $(RESULTS),$(CHECK))" $(CHECK)/bin/gpu-check
 
-# What the check runs, stripped, in one folder: a machine with a GPU needs no compiler.
 .PHONY: gpu-check-package
 gpu-check-package: setup
+	$(MAKE) --no-print-directory gpu-check-programs
+
+# What the check runs, stripped, in one folder: a machine with a GPU needs no compiler. Selecting packages instead of
+# targets would change the features of dependencies, and compile them again.
+.PHONY: gpu-check-programs
+gpu-check-programs:
 	rm -rf $(CHECK)/bin
 	mkdir -p $(CHECK)/bin
-	cargo build $(TESTED)
-	cargo build --release --locked -p worker --example step
-	cd $(TARGET)/release && cp coordinator worker gpu-check libc10d_nccl.so libfakegpu.so libfakenccl.so \
-	    libfakekernels.so examples/step $(abspath $(CHECK))/bin
-	for tests in 'worker parity parity' 'c10d it c10d-tests'; do \
-	    set -- $$tests; \
-	    built=$$(cargo test --release --locked --no-run -p $$1 --test $$2 2>&1 | tee /dev/stderr | \
-	        sed -n 's/.*Executable .*(\(.*\))/\1/p'); \
-	    cp "$$built" $(CHECK)/bin/$$3; \
+	cargo build $(TESTED) --bin coordinator --bin worker --bin gpu-check --example step --test parity --test collectives \
+	    --test kernels --message-format=json-render-diagnostics > $(CHECK)/built.json
+	cd $(TARGET)/release && cp coordinator worker gpu-check libc10d_nccl.so libfake*.so examples/step $(abspath $(CHECK))/bin
+	for tests in parity:parity collectives:c10d-tests kernels:kernel-tests; do \
+	    cp "$$(sed -n "s|.*\"executable\":\"\([^\"]*/$${tests%:*}-[0-9a-f]*\)\".*|\1|p" $(CHECK)/built.json)" \
+	        $(CHECK)/bin/$${tests#*:}; \
 	done
 	strip --strip-unneeded $(CHECK)/bin/*
 
@@ -294,7 +296,7 @@ LINTED := benchmarks/speed/inference.py benchmarks/speed/input_pipeline.py bench
     tests/deploy/engine tests/deploy/k8s worker/tests/fixtures/record_families.py \
     benchmarks/speed/host.py benchmarks/speed/host_peers.py benchmarks/speed/large_job.py \
     worker/data/tests/fixtures/record_warp.py \
-    tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py tests/aarch64.py
+    tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py tests/aarch64.py benchmarks/gpu
 # Its module `machine` is that of tests/bucket, and not that of tests/deploy/engine, so mypy checks it separately.
 LINTED_WITH_BUCKET := benchmarks/bucket
 # Tests that are linted only.

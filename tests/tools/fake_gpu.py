@@ -12,6 +12,7 @@ from tools import Failed
 LIBRARIES = (
     "libcublas.so.13", "libcublasLt.so.13", "libcuda.so.1", "libcudnn.so.9", "libcufft.so.12", "libcufile.so.0",
     "libcusparse.so.12", "libcusparseLt.so.0", "libnvrtc.so.13", "libnvshmem_host.so.3", "libnvrtc-builtins.so.13.2",
+    "libcuda.so", "libnvrtc.so",
 )
 
 

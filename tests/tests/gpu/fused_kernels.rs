@@ -56,7 +56,10 @@ fn a_captured_step_has_no_other_normalisation_sum_or_optimizer() {
     let captured = |name: &str| trace.matches(&format!(": record {name}\n")).count();
     let of_batch_norm = ["norm_statistics", "norm_gradient_sums"].map(captured);
     assert_eq!((of_batch_norm, captured("adam_update")), ([20, 20], 1));
-    assert_lacks(&trace, &["batch_norm", "relu", "fused_adam", "plan benchmark"]);
+    assert_lacks(
+        &trace,
+        &["batch_norm", "relu", "fused_adam", "plan benchmark"],
+    );
     // The thread that has decoded the images uploads them.
     assert_contains(&trace, &["prepare: launch aten::copy_"]);
-    }
+}

@@ -21,12 +21,17 @@ fn run(results: &Path, variable: &str, value: &str) {
 
 /// Checks that every row of a part gets as far as the fake GPU allows, and appears in the table. `expected` is sorted.
 fn part(number: u32, expected: &[u64]) {
+    rows("PART", &number.to_string(), expected);
+}
+
+/// Does the same for the rows that a `variable` selects.
+fn rows(variable: &str, value: &str, expected: &[u64]) {
     if FakeGpu::new().is_none() {
         return;
     }
     let results = tempfile::tempdir().expect("a temporary folder");
     let results = results.path();
-    run(results, "PART", &number.to_string());
+    run(results, variable, value);
 
     let files = sorted(results)
         .into_iter()
@@ -57,6 +62,12 @@ fn part(number: u32, expected: &[u64]) {
 #[test]
 fn training_and_its_faults() {
     part(2, &[5, 6]);
+}
+
+/// The row runs the tests of the crate `cuda-kernels`.
+#[test]
+fn the_fused_kernels_equal_their_references() {
+    rows("ROW", "23", &[23]);
 }
 
 mod slow {

@@ -167,7 +167,7 @@ class Settings(TypedDict, total=False):
     augment: Literal["none", "flip", "standard", "randaugment"] | None
     """Data augmentation of the training images; each level includes the previous ones. Command-line default: `none`."""
     augment_on: Literal["host", "device", "auto"] | None
-    """Where images are cropped, flipped and rotated. Command-line default: `host`."""
+    """Where images are cropped, flipped and rotated. Command-line default: `auto`."""
     crop_scale: float | None
     """Smallest share of the image in a random crop, as in RandomResizedCrop's scale. Command-line default: `0.08`."""
     affine_degrees: float | None

@@ -6,7 +6,7 @@ use coordinator_core::run::Cadence;
 use coordinator_core::schedule::GroupLrs;
 use declaration::Settings;
 use models::Model;
-use settings::augment::{Augment, AugmentOn};
+use settings::augment::Augment;
 use settings::layout::Objective;
 use settings::preprocessing::Preprocessing;
 use settings::training::{BatchNorm, Convolution, Head, Optimizer};
@@ -168,7 +168,6 @@ fn auto(config: &mut RunConfig, weights: &InitialWeights, only_probes: bool) {
 /// A crop rarely changes an image's class, but it can cut off what a label refers to, and it changes counts and sizes.
 fn regularize(config: &mut RunConfig) {
     let training = &mut config.training;
-    training.augment_on = AugmentOn::Auto;
     training.augment = Augment::Standard;
     match config.layout.objective() {
         Objective::SingleLabel => {

@@ -4,7 +4,7 @@
 //! the declared default, except for the values here. Only a run that has yet to choose its model stores fewer.
 
 use declaration::Settings;
-use settings::augment::FlipChance;
+use settings::augment::{AugmentOn, FlipChance};
 use settings::preprocessing::Preprocessing;
 use settings::training::Convolution;
 
@@ -22,6 +22,7 @@ fn former() -> Asked {
         ..Asked::default()
     };
     former.training.convolution = Some(Convolution::Direct);
+    former.training.augment_on = Some(AugmentOn::Host);
     former
 }
 
@@ -68,17 +69,21 @@ impl Asked {
         candidates: impl IntoIterator<Item = &'a Texts>,
         varied: &Self,
     ) -> Self {
-        let upgraded = candidates
-            .into_iter()
-            .filter(|stored| is_earlier(stored))
-            .map(|stored| {
-                let mut stored = stored.clone();
-                settings(&mut stored);
-                Self::from_valid_texts(&stored)
-            });
-        let all = Vec::from_iter(upgraded);
+        let upgraded = |stored: &Texts| {
+            let mut stored = stored.clone();
+            settings(&mut stored);
+            Self::from_valid_texts(&stored)
+        };
+        let candidates = Vec::from_iter(candidates);
+        let earlier = candidates.iter().filter(|stored| is_earlier(stored));
+        let all = Vec::from_iter(earlier.map(|stored| upgraded(stored)));
         let Some(first) = all.first() else {
-            return Self::default();
+            let mut places = (candidates.iter()).map(|stored| upgraded(stored).training.augment_on);
+            let mut former = Self::default();
+            if !candidates.is_empty() && places.all(|place| place == Some(AugmentOn::Host)) {
+                former.training.augment_on = Some(AugmentOn::Host);
+            }
+            return former;
         };
         let mut former = Self {
             recipe: first.recipe,
@@ -94,10 +99,7 @@ impl Asked {
             former.layer_lr.clone_from(&first.layer_lr);
         }
         former.training.hflip = first.training.hflip.or(Some(FlipChance::Fixed(0.5)));
-        former.training.augment_on = first
-            .training
-            .augment_on
-            .or(Some(settings::augment::AugmentOn::Host));
+        former.training.augment_on = first.training.augment_on;
         former.training.precise_batch_norm = first.training.precise_batch_norm.or(Some(0));
         let differs = |setting: &_| all.iter().any(|other| other.unlike(first).has(setting));
         former.only(|setting| !differs(setting))
@@ -124,10 +126,27 @@ mod tests {
     }
 
     #[test]
+    fn further_candidates_augment_on_the_host_if_the_stored_ones_do() {
+        for (stored, expected) in [
+            ("", Some(AugmentOn::Host)),
+            (
+                "presentation = 'apply'\naugment-on = 'host'",
+                Some(AugmentOn::Host),
+            ),
+            ("presentation = 'apply'\naugment-on = 'auto'", None),
+        ] {
+            let candidate = table_texts(&stored.parse().unwrap());
+            let further = Asked::like_candidates([&candidate], &Asked::default());
+            assert_eq!(further.training.augment_on, expected, "{stored}");
+        }
+    }
+
+    #[test]
     fn a_run_that_is_older_than_a_setting_keeps_its_behaviour() {
         let old = upgraded("exif-orientation = 'apply'");
         for (key, value) in [
             ("convolution", "direct"),
+            ("augment-on", "host"),
             ("transparency", "ignore"),
             ("exif-orientation", "apply"),
             ("presentation", "ignore"),

@@ -43,8 +43,8 @@ pub struct Training {
     #[setting(on_resume = OnResume::Fixed("the cached images depend on it"), is_of_steps, is_shared, affects_speed)]
     pub augment: Augment,
 
-    /// Where images are cropped, flipped and rotated. The results differ only in rounding. --recipe auto uses `auto`
-    #[arg(long, value_name = "PLACE", default_value = "host")]
+    /// Where images are cropped, flipped and rotated. The results differ only in rounding
+    #[arg(long, value_name = "PLACE", default_value = "auto")]
     #[setting(is_of_steps, is_shared)]
     pub augment_on: AugmentOn,
 

@@ -107,7 +107,7 @@ fn small_steps_of_two_ranks_are_replayed_around_their_all_reduce() {
 /// The crops, flips and affine transforms of a batch take seven launches, and nothing is copied from the host.
 #[test]
 fn augmentation_on_the_device_needs_no_host() {
-    let flags = words("--augment=standard --affine-degrees=15 --augment-on=auto");
+    let flags = words("--augment=standard --affine-degrees=15");
     assert_steady(1, &flags, 4 + 7, 3);
     assert_steady(2, &flags, 6 + 7, 3);
 }

@@ -184,7 +184,7 @@ fn a_regroup_captures_anew() {
 #[test]
 fn an_invalidated_capture_changes_no_bit() {
     let Some(gpu) = FakeGpu::new() else { return };
-    let flags = demo("--workers=2 --augment=standard --batch-norm=per-rank");
+    let flags = demo("--workers=2 --augment=standard --augment-on=host --batch-norm=per-rank");
     let invalidated =
         start_with(&gpu, &flags, true, &[("FAKEGPU_INVALIDATES_CAPTURES", "1")]).finish();
     assert_eq!(invalidated.events("lost").len(), 0);

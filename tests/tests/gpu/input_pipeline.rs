@@ -12,7 +12,7 @@ const ONE_GPU: &[&str] = &["--workers=1", "--device=cuda"];
 
 /// Returns the device calls of a run with augmentation, whose images stay in host memory.
 fn trace(gpu: &FakeGpu, prepare: impl FnOnce(&mut Command)) -> String {
-    let on_host = ["--streaming=on", "--augment=standard"];
+    let on_host = ["--streaming=on", "--augment=standard", "--augment-on=host"];
     let flags = [SMALL, STEADY, ONE_GPU, &on_host].concat();
     let mut run = Run::start_with(&flags, |command| prepare(command.env("FAKEGPU_TRACE", "1")));
     run.until("rank 0", |run| run.worker(0).is_some());

@@ -1,6 +1,7 @@
-//! The default batch size. It depends on the size of the data set and never on the number of workers.
+//! The default batch size. It depends on the size of the data set, and for the default recipe also on the local GPUs.
 
-use coordinator_core::search::MAX_BATCH;
+use coordinator_core::scaling::BATCH_PER_GPU;
+use coordinator_core::search::{MAX_BATCH, MIN_IMAGES_PER_SAMPLE};
 use coordinator_core::words::count;
 use dataset::manifest::Part;
 use settings::layout::Objective;
@@ -40,24 +41,39 @@ pub(super) fn most_workers(batch: usize, recipe: Preset) -> usize {
     }
 }
 
-/// Adapts the batch size of a recipe to the size of the data set. Returns the factor for the recipe's learning rates.
-pub(super) fn adapt(config: &mut RunConfig, images: &Images, notes: &mut Vec<String>) -> f64 {
+/// Adapts the batch size of a recipe to the size of the data set. A batch that keeps more of the `gpus` busy needs fewer
+/// images. Returns the factor for the recipe's learning rates.
+pub(super) fn adapt(
+    config: &mut RunConfig,
+    images: &Images,
+    gpus: usize,
+    notes: &mut Vec<String>,
+) -> f64 {
     let (training, is_auto) = (&config.training, config.recipe == Preset::Auto);
     let pixels = config.preprocessing.image_size.area();
     let fits = |batch: &usize| !training.model.is_resnet() || batch * pixels <= MOST_PIXELS;
+    let is_for_gpus = |batch: usize| batch <= gpus * BATCH_PER_GPU;
+    let needed_images = |batch| match is_for_gpus(batch) {
+        true => batch * MIN_IMAGES_PER_SAMPLE,
+        false => batch * IMAGES_PER_SAMPLE,
+    };
     // A single worker may need gradient accumulation for the largest size, which `sync` rules out.
-    let grows_further = is_auto && training.batch_norm != BatchNorm::Sync && fits(&DEFAULT_BATCH);
+    let grows_further = (is_auto || is_for_gpus(MAX_BATCH))
+        && training.batch_norm != BatchNorm::Sync
+        && fits(&DEFAULT_BATCH);
     let larger = LARGER
         .into_iter()
         .filter(fits)
         .chain(grows_further.then_some(MAX_BATCH));
     if let Some(batch) = larger
-        .take_while(|batch| images.are_at_least(batch * IMAGES_PER_SAMPLE))
+        .take_while(|batch| images.are_at_least(needed_images(*batch)))
         .last()
     {
+        let purpose = is_for_gpus(batch).then(|| format!(" for {} GPUs", batch / BATCH_PER_GPU));
         notes.push(format!(
-            "batch: {batch} images, as the data set has at least {} (--batch-size chooses another)",
-            batch * IMAGES_PER_SAMPLE
+            "batch: {batch} images{}, as the data set has at least {} (--batch-size chooses another)",
+            purpose.unwrap_or_default(),
+            needed_images(batch)
         ));
         config.global_batch = batch;
         return lr_factor(batch);
@@ -204,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_batch_grows_with_the_data_set_and_not_with_the_workers() {
+    fn the_default_batch_grows_with_the_data_set_and_not_with_workers_on_cpus() {
         for (images, settings, batch, lr) in [
             (31_000, "workers = 64", 32, 5e-4),
             (33_000, "", 64, 7e-4),

@@ -56,6 +56,7 @@ impl RunConfig {
             // The job has drawn the split.
             images: &Images::default(),
             weights: InitialWeights::find(&asked, model, &Sources::default()),
+            gpus: 0,
         };
         let config = Self {
             run_dir: self.run_dir.clone(),
@@ -75,6 +76,7 @@ impl RunConfig {
             min_workers: job.min_workers,
             max_workers: job.max_workers,
             spares: job.spares,
+            further_spares: job.further_spares,
             ..self.clone()
         }
     }

@@ -144,4 +144,6 @@ impl InitialWeights {
 pub(super) struct Facts<'a> {
     pub(super) images: &'a Images,
     pub(super) weights: InitialWeights,
+    /// The number of local GPUs for which the batch of the default recipe may grow.
+    pub(super) gpus: usize,
 }

@@ -58,7 +58,7 @@ pub use error::{BrokenRule, ConfigError};
 pub use listed::Setting;
 pub use load::Loaded;
 use models::{ImageSize, Model};
-pub use notes::is_detail;
+pub use notes::{is_detail, is_of_workers};
 pub use paths::check_path;
 pub use phases::{Phase, scheduled_phases};
 pub use recipe::pretrained_default;
@@ -74,6 +74,7 @@ pub use values::{
     Balance, DataParallel, DataSource, Device, Effort, LogFormat, LrInterval, LrSchedule, OrNone,
     Precision, Preset, SplitMethod, Streaming, Weights, Workers,
 };
+pub use workers::too_few_gpus;
 
 /// The directory of the default data set, which `coordinator fetch caltech101` downloads.
 pub const DEFAULT_DATA: &str = "data/caltech101";
@@ -85,7 +86,12 @@ pub const DEFAULT_RUNS: &str = "runs";
 impl RunConfig {
     /// The number of workers that the run should have, including spares.
     pub fn wanted_workers(&self) -> usize {
-        self.workers + self.spares
+        self.workers + self.all_spares()
+    }
+
+    /// The number of spares, including the workers that the batch does not keep busy.
+    pub fn all_spares(&self) -> usize {
+        self.spares + self.further_spares
     }
 
     /// Whether `--max-model-size` or `--max-latency` is set.

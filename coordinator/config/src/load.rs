@@ -9,9 +9,10 @@ use settings::model::AskedModel;
 
 use super::facts::{self, Facts, Images, InitialWeights};
 use super::sources::{Merged, Origin, Origins, merge};
+use super::workers::{Devices, Leeway};
 use super::{
-    Asked, ConfigError, DEFAULT_RUNS, DataSource, RunConfig, Sources, auto_recipe, key, model_file,
-    phases, resolve, selection, workers,
+    Asked, ConfigError, DEFAULT_RUNS, DataSource, Preset, RunConfig, Sources, auto_recipe, key,
+    model_file, phases, resolve, selection, workers,
 };
 
 #[derive(Debug, Clone)]
@@ -22,6 +23,8 @@ pub struct Loaded {
     /// What casts doubt on the results of a run with these settings.
     pub warnings: Vec<Warning>,
     pub(super) origins: Origins,
+    /// Whether these are the settings of the default recipe for pretrained weights.
+    fine_tunes: bool,
 }
 
 /// What all candidates of one command share.
@@ -32,6 +35,8 @@ struct Loader<'a> {
     annotations: Option<std::sync::Arc<dataset::manifest::annotations::Annotations>>,
     /// Whether the file has the complete settings of a run, to which no recipe adds anything.
     is_stored: bool,
+    /// The value of [`Facts::gpus`].
+    gpus: usize,
 }
 
 impl RunConfig {
@@ -47,18 +52,23 @@ impl RunConfig {
             .file
             .as_ref()
             .is_some_and(|file| file.parent() == sources.flags.run_dir.as_deref());
-        let devices = workers::resolve_here(&mut asked, of_run.as_ref().filter(|_| is_resumed))?;
+        let resumed = of_run.as_ref().filter(|_| is_resumed);
+        let devices = workers::resolve_here(sources, &mut asked, resumed)
+            .map_err(|error| origins.explain(error))?;
         let warning = model_file::warning(&asked).filter(|_| sources.choice.is_none());
         model_file::resolve(&mut asked, sources.file.as_deref())?;
         notes.extend(model_file::choose_precision(&mut asked));
         if let Some(choice) = &sources.choice {
             auto_recipe::apply(choice, &mut asked, &mut origins);
         }
+        let own = asked.only(|setting| !matches!(origins.of(setting.name), Some(Origin::File(_))));
         if let Some(stored) = &of_run {
-            let own =
-                asked.only(|setting| !matches!(origins.of(setting.name), Some(Origin::File(_))));
             // The command that has started a run changes nothing when it resumes that run.
-            let own = if is_resumed { own.unlike(stored) } else { own };
+            let own = if is_resumed {
+                own.unlike(stored)
+            } else {
+                own.clone()
+            };
             resolve::yield_to_flags(&mut asked, &own);
         }
         if asked.data.is_none() {
@@ -77,22 +87,30 @@ impl RunConfig {
             annotations: annotations.clone(),
             ..Self::with_defaults(&asked)
         };
+        let stored = of_run.filter(|stored| !stored.has_to_choose() && !asked.has_to_choose());
+        let leeway = Leeway::of(sources, &asked, &own, stored.as_ref());
         let loader = Loader {
             sources,
             origins,
             images: Images::of(&draft, &sources.root),
             annotations,
-            is_stored: of_run.is_some_and(|stored| !stored.has_to_choose())
-                && !asked.has_to_choose(),
+            is_stored: stored.is_some(),
+            gpus: match (devices, leeway) {
+                (Some(Devices::Gpus(_)), Some(_)) => draft.workers,
+                _ => 0,
+            },
         };
         let mut loaded = loader.all(asked.clone())?;
-        // The batch size never depends on the number of workers, so it stays the same.
-        if let Some((busy, note)) =
-            devices.and_then(|devices| devices.fewer_workers(&loaded.config))
-        {
-            asked.workers = Some(busy.into());
-            loaded = loader.all(asked)?;
-            notes.push(note);
+        let leeway = leeway.filter(|_| loaded.fine_tunes);
+        match devices.and_then(|devices| devices.fewer_workers(&loaded.config, leeway)) {
+            Some(fewer) => {
+                // The batch size follows the GPUs of the loader, so it stays the same.
+                let further_spares = fewer.apply(&mut asked);
+                loaded = loader.all(asked)?;
+                loaded.config.further_spares = further_spares;
+                notes.push(fewer.note);
+            }
+            None => notes.extend(devices.and_then(Devices::shortage)),
         }
         loaded.notes.splice(0..0, notes);
         loaded.warnings.extend(warning);
@@ -115,6 +133,7 @@ impl Loader<'_> {
                 &Facts {
                     images: &self.images,
                     weights,
+                    gpus: self.gpus,
                 },
                 one,
             )?;
@@ -145,6 +164,7 @@ impl Loader<'_> {
         let facts = Facts {
             images: &self.images,
             weights: InitialWeights::find(&asked, asked.model().unwrap_or_default(), self.sources),
+            gpus: self.gpus,
         };
         let resolve = if self.is_stored {
             resolve::stored
@@ -168,6 +188,7 @@ impl Loader<'_> {
         notes.extend(phases::shortened_warmup(&config));
         Ok(Loaded {
             warnings: Vec::new(),
+            fine_tunes: config.recipe == Preset::Default && facts.weights.are_pretrained(),
             config,
             notes,
             origins,

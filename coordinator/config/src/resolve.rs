@@ -11,6 +11,7 @@ use settings::training::{BatchNorm, Head, Optimizer, Training};
 use super::facts::{Facts, InitialWeights};
 use super::layer_lr::Rates;
 use super::notes::{FEATURE_CACHE, LEARNING_RATES};
+use super::run_config::DEFAULT_BATCH;
 use super::{
     Asked, Balance, BrokenRule, ConfigError, DataSource, LrSchedule, Precision, Preset, RunConfig,
     batch, key, layer_lr, model_file, recipe, scheduled_phases, split_size,
@@ -62,13 +63,14 @@ pub(super) fn new(asked: &Asked, facts: &Facts) -> Result<Resolved, ConfigError>
     let mut lr_factor = 1.0;
     match asked.global_batch {
         None if fine_tunes || recipe == Preset::Auto => {
-            lr_factor = batch::adapt(&mut config, facts.images, &mut notes)
+            let gpus = if fine_tunes { facts.gpus } else { 0 };
+            lr_factor = batch::adapt(&mut config, facts.images, gpus, &mut notes)
         }
         None if recipe == Preset::Default => batch::fit(&mut config, facts.images, &mut notes),
         _ => {}
     }
     if fine_tunes && asked.training.batch_norm.is_none() {
-        suit_batch_norm_to_batch(&mut config, asked.is_of_sweep);
+        suit_batch_norm_to_batch(&mut config, asked);
     }
     let config = complete(config, asked, facts, lr_factor, &mut notes)?;
     let of_recipe = of_recipe.only(|setting| !asked.has(setting));
@@ -229,11 +231,13 @@ fn instead_of_ghost(config: &RunConfig) -> BatchNorm {
 }
 
 /// Replaces ghost BatchNorm if one of its groups may not fit into memory, or if some workers would get none.
-fn suit_batch_norm_to_batch(config: &mut RunConfig, is_of_sweep: bool) {
+fn suit_batch_norm_to_batch(config: &mut RunConfig, asked: &Asked) {
     let (batch, mode) = (config.global_batch, &mut config.training.batch_norm);
+    // A default batch exceeds that size only if several GPUs share it.
+    let at_once = asked.global_batch.unwrap_or(batch.min(DEFAULT_BATCH));
     let is_large =
-        batch.saturating_mul(config.preprocessing.image_size.area()) > batch::MOST_PIXELS;
-    let idles = !is_of_sweep && config.workers > Grouping::GHOST.count(batch);
+        at_once.saturating_mul(config.preprocessing.image_size.area()) > batch::MOST_PIXELS;
+    let idles = !asked.is_of_sweep && config.workers > Grouping::GHOST.count(batch);
     if *mode == BatchNorm::Ghost && (is_large || idles) {
         *mode = match is_large || config.micro_batch.is_some() {
             true => BatchNorm::PerRank,

@@ -65,7 +65,9 @@ pub struct RunConfig {
     /// Number of worker processes, or `auto`
     ///
     /// `auto` starts one worker for each visible GPU that the batch size or the candidates keep busy. On CPUs, it
-    /// starts one with all processors, or two if the steps are long or several candidates fine-tune
+    /// starts one with all processors, or two if the steps are long or several candidates fine-tune. A number is lowered
+    /// to that of the visible GPUs, if there are any. The default recipe makes spares of the GPUs that its batch does not
+    /// keep busy
     #[arg(long, value_name = "N", default_value = "1", value_parser = whole::<usize>(1..), help_heading = RUN)]
     #[setting(asked = Workers, affects_speed)]
     pub workers: usize,
@@ -298,7 +300,8 @@ pub struct RunConfig {
     ///
     /// Unlike batch_size in PyTorch's DDP, it is global: 4 workers with --batch-size 128 take 32 samples each. The
     /// default grows to 64 for 32,000 images, and to 128 for 64,000. That of --recipe auto does too, and reaches 256
-    /// for 128,000. From random weights, it is 64 from 2,560 training images, and 128 from 5,120
+    /// for 128,000. With enough local GPUs, the default recipe takes 64 for 16,000 images, 128 for 32,000, and 256 for
+    /// 64,000. From random weights, it is 64 from 2,560 training images, and 128 from 5,120
     #[arg(long, visible_alias = "batch-size", value_name = "N", default_value_t = DEFAULT_BATCH,
         hide_default_value = true, value_parser = whole::<usize>(1..),
         help_heading = RECIPE)]
@@ -559,6 +562,11 @@ pub struct RunConfig {
     /// The limits within which `--recipe auto` still has to choose for the network, if it runs no trials that would.
     #[arg(skip)]
     pub open_exchange: Option<coordinator_core::scaling::ExchangeConstraints>,
+
+    /// The spares that this machine has besides `spares`, because the batch does not keep all of its workers busy. A run
+    /// does not store them, as they follow from its GPUs.
+    #[arg(skip)]
+    pub further_spares: usize,
 
     /// Whether the user set `run_dir`. If not, a number may be appended to make the name unique.
     #[arg(skip)]

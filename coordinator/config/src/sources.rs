@@ -100,6 +100,8 @@ pub struct Sources {
     pub choice: Option<Choice>,
     /// What `--corrections` changes in the data of a new run. A stored run has its own beside its `file`.
     pub annotations: Option<Arc<Annotations>>,
+    /// Counts the GPUs for the local workers, which can take seconds. It is `None` for settings that are only read.
+    pub count_gpus: Option<fn() -> usize>,
 }
 
 impl Sources {
@@ -114,6 +116,7 @@ impl Sources {
             shared_weights: Some(cache_dirs::weights(cache_dirs::own_variable)),
             choice: None,
             annotations: None,
+            count_gpus: Some(|| processes::gpus::detect().len()),
         }
     }
 

@@ -262,7 +262,7 @@ pub enum Streaming {
 /// The device on which workers compute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Device {
-    /// GPUs if there is one for each worker, else the CPU
+    /// GPUs if any is visible, else the CPU
     Auto,
     /// The CPU, with the Gloo backend
     Cpu,

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 use rustix::fs::{Access, access};
 
@@ -20,7 +21,13 @@ pub const MIN_CAPABILITY: (u32, u32) = if cfg!(target_arch = "aarch64") {
 
 /// Returns the GPUs that this process may use, as entries for [`VISIBLE`]: those in that variable that exist
 /// or, if it is unset, all that the driver reports, except cards that are too old beside newer ones.
+/// Only the first call of a process asks the driver, which can take seconds.
 pub fn detect() -> Vec<String> {
+    static DETECTED: LazyLock<Vec<String>> = LazyLock::new(ask_driver);
+    DETECTED.clone()
+}
+
+fn ask_driver() -> Vec<String> {
     if let Ok(visible) = std::env::var(VISIBLE) {
         let names = from_visible(&visible);
         let listed = (!names.is_empty()).then(list_by_nvidia_smi).flatten();

@@ -202,7 +202,10 @@ fn assert_default_recipe_scales(model: &str, gpus: usize, further: &[&str], repl
 fn assert_recipe_scales(recipe: &str, gpus: usize) {
     // The demo set has defaults of its own, so its images are passed as a folder.
     let data = flag("data", demo_set());
-    let own = format!("--recipe={recipe} --limit-per-class=20 --image-size=33 --epochs=3");
+    // Without a batch size, the default recipe would train on one GPU.
+    let own = format!(
+        "--recipe={recipe} --global-batch=32 --limit-per-class=20 --image-size=33 --epochs=3"
+    );
     let own = words(&own);
     let flags = [METRICS, &own, &[&data, "--threads-per-worker=1"]].concat();
     assert_default_recipe_scales("tiny", gpus, &flags, 7);

@@ -12,3 +12,4 @@ mod graph_replay;
 mod input_pipeline;
 mod large_data;
 mod library_errors;
+mod workers;

@@ -51,7 +51,7 @@ pub const LARGE_DATA: usize = 10_000;
 /// The largest batch size for the usual hyperparameters. It gives each of eight GPUs the 32 images that keep it busy.
 pub const MAX_BATCH: usize = 256;
 /// The images that a data set needs for each sample of a batch that has grown for GPUs or for a slow network.
-const MIN_IMAGES_PER_SAMPLE: usize = 250;
+pub const MIN_IMAGES_PER_SAMPLE: usize = 250;
 
 /// The search space.
 #[derive(Debug, Clone, PartialEq)]

@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::JoinHandle;
 
 use common::inference::{Response, Row};
-use coordinator_config::{Device, RunConfig};
+use coordinator_config::{Device, RunConfig, too_few_gpus};
 use coordinator_core::warning::Warning;
 use coordinator_server::launcher::{Placement, prepare_libtorch, worker_program};
 use rundir::OutputError;
@@ -115,10 +115,11 @@ fn start_all<A: DeserializeOwned + Send + 'static>(
 ) -> Result<Vec<Worker<A>>, Failure> {
     let program = worker_program(workers.worker_binary.as_deref())?;
     let batches = questions.chunks(BATCH_SIZE);
-    let count = workers.workers.get().min(batches.len());
-    let (placement, note) = Placement::choose(workers.device, count)?;
-    if let Some(note) = note {
-        print_to_stderr(&note);
+    let wanted = workers.workers.get().min(batches.len());
+    let placement = Placement::choose(workers.device, wanted)?;
+    let count = placement.room_for(wanted);
+    if count < wanted {
+        print_to_stderr(&too_few_gpus(count, workers.workers, count));
     }
     prepare_libtorch(&program, &placement, false, &mut print_to_stderr)?;
     let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);

@@ -165,6 +165,7 @@ impl JobRequest {
             let stored = resume.as_ref().filter(|_| !study.is_sweep());
             let file = stored.map(|directory| directory.join(CONFIG));
             settings = asked.clone().with_all_workers(file)?;
+            settings.is_of_sweep = study.is_sweep();
         }
         let mut request = Self::load_noting_edits(cli.config, resume, settings)?;
         request.ensemble = cli

@@ -30,8 +30,7 @@ impl Reserved {
             check_threads(config.threads_per_worker)?;
             launcher::worker_program(config.worker_binary.as_deref())?;
         }
-        let (_, note) = Placement::choose(config.device, config.local_workers())?;
-        note.iter().for_each(|note| say(note));
+        Placement::choose(config.device, config.local_workers())?;
         limits::raise_descriptors();
         let access = Access::new(config, say).map_err(|error| Failure::usage(error.to_string()))?;
         let grpc = match bind::bind(former.unwrap_or(config.listen), "--listen").await {

@@ -82,7 +82,7 @@ impl ActiveRun {
         let program = (!config.no_spawn).then(|| worker_program(config.worker_binary.as_deref()));
         let program = program.transpose()?;
         if let Some(program) = &program {
-            let (placement, _) = Placement::choose(config.device, config.local_workers())?;
+            let placement = Placement::choose(config.device, config.local_workers())?;
             let quiet = config.log_format == LogFormat::Json;
             prepare_libtorch(program, &placement, quiet, &mut |line| console.say(line))?;
         }
@@ -168,7 +168,7 @@ impl Context {
         let wiring = Wiring {
             study: self.request.study.as_ref(),
             sharing: self.sharing.clone(),
-            placement: Placement::choose(config.device, config.local_workers())?.0,
+            placement: Placement::choose(config.device, config.local_workers())?,
             interrupts: self.job.signals.interrupts(),
             console: resources.lend_console()?,
             socket_url: resources

@@ -156,7 +156,7 @@ pub fn run_spec(config: &RunConfig) -> RunSpec {
         local_ranks: config.local_workers() as u32,
         min_workers: config.min_workers,
         max_workers: config.max_workers,
-        spares: config.spares,
+        spares: config.all_spares(),
         start_timeout: config.start_timeout,
         rejoin_timeout: config.rejoin_timeout,
         hold_timeout: config.hold_timeout,

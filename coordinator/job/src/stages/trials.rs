@@ -1,7 +1,7 @@
 //! Stores what the first run of a job has found out: the choice of `--model auto` or `--recipe auto`, or the folds of a
 //! sweep.
 
-use coordinator_config::{Asked, Loaded, Sources};
+use coordinator_config::{Asked, Loaded, Sources, is_of_workers};
 use coordinator_core::Run;
 use coordinator_core::search::{Choice, Decision};
 use coordinator_core::words::count;
@@ -48,6 +48,8 @@ pub(crate) fn adopt_trials(
     }
     store.write(CONFIG, loaded.config.to_toml().as_bytes())?;
     request.config = loaded.config;
+    // The job has printed its note on the workers already.
+    (loaded.notes).retain(|note| !(is_of_workers(note) && request.notes.contains(note)));
     request.notes = loaded.notes;
     Ok(match &request.study {
         Some(study) => count(study.candidates.len(), "candidate").to_string(),

@@ -1,15 +1,10 @@
 //! Assigns one GPU of this machine to each worker.
 
-use std::sync::LazyLock;
-
 use coordinator_config::Device;
 use coordinator_core::words::count;
+use processes::gpus::detect;
 
 use super::LaunchError;
-use super::error::{are_visible, need};
-
-/// The GPUs that this process may use, as `CUDA_VISIBLE_DEVICES` entries.
-static VISIBLE: LazyLock<Vec<String>> = LazyLock::new(processes::gpus::detect);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Placement {
@@ -19,52 +14,49 @@ pub enum Placement {
 }
 
 fn unused(gpus: usize, workers: usize) -> Option<String> {
-    let unused = gpus.checked_sub(workers).unwrap_or(gpus);
+    let unused = gpus.saturating_sub(workers);
     let visible = count(gpus, "visible GPU");
     (unused > 0)
         .then(|| format!("{unused} of {visible} (--workers {gpus} uses all, if the batch is large enough to keep them busy)"))
 }
 
+/// `visible` lists the GPUs. It is called only if they are needed, because it can take seconds.
 fn place(
-    visible: &[String],
+    visible: impl FnOnce() -> Vec<String>,
     device: Device,
     workers: usize,
-) -> Result<(Placement, Option<String>), LaunchError> {
-    let gpus = visible.len();
+) -> Result<Placement, LaunchError> {
+    if workers == 0 || device == Device::Cpu {
+        return Ok(Placement::Cpu);
+    }
+    let mut gpus = visible();
+    gpus.truncate(workers);
     match device {
-        Device::Cuda | Device::Auto if gpus >= workers => {
-            Ok((Placement::Cuda(visible[..workers].to_vec()), None))
-        }
-        Device::Cuda => Err(LaunchError::TooFewGpus { workers, gpus }),
-        Device::Cpu | Device::Auto => {
-            let note = (gpus > 0).then(|| {
-                format!(
-                    "device: the CPU, as {} and {} visible; --workers {gpus} uses GPUs",
-                    need(workers),
-                    are_visible(gpus)
-                )
-            });
-            Ok((Placement::Cpu, note))
-        }
+        _ if !gpus.is_empty() => Ok(Placement::Cuda(gpus)),
+        Device::Cuda => Err(LaunchError::NoGpu),
+        Device::Auto | Device::Cpu => Ok(Placement::Cpu),
     }
 }
 
 impl Placement {
-    /// Chooses the devices of `workers` local workers, and returns them with an optional note for the user.
-    /// `auto` falls back to the CPU unless every worker can have a GPU, because collectives need all ranks on
-    /// one device type. Without local workers no GPU is needed, and the result is the CPU.
-    pub fn choose(device: Device, workers: usize) -> Result<(Self, Option<String>), LaunchError> {
-        match device {
-            // Skip GPU detection where possible, because it can take seconds.
-            _ if workers == 0 => Ok((Self::Cpu, None)),
-            Device::Cpu => Ok((Self::Cpu, None)),
-            Device::Cuda | Device::Auto => place(&VISIBLE, device, workers),
+    /// Chooses the devices of `workers` local workers. `auto` means the CPU only if no GPU is visible, so the result may
+    /// have [room](Self::room_for) for fewer workers. The settings of a run never ask for more than that. Without local
+    /// workers no GPU is needed, and the result is the CPU.
+    pub fn choose(device: Device, workers: usize) -> Result<Self, LaunchError> {
+        place(detect, device, workers)
+    }
+
+    /// Returns how many of the `workers` have a device.
+    pub fn room_for(&self, workers: usize) -> usize {
+        match self {
+            Self::Cpu => workers,
+            Self::Cuda(gpus) => workers.min(gpus.len()),
         }
     }
 
     /// Describes the visible GPUs that [`Self::choose`] leaves unused, unless the user has asked for the CPU.
     pub fn unused_gpus(device: Device, workers: usize) -> Option<String> {
-        (workers > 0 && device != Device::Cpu).then(|| unused(VISIBLE.len(), workers))?
+        (workers > 0 && device != Device::Cpu).then(|| unused(detect().len(), workers))?
     }
 
     /// Returns the devices of the workers with these `indices`, as the local ranks of one candidate.
@@ -102,36 +94,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn too_few_or_too_many_workers_leave_gpus_unused() {
+    fn only_too_few_workers_leave_gpus_unused() {
         assert!(unused(8, 2).unwrap().starts_with("6 of 8 visible GPUs ("));
-        assert!(unused(1, 2).unwrap().starts_with("1 of 1 visible GPU ("));
-        assert_eq!((unused(2, 2), unused(0, 2)), (None, None));
+        assert_eq!(
+            [unused(2, 2), unused(1, 2), unused(0, 2)],
+            [None, None, None]
+        );
     }
 
     #[test]
-    fn each_worker_gets_a_gpu_or_none_does() {
-        let two = ["5".to_owned(), "7".to_owned()];
-        let (placement, note) = place(&two, Device::Auto, 2).unwrap();
-        assert_eq!(
-            (placement.visible_to(0), placement.visible_to(1), note),
-            ("5", "7", None)
-        );
-        let (placement, note) = place(&two, Device::Auto, 3).unwrap();
-        assert_eq!(placement, Placement::Cpu);
-        assert!(note.unwrap().contains("3 GPUs and 2 are visible"));
-        assert_eq!(place(&[], Device::Auto, 1).unwrap(), (Placement::Cpu, None));
-        for (device, workers) in [(Device::Cpu, 1), (Device::Cuda, 0)] {
-            let chosen = Placement::choose(device, workers).unwrap();
-            assert_eq!(chosen, (Placement::Cpu, None));
+    fn workers_get_the_gpus_that_there_are() {
+        let two = || vec!["5".to_owned(), "7".to_owned()];
+        for device in [Device::Auto, Device::Cuda] {
+            for (workers, room, second) in [(1, 1, ""), (2, 2, "7"), (3, 2, "7")] {
+                let placement = place(two, device, workers).unwrap();
+                assert_eq!(placement.room_for(workers), room);
+                assert_eq!([0, 1].map(|rank| placement.visible_to(rank)), ["5", second]);
+            }
         }
-        let refused = |gpus: &[String], workers| place(gpus, Device::Cuda, workers).unwrap_err();
-        assert_eq!(
-            refused(&two, 3).to_string(),
-            "3 workers need 3 GPUs but 2 are visible; use fewer --workers, or --device cpu"
-        );
-        assert_eq!(
-            refused(&[], 1).to_string(),
-            "1 worker needs 1 GPU but none is visible; use --device cpu"
-        );
+        assert_eq!(place(Vec::new, Device::Auto, 3).unwrap(), Placement::Cpu);
+        assert_eq!(Placement::Cpu.room_for(3), 3);
+        let refused = place(Vec::new, Device::Cuda, 1).unwrap_err().to_string();
+        assert!(refused.contains("none is visible"), "{refused}");
+    }
+
+    #[test]
+    fn gpus_are_not_listed_unless_a_worker_may_use_one() {
+        for (device, workers) in [(Device::Cpu, 1), (Device::Cuda, 0)] {
+            let chosen = place(|| unreachable!(), device, workers).unwrap();
+            assert_eq!(chosen, Placement::Cpu);
+        }
     }
 }

@@ -38,7 +38,7 @@ pub(super) enum Hardware {
 
 impl Hardware {
     pub(super) fn of(config: &RunConfig) -> Self {
-        let has_gpus = || processes::gpus::detect().len() >= config.wanted_workers();
+        let has_gpus = || !processes::gpus::detect().is_empty();
         if config.no_spawn {
             return Self::OtherMachines;
         }

@@ -72,7 +72,7 @@ impl StudyDriver {
             max_group: lineup.max_group,
             local_workers: config.local_workers() as u32,
             expected_workers: if config.no_spawn { config.workers } else { 0 },
-            max_remote_workers: config.max_workers + config.spares - config.local_workers(),
+            max_remote_workers: config.max_workers + config.all_spares() - config.local_workers(),
             rejoin_timeout: config.rejoin_timeout.max(config.grace),
             start_timeout: config.start_timeout,
             max_restarts: config.max_restarts,

@@ -73,7 +73,7 @@ impl Lineup {
             max_group,
             job,
             config: config.clone(),
-            placement: Placement::choose(config.device, config.local_workers())?.0,
+            placement: Placement::choose(config.device, config.local_workers())?,
             id,
             url: origin.transpose()?.flatten(),
             candidates: configs

@@ -94,6 +94,16 @@ fuzz: ## Fuzz the reader of model files with cargo-fuzz (MINUTES=10)
 	cargo fuzz run --sanitizer none --fuzz-dir crates/models/fuzz --target-dir $(FUZZ) graph $(FUZZ)/corpus -- \
 	    -max_total_time=$$((60 * $(or $(MINUTES),10))) -print_final_stats=1
 
+# The set of wheels for CPUs lacks NVRTC, which needs no GPU to compile.
+NVRTC := $(TARGET)/nvrtc-$(PINS_SUM)
+
+.PHONY: kernel-check
+kernel-check: export RUSTC_WRAPPER ?= $(CURDIR)/tests/rustc-wrapper
+kernel-check: setup ## Compile the GPU kernels for every supported architecture
+	test -d $(NVRTC) || .venv/bin/pip install --quiet --disable-pip-version-check --no-deps --target $(NVRTC) \
+	    $(call pinned,nvidia_cuda_nvrtc)
+	LD_LIBRARY_PATH="$(abspath $(NVRTC))/nvidia/cu13/lib" cargo test $(TESTED) --test nvrtc -- --ignored
+
 # PART=N: one part; DRY=1: over the fake GPU; `$(CHECK)/bin/gpu-check --help` lists the others.
 CHECK := $(TARGET)/gpu-check
 

@@ -225,7 +225,7 @@ class Settings(TypedDict, total=False):
     """Precise BN: before each validation, recompute BatchNorm's statistics from up to N training images, as
     torch.optim.swa_utils.update_bn; 0 disables it. Command-line default: `256`; `0` with random weights."""
     convolution: Literal["auto", "direct", "fused"] | None
-    """The CPU kernels for convolutions and other layers. Command-line default: `auto`."""
+    """The kernels for convolutions and other layers. Command-line default: `auto`."""
     gradient_compression: Literal["none", "bf16"] | None
     """The format in which workers all-reduce their gradients. Command-line default: `none`."""
     balance: Literal["auto", "off"] | None

@@ -188,7 +188,7 @@ pub struct Training {
     #[setting(is_of_steps, is_shared)]
     pub precise_batch_norm: u32,
 
-    /// The CPU kernels for convolutions and other layers. They differ only in rounding and speed
+    /// The kernels for convolutions and other layers. They differ only in rounding and speed
     #[arg(
         long,
         value_name = "KIND",
@@ -369,14 +369,14 @@ pub enum BatchNorm {
     Frozen,
 }
 
-/// The kernels with which a CPU computes.
+/// The kernels with which a worker computes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Convolution {
-    /// finetune's fused kernels in fp32, and libtorch's in bf16
+    /// finetune's fused kernels, except on a CPU in bf16
     Auto,
     /// libtorch's kernels, as in PyTorch
     Direct,
-    /// finetune's kernels in both precisions; --precision auto then chooses fp32, unless the CPU has AMX
+    /// finetune's kernels on a CPU in bf16 too; --precision auto then chooses fp32, unless the CPU has AMX
     Fused,
 }
 

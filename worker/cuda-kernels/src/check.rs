@@ -45,7 +45,10 @@ pub fn every_kernel(kernels: Kernels) -> Checked {
     };
     // tch panics if memory runs out.
     let all = std::panic::AssertUnwindSafe(all);
-    std::panic::catch_unwind(all).unwrap_or_else(|_| Err("their check has panicked".into()))
+    std::panic::catch_unwind(all).unwrap_or_else(|panic| {
+        let message = panic.downcast::<String>();
+        Err(message.map_or("their check has panicked".into(), |text| (*text).into()))
+    })
 }
 
 /// Returns float64 values between -1 and 1 on the CPU, which `kind` holds exactly.

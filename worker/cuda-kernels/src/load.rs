@@ -74,6 +74,7 @@ impl Kernels {
                 Some(kernels)
             }
             Err(reason) => {
+                tracing::debug!(?kind, reason, "the fused GPU kernels have failed");
                 let reason = reason.lines().next().unwrap_or_default();
                 WARNING.call_once(|| {
                     tracing::warn!(?kind, reason, "the fused GPU kernels are not used");

@@ -80,6 +80,13 @@ struct Convolution {
     of_squares: Option<i64>,
 }
 
+/// The gradients of a convolution, in the order in which libtorch returns them.
+#[derive(Clone, Copy)]
+enum Of {
+    Input,
+    Weight,
+}
+
 /// What the backward pass needs of a unit.
 struct UnitRecord {
     convolution: Convolution,
@@ -127,8 +134,10 @@ impl Kernels {
         let first_trained = parts.iter().position(is_trained);
         let first_trained = first_trained.filter(|_| node::is_grad_enabled());
         let recorded_from = first_trained.unwrap_or(parts.len());
-        let (y, tape) =
-            tch::no_grad(|| self.forward(parts, &x.detach(), statistics, recorded_from))?;
+        // Unlike `tch::no_grad`, the guard also ends with the panic of a GPU that is out of memory.
+        let no_grad = tch::no_grad_guard();
+        let (y, tape) = self.forward(parts, &x.detach(), statistics, recorded_from)?;
+        drop(no_grad);
         if tape.is_empty() {
             return Ok(y);
         }
@@ -256,7 +265,8 @@ impl<'a> ForwardPass<'a> {
     }
 
     fn unit(&mut self, unit: &Unit<'a>, x: &Tensor, then: Then<'_>) -> Result<Tensor, Error> {
-        let weight = self.weights.next().unwrap_or_default();
+        let missing = || Error::Refused("a unit has no weight".into());
+        let weight = self.weights.next().ok_or_else(missing)?;
         self.apply(
             Convolution::of(unit, x.shallow_clone(), weight),
             unit.norm,
@@ -332,7 +342,9 @@ impl BackwardPass<'_> {
             of_weight = Some(queued.map_err(failed)??);
         }
         self.weight_gradients.push(of_weight);
-        let of_input = needed.then(|| convolution.gradient(&dy, 0)).transpose()?;
+        let of_input = needed
+            .then(|| convolution.gradient(&dy, Of::Input))
+            .transpose()?;
         Ok((of_input, of_shortcut))
     }
 }
@@ -353,8 +365,8 @@ impl Convolution {
         (self.input).conv2d(&self.weight, None::<Tensor>, stride, padding, [1, 1], 1)
     }
 
-    /// Returns the gradient of the input if `argument` is 0, and that of the weight if it is 1.
-    fn gradient(&self, dy: &Tensor, argument: usize) -> Result<Tensor, Error> {
+    fn gradient(&self, dy: &Tensor, of: Of) -> Result<Tensor, Error> {
+        let argument = of as usize;
         let pair = |value| Value::List(vec![Value::Int(value); 2]);
         let wanted = (0..3).map(|index| Value::Bool(index == argument));
         let arguments = [
@@ -375,7 +387,7 @@ impl Convolution {
 
     /// Returns the gradient of the unit's own weight, as float32 in channels_last memory.
     fn weight_gradient(&self, dy: &Tensor) -> Result<Tensor, Error> {
-        let mut gradient = self.gradient(dy, 1)?;
+        let mut gradient = self.gradient(dy, Of::Weight)?;
         if let Some(channels) = self.of_squares {
             gradient = stem::gradient_of_pixels(&gradient, channels);
         }

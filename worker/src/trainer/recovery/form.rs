@@ -1,6 +1,7 @@
 //! Enters a generation: joins its process group and receives the initial training state.
 
 use protocol::{Activity, Assignment, Origin};
+use tch::{Kind, Tensor};
 use worker_control::TrainError;
 
 use crate::trainer::all_reduce::group::RankHandle;
@@ -81,5 +82,16 @@ pub(crate) fn broadcast(
     if context.policy.is_asynchronous {
         rank.begin_first_step(settings.collective_timeout)?;
     }
+    if context.policy.kernels.fuse_on_gpu() {
+        replica.optimizer.fuses = all_have_kernels(context, &rank)?;
+    }
     Ok(rank)
+}
+
+/// Returns whether the fused GPU kernels for float32 have passed their check on every rank.
+fn all_have_kernels(context: &Context<'_>, rank: &RankHandle) -> Result<bool, TrainError> {
+    let lacks = context.policy.kernels.of_gpu(Kind::Float).is_none();
+    let mut lacking = Tensor::from_slice(&[f32::from(lacks)]).to_device(context.compute.device);
+    rank.all_reduce()(&mut lacking)?;
+    Ok(lacking.double_value(&[0]) == 0.0)
 }

@@ -59,6 +59,8 @@ enum Algorithm {
 pub struct Optimizer {
     pub(crate) scaler: GradScaler,
     kernels: Kernels,
+    /// Whether Adam may take the fused GPU kernel. It rounds differently from libtorch's, so all ranks must agree.
+    pub(crate) fuses: bool,
     clip: Option<Clip>,
     /// The parameters of the groups whose learning rate is not 0.
     trained: Vec<Tensor>,
@@ -104,6 +106,7 @@ impl Optimizer {
         Self {
             scaler: GradScaler::new(device),
             kernels,
+            fuses: true,
             clip,
             trained: all.map(Tensor::shallow_clone).collect(),
             groups,
@@ -192,7 +195,7 @@ impl Optimizer {
         if let Some(clip) = &self.clip {
             kernels::clip_grads(&self.trained, &clip.norm, clip.max_norm)?;
         }
-        let of_gpu = self.kernels.of_gpu(Kind::Float);
+        let of_gpu = self.kernels.of_gpu(Kind::Float).filter(|_| self.fuses);
         let for_adam = of_gpu.and_then(|_| {
             groups
                 .clone()

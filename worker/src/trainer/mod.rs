@@ -335,14 +335,7 @@ impl Worker<'_> {
         let replica = state(&mut self.control)?;
         let pass = &mut epoch(&mut self.epoch)?.precise_batch_norm;
         if index == 0 {
-            *pass = Some(PreciseBatchNorm::begin(
-                &self.context,
-                replica,
-                plan,
-                self.stepper
-                    .micro_batches
-                    .largest(self.context.settings.slice),
-            )?);
+            *pass = Some(PreciseBatchNorm::begin(&self.context, replica, plan)?);
         }
         let pass = pass
             .as_mut()

@@ -11,10 +11,8 @@ use worker_data::Batches;
 use crate::trainer::context::Context;
 use crate::trainer::data::feature_cache::FeatureCache;
 use crate::trainer::data::{frozen, next_batch};
+use crate::trainer::failure::catching;
 use crate::trainer::replica::Replica;
-
-/// Without gradients, about so many times the samples of a training step fit into memory.
-const MEMORY_FACTOR: usize = 8;
 
 /// The pass of one epoch over the images of precise BN. They are not augmented, like those that the model will predict.
 pub(crate) struct PreciseBatchNorm {
@@ -27,12 +25,11 @@ pub(crate) struct PreciseBatchNorm {
 
 impl PreciseBatchNorm {
     /// Copies the weights that are validated, and starts the loader. The pass has no groups while the head needs the
-    /// initial statistics. `micro_batch` is the number of samples that a training step computes at once.
+    /// initial statistics.
     pub(crate) fn begin(
         context: &Context<'_>,
         replica: &mut Replica,
         plan: &EpochPlan,
-        micro_batch: u32,
     ) -> Result<Self, TrainError> {
         let steps = plan.completed as usize + plan.local_counts.len();
         let samples = match context
@@ -43,12 +40,20 @@ impl PreciseBatchNorm {
             true => &[][..],
             false => &plan.batch_norm_samples,
         };
-        let images = (replica.policy.precise_batch).min(MEMORY_FACTOR * micro_batch as usize);
-        let at_once = (images / Grouping::GHOST.size()).max(1);
+        replica.copy_for_validation()?;
+        let at_once = replica.policy.precise_batch / Grouping::GHOST.size();
+        Self::new(context, replica, samples, at_once.max(1))
+    }
+
+    fn new(
+        context: &Context<'_>,
+        replica: &Replica,
+        samples: &[u32],
+        at_once: usize,
+    ) -> Result<Self, TrainError> {
         let pass = |first| Grouping::GHOST.samples(samples.len(), first..first + at_once);
         let firsts = (0..Grouping::GHOST.count(samples.len())).step_by(at_once);
         let passes = Vec::from_iter(firsts.map(|first| samples[pass(first)].to_vec()));
-        replica.copy_for_validation()?;
         Ok(Self {
             batches: context.batches(replica, passes.clone())?,
             passes,
@@ -57,8 +62,25 @@ impl PreciseBatchNorm {
     }
 
     /// Adds the next group, which has this `index`. Groups that share a pass are all added with the first of them. The
-    /// last pass completes the replica's validated state.
+    /// last pass completes the replica's validated state. If memory runs out, it starts again with one group in each pass.
     pub(crate) fn add_group(
+        &mut self,
+        context: &Context<'_>,
+        replica: &mut Replica,
+        cache: &mut FeatureCache,
+        index: usize,
+    ) -> Result<(), TrainError> {
+        match catching(|| self.add_pass(context, replica, cache, index)) {
+            // The first pass overwrites the statistics, so it can be repeated.
+            Err(TrainError::OutOfMemory(_)) if self.at_once > 1 => {
+                *self = Self::new(context, replica, &self.passes.concat(), 1)?;
+                (0..=index).try_for_each(|index| self.add_pass(context, replica, cache, index))
+            }
+            done => done,
+        }
+    }
+
+    fn add_pass(
         &mut self,
         context: &Context<'_>,
         replica: &mut Replica,

@@ -9,6 +9,7 @@ use worker_control::{Prepare, TrainError};
 use worker_data::{Cache, DataError};
 
 use super::feature_cache::FeatureCache;
+use super::upload::Upload;
 use crate::trainer::activity::ActivityTracker;
 use crate::trainer::context::Context;
 use crate::trainer::failure::loading;
@@ -48,7 +49,7 @@ pub(crate) fn prepare(
         let prepared = decode(&cache, &order.samples, signs, activity, link).map_err(loading)?;
         // The coordinator decides what becomes of bad files. After an error, the first epoch tries again.
         let upload = upload.as_ref().filter(|_| prepared.bad.is_empty());
-        Ok((prepared, upload.and_then(|upload| upload.run().ok())))
+        Ok((prepared, upload.and_then(Upload::run_if_small)))
     };
     let (prepared, copies) = match context.policy.is_asynchronous {
         // A GPU takes seconds to create its context and to load its kernels, which leaves the processors idle.

@@ -19,14 +19,26 @@ pub(crate) struct Upload {
 }
 
 impl Upload {
+    /// Returns the size and the bytes of each copy. Training reads more images than validation, so its copy comes first.
+    fn copies(&self) -> impl Iterator<Item = (ImageSize, u64)> {
+        let (cache, preprocessing) = (&self.cache, self.cache.transform().preprocessing);
+        let for_crops = self.training_size.filter(|size| *size != cache.size());
+        let bytes = move |size| (size, (cache.images() * preprocessing.bytes_at(size)) as u64);
+        for_crops.into_iter().chain([cache.size()]).map(bytes)
+    }
+
+    /// Uploads only if the images would fit four times, so that they take no memory that a concurrent warm-up needs.
+    pub(crate) fn run_if_small(&self) -> Option<Vec<Resident>> {
+        let needed = self.label_bytes + self.copies().map(|(_, bytes)| bytes).sum::<u64>();
+        let is_small = fits_in_memory(4 * needed, cuda::free_memory(self.gpu).ok()?);
+        is_small.then(|| self.run().ok()).flatten()
+    }
+
     pub(crate) fn run(&self) -> Result<Vec<Resident>, TrainError> {
         let (cache, mut taken) = (&self.cache, self.label_bytes);
         let free = cuda::free_memory(self.gpu).map_err(device)?;
-        // Training reads more images than validation, so its copy comes first.
-        let for_crops = self.training_size.filter(|size| *size != cache.size());
         let mut copies = Vec::new();
-        for size in for_crops.into_iter().chain([cache.size()]) {
-            let needed = (cache.images() * cache.transform().preprocessing.bytes_at(size)) as u64;
+        for (size, needed) in self.copies() {
             let (needed_mib, free_mib) = (needed >> 20, free >> 20);
             if fits_in_memory(taken + needed, free) {
                 copies.push(Resident::new(cache, size, self.device).map_err(loading)?);

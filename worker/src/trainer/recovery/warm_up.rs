@@ -12,6 +12,7 @@ use super::form;
 use crate::model::{Network, Statistics, no_grad};
 use crate::trainer::context::Context;
 use crate::trainer::failure::{catching, first_line, internal, weights_failure};
+use crate::trainer::machine::device::kind_of;
 use crate::trainer::replica::Replica;
 use crate::trainer::setup::{MicroBatch, Settings};
 
@@ -47,6 +48,10 @@ impl WarmUp {
     fn compute_once(&mut self, context: &Context<'_>) -> Result<(), TrainError> {
         let (settings, policy) = (context.settings, context.policy);
         let mut replica = form::create(context, None, false)?;
+        // A batch that exhausts the memory must not make their check fail. The optimizer and validation compute in fp32.
+        for kind in [kind_of(context.compute.precision(settings)), Kind::Float] {
+            policy.kernels.of_gpu(kind);
+        }
         // A GPU loads other kernels for each batch size.
         let samples = match settings.micro_batch {
             _ if !policy.is_asynchronous => 1,
@@ -62,8 +67,6 @@ impl WarmUp {
             input.channels_last(samples.max(1).into()),
             context.compute.precision(settings),
         )?;
-        // The optimizer and validation compute in fp32.
-        policy.kernels.of_gpu(Kind::Float);
         if !policy.is_asynchronous {
             self.step = started.elapsed().saturating_mul(settings.slice);
         }

@@ -65,7 +65,7 @@ impl EpochRun {
         .without_flips(plan.omitted_flips);
         context.omitted_flips = plan.omitted_flips;
         if context.data.copies.is_none() {
-            // By now, all workers that share the cache have decoded their parts. After an error, the images stay there.
+            // By now, all workers that share the cache have decoded their parts. After an error, the images stay on the host.
             context.data.copies = Some(Vec::new());
             if let Some(upload) = context.upload() {
                 context.data.copies = Some(upload.run()?);

@@ -137,7 +137,7 @@ fn normalise(
 ) -> Result<Tensor, Error> {
     let batch = match mode {
         // On a CPU, only the fused kernel is synchronized, and it has no float16.
-        kernels::Statistics::AllRanks(_) if selected.are_of_cpu() => {
+        kernels::Statistics::AllRanks(_) if selected.is_cpu() => {
             return Ok(norm
                 .forward(&x.to_kind(Kind::Float), None, mode, Identity)?
                 .to_kind(x.kind()));

@@ -19,8 +19,8 @@ impl Kernels {
         }
     }
 
-    /// Returns whether libtorch's own kernels are those of a CPU. They have computed a result when they return it.
-    pub fn are_of_cpu(self) -> bool {
+    /// Returns whether the device is a CPU, whose operations are synchronous.
+    pub fn is_cpu(self) -> bool {
         self.device == Device::Cpu
     }
 
@@ -41,12 +41,12 @@ impl Kernels {
 
     /// Returns whether the CPU's fused BatchNorm takes `x`.
     pub fn normalise_on_cpu(self, x: &Tensor) -> bool {
-        self.are_of_cpu() && matches!(x.kind(), Kind::Float | Kind::BFloat16) && x.numel() > 0
+        self.is_cpu() && matches!(x.kind(), Kind::Float | Kind::BFloat16) && x.numel() > 0
     }
 
     /// Returns whether the fused GPU kernels are selected. They may still fail their check.
     pub fn fuse_on_gpu(self) -> bool {
-        !self.are_of_cpu() && self.convolution != Convolution::Direct
+        !self.is_cpu() && self.convolution != Convolution::Direct
     }
 
     /// Returns the fused GPU kernels for activations of `kind`, if they are selected and work.
@@ -58,7 +58,7 @@ impl Kernels {
     /// Returns the dtype in which libtorch's fused optimizers read a learning rate. A CPU reads it as a scalar, and
     /// float64 keeps that exact.
     pub fn learning_rate_kind(self) -> Kind {
-        match self.are_of_cpu() {
+        match self.is_cpu() {
             true => Kind::Double,
             false => Kind::Float,
         }

@@ -62,7 +62,7 @@ impl Policy {
             trial_batch: 16,
             flattened_batch: None,
         };
-        if kernels.are_of_cpu() {
+        if kernels.is_cpu() {
             return cpu;
         }
         let is_fused = kernels.fuse_on_gpu() && training.model.is_resnet();

@@ -148,7 +148,7 @@ impl<'a> Context<'a> {
     pub(super) fn stored_features(&self, replica: &Replica) -> Option<StoredFeatures> {
         let is_usable = replica.frozen_stages() == replica.model.stage_count()
             && replica.precision() == Precision::Fp32
-            && self.policy.kernels.are_of_cpu();
+            && self.policy.kernels.is_cpu();
         let cache_dir = self.setup.review_cache.as_ref().filter(|_| is_usable)?;
         StoredFeatures::open(cache_dir, &replica.model)
     }

@@ -94,7 +94,7 @@ impl Frame<'_> {
             return Ok(Vec::new());
         }
         let args = self.values(&node.args)?;
-        let on_cpu = self.pass.kernels.are_of_cpu();
+        let on_cpu = self.pass.kernels.is_cpu();
         let own = match (self.pass.keys, node.batch_dim) {
             (Some(keys), Some(batch_dim)) if node.is_random() => {
                 let draws = Draws::new(keys, [self.stage, self.slots.len()], batch_dim);

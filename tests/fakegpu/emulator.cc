@@ -9,6 +9,7 @@
 #include <cmath>
 #include <cstdlib>
 #include <cstring>
+#include <filesystem>
 #include <map>
 #include <mutex>
 #include <string>
@@ -224,7 +225,10 @@ int cuLaunchKernel(
   fake::trace("launch", kernel->first.c_str());
   const char* skipped = std::getenv("FAKEGPU_SKIPS_KERNEL");
   if (skipped != nullptr && kernel->first == skipped) {
-    return 0;
+    static const bool is_first = std::filesystem::create_directory(fake::folder() + "/skips-a-kernel");
+    if (is_first) {
+      return 0;
+    }
   }
   const auto work = [grid = uint3{x, y, z}, thread = kernel->second(arguments[0])] { emulator::run(grid, thread); };
   fake::wait(stream);

@@ -20,7 +20,7 @@ fn train(flags: &str, variables: &[(&str, &str)]) -> Option<(Ended, String)> {
     let folder = tempfile::tempdir().unwrap();
     let flags = format!("{FLAGS} {} {flags}", pretrained(folder.path(), "tiny"));
     let run = Run::start_with(&[SMALL, NO_TIMEOUTS, &words(&flags)].concat(), |command| {
-        gpu.prepare_to_compute(command.env("FAKEGPU_TRACE", "1"), "0");
+        gpu.prepare_to_compute(command.env("FAKEGPU_TRACE", "1"), "0,1");
         command.envs(variables.iter().copied());
     });
     Some((run.finish(), gpu.traces()))
@@ -62,4 +62,29 @@ fn a_captured_step_has_no_other_normalisation_sum_or_optimizer() {
     );
     // The thread that has decoded the images uploads them.
     assert_contains(&trace, &["prepare: launch aten::copy_"]);
+}
+
+/// The two implementations of Adam round differently, so the ranks would otherwise diverge.
+#[test]
+fn all_ranks_take_libtorchs_adam_if_the_kernels_of_one_are_wrong() {
+    let flags = "--workers=2 --min-workers=2 --optimizer=adam --epochs=1";
+    let Some((ended, trace)) = train(flags, &[("FAKEGPU_SKIPS_KERNEL", "adam_update")]) else {
+        return;
+    };
+    assert_contains(&ended.said(), &[USED, NOT_USED]);
+    assert_contains(&trace, &["_fused_adam"]);
+    // Each rank's check has two steps.
+    assert_eq!(trace.matches(" adam_update\n").count(), 4);
+    ended.lost_workers().assert_are(&[]);
+}
+
+#[test]
+fn a_forward_pass_without_memory_is_repeated_in_micro_batches() {
+    let flags = "--image-size=160 --limit-per-class=14 --global-batch=64 --precise-batch-norm=64 --epochs=1 --head=random";
+    let Some((ended, _)) = train(flags, &[("FAKEGPU_MEMORY_MIB", "120")]) else {
+        return;
+    };
+    assert_contains(&ended.said(), &[USED, "micro-batches are smaller"]);
+    assert_lacks(&ended.said(), &[NOT_USED]);
+    ended.lost_workers().assert_are(&[]);
 }

@@ -109,7 +109,7 @@ CHECK := $(TARGET)/gpu-check
 
 .PHONY: gpu-check
 gpu-check: gpu-check-package ## Check everything that needs a GPU (PART=1 to 5; DRY=1 over the fake GPU)
-	PART="$(PART)" DRY="$(DRY)" RESULTS="$(or $(RESULTS),$(CHECK))" $(CHECK)/bin/gpu-check
+	C10D_CUDA_KERNELS=1 PART="$(PART)" DRY="$(DRY)" RESULTS="$(or $(RESULTS),$(CHECK))" $(CHECK)/bin/gpu-check
 
 .PHONY: gpu-check-package
 gpu-check-package: setup

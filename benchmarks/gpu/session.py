@@ -102,7 +102,8 @@ class Session:
         # A dry run uses the libtorch that the programs were built with.
         libraries = [] if args.dry else [torch / "lib", *sorted(torch.parent.glob("nvidia/*/lib"))]
         search = ":".join(filter(None, [*map(str, libraries), os.getenv("LD_LIBRARY_PATH")]))
-        self.of_checks = own | {"LD_LIBRARY_PATH": search, "BINARIES": str(args.programs)}
+        kernels = {"C10D_CUDA_KERNELS": "1"}
+        self.of_checks = own | kernels | {"LD_LIBRARY_PATH": search, "BINARIES": str(args.programs)}
         # The toolkit's compute-sanitizer is often not on the path.
         self.of_checks["PATH"] += ":/usr/local/cuda/bin"
         self.of_runs = self.of_checks
@@ -111,7 +112,7 @@ class Session:
                 stack.enter_context(fake_gpus(args.programs, FAKEGPU_KERNELS=str(args.programs / "libfakekernels.so")))
                 # A CUDA graph relies on the caching allocator to reserve its addresses.
                 del os.environ["PYTORCH_NO_CUDA_MEMORY_CACHING"]
-                self.of_runs = dict(os.environ)
+                self.of_runs = os.environ | kernels
                 self.cleanup = stack.pop_all()
 
     def __enter__(self) -> Self:

@@ -293,6 +293,8 @@ impl FakeGpu {
             // `--head soft` factorizes a matrix with a row for each of the 128 features of `--model tiny`, and
             // one for the bias.
             .env("FAKEGPU_IDENTITY_ROWS", "129")
+            // Emulating the project's own kernels is slow, so only their tests turn them on.
+            .env("C10D_CUDA_KERNELS", "0")
             // Kernels write nothing, so outputs are zero in fresh memory but arbitrary in reused memory, and
             // a NaN loss would end the run.
             .env("PYTORCH_NO_CUDA_MEMORY_CACHING", "1");

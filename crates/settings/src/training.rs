@@ -372,7 +372,7 @@ pub enum BatchNorm {
 /// The kernels with which a worker computes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Convolution {
-    /// finetune's fused kernels, except on a CPU in bf16
+    /// finetune's fused kernels on a CPU in fp32, and on a GPU with C10D_CUDA_KERNELS=1
     Auto,
     /// libtorch's kernels, as in PyTorch
     Direct,

@@ -41,6 +41,7 @@ const FAULTS: [Fault; 3] = [Fault::Pause, Fault::Kill, Fault::Abort];
 struct Step {
     flags: &'static str,
     has_graphs: bool,
+    is_fused: bool,
     /// The device calls that mark its injection points, in order. The first one normalizes the images, and the
     /// all-reduce of integers is the vote.
     points: &'static [&'static str],
@@ -50,6 +51,7 @@ struct Step {
 const REPLAYED: Step = Step {
     flags: "",
     has_graphs: true,
+    is_fused: false,
     points: &[
         "launch aten::addcmul",
         "launch graph",
@@ -65,6 +67,7 @@ const REPLAYED: Step = Step {
 const EAGER: Step = Step {
     flags: "--batch-norm=ghost --clip-grad-norm=0.5",
     has_graphs: false,
+    is_fused: false,
     points: &[
         "launch aten::addcmul",
         "launch aten::convolution",
@@ -79,6 +82,14 @@ const EAGER: Step = Step {
         "end of all-reduce of integers",
         "launch aten::_fused_adam",
     ],
+};
+
+/// The project's own kernels make the batch, and are replayed in both graphs.
+const FUSED: Step = Step {
+    flags: "--batch-norm=ghost --limit-per-class=30",
+    has_graphs: true,
+    is_fused: true,
+    points: &["launch gather_images", "start of all-reduce of floats"],
 };
 
 /// A run on several fake GPUs, into which faults are injected.
@@ -97,6 +108,9 @@ impl Job {
     fn prepare(&self, command: &mut std::process::Command) {
         self.gpu.prepare_to_compute(command, "0,1,2,3");
         command.env("FAKEGPU_INJECTION_POINTS", "1");
+        if self.step.is_fused {
+            command.env("C10D_CUDA_KERNELS", "1");
+        }
         if !self.step.has_graphs {
             command.env("FAKEGPU_REFUSED_RECORDINGS", "1");
         }
@@ -213,6 +227,14 @@ fn the_survivors_of_a_killed_rank_do_not_mislead_each_other() {
     job.assert_unharmed_by(&[(Fault::Kill, 7)]);
 }
 
+#[test]
+fn a_kill_changes_no_bit_with_the_fused_kernels() {
+    let Some(job) = Job::new(2, FUSED) else {
+        return;
+    };
+    job.assert_unharmed_by(&[(Fault::Kill, 1)]);
+}
+
 /// The survivor aborts while it broadcasts the state to a replacement. This model's state takes one broadcast for each
 /// of its three types.
 #[test]
@@ -280,6 +302,7 @@ mod slow {
         let step = Step {
             flags: "--global-batch=260 --limit-per-class=82",
             has_graphs: false,
+            is_fused: false,
             points: &["launch aten::addcmul", "start of all-reduce of floats"],
         };
         every_fault_at_every_point(2, step);

@@ -21,6 +21,7 @@ fn train(flags: &str, variables: &[(&str, &str)]) -> Option<(Ended, String)> {
     let flags = format!("{FLAGS} {} {flags}", pretrained(folder.path(), "tiny"));
     let run = Run::start_with(&[SMALL, NO_TIMEOUTS, &words(&flags)].concat(), |command| {
         gpu.prepare_to_compute(command.env("FAKEGPU_TRACE", "1"), "0,1");
+        command.env("C10D_CUDA_KERNELS", "1");
         command.envs(variables.iter().copied());
     });
     Some((run.finish(), gpu.traces()))

@@ -1,12 +1,19 @@
 //! Compiles, loads and checks the kernels, once for each dtype in a process. A process computes on one GPU.
 
-use std::sync::{Once, OnceLock};
+use std::sync::{LazyLock, Once, OnceLock};
 
 use cuda::{Cubin, Module};
 use tch::{Device, Kind};
 
 use crate::check;
 use crate::launch::Kernels;
+
+/// Whether the kernels are used unless `C10D_CUDA_KERNELS` is `0` or `1`. That needs a real GPU to have passed them.
+const ARE_DEFAULT: bool = false;
+
+static ARE_ENABLED: LazyLock<bool> = LazyLock::new(|| {
+    std::env::var_os("C10D_CUDA_KERNELS").map_or(ARE_DEFAULT, |value| value == "1")
+});
 
 const SOURCE: &str = include_str!("kernels.cu");
 
@@ -41,7 +48,7 @@ pub fn compile(kind: Kind, capability: (u32, u32)) -> Result<Cubin, String> {
 
 /// Starts compiling the kernels for `kind` on another thread, so that [`Kernels::of`] waits less.
 pub fn compile_ahead(gpu: u32, kind: Kind) {
-    if let Ok(element) = element(kind) {
+    if let (true, Ok(element)) = (*ARE_ENABLED, element(kind)) {
         // Without the thread, the first use compiles them.
         let thread = std::thread::Builder::new().name("nvrtc".into());
         drop(thread.spawn(move || compiled(gpu, element)));
@@ -61,11 +68,11 @@ fn compiled(gpu: u32, element: usize) -> &'static Result<Cubin, String> {
 }
 
 impl Kernels {
-    /// Returns the kernels for activations of `kind` on `device`. Returns `None` on a CPU, and also if they do not compile
-    /// or differ from their references, which is logged once. The first call for a dtype waits for the GPU.
+    /// Returns the kernels for activations of `kind` on `device`. Returns `None` on a CPU, if they are turned off, and if
+    /// they do not compile or differ from their references, which is logged once. The first call for a dtype waits for the GPU.
     pub fn of(device: Device, kind: Kind) -> Option<Self> {
         static WARNING: Once = Once::new();
-        let (Device::Cuda(gpu), Ok(element)) = (device, element(kind)) else {
+        let (true, Device::Cuda(gpu), Ok(element)) = (*ARE_ENABLED, device, element(kind)) else {
             return None;
         };
         let kernels = LOADED[element].get_or_init(|| match Self::load(gpu as u32, kind) {

@@ -44,7 +44,7 @@ impl Kernels {
         self.is_cpu() && matches!(x.kind(), Kind::Float | Kind::BFloat16) && x.numel() > 0
     }
 
-    /// Returns whether the fused GPU kernels are selected. They may still fail their check.
+    /// Returns whether the fused GPU kernels are selected. They may still be turned off, or fail their check.
     pub fn fuse_on_gpu(self) -> bool {
         !self.is_cpu() && self.convolution != Convolution::Direct
     }

@@ -12,8 +12,9 @@ const COPYING: &str = "copying a batch to the device";
 ///
 /// # Errors
 /// [`Error::Failed`] if memory runs out or CUDA reports an error.
-pub fn stage(parts: &[Vec<u8>], device: Device) -> Result<Tensor, Error> {
-    let bytes = parts.iter().map(Vec::len).sum::<usize>() as i64;
+pub fn stage(parts: &[impl AsRef<[u8]>], device: Device) -> Result<Tensor, Error> {
+    let parts = Vec::from_iter(parts.iter().map(AsRef::as_ref));
+    let bytes = parts.iter().map(|part| part.len()).sum::<usize>() as i64;
     let staged = if let Device::Cuda(gpu) = device {
         let mut out = std::ptr::null_mut();
         // SAFETY: `out` is writable, and on success it is a tensor that the caller owns.

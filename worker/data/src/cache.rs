@@ -23,7 +23,7 @@ use protocol::{Decoded, ImageSize, RESIZED};
 use tch::{Device, Tensor};
 
 use super::decode::{self, DecodeError, Transform};
-use super::pipeline::{Pipeline, Work};
+use super::pipeline::{BATCHES_AHEAD, Pipeline, Work};
 use super::{DataError, Manifest, Records, available_memory, checksum};
 
 /// The least free memory in bytes with which an image is stored.
@@ -32,9 +32,7 @@ const MIN_FREE_MEMORY: u64 = 512 << 20;
 const CHECKSUM_BYTES: usize = size_of::<u64>();
 /// The number of images per batch, and so per download request, where the caller has no batches.
 const CHUNK: usize = 64;
-/// The minimum number of prefetched batches, like `prefetch_factor` of a `DataLoader`.
-const BATCHES_AHEAD: usize = 2;
-/// With small batches, more are prefetched: up to this many images per thread, and [`BYTES_AHEAD`] in all.
+/// Small batches are prefetched beyond [`BATCHES_AHEAD`]: up to this many images per thread, and [`BYTES_AHEAD`] in all.
 const IMAGES_AHEAD: usize = 64;
 const BYTES_AHEAD: usize = 128 << 20;
 const PATIENCE: Duration = if cfg!(test) {

@@ -10,13 +10,13 @@ pub mod decode;
 pub mod demo;
 pub mod loader;
 pub mod pictures;
+pub mod pipeline;
 
 mod checksum;
 mod error;
 mod finisher;
 mod labels;
 mod normalise;
-mod pipeline;
 mod records;
 mod resident;
 

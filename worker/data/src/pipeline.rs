@@ -1,4 +1,4 @@
-//! Loads the images of several batches at once, and returns the batches in order.
+//! Loads the images of several batches at once, and returns the batches in order, for training and for inference.
 //!
 //! ```text
 //! feeder ─ files ─▶ readers ─ bytes ─▶ decoders ─ images ─▶ the calling thread
@@ -16,6 +16,8 @@ use std::thread::{self, Scope};
 
 use super::DataError;
 
+/// The minimum number of prefetched batches, like `prefetch_factor` of a `DataLoader`.
+pub const BATCHES_AHEAD: usize = 2;
 /// The concurrent reads per decoding thread, and in all. At 10 ms per read, each gives 100 files per second.
 const READERS_PER_THREAD: usize = 16;
 const MAX_READERS: usize = 128;
@@ -23,22 +25,25 @@ const MAX_READERS: usize = 128;
 const FILE_BYTES_PER_THREAD: u64 = 32 << 20;
 
 /// The next thing to do for an image.
-pub(crate) enum Work<F, D> {
+pub enum Work<F, D> {
     /// Read a file of this many bytes.
     Read(F, u64),
+    /// Decode what needs no reader.
     Decode(D),
 }
 
 /// The stages of the pipeline, and its size.
-pub(crate) struct Pipeline<'a, F, D, T> {
+pub struct Pipeline<'a, F, D, T> {
     /// The number of decoding threads.
-    pub(crate) threads: usize,
+    pub threads: usize,
     /// The least number of concurrent reads, for storage with a long latency.
-    pub(crate) min_readers: usize,
+    pub min_readers: usize,
     /// The number of batches that are loaded beyond the one that the caller waits for.
-    pub(crate) ahead: usize,
-    pub(crate) read: &'a (dyn Fn(F) -> D + Sync),
-    pub(crate) decode: &'a (dyn Fn(D) -> T + Sync),
+    pub ahead: usize,
+    /// Reads a file, on a reader.
+    pub read: &'a (dyn Fn(F) -> D + Sync),
+    /// Makes an image of it, on a decoder.
+    pub decode: &'a (dyn Fn(D) -> T + Sync),
 }
 
 /// An image's position in its batch, and the image or the panic of a stage.
@@ -95,7 +100,10 @@ impl<J> Queue<'_, J> {
 impl<F: Send, D: Send, T: Send> Pipeline<'_, F, D, T> {
     /// Passes the loaded `batches` to `consume`, up to the first error. When that returns, the reads in progress
     /// are awaited, and all other work is dropped.
-    pub(crate) fn run<R>(
+    ///
+    /// # Errors
+    /// Returns the error of `consume`, and fails if a thread cannot be started.
+    pub fn run<R>(
         &self,
         batches: impl Iterator<Item = Result<Vec<Work<F, D>>, DataError>> + Send,
         consume: impl FnOnce(&mut Loaded<'_, T>) -> Result<R, DataError>,

@@ -149,8 +149,7 @@ impl Extracted {
     ) -> Result<()> {
         let signature = |input: &Input| pass.readers[0].transform.signature(&input.pixels[0]);
         let mut done = self.cached;
-        for batch in pass.batches(files) {
-            let batch = batch?;
+        pass.run(files, |batch| {
             if let Some(network) = network
                 && let Some(images) = pass.tensors(&batch)?.first()
             {
@@ -179,8 +178,8 @@ impl Extracted {
                     }),
                 }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     fn set(&mut self, index: usize, record: Record) {

@@ -1,16 +1,15 @@
 //! The pass over images that all inference commands make. It decodes them batch by batch for each member of a model,
 //! and compares them with the images of its training.
 
-use std::panic::resume_unwind;
-
 use common::marks::Mark;
-use dataset::storage;
+use dataset::storage::REQUESTS_AT_ONCE;
 use models::preprocessing::Preprocessing;
 use raster::profile::{Profile, differences};
 use tch::{Device, Kind, Tensor};
 use worker_data::cache::batch_shape;
 use worker_data::decode::{DecodeError, decode_and_observe};
-use worker_data::{ImageFile, Normaliser, ReadError, Transform};
+use worker_data::pipeline::{BATCHES_AHEAD, Pipeline, Work};
+use worker_data::{DataError, ImageFile, Normaliser, ReadError, Transform};
 
 use super::Result;
 
@@ -65,11 +64,36 @@ pub(super) struct Pass<'a> {
 pub(super) type Batch = Vec<(usize, Result<Input, DecodeError>)>;
 
 impl Pass<'_> {
-    /// Decodes `files` one batch at a time. A batch fails only if a bucket does.
-    pub(super) fn batches(self, files: &[Numbered<'_>]) -> impl Iterator<Item = Result<Batch>> {
-        files
-            .chunks(self.batch_size as usize)
-            .map(move |files| self.decode_batch(files))
+    /// Passes the batches of `files` to `consume`, and decodes the next ones meanwhile. An unreadable image is no error,
+    /// but a failure of its bucket is.
+    pub(super) fn run(
+        self,
+        files: &[Numbered<'_>],
+        mut consume: impl FnMut(Batch) -> Result<()>,
+    ) -> Result<()> {
+        let threads = (self.threads as usize).min(files.len()).max(1);
+        let pipeline = Pipeline {
+            threads,
+            min_readers: REQUESTS_AT_ONCE,
+            ahead: BATCHES_AHEAD,
+            read: &|file: &ImageFile| (file, Some(file.read())),
+            decode: &|(file, downloaded): (&ImageFile, Option<_>)| match downloaded
+                .unwrap_or_else(|| file.read())
+            {
+                Err(ReadError::Bucket(error)) => Err(error),
+                Err(error) => Ok(Err(error.into())),
+                Ok(bytes) => Ok(decode(&bytes, self.readers)),
+            },
+        };
+        let batches = files.chunks(self.batch_size as usize);
+        let work = (batches.clone()).map(|files| Ok(files.iter().map(work).collect()));
+        pipeline.run(work, |loaded| {
+            Ok(batches.zip(loaded).try_for_each(|(files, images)| {
+                let numbered = files.iter().zip(images?);
+                let batch = numbered.map(|((index, _), image)| Ok((*index, image?)));
+                consume(batch.collect::<Result<_>>()?)
+            }))
+        })?
     }
 
     /// Returns the readable images of `batch` as one normalized tensor for each reader, or no tensor if there are none.
@@ -85,39 +109,20 @@ impl Pass<'_> {
                 .map(|(_, input)| &input.pixels[at][..])
                 .collect();
             let shape = batch_shape(count, &preprocessing, size);
-            let images = Tensor::f_from_slice(&pixels.concat())?.f_view(shape)?;
+            let images = cuda::stage(&pixels, self.device)
+                .map_err(DataError::from)?
+                .f_view(shape)?;
             Ok(Normaliser::new(preprocessing, size, self.device, Kind::Float)?.apply(&images)?)
         };
         self.readers.iter().enumerate().map(tensor).collect()
     }
+}
 
-    fn decode_batch(self, files: &[Numbered<'_>]) -> Result<Batch> {
-        let mut sources: Vec<_> = files.iter().map(|file| (*file, None)).collect();
-        if files.iter().any(|(_, file)| file.is_in_bucket()) {
-            let read = storage::read_each(files, |(_, file)| file.read());
-            for ((_, downloaded), bytes) in sources.iter_mut().zip(read) {
-                *downloaded = match bytes {
-                    Err(ReadError::Bucket(error)) => return Err(error.into()),
-                    bytes => bytes.ok(),
-                };
-            }
-        }
-        let each = files.len().div_ceil(self.threads.max(1) as usize);
-        let decode = |((_, file), downloaded): &(Numbered<'_>, Option<Vec<u8>>)| match downloaded {
-            Some(bytes) => decode(bytes, self.readers),
-            None => decode(&file.read()?, self.readers),
-        };
-        std::thread::scope(|scope| {
-            // Collect, so that all threads start before the first is joined.
-            let threads: Vec<_> = sources
-                .chunks(each)
-                .map(|part| scope.spawn(|| part.iter().map(decode).collect::<Vec<_>>()))
-                .collect();
-            let decoded = threads
-                .into_iter()
-                .flat_map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
-            Ok(files.iter().map(|(index, _)| *index).zip(decoded).collect())
-        })
+/// The size of a file is not known, so only downloads are read ahead of their decoding.
+fn work<'a, B>((_, file): &Numbered<'a>) -> Work<&'a ImageFile, (&'a ImageFile, Option<B>)> {
+    match file.is_in_bucket() {
+        true => Work::Read(file, 0),
+        false => Work::Decode((file, None)),
     }
 }
 

@@ -1,7 +1,7 @@
 //! `worker predict` and `worker embed`: answer each image with a model's prediction, or with its features.
 //!
-//! [`common::inference`] defines the lines of standard input and output. They are answered in batches, and an empty
-//! line ends a batch early, for a caller that waits for the answers.
+//! [`common::inference`] defines the lines of standard input and output. A caller that waits for answers before it
+//! sends further requests must end them with an empty line.
 
 mod outputs;
 
@@ -61,6 +61,9 @@ pub struct PredictArgs {
     #[command(flatten)]
     pub compute: ComputeArgs,
 }
+
+/// The most requests that are read before the first is answered. They are whole batches.
+const REQUESTS_AT_ONCE: usize = 256 * BatchSize::Predict as usize;
 
 type FileRequest = InferenceRequest<ImageFile>;
 /// The result for a readable image, and its thumbnails with and without the heat map.
@@ -132,14 +135,13 @@ fn serve(
 ) -> Result<()> {
     let mut lines = io::stdin().lock().lines().peekable();
     while lines.peek().is_some() {
-        let requests = next_batch(&mut lines)?;
+        let requests = next_requests(&mut lines)?;
         let files: Vec<_> = requests
             .iter()
             .map(FileRequest::image)
             .enumerate()
             .collect();
-        for batch in pass.batches(&files) {
-            let batch = batch?;
+        pass.run(&files, |batch| {
             let asked: Vec<_> = readable(&batch)
                 .map(|(index, _)| &requests[index])
                 .collect();
@@ -163,7 +165,8 @@ fn serve(
                     plain_thumbnail
                 }))?;
             }
-        }
+            Ok(())
+        })?;
     }
     Ok(())
 }
@@ -172,13 +175,10 @@ fn no_result() -> InferenceError {
     InferenceError::Other("an image has no result".into())
 }
 
-fn next_batch(lines: impl Iterator<Item = io::Result<String>>) -> io::Result<Vec<FileRequest>> {
+fn next_requests(lines: impl Iterator<Item = io::Result<String>>) -> io::Result<Vec<FileRequest>> {
     let request = |line: io::Result<String>| serde_json::from_str(&line?).map_err(io::Error::from);
     let lines = lines.take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
-    lines
-        .take(BatchSize::Predict as usize)
-        .map(request)
-        .collect()
+    lines.take(REQUESTS_AT_ONCE).map(request).collect()
 }
 
 /// Returns an answer with each row of a matrix.

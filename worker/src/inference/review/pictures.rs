@@ -61,11 +61,10 @@ pub(super) fn add_heat_maps(
         .map(|entry| &images[entry.image].file)
         .enumerate()
         .collect();
-    for batch in pass.batches(&files) {
-        let mut batch = batch?;
+    pass.run(&files, |mut batch| {
         batch.retain(|(at, _)| !entries[*at].predictions.is_empty());
         let Some(inputs) = pass.tensors(&batch)?.pop() else {
-            continue;
+            return Ok(());
         };
         let outputs: Vec<i64> = readable(&batch)
             .map(|(at, _)| entries[at].predictions[0].0.into())
@@ -89,6 +88,6 @@ pub(super) fn add_heat_maps(
                 .map(levels)
                 .collect();
         }
-    }
-    Ok(())
+        Ok(())
+    })
 }

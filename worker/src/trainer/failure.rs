@@ -67,12 +67,7 @@ pub(super) fn catching<T>(work: impl FnOnce() -> Result<T, TrainError>) -> Resul
 fn panicked(payload: &(dyn Any + Send)) -> TrainError {
     let text = payload.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
-    let text = text.unwrap_or("the training thread panicked");
-    // `unwrap` prints the error in `Debug` format: inside `Torch("…")`, with escaped newlines.
-    let message = text
-        .split_once("Torch(\"")
-        .map_or(text, |(_, message)| message);
-    internal(message.split("\\n").next().unwrap_or(message))
+    internal(text.unwrap_or("the training thread panicked"))
 }
 
 /// Returns [`TrainError::OutOfMemory`] or [`TrainError::NcclTimeout`] if `error` says so, and an error of the kind
@@ -129,7 +124,12 @@ pub(super) fn diagnose(error: TrainError, gpu: Option<u32>) -> TrainError {
 /// Returns the first line of a libtorch error, without the C++ stack trace. If a later line has NCCL's more specific
 /// cause, that is appended.
 pub(super) fn first_line(error: impl Display) -> String {
-    let text = error.to_string();
+    let mut text = error.to_string();
+    // tch's `unwrap` prints the error in `Debug` format: inside `Torch("…")`, with escaped newlines. A backward pass
+    // returns that text as its error.
+    if let Some((_, message)) = text.split_once("Torch(\"") {
+        text = message.replace("\\n", "\n");
+    }
     let mut lines = text.lines();
     let first = lines.next().unwrap_or_default().trim_end();
     match lines.find_map(|line| line.strip_prefix("NCCL Last Error: ")) {
@@ -162,6 +162,7 @@ mod tests {
         }
         let traced = "called `Result::unwrap()`: Torch(\"no kernel\\nException raised from\")";
         assert!(matches!(panicked(&traced), TrainError::Internal(words) if words == "no kernel"));
+        assert_eq!(first_line(traced), "no kernel");
         assert!(matches!(panicked(&"a bug"), TrainError::Internal(words) if words == "a bug"));
     }
 

@@ -46,8 +46,15 @@ pub(crate) fn in_sources() -> (Graph, Graph) {
         let from = component(module);
         let of_component = components.entry(from.clone()).or_default();
         let of_file = files.entry(module.file.clone()).or_default();
-        for name in source::names(&module.tokens) {
-            let path = resolve(module, &name);
+        let names = source::names(&module.tokens);
+        // An imported module hides a crate of the same name, as `fetch::cuda` does. The import itself is counted.
+        let imported = names
+            .iter()
+            .filter(|name| name[1..].iter().skip(1).all(|item| item == "self"));
+        let imported = Vec::from_iter(imported.filter_map(|name| by_name.get(name.get(..2)?)));
+        let is_imported = |first: &str| imported.iter().any(|module| module.name[1] == first);
+        for name in names.iter().filter(|name| !is_imported(&name[0])) {
+            let path = resolve(module, name);
             let Some(target) = (1..=path.len())
                 .rev()
                 .find_map(|end| by_name.get(&path[..end]))

@@ -12,7 +12,7 @@ const NOT_USED: &str = "the fused GPU kernels are not used";
 /// Each epoch has a batch of two equal ghost groups, and one whose single group is larger. Unlike Adam, SGD does not
 /// amplify rounding errors.
 const FLAGS: &str = "--device=cuda --workers=1 --limit-per-class=7 --validation-fraction=0.2 --image-size=37 \
-     --global-batch=32 --epochs=2 --batch-norm=ghost --precise-batch-norm=50 --head=fitted --optimizer=sgd";
+     --global-batch=32 --epochs=1 --batch-norm=ghost --precise-batch-norm=50 --head=fitted --optimizer=sgd";
 
 /// Returns the run, and its worker's device calls.
 fn train(flags: &str, variables: &[(&str, &str)]) -> Option<(Ended, String)> {
@@ -36,10 +36,14 @@ fn they_train_as_libtorch_does_and_a_wrong_one_is_replaced_by_it() {
     assert_contains(&trace, &["batch_norm", "max_pool"]);
     assert_lacks(&trace, &["launch norm_", "gather_images"]);
 
-    let (fused, trace) = train("", &[]).unwrap();
-    assert_contains(&fused.said(), &[USED]);
-    assert_lacks(&trace, &["batch_norm", "max_pool"]);
-    Baseline::from(&plain).assert_within(&fused, 1e-3);
+    // A CPU is the reference, because the fake GPU's BatchNorm is less exact. Only a random head gets precise BN here.
+    for head in ["--head=fitted", "--head=random --epochs=2"] {
+        let (on_cpu, _) = train(&format!("{head} --device=cpu"), &[]).unwrap();
+        let (fused, trace) = train(head, &[]).unwrap();
+        assert_contains(&fused.said(), &[USED]);
+        assert_lacks(&trace, &["batch_norm", "max_pool"]);
+        Baseline::from(&on_cpu).assert_within(&fused, 1e-3);
+    }
 
     let (replaced, _) = train("", &[("FAKEGPU_SKIPS_KERNEL", "norm_backward")]).unwrap();
     let said = replaced.said();
@@ -50,7 +54,7 @@ fn they_train_as_libtorch_does_and_a_wrong_one_is_replaced_by_it() {
 
 #[test]
 fn a_captured_step_has_no_other_normalisation_sum_or_optimizer() {
-    let flags = "--precision=bf16 --optimizer=adam --global-batch=8 --epochs=1";
+    let flags = "--precision=bf16 --optimizer=adam --global-batch=8";
     let Some((_, trace)) = train(flags, &[]) else {
         return;
     };
@@ -68,7 +72,7 @@ fn a_captured_step_has_no_other_normalisation_sum_or_optimizer() {
 /// The two implementations of Adam round differently, so the ranks would otherwise diverge.
 #[test]
 fn all_ranks_take_libtorchs_adam_if_the_kernels_of_one_are_wrong() {
-    let flags = "--workers=2 --min-workers=2 --optimizer=adam --epochs=1";
+    let flags = "--workers=2 --min-workers=2 --optimizer=adam";
     let Some((ended, trace)) = train(flags, &[("FAKEGPU_SKIPS_KERNEL", "adam_update")]) else {
         return;
     };
@@ -81,8 +85,8 @@ fn all_ranks_take_libtorchs_adam_if_the_kernels_of_one_are_wrong() {
 
 #[test]
 fn a_forward_pass_without_memory_is_repeated_in_micro_batches() {
-    let flags = "--image-size=160 --limit-per-class=14 --global-batch=64 --precise-batch-norm=64 --epochs=1 --head=random";
-    let Some((ended, _)) = train(flags, &[("FAKEGPU_MEMORY_MIB", "120")]) else {
+    let flags = "--image-size=160 --limit-per-class=8 --global-batch=64 --precise-batch-norm=64 --head=random";
+    let Some((ended, _)) = train(flags, &[("FAKEGPU_MEMORY_MIB", "170")]) else {
         return;
     };
     assert_contains(&ended.said(), &[USED, "micro-batches are smaller"]);

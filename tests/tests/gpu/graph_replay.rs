@@ -193,18 +193,25 @@ fn an_invalidated_capture_changes_no_bit() {
 
 /// cuDNN keeps its first plan for a shape, and fitting the head runs the shapes of the training steps.
 #[test]
-fn cudnn_benchmarks_the_first_convolution_of_a_batch() {
+fn cudnn_benchmarks_the_first_convolution_of_a_batch_except_for_a_resnet() {
     let Some(gpu) = FakeGpu::new() else { return };
     let folder = tempfile::tempdir().unwrap();
-    let weights = pretrained(folder.path(), "tiny");
-    let flags = demo(&format!("--workers=1 --head=fitted {weights}"));
-    let mut run = start_with(&gpu, &flags, true, &[("FAKEGPU_TRACE", "1")]);
-    run.until("rank 0", |run| run.worker(0).is_some());
-    let worker = run.workers()[0];
-    run.finish();
-    let trace = gpu.trace(worker);
-    let first = trace.lines().find(|call| call.contains(": plan "));
-    assert_eq!(first, Some("train: plan benchmark"));
+    for (model, plan) in [
+        ("mobilenetv3_large_100", "benchmark"),
+        ("tiny", "heuristic"),
+    ] {
+        let weights = pretrained(folder.path(), model);
+        let flags = format!("--workers=1 --epochs=1 --head=fitted --model={model} {weights}");
+        let mut run = start_with(&gpu, &demo(&flags), true, &[("FAKEGPU_TRACE", "1")]);
+        run.until("rank 0", |run| run.worker(0).is_some());
+        let worker = run.workers()[0];
+        run.finish();
+        let trace = gpu.trace(worker);
+        let first = trace
+            .lines()
+            .find_map(|call| call.strip_prefix("train: plan "));
+        assert_eq!(first, Some(plan), "{model}");
+    }
 }
 
 /// Returns the loss scale of a run's last checkpoint.

@@ -6,6 +6,7 @@ use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{assert_contains, assert_lacks};
 
 use super::fake_gpu::start_with;
+use crate::training::own_models::MODEL;
 
 fn assert_fails_with(gpu: &FakeGpu, causes: &[&str]) {
     let ended = start_with(gpu, 2, &[], |_| {}).wait().left_no_process();
@@ -57,8 +58,8 @@ fn too_little_locked_memory_has_the_same_remedy_in_the_set_up() {
 #[test]
 fn a_convolution_without_room_for_its_workspace_halves_the_micro_batch() {
     let Some(gpu) = FakeGpu::new() else { return };
-    let train = |micro_batch| {
-        let flags = ["--epochs=1", "--precision=bf16", micro_batch];
+    let train = |model, micro_batch| {
+        let flags = [model, "--epochs=1", "--precision=bf16", micro_batch];
         let run = start_with(&gpu, 1, &flags, |command| {
             command.envs([
                 ("FAKEGPU_MEMORY_MIB", "1300"),
@@ -68,14 +69,17 @@ fn a_convolution_without_room_for_its_workspace_halves_the_micro_batch() {
         run.wait().left_no_process()
     };
     let engine = "was unable to find an engine";
-    let halved = train("--micro-batch=auto").succeeded();
-    assert_contains(
-        &halved.said(),
-        &[engine, "micro-batches are smaller", "samples=8"],
-    );
-    halved.lost_workers().assert_are(&[]);
+    // cuDNN hides the cause only in its search, which a ResNet does without.
+    for (model, cause) in [(MODEL, engine), ("--model=tiny", "out of memory")] {
+        let halved = train(model, "--micro-batch=auto").succeeded();
+        assert_contains(
+            &halved.said(),
+            &[cause, "micro-batches are smaller", "samples=8"],
+        );
+        halved.lost_workers().assert_are(&[]);
+    }
 
-    let fixed = train("--micro-batch=16");
+    let fixed = train(MODEL, "--micro-batch=16");
     assert_ne!(fixed.code, 0, "{}", fixed.output);
     assert_contains(&fixed.output, &[engine, "a smaller --micro-batch"]);
     assert_lacks(&fixed.output, &["--precision fp32"]);

@@ -12,6 +12,12 @@ pub const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
 /// The NVIDIA driver's directory, which has one subdirectory per GPU of the machine.
 const DRIVER: &str = "/proc/driver/nvidia/gpus";
 
+/// Asks `nvidia-smi` for each GPU's UUID, compute capability and used MiB.
+const QUERY: [&str; 2] = [
+    "--query-gpu=uuid,compute_cap,memory.used",
+    "--format=csv,noheader,nounits",
+];
+
 /// The lowest compute capability for which the pinned libtorch has kernels.
 pub const MIN_CAPABILITY: (u32, u32) = if cfg!(target_arch = "aarch64") {
     (8, 0)
@@ -20,7 +26,7 @@ pub const MIN_CAPABILITY: (u32, u32) = if cfg!(target_arch = "aarch64") {
 };
 
 /// Returns the GPUs that this process may use, as entries for [`VISIBLE`]: those in that variable that exist
-/// or, if it is unset, all that the driver reports, except cards that are too old beside newer ones.
+/// or, if it is unset, all that the driver reports, free ones first, except cards that are too old beside newer ones.
 /// Only the first call of a process asks the driver, which can take seconds.
 pub fn detect() -> Vec<String> {
     static DETECTED: LazyLock<Vec<String>> = LazyLock::new(ask_driver);
@@ -39,35 +45,34 @@ fn ask_driver() -> Vec<String> {
     let in_files = || count_accessible(Path::new(DRIVER), Path::new("/dev"));
     let count = list_by_nvidia_smi().map_or_else(in_files, |gpus| gpus.len());
     if count > 1
-        && let Some(table) = nvidia_smi(&["--query-gpu=uuid,compute_cap", "--format=csv,noheader"])
-        && let Some(supported) = without_old_gpus(&table)
+        && let Some(table) = nvidia_smi(&QUERY)
+        && let Some(gpus) = preferred(&table)
     {
-        return supported;
+        return gpus;
     }
     (0..count).map(|index| index.to_string()).collect()
 }
 
-/// Returns the UUIDs of the supported GPUs in a table of UUIDs and compute capabilities. Indices would not do, because
-/// CUDA numbers different cards in another order than `nvidia-smi`. Returns `None` if all are supported, and also if
-/// none is, so that a worker names the cause.
-fn without_old_gpus(table: &str) -> Option<Vec<String>> {
+/// Returns the UUIDs of the supported GPUs in the table of [`QUERY`], those with the fewest GiB in use first. Indices would
+/// not do, because CUDA numbers different cards in another order than `nvidia-smi`. Returns `None` if that changes
+/// nothing, and also if no GPU is supported, so that a worker names the cause.
+fn preferred(table: &str) -> Option<Vec<String>> {
     let is_old = |capability: &str| {
-        let (major, minor) = capability.trim().split_once('.')?;
+        let (major, minor) = capability.split_once('.')?;
         Some((major.parse().ok()?, minor.parse().ok()?) < MIN_CAPABILITY)
     };
-    let (old, supported): (Vec<_>, Vec<_>) = table
-        .lines()
-        .filter_map(|line| line.split_once(','))
-        .partition(|(_, capability)| is_old(capability) == Some(true));
-    if old.is_empty() || supported.is_empty() {
-        return None;
-    }
-    Some(
-        supported
-            .iter()
-            .map(|(uuid, _)| (*uuid).to_owned())
-            .collect(),
-    )
+    let rows = table.lines().filter_map(|line| {
+        let (uuid, rest) = line.split_once(", ")?;
+        let (capability, used_mib) = rest.split_once(", ")?;
+        let used_gib = used_mib.parse().map_or(0, |mib: u64| mib >> 10);
+        Some((uuid, is_old(capability) == Some(true), used_gib))
+    });
+    let all = Vec::from_iter(rows);
+    let mut chosen = all.clone();
+    chosen.retain(|(_, is_old, _)| !is_old);
+    chosen.sort_by_key(|(.., used_gib)| *used_gib);
+    let uuids = chosen.iter().map(|(uuid, ..)| (*uuid).to_owned());
+    (!chosen.is_empty() && chosen != all).then(|| uuids.collect())
 }
 
 /// Parses [`VISIBLE`], a list of indices or UUIDs. As in CUDA, the list ends at the first invalid entry, such
@@ -193,11 +198,25 @@ mod tests {
 
     #[test]
     fn an_old_gpu_is_left_out_only_beside_a_supported_one() {
-        let mixed = without_old_gpus("GPU-a, 6.1\nGPU-b, 12.0\nGPU-c, [N/A]\n");
+        let mixed = preferred("GPU-a, 6.1, 0\nGPU-b, 12.0, 0\nGPU-c, [N/A], [N/A]\n");
         assert_eq!(mixed.unwrap(), ["GPU-b", "GPU-c"]);
-        for alike in ["GPU-a, 9.0\nGPU-b, 8.6\n", "GPU-a, 6.1\nGPU-b, 7.0\n", ""] {
-            assert_eq!(without_old_gpus(alike), None, "{alike}");
+        for alike in [
+            "GPU-a, 9.0, 0\nGPU-b, 8.6, 0\n",
+            "GPU-a, 6.1, 0\nGPU-b, 7.0, 0\n",
+            "",
+        ] {
+            assert_eq!(preferred(alike), None, "{alike}");
         }
+    }
+
+    #[test]
+    fn free_gpus_come_first_and_a_display_does_not_count() {
+        let busy = "GPU-a, 9.0, 70000\nGPU-b, 9.0, 600\nGPU-c, 9.0, 3000\nGPU-d, 9.0, 4\n";
+        assert_eq!(
+            preferred(busy).unwrap(),
+            ["GPU-b", "GPU-d", "GPU-c", "GPU-a"]
+        );
+        assert_eq!(preferred("GPU-a, 9.0, 600\nGPU-b, 9.0, 4\n"), None);
     }
 
     #[test]

@@ -91,7 +91,7 @@ old=GPU-10000000-0000-0000-0000-000000000000
 new=GPU-20000000-0000-0000-0000-000000000000
 case $1 in
 -L) printf 'GPU 0: Quadro P400 (UUID: %s)\nGPU 1: NVIDIA H100 (UUID: %s)\n' $old $new ;;
---query-gpu=uuid,compute_cap) printf '%s, 6.1\n%s, 9.0\n' $old $new ;;
+--query-gpu=uuid,compute_cap,memory.used) printf '%s, 6.1, 0\n%s, 9.0, 0\n' $old $new ;;
 *) exit 1 ;;
 esac
 "#;

@@ -23,7 +23,7 @@ from .images import as_file
 from .labels import Reader
 from .warning_records import WarningRecord, parse
 
-# The worker reads this many requests before it answers. With more, both processes could block on full pipes.
+# Images from memory are written to temporary files, this many at a time.
 _BATCH_SIZE = 32
 
 
@@ -158,7 +158,9 @@ class Predictor:
         """Is also false in a forked process, which therefore starts a worker of its own."""
         return self.close.alive and self._process.poll() is None
 
-    def predict(self, images: Iterable[Any], allow_unreadable: bool, read: Reader) -> list[object]:
+    def predict(
+        self, images: Iterable[Any], flags: Sequence[str], allow_unreadable: bool, read: Reader
+    ) -> list[object]:
         predictions: list[object] = []
         remaining = iter(images)
         with forks.temporary_folder() as folder:
@@ -167,13 +169,13 @@ class Predictor:
                 if not (paths := [as_file(image, Path(folder, str(at)), self._takes_arrays) for at, image in batch]):
                     _warn_of_marks(predictions)
                     return predictions
-                for answer in self._ask(paths):
+                for answer in self._ask(paths, flags):
                     predictions.append(prediction(answer, len(predictions), folder, allow_unreadable, read))
 
-    def _ask(self, paths: list[str]) -> list[dict[str, Any]]:
+    def _ask(self, paths: list[str], flags: Sequence[str]) -> list[dict[str, Any]]:
         try:
-            # The empty line makes the worker answer an incomplete batch.
-            requests = "\n".join(map(json.dumps, paths)).encode() + b"\n\n"
+            # The worker answers after the empty line.
+            requests = "\n".join(map(json.dumps, [{"flags": flags}, *paths])).encode() + b"\n\n"
             with contextlib.suppress(BrokenPipeError):
                 while requests:
                     requests = requests[self._requests.write(requests) :]

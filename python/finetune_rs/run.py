@@ -302,6 +302,8 @@ class Run:
         if has_ensemble and models.metadata(ensemble).get(key) == models.metadata(weights).get(key):
             weights = ensemble
         allow_unreadable = bool(options.pop("allow_unreadable", False))
+        changeable = ["top", "uncalibrated"] if command == "predict" else []
+        of_call = switches({name: options.pop(name) for name in changeable if name in options})
         arguments = [command, *switches({"weights": weights, "threads": len(os.sched_getaffinity(0)), **options})]
         status = weights.stat()
         # A copy can keep the inode and the time of modification, but not the time of the last change.
@@ -317,7 +319,7 @@ class Run:
                     environment = buckets.without_credentials(environment)
                 worker = Predictor(arguments, environment, self._takes_arrays())
                 self._workers[command] = worker, wanted
-            return worker.predict(images, allow_unreadable, labels.reader(self.path))
+            return worker.predict(images, of_call, allow_unreadable, labels.reader(self.path))
 
     def _predict_with_command(self, images: Any, options: Mapping[str, Any]) -> list[object]:
         allow_unreadable = bool(options.get("allow_unreadable"))

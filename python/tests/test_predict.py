@@ -149,6 +149,18 @@ def test_the_worker_is_kept_across_bad_images(run, photo):
     assert programs() == [worker]
 
 
+def test_the_worker_is_kept_when_an_option_changes(run, photo):
+    expected, (worker,) = run.predict(photo), programs()
+    changed = run.predict(photo, top=1, uncalibrated=True)
+    assert len(expected.probabilities) > 1 and list(changed.probabilities) == [expected.label]
+    assert expected.unknown is not None and changed.unknown is None
+    assert run.predict(photo) == expected
+    assert programs() == [worker]
+    with pytest.raises(ft.FinetuneError, match="invalid value 'all' for 'top'"):
+        run.predict(photo, top="all")
+    assert run.predict(photo) == expected
+
+
 def test_the_worker_ends_with_its_run(finished_run, photo):
     with ft.Run(finished_run) as run:
         expected = run.predict(photo)

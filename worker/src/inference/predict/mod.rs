@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use common::inference::{Bytes, InferenceRequest, Outcome, Prediction, Response, Row, Score};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tch::{Device, Kind, Tensor};
 use worker_data::decode::decode_file;
@@ -34,17 +35,12 @@ pub struct PredictArgs {
     #[arg(long, value_name = "FILE")]
     pub weights: PathBuf,
 
-    /// Number of most probable classes to report per image
-    #[arg(long, value_name = "N", default_value_t = 5)]
-    pub top: usize,
+    #[command(flatten)]
+    options: Options,
 
     /// Include a thumbnail of this side length, with its class activation map
     #[arg(long, value_name = "PIXELS", value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub thumbnails: Option<u32>,
-
-    /// Skip temperature scaling and out-of-distribution detection
-    #[arg(long)]
-    pub uncalibrated: bool,
 
     /// Report the model's outputs before their activation
     #[arg(long, conflicts_with = "thumbnails")]
@@ -60,6 +56,30 @@ pub struct PredictArgs {
 
     #[command(flatten)]
     pub compute: ComputeArgs,
+}
+
+/// The flags that need no other model, and can therefore differ between requests.
+#[derive(Clone, Copy, Debug, Parser)]
+#[command(name = "worker predict", about = None)]
+struct Options {
+    /// Number of most probable classes to report per image
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    top: usize,
+
+    /// Skip temperature scaling and out-of-distribution detection
+    #[arg(long)]
+    uncalibrated: bool,
+}
+
+/// A line of standard input.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Line {
+    /// The [`Options`] of the requests up to the next empty line.
+    Options {
+        flags: Vec<String>,
+    },
+    Request(FileRequest),
 }
 
 /// The most requests that are read before the first is answered. They are whole batches.
@@ -79,7 +99,8 @@ pub fn run(arguments: &PredictArgs) -> Result<()> {
         .cache_dir
         .as_ref()
         .and_then(|folder| StoredFeatures::open(folder, &trained.model));
-    serve(pass, |requests, batches| {
+    serve(pass, |requests, batches, options| {
+        let options = options.unwrap_or(arguments.options);
         let images = &batches[0];
         if arguments.inputs {
             return rows(&images.f_flatten(1, -1)?);
@@ -101,7 +122,15 @@ pub fn run(arguments: &PredictArgs) -> Result<()> {
         })?;
         explained.logits = combined(&explained.logits);
         explained.cam = activation_maps(trained.objective, explained.cam);
-        let answer = |(request, at)| answer_one(&trained, request, (&explained, at), arguments);
+        let answer = |(request, at)| {
+            answer_one(
+                &trained,
+                request,
+                (&explained, at),
+                options,
+                arguments.thumbnails,
+            )
+        };
         requests.iter().copied().zip(0..).map(answer).collect()
     })
 }
@@ -121,7 +150,7 @@ pub fn embed(arguments: &EmbedArgs) -> Result<()> {
     arguments.with_model(device, |network, reader, _| {
         let readers = [reader];
         let pass = arguments.compute.pass(&readers, BatchSize::Predict, device);
-        serve(pass, |_, batches| {
+        serve(pass, |_, batches, _| {
             rows(&network.last_layer(&network.features(0, &batches[0], Statistics::Running)?))
         })
     })
@@ -131,11 +160,11 @@ pub fn embed(arguments: &EmbedArgs) -> Result<()> {
 /// images are readable, with the normalized images for each reader of the `pass`.
 fn serve(
     pass: Pass<'_>,
-    answer: impl Fn(&[&FileRequest], &[Tensor]) -> Result<Vec<Answer>>,
+    answer: impl Fn(&[&FileRequest], &[Tensor], Option<Options>) -> Result<Vec<Answer>>,
 ) -> Result<()> {
     let mut lines = io::stdin().lock().lines().peekable();
     while lines.peek().is_some() {
-        let requests = next_requests(&mut lines)?;
+        let (requests, options) = next_requests(&mut lines)?;
         let files: Vec<_> = requests
             .iter()
             .map(FileRequest::image)
@@ -148,7 +177,7 @@ fn serve(
             let answers = if asked.is_empty() {
                 Vec::new()
             } else {
-                answer(&asked, &pass.tensors(&batch)?)?
+                answer(&asked, &pass.tensors(&batch)?, options)?
             };
             let mut answers = answers.into_iter();
             for (index, decoded) in batch {
@@ -175,10 +204,22 @@ fn no_result() -> InferenceError {
     InferenceError::Other("an image has no result".into())
 }
 
-fn next_requests(lines: impl Iterator<Item = io::Result<String>>) -> io::Result<Vec<FileRequest>> {
-    let request = |line: io::Result<String>| serde_json::from_str(&line?).map_err(io::Error::from);
+/// Reads up to an empty line. Wrong flags end the process, as they do on its command line.
+fn next_requests(
+    lines: impl Iterator<Item = io::Result<String>>,
+) -> io::Result<(Vec<FileRequest>, Option<Options>)> {
+    let (mut requests, mut options) = (Vec::new(), None);
     let lines = lines.take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
-    lines.take(REQUESTS_AT_ONCE).map(request).collect()
+    for line in lines.take(REQUESTS_AT_ONCE) {
+        match serde_json::from_str(&line?)? {
+            Line::Options { flags } => {
+                let command = ["worker predict".to_owned()].into_iter().chain(flags);
+                options = Some(Options::parse_from(command));
+            }
+            Line::Request(request) => requests.push(request),
+        }
+    }
+    Ok((requests, options))
 }
 
 /// Returns an answer with each row of a matrix.
@@ -226,7 +267,8 @@ fn answer_one(
     trained: &Trained,
     request: &FileRequest,
     (explained, at): (&Explained, i64),
-    arguments: &PredictArgs,
+    options: Options,
+    thumbnail_size: Option<u32>,
 ) -> Result<Answer> {
     let logits = &explained.logits.f_get(at)?;
     let outcome = match request {
@@ -251,8 +293,8 @@ fn answer_one(
             }))
         }
         FileRequest::Image(_) => {
-            let kept = arguments.top.clamp(1, trained.classes.len()) as i64;
-            let temperature = if arguments.uncalibrated {
+            let kept = options.top.clamp(1, trained.classes.len()) as i64;
+            let temperature = if options.uncalibrated {
                 1.0
             } else {
                 trained.temperature
@@ -269,7 +311,7 @@ fn answer_one(
             }
             let values = probabilities.f_index_select(0, &Tensor::f_from_slice(&places)?)?;
             let name = |at: &i64| trained.classes[*at as usize].clone();
-            let unknown = match places.first().filter(|_| !arguments.uncalibrated) {
+            let unknown = match places.first().filter(|_| !options.uncalibrated) {
                 Some(class) => {
                     trained.is_unknown(&explained.features.f_narrow(0, at, 1)?, *class)?
                 }
@@ -284,7 +326,7 @@ fn answer_one(
     };
     let cam = explained.cam.f_get(at)?;
     let draw = |size| thumbnails(request.image(), trained.transform, size, &cam);
-    Ok((outcome, arguments.thumbnails.and_then(draw)))
+    Ok((outcome, thumbnail_size.and_then(draw)))
 }
 
 /// Returns thumbnails of `size` pixels with and without the class activation map, resized as in

@@ -91,6 +91,7 @@ INTEGRATION_TESTS := cargo nextest run $(TESTED) --filterset 'package(integratio
 
 # The integration tests run beside each other, and threads of OpenMP that wait take a whole processor. Many tests wait
 # for processes that they started: with as many as there are processors, a third of these would be idle.
+# The unit tests take one processor, so they run beside them, and are printed last.
 # nproc obeys OMP_NUM_THREADS. A test that cannot run here adds a line to the file SKIPPED_TESTS.
 .PHONY: test
 test: setup ## Build and run the tests (SLOW_TESTS=1 adds those in modules named `slow`)
@@ -100,8 +101,11 @@ test: setup ## Build and run the tests (SLOW_TESTS=1 adds those in modules named
 	code=0; \
 	if command -v cargo-nextest >/dev/null 2>&1; then \
 	    cargo test $(TESTED) --no-run; \
-	    $(KEEP_FREED_MEMORY) $(UNIT_TESTS) --no-fail-fast $(SKIP_SLOW) || code=$$?; \
+	    env --default-signal=INT $(KEEP_FREED_MEMORY) $(UNIT_TESTS) --no-fail-fast $(SKIP_SLOW) \
+	        > $(TARGET)/unit-tests.log 2>&1 & \
 	    $(INTEGRATION_TESTS) --test-threads $$threads $(SKIP_SLOW) || code=$$?; \
+	    wait $$! || code=$$?; \
+	    cat $(TARGET)/unit-tests.log; \
 	else cargo test $(TESTED) $(SKIP_SLOW); fi; \
 	if test -e "$$SKIPPED_TESTS"; then sort -u "$$SKIPPED_TESTS" >&2; fi; \
 	exit $$code

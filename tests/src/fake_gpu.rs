@@ -293,7 +293,7 @@ impl FakeGpu {
             // `--head soft` factorizes a matrix with a row for each of the 128 features of `--model tiny`, and
             // one for the bias.
             .env("FAKEGPU_IDENTITY_ROWS", "129")
-            // Emulating the project's own kernels is slow, so only their tests turn them on.
+            // The fake GPU runs the fused CUDA kernels slowly, on the CPU, so only their own tests enable them.
             .env("C10D_CUDA_KERNELS", "0")
             // Kernels write nothing, so outputs are zero in fresh memory but arbitrary in reused memory, and
             // a NaN loss would end the run.

@@ -48,7 +48,7 @@ fn rows(variable: &str, value: &str, expected: &[u64]) {
         assert!(says.starts_with("waits for a GPU"), "{row:#}");
     }
 
-    // Row numbers that do not exist run no check, but still write the table of earlier results.
+    // There are no checks 98 and 99, so this call only writes table.md from the results above.
     run(results, "ROW", "98,99");
     let table = std::fs::read_to_string(results.join("table.md")).expect("the table");
     let lines: Vec<&str> = table.lines().collect();

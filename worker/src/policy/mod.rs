@@ -42,7 +42,8 @@ pub(crate) struct Policy {
     pub(crate) padded_batch: usize,
     /// The batch size in which a trial extracts features.
     pub(crate) trial_batch: usize,
-    /// The largest local batch whose gradients are all-reduced as one flat buffer. `None` if DDP's buckets always are.
+    /// Up to this batch size per rank, one all-reduce of all gradients follows the backward pass. Larger batches overlap
+    /// the two with DDP's gradient buckets, as all batches do with `None`.
     pub(crate) flattened_batch: Option<u32>,
 }
 

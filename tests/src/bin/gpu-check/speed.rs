@@ -89,7 +89,7 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
     let speed_of = |epoch: &Value| epoch["images_per_second"].as_f64();
     let speed: f64 = later.iter().filter_map(speed_of).sum();
     seen.figure("images/s", speed / later.len() as f64);
-    // The first samples still cover a part of the first epoch.
+    // The earliest readings of GPU utilization include the warm-up in the first epoch, so a quarter is dropped.
     let samples = &samples[samples.len() / 4..];
     let busy = samples.iter().sum::<f64>() / samples.len().max(1) as f64;
     seen.figure("utilization, %", busy);

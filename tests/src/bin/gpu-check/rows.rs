@@ -69,7 +69,7 @@ pub(crate) const ROWS: &[Row] = &[
         number: 5,
         check: speed::training,
         run: "9,000 drawn images at 224 px, one worker, nvidia-smi",
-        must: "after the first epoch, utilization ≥ 85 % and data wait < 2 %",
+        must: "after the first epoch, utilization ≥ 85 %, data wait < 2 %, checkpoint < 10 %",
     },
     Row {
         part: 2,

@@ -99,7 +99,10 @@ pub(crate) fn training(setting: &Setting, seen: &mut Seen) -> Result<(), Waits> 
         100.0 * written,
     );
     assert!(busy >= 85.0, "a utilization of {busy:.0} %");
-    assert!(waited < 0.02, "the data wait takes too long");
+    assert!(
+        waited < 0.02 && written < 0.1,
+        "data wait or checkpoints take too long"
+    );
     Ok(())
 }
 

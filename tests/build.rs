@@ -44,6 +44,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         ("libfakegpu.so", &build, &GPU[..]),
         ("libfakenccl.so", &build, &NCCL),
         ("libfakehosts.so", &build, &["real/hosts.cc"]),
+        ("libfakenvml.so", &build, &["nvml.cc"]),
         ("libfakekernels.so", &with_libtorch, &["kernels.cc"]),
     ] {
         let library = out.join(name);

@@ -7,7 +7,7 @@ use protocol::signature::Signature;
 use protocol::warning::{Warning, WarningKind};
 use protocol::{
     Ablation, Activity, AspectRatios, Assignment, Backend, Checksum, Chunk, DataFile, Decoded,
-    EpochPlan, EpochReport, EpochResult, FailureKind, Finish, ImageSize, Link, Locality,
+    EpochPlan, EpochReport, EpochResult, FailureKind, Finish, GpuUsage, ImageSize, Link, Locality,
     NcclFeature, Origin, OutOfFold, OutputStats, Part, Phases, Position, Precision, Prepared,
     ProbePlan, Processors, Report, Reversals, SaveState, StateChecksum, StepGrant, StepReport,
     StepSeconds, Timing, TimingPlan, TrialScore, TrialSetup, ValidationSum,
@@ -53,6 +53,7 @@ same! {
     Locality as Locality {
         address, host_id, shm_device, p2p_disabled, shm_disabled, cumem_host_disabled, accessible_gpus
     }
+    GpuUsage as GpuUsage { utilization, memory_used_bytes, memory_total_bytes, temperature_celsius }
     StepGrant as StepGrant { generation, epoch, granted }
     EpochResult as EpochResult {
         epoch, improved, validation_loss, temperature, known, unknown_below; ; output_stats

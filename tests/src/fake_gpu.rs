@@ -86,6 +86,14 @@ impl FakeGpu {
         Self::behind("libfakehosts.so")
     }
 
+    /// Adds the fake NVML to the fake GPU.
+    pub fn with_nvml(self) -> Self {
+        let nvml = built("libfakenvml.so").expect("it is compiled with the fake GPU");
+        let link = self.stand_ins.path().join("libnvidia-ml.so.1");
+        std::os::unix::fs::symlink(nvml, link).expect("a link");
+        self
+    }
+
     fn behind(library: &str) -> Option<Self> {
         let mut gpu = Self::new()?;
         let mut both = OsString::from(built(library)?);

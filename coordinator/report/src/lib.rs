@@ -7,6 +7,7 @@ pub mod duplicates;
 pub mod facts;
 mod flips;
 mod folds;
+pub mod gpu;
 pub mod html;
 pub mod leaderboard;
 mod operating_point;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use coordinator_core::calibration::Calibration;
-use coordinator_core::event::{FinishedEpoch, Phases, Span};
+use coordinator_core::event::{FinishedEpoch, GpuUsage, Phases, Span};
 use coordinator_core::schedule::GroupLrs;
 use models::Model;
 use serde::{Deserialize, Serialize};
@@ -46,6 +46,8 @@ pub(super) struct EpochRecord {
     /// The seconds spent in each phase, and the wall-clock time as `total`. They cover only the last
     /// generation, which may have trained just a part of the epoch.
     seconds: BTreeMap<String, f64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    gpu: Option<GpuUsage>,
     /// The run's elapsed seconds at the end of this epoch.
     run_seconds: f64,
     world_size: u32,
@@ -100,6 +102,7 @@ impl From<&FinishedEpoch> for EpochRecord {
             images_per_second: epoch.images_per_second,
             one_worker_images_per_second: epoch.one_worker_images_per_second,
             seconds: named(seconds.chain(regrouping).chain([("total", epoch.seconds)])),
+            gpu: epoch.gpu,
             run_seconds: epoch.run_seconds,
             world_size: epoch.world_size,
             generation: epoch.generation,
@@ -134,6 +137,7 @@ impl TryFrom<EpochRecord> for FinishedEpoch {
             },
             seconds: seconds("total")?,
             regrouping_seconds: seconds("regrouping").unwrap_or(0.0),
+            gpu: record.gpu,
             run_seconds: record.run_seconds,
             world_size: record.world_size,
             generation: record.generation,

@@ -145,6 +145,7 @@ fn valid_messages() -> Vec<Up> {
             completed: 1,
             phase: v1::Phase::Backward.into(),
             seconds: 0.5,
+            gpu: Some(v1::GpuUsage::default()),
         }),
         epoch_report(),
         Up::StateChecksum(v1::StateChecksum {

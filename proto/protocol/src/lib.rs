@@ -3,6 +3,7 @@
 
 pub mod calibration;
 mod data;
+mod gpu;
 mod grouping;
 pub mod groups;
 mod image_size;
@@ -20,6 +21,7 @@ pub mod warning;
 use std::fmt;
 
 pub use data::{DataFile, Part};
+pub use gpu::{GpuSummary, GpuUsage};
 pub use grouping::Grouping;
 pub use image_size::ImageSize;
 pub use learning_rates::GroupLrs;

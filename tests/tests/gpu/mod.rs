@@ -12,4 +12,5 @@ mod graph_replay;
 mod input_pipeline;
 mod large_data;
 mod library_errors;
+mod load;
 mod workers;

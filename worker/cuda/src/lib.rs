@@ -16,6 +16,7 @@ mod ffi;
 mod graph;
 mod host_copy;
 mod module;
+mod nvml;
 mod side_stream;
 mod upload;
 
@@ -27,5 +28,6 @@ pub use error::Error;
 pub use graph::Graph;
 pub use host_copy::HostCopy;
 pub use module::{Cubin, Module};
+pub use nvml::Sensors;
 pub use side_stream::SideStream;
 pub use upload::{Upload, stage};

@@ -176,13 +176,14 @@ fn shortened(text: &str) -> String {
 }
 
 /// Builds a heartbeat from the training thread's current activity.
-pub(super) fn heartbeat(now: &Snapshot) -> Up {
+pub(super) fn heartbeat(now: &Snapshot, gpu: Option<protocol::GpuUsage>) -> Up {
     Up::Heartbeat(v1::Heartbeat {
         generation: now.generation,
         epoch: now.position.epoch,
         completed: now.position.completed,
         phase: v1::Phase::from(now.activity).into(),
         seconds: now.since.elapsed().as_secs_f64(),
+        gpu: gpu.map(Into::into),
     })
 }
 

@@ -13,6 +13,7 @@
 mod address;
 mod connect;
 mod convert;
+pub(crate) mod gpu_monitor;
 pub(crate) mod health;
 mod leaving;
 mod libtorch;

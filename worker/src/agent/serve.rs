@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tonic::Streaming;
 use worker_control::{Effect, Order, Session as Control, TrainError};
 
+use super::gpu_monitor::GpuMonitor;
 use super::leaving::LeaveRequests;
 use super::links::{Checks, Listener};
 use super::session::{Outbox, Session, next};
@@ -39,6 +40,8 @@ pub(super) struct Trainer {
     warnings: Vec<String>,
     waits: AbortHandles,
     listener: Listener,
+    /// `None` on a CPU, and until the training thread has chosen its device.
+    monitor: Option<GpuMonitor>,
 }
 
 impl Trainer {
@@ -71,6 +74,7 @@ impl Trainer {
             end,
             warnings,
             listener,
+            monitor: None,
         })
     }
 
@@ -194,7 +198,8 @@ impl Conversation<'_> {
                     Err(cause) => return self.broken(cause),
                 },
                 _ = heartbeats.tick() => if self.outbox.has_room() {
-                    self.send(convert::heartbeat(&self.trainer.activity.snapshot()));
+                    let gpu = self.trainer.monitor.as_mut().and_then(GpuMonitor::take);
+                    self.send(convert::heartbeat(&self.trainer.activity.snapshot(), gpu));
                 }
             }
         };
@@ -270,6 +275,9 @@ impl Conversation<'_> {
             Outgoing::Store(_) | Outgoing::Group(_) => self.trainer.waits.keep(outgoing),
             Outgoing::Scanned(scanned) => {
                 self.trainer.waits.release();
+                if self.trainer.monitor.is_none() && !scanned.gpu_uuid.is_empty() {
+                    self.trainer.monitor = Some(GpuMonitor::start(scanned.gpu_uuid.clone()));
+                }
                 let (warnings, listener) = (&self.trainer.warnings, &self.trainer.listener);
                 let messages = convert::scanned(scanned, warnings, listener.address);
                 messages.into_iter().for_each(|message| self.send(message));

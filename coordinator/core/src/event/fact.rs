@@ -96,6 +96,8 @@ pub struct FinishedEpoch {
     pub one_worker_images_per_second: Option<f64>,
     /// The seconds spent in each phase, averaged over the ranks.
     pub phases: Phases,
+    /// The load of the ranks' GPUs. `None` on CPUs, and if no heartbeat with a reading fell into the epoch.
+    pub gpu: Option<protocol::GpuUsage>,
     /// The wall time in seconds from the last generation's first step to the end of validation.
     pub seconds: f64,
     /// The wall time that earlier generations of the same coordinator, and the regroupings, have spent on the epoch.

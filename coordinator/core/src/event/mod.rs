@@ -21,9 +21,10 @@ pub use member::{
 };
 pub use protocol::{
     Activity, Assignment, Backend, Checksum, DataFile, Decoded, EpochPlan, EpochReport,
-    EpochResult, FailureKind, Finish, Locality, NcclCause, NcclFeature, Objective, Origin, Part,
-    Phases, Position, Precision, Prepared, ProbePlan, Processors, Report, RetainedState, SaveState,
-    StateChecksum, StepGrant, StepReport, Timing, TimingPlan, ValidationSum,
+    EpochResult, FailureKind, Finish, GpuSummary, GpuUsage, Locality, NcclCause, NcclFeature,
+    Objective, Origin, Part, Phases, Position, Precision, Prepared, ProbePlan, Processors, Report,
+    RetainedState, SaveState, StateChecksum, StepGrant, StepReport, Timing, TimingPlan,
+    ValidationSum,
 };
 pub use reason::{
     DataError, DataFolder, EnvironmentError, RefusalReason, ShutdownReason, StopReason, Untrained,
@@ -234,4 +235,5 @@ pub struct Heartbeat {
     pub activity: Activity,
     /// The seconds since the current activity began.
     pub seconds: f64,
+    pub gpu: Option<GpuUsage>,
 }

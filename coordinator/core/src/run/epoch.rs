@@ -88,6 +88,7 @@ impl Run {
             images_per_second: images as f64 / trained.as_secs_f64().max(1e-9),
             one_worker_images_per_second: self.timer.one_worker,
             phases: Phases::mean(&ranks),
+            gpu: training.gpu.usage(),
             seconds: (self.now - training.started).as_secs_f64(),
             regrouping_seconds: self.regrouping_seconds(training),
             run_seconds: (self.before + self.now).as_secs_f64(),

@@ -99,6 +99,8 @@ pub(super) struct Training {
     /// The time at which the ranks began to help with the search for duplicates, and whether it has ended.
     pub(super) searching: Option<Now>,
     pub(super) is_searched: bool,
+    /// The readings of the ranks' GPUs.
+    pub(super) gpu: protocol::GpuSummary,
 }
 
 /// The state of a run during its graceful shutdown.

@@ -27,6 +27,11 @@ impl Run {
             return;
         };
         member.heard = Some(self.now);
+        if let (Phase::Training(training), Some(reading)) = (&mut self.phase, heartbeat.gpu)
+            && member.is_assigned()
+        {
+            training.gpu.add(reading);
+        }
         if !(from_before && member.is_assigned())
             // A heartbeat that arrives out of order is stale.
             && member.heartbeat.is_none_or(|(_, last)| at(&last) <= at(&heartbeat))

@@ -77,6 +77,7 @@ impl Run {
             trained: None,
             searching: None,
             is_searched: false,
+            gpu: protocol::GpuSummary::default(),
         });
         self.checkpoints.resume_epoch(completed);
     }

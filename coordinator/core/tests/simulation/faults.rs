@@ -367,6 +367,7 @@ impl Cluster {
                     position,
                     activity: Activity::DataWait,
                     seconds: f64::NAN,
+                    gpu: None,
                 };
                 return Event::Heartbeat { worker, heartbeat };
             }

@@ -282,6 +282,7 @@ impl Cluster {
             position: process.place.1,
             activity: process.activity(),
             seconds: (self.now - since) as f64 / 1_000.0,
+            gpu: None,
         };
         self.up(pid, |worker| Event::Heartbeat { worker, heartbeat });
         self.after(1_000, Item::Heartbeat(sid));

@@ -1,10 +1,11 @@
 //! The report's section on where the time went.
 
-use coordinator_core::event::FinishedEpoch;
+use coordinator_core::event::{FinishedEpoch, GpuUsage};
 
 use super::Section;
 use super::markup::{Cell, Html};
 use crate::facts::Report;
+use crate::gpu::{self, IdleGpu};
 use crate::timing::{SpeedUp, StepTime};
 use crate::words;
 
@@ -27,6 +28,9 @@ pub(super) fn section(report: &Report) -> Option<Section> {
     let mut body = time
         .map(|time| shares(time, SpeedUp::of(epochs)))
         .unwrap_or_default();
+    if let Some(usage) = gpu::usage(epochs) {
+        body.push(load(usage, IdleGpu::of(epochs)));
+    }
     body.note(format!(
         "The epochs, including validation and recoveries, took {} of the run's {}. Phase times are averaged over the ranks of each epoch's last process group.",
         words::duration(inside),
@@ -73,6 +77,34 @@ fn shares(time: StepTime, speed_up: Option<SpeedUp>) -> Html {
         html.note(
             "The scaling efficiency is the share of compute in the training steps of several ranks. It is not measured against a run on one worker, and the true speed-up is usually lower: smaller batches per rank and shared processors slow the compute itself. All-reduce includes the wait for slower ranks.",
         );
+    }
+    html
+}
+
+/// Renders the load of the GPUs, and why they idle if they do.
+fn load(usage: GpuUsage, idle: Option<IdleGpu>) -> Html {
+    let gib = |bytes: u64| words::number(bytes as f64 / f64::from(1 << 30), 1);
+    let memory = format!("{} GiB", gib(usage.memory_used_bytes));
+    let of_total = format!("at most, of {} GiB", gib(usage.memory_total_bytes));
+    let temperature = format!("{} °C", usage.temperature_celsius);
+    let mut html = Html::of("<dl class=\"shares\">\n", &[]);
+    for (name, value, basis) in [
+        (
+            "GPU utilization",
+            percent(usage.utilization),
+            "mean of the epochs",
+        ),
+        ("GPU memory", memory, &of_total),
+        ("GPU temperature", temperature, "at most"),
+    ] {
+        html.add(
+            "<div><dt>{}</dt><dd>{}<span>{}</span></dd></div>\n",
+            &[&name, &value, &basis],
+        );
+    }
+    html.raw("</dl>\n");
+    if let Some(idle) = idle {
+        html.note(format!("{}.", words::capitalized(&idle.to_string())));
     }
     html
 }

@@ -77,6 +77,7 @@ pub(crate) fn record(epoch: u32, validation_loss: f64) -> FinishedEpoch {
         },
         seconds: 2.5,
         regrouping_seconds: 0.0,
+        gpu: None,
         run_seconds: 12.5,
         world_size: 2,
         generation: 1,

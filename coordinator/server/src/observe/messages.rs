@@ -8,6 +8,7 @@ use coordinator_core::scaling::BATCH_PER_GPU;
 use coordinator_core::split::Split;
 use coordinator_core::words::{count, few};
 use input::text::printable;
+use report::gpu::IdleGpu;
 use report::timing::SpeedUp;
 use scoring::{Metric, Objective};
 
@@ -71,6 +72,9 @@ pub(super) fn print(fact: &Fact, view: &RunView, console: &mut Progress) {
             let speed_up = SpeedUp::of(&view.record.epochs);
             if let Some(advice) = speed_up.and_then(|speed_up| speed_up.advice()) {
                 console.say_once(format!("warning: {advice}"));
+            }
+            if let Some(idle) = IdleGpu::of(&view.record.epochs) {
+                console.say_once(format!("note: {idle}"));
             }
         }
         Fact::StepsSkipped { epoch, steps } => console.say(&steps_skipped(*epoch, *steps as usize)),

@@ -28,7 +28,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use common::trace::{Spans, TraceId};
-use coordinator_core::event::{Outcome, Position, StopReason, TestFigures};
+use coordinator_core::event::{GpuUsage, Outcome, Position, StopReason, TestFigures};
 use coordinator_core::plan::Plan;
 use coordinator_core::words::count;
 use coordinator_core::{Fact, WorkerId};
@@ -284,11 +284,12 @@ impl Observers {
         }
     }
 
-    pub fn heard(&mut self, worker: WorkerId) {
+    pub fn heard(&mut self, worker: WorkerId, gpu: Option<GpuUsage>) {
         let now = unix_seconds();
-        if let Some(rank) = self.view.heard(worker, now) {
+        if let Some(rank) = self.view.heard(worker, now, gpu) {
             self.changed = true;
             self.metrics.heard(rank, now);
+            self.metrics.show_gpu(rank, gpu);
         }
     }
 

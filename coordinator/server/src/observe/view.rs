@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Instant, SystemTime};
 
 use coordinator_core::event::{
-    MemberInfo, Position, Precision, Ranked, StepReport, TestFigures, WaitReason,
+    GpuUsage, MemberInfo, Position, Precision, Ranked, StepReport, TestFigures, WaitReason,
 };
 use coordinator_core::schedule::GroupLrs;
 use coordinator_core::search::TrialResult;
@@ -90,6 +90,8 @@ pub struct WorkerView {
     pub straggler_ratio: Option<f64>,
     /// The Unix time of the worker's last heartbeat.
     pub heartbeat_timestamp: Option<f64>,
+    /// The load of the worker's GPU at that heartbeat.
+    pub gpu: Option<GpuUsage>,
 }
 
 impl WorkerView {
@@ -105,6 +107,7 @@ impl WorkerView {
             batch_share: None,
             straggler_ratio: None,
             heartbeat_timestamp: None,
+            gpu: None,
         }
     }
 }
@@ -339,14 +342,21 @@ impl RunView {
             let gone = view.worker == worker;
             if gone {
                 view.state = WorkerState::Lost;
+                view.gpu = None;
             }
             !gone || view.rank.is_some()
         });
     }
 
     /// Records a heartbeat, and returns the worker's rank if it has one.
-    pub(super) fn heard(&mut self, worker: WorkerId, now: f64) -> Option<usize> {
+    pub(super) fn heard(
+        &mut self,
+        worker: WorkerId,
+        now: f64,
+        gpu: Option<GpuUsage>,
+    ) -> Option<usize> {
         let view = self.workers.iter_mut().find(|view| view.worker == worker)?;
+        view.gpu = gpu;
         view.rank.inspect(|_| view.heartbeat_timestamp = Some(now))
     }
 

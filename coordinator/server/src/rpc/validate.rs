@@ -83,7 +83,16 @@ pub fn message(message: v1::WorkerMessage, objective: Objective) -> Result<Up, S
         Up::Timed(m) => timing(m.timing.unwrap_or_default().into())?,
         Up::Tested(m) => predicted("Tested.sum.predicted", m.sum.as_slice())?,
         Up::Failure(m) => count("Failure.message", m.message.len(), MAX_MESSAGE)?,
-        Up::Heartbeat(m) => seconds("Heartbeat.seconds", m.seconds)?,
+        Up::Heartbeat(m) => {
+            seconds("Heartbeat.seconds", m.seconds)?;
+            if m.gpu
+                .is_some_and(|gpu| !(0.0..=1.0).contains(&gpu.utilization))
+            {
+                return Err(Status::invalid_argument(
+                    "Heartbeat.gpu.utilization is not from 0 to 1",
+                ));
+            }
+        }
         Up::GenerationAborted(m) => retained("GenerationAborted.retained", m.retained)?,
         Up::Preparing(_)
         | Up::ValidationPart(_)

@@ -233,7 +233,9 @@ impl Driver {
                     Event::Lost { worker } => {
                         self.effects.sessions.remove(&worker);
                     }
-                    Event::Heartbeat { worker, .. } => self.effects.observers.heard(worker),
+                    Event::Heartbeat { worker, heartbeat } => {
+                        self.effects.observers.heard(worker, heartbeat.gpu)
+                    }
                     _ => {}
                 }
                 Some(event)

@@ -255,6 +255,7 @@ impl Bench {
             position,
             activity,
             seconds,
+            gpu: None,
         };
         let worker = WorkerId(id);
         self.tell(Event::Heartbeat { worker, heartbeat });

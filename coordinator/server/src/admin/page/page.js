@@ -310,6 +310,8 @@ function showWorkers(now) {
   ];
   $("workers-card").hidden = !now.workers.length;
   say($("workers-words"), `${parts.filter(Boolean).join("; ")}.`);
+  const hasGpus = now.workers.some((worker) => worker.device.startsWith("cuda"));
+  $("workers-gpu").hidden = !hasGpus;
   each($("workers").tBodies[0], "tr", now.workers, (node, worker) => {
     const { batch_share: share, straggler_ratio: ratio, heartbeat_timestamp: beat } = worker;
     const age = Math.max(0, now.now - beat);
@@ -317,6 +319,7 @@ function showWorkers(now) {
       [words.rank(worker)],
       [worker.host, "wide"],
       [worker.device, "wide"],
+      ...(hasGpus ? [[worker.gpu && !over ? words.gpu(worker.gpu) : "–", "wide"]] : []),
       [worker.state, worker.state === "lost" ? "wide bad" : "wide"],
       [String(worker.step), "number"],
       [share === null ? "–" : words.percent(share), "number"],

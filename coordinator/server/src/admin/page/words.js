@@ -52,6 +52,11 @@ export function plural(count, one, many = `${one}s`) {
   return `${count} ${count === 1 ? one : many}`;
 }
 
+export function gpu({ utilization, memory_used_bytes: used, memory_total_bytes: total, temperature_celsius: celsius }) {
+  const gib = (bytes) => number(bytes / 2 ** 30, 1);
+  return `${number(100 * utilization, 0)} % busy, ${gib(used)} of ${gib(total)} GiB, ${celsius} °C`;
+}
+
 export function rank({ rank, candidate }) {
   return `${rank ?? "–"}${candidate ? ` of candidate ${candidate}` : ""}`;
 }

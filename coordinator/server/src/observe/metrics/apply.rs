@@ -161,6 +161,7 @@ impl Metrics {
             }
         }
         for rank in ranks..before {
+            self.show_gpu(rank, None);
             let rank = rank.to_string();
             // Removal fails only if the series does not exist.
             for gauge in [

@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::UNIX_EPOCH;
 
 use coordinator_config::RunConfig;
-use coordinator_core::event::OutageCause;
+use coordinator_core::event::{GpuUsage, OutageCause};
 use labels::code_label;
 pub use labels::{Method, RunState, STOP_LABELS, WORKER_LOST, WorkerState, stop_label};
 use prometheus::process_collector::ProcessCollector;
@@ -161,6 +161,40 @@ impl Metrics {
     pub fn heard(&self, rank: usize, unix_seconds: f64) {
         let heartbeat = &self.series.worker_last_heartbeat_timestamp_seconds;
         set(heartbeat, &[&rank.to_string()], unix_seconds);
+    }
+
+    /// Shows the load of the GPU of `rank`, or removes its series.
+    pub fn show_gpu(&self, rank: usize, gpu: Option<GpuUsage>) {
+        let (series, rank) = (&self.series, &*rank.to_string());
+        let usage = gpu.unwrap_or_default();
+        for (gauge, labels, value) in [
+            (
+                &series.gpu_utilization_ratio,
+                &[rank][..],
+                usage.utilization,
+            ),
+            (
+                &series.gpu_memory_bytes,
+                &[rank, "used"],
+                usage.memory_used_bytes as f64,
+            ),
+            (
+                &series.gpu_memory_bytes,
+                &[rank, "total"],
+                usage.memory_total_bytes as f64,
+            ),
+            (
+                &series.gpu_temperature_celsius,
+                &[rank],
+                usage.temperature_celsius.into(),
+            ),
+        ] {
+            match gpu {
+                Some(_) => set(gauge, labels, value),
+                // Removal fails only if the series does not exist.
+                None => _ = gauge.remove_label_values(labels),
+            }
+        }
     }
 
     pub fn checkpoint(&self, bytes: u64) {

@@ -120,6 +120,12 @@ table! {
          reports, and is empty on a CPU.";
     worker_last_heartbeat_timestamp_seconds: Gauge ["rank"]
         "Unix time of the rank's last heartbeat. NaN until the first process group has formed.";
+    gpu_utilization_ratio: Gauge ["rank"]
+        "Share of the time in which the rank's GPU computes, from 0 to 1, according to NVML. Absent on a CPU.";
+    gpu_memory_bytes: Gauge ["rank", "state"]
+        "Memory of the rank's GPU: what all processes have `used`, and the `total`. Absent on a CPU.";
+    gpu_temperature_celsius: Gauge ["rank"]
+        "Temperature of the rank's GPU. Absent on a CPU.";
     micro_batch_samples: Gauge ["rank"]
         "Samples per forward pass in the rank's last step. 0 before the first step.";
     batch_share_ratio: Gauge ["rank"]

@@ -78,10 +78,11 @@ fn every_series_exists_before_anything_happens() {
     let mut families = registry.gather();
     families.extend(stage_families(&plan).unwrap());
     // The labels of `worker_info` are unknown until a process group has formed. `validation_score` is for other tasks,
-    // and the series of candidates are for a study.
+    // the series of candidates are for a study, and those of GPUs need one.
     let later = |spec: &&MetricSpec| {
         ["worker_info", "validation_score"].contains(&spec.name)
             || spec.name.starts_with("candidate")
+            || spec.name.starts_with("gpu_")
     };
     for spec in TABLE.iter().filter(|spec| !later(spec)) {
         let name = spec.full_name();
@@ -95,7 +96,7 @@ fn every_series_exists_before_anything_happens() {
             assert_eq!(labels, expected, "{name}");
         }
     }
-    assert_eq!(families.len(), TABLE.len() - 7);
+    assert_eq!(families.len(), TABLE.len() - 10);
 
     let lines = scrape(&registry);
     let expected = [

@@ -78,6 +78,7 @@ fn heartbeat(m: v1::Heartbeat) -> Heartbeat {
         },
         activity: m.phase().into(),
         seconds: m.seconds,
+        gpu: m.gpu.map(Into::into),
     }
 }
 

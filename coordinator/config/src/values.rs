@@ -275,7 +275,7 @@ pub enum Device {
 pub enum Precision {
     /// bf16 on hardware with native bf16, fp16 on other GPUs with tensor cores, else fp32
     Auto,
-    /// 32-bit floating point; convolutions on a GPU may round to TF32, as in PyTorch
+    /// 32-bit floating point, without TF32, also when the model validates and predicts
     Fp32,
     /// Mixed precision, as torch.autocast(dtype=torch.bfloat16)
     Bf16,

@@ -30,6 +30,9 @@ Status shim_cuda_device_info(int32_t index, DeviceInfo* out);
 Status shim_cuda_synchronize(int32_t index);
 Status shim_cuda_empty_cache();
 void shim_cuda_configure_cudnn(bool benchmark, bool deterministic);
+// Whether float32 matrix products, or else convolutions, may round their inputs to TF32.
+bool shim_cuda_uses_tf32(bool products);
+void shim_cuda_use_tf32(bool products, bool allowed);
 Status shim_cuda_free_memory(int32_t index, uint64_t* out);
 // Queues an asynchronous device-to-host copy of `from` on the current stream. The copy is complete once
 // `*event` has been waited for. The caller frees `*event` if it is not NULL, even on failure.

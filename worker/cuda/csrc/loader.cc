@@ -164,6 +164,17 @@ void shim_cuda_configure_cudnn(bool benchmark, bool deterministic) {
   at::globalContext().setDeterministicCuDNN(deterministic);
 }
 
+bool shim_cuda_uses_tf32(bool products) {
+  const auto operation = products ? at::Float32Op::MATMUL : at::Float32Op::CONV;
+  return at::globalContext().float32Precision(at::Float32Backend::CUDA, operation) == at::Float32Precision::TF32;
+}
+
+void shim_cuda_use_tf32(bool products, bool allowed) {
+  const auto operation = products ? at::Float32Op::MATMUL : at::Float32Op::CONV;
+  const auto precision = allowed ? at::Float32Precision::TF32 : at::Float32Precision::IEEE;
+  at::globalContext().setFloat32Precision(at::Float32Backend::CUDA, operation, precision);
+}
+
 Status shim_cuda_free_memory(int32_t index, uint64_t* out) {
   return shim::guarded([&] { rethrow(loaded().free_memory(index, out)); });
 }

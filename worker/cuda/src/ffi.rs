@@ -22,6 +22,8 @@ unsafe extern "C" {
     pub(crate) fn shim_cuda_synchronize(index: i32) -> Status;
     pub(crate) fn shim_cuda_empty_cache() -> Status;
     pub(crate) safe fn shim_cuda_configure_cudnn(benchmark: bool, deterministic: bool);
+    pub(crate) safe fn shim_cuda_uses_tf32(products: bool) -> bool;
+    pub(crate) safe fn shim_cuda_use_tf32(products: bool, allowed: bool);
     pub(crate) fn shim_cuda_free_memory(index: i32, out: *mut u64) -> Status;
     pub(crate) fn shim_cuda_copy_to_host(
         from: *mut C_tensor,

@@ -18,6 +18,7 @@ mod host_copy;
 mod module;
 mod nvml;
 mod side_stream;
+mod tf32;
 mod upload;
 
 pub use device::{
@@ -30,4 +31,5 @@ pub use host_copy::HostCopy;
 pub use module::{Cubin, Module};
 pub use nvml::Sensors;
 pub use side_stream::SideStream;
+pub use tf32::{Tf32Products, allow_tf32};
 pub use upload::{Upload, stage};

@@ -16,7 +16,8 @@ use worker_data::Transform;
 
 use super::pass::Reader;
 use super::{InferenceError, Result};
-use crate::model::{Network, weights};
+use crate::model::Network;
+use crate::model::weights::{self, WITHOUT_TF32};
 
 type Metadata = HashMap<String, String>;
 
@@ -38,6 +39,8 @@ pub(super) struct Trained {
     /// The unit-length feature centroid of each class, `[classes, features]`, and a threshold. An image is
     /// out-of-distribution if its cosine similarity to the nearest centroid is below the threshold.
     centroids: Option<(Tensor, f64)>,
+    /// Whether the model was validated with TF32, if on a GPU.
+    allows_tf32: bool,
     /// The factor of this model's outputs in an ensemble, and otherwise 1.
     pub(super) weight: f64,
     /// The further members, if this is the first of an ensemble.
@@ -86,6 +89,7 @@ impl Trained {
             .into_iter()
             .map(|member| Self::of_member(member, device));
         let mut others = members.collect::<Result<Vec<_>, _>>()?;
+        cuda::allow_tf32(others.iter().all(|member| member.allows_tf32));
         let first = others.remove(0);
         Ok(Self { others, ..first })
     }
@@ -123,6 +127,9 @@ impl Trained {
             centroids: centroids(&metadata, classes.len() as i64).zip(number("unknown_below")),
             profile: (metadata.get(Profile::METADATA_KEY))
                 .and_then(|json| Profile::from_json(json)),
+            allows_tf32: metadata
+                .get(WITHOUT_TF32.0)
+                .is_none_or(|word| word != WITHOUT_TF32.1),
             model,
             classes,
             transform,

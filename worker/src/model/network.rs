@@ -376,6 +376,7 @@ impl Network {
             let stages: Vec<_> = stages.map(fuse).collect::<Result<_, _>>()?;
             return fused::run(&stages, pass, x);
         }
+        let _scope = self.kernels.on_tensor_cores();
         if let Some(output) = self.stages_on_gpu(stages.clone(), x, pass)? {
             return Ok(output);
         }

@@ -55,6 +55,11 @@ impl Kernels {
         self.fuse_on_gpu().then(load).flatten()
     }
 
+    /// Returns the scope in which a GPU computes the linear layers of a backbone on tensor cores, like its convolutions.
+    pub fn on_tensor_cores(self) -> Option<cuda::Tf32Products> {
+        (!self.is_cpu()).then(cuda::Tf32Products::enter)
+    }
+
     /// Returns the dtype in which libtorch's fused optimizers read a learning rate. A CPU reads it as a scalar, and
     /// float64 keeps that exact.
     pub fn learning_rate_kind(self) -> Kind {

@@ -57,6 +57,7 @@ impl<'a> Context<'a> {
         compute.prefer_fused_kernels(&setup.settings, &cpuinfo);
         let policy = setup.settings.policy(compute.device);
         tracing::debug!(?policy);
+        cuda::allow_tf32(setup.settings.precision != Some(Precision::Fp32));
         compute.compile_kernels(&setup.settings, policy);
         // An earlier training thread of this process may have left its memory reserved.
         compute.empty_cache()?;

@@ -16,6 +16,9 @@ pub use self::error::{Cause, EncodeError, WeightsError};
 pub use self::head::match_head_by_name;
 pub use self::safetensors::{SafetensorsFile, to_safetensors};
 
+/// The metadata of weights that were validated with `--precision fp32`, and so predict without TF32 too.
+pub const WITHOUT_TF32: (&str, &str) = ("precision", "fp32");
+
 /// The contents of a file of pretrained weights.
 #[derive(Debug)]
 pub struct Pretrained {

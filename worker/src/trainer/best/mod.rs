@@ -11,7 +11,7 @@ use std::fmt::Display;
 use data_encoding::BASE64;
 use models::Readout;
 use models::graph::METADATA_KEY;
-use protocol::{Objective, OutputStats};
+use protocol::{Objective, OutputStats, Precision};
 use raster::profile::Profile;
 use worker_control::{Best, TrainError};
 
@@ -19,7 +19,7 @@ use super::context::Context;
 use super::failure::internal;
 use super::link::LazyFile;
 use super::recovery::snapshot::Snapshot;
-use crate::model::weights;
+use crate::model::weights::{self, WITHOUT_TF32};
 
 /// Returns the best weights as a `.safetensors` file with timm's tensor names. Its metadata holds the model
 /// name, classes, preprocessing, input profile and calibration, and the architecture of an exported model.
@@ -42,6 +42,9 @@ pub(super) fn to_file(
     }
     if settings.training.head.readout() == Readout::Multilayer {
         set(Readout::METADATA.0, &Readout::METADATA.1);
+    }
+    if settings.precision == Some(Precision::Fp32) {
+        set(WITHOUT_TF32.0, &WITHOUT_TF32.1);
     }
     if let Some(temperature) = best.result.temperature {
         set("temperature", &temperature);

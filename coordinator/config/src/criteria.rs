@@ -35,7 +35,8 @@ pub enum Criterion {
 display_as_word!(Criterion);
 
 impl Criterion {
-    pub(crate) fn metric(self) -> Option<Metric> {
+    /// Returns `None` for the loss.
+    pub fn metric(self) -> Option<Metric> {
         Some(match self {
             Self::Loss => return None,
             Self::Accuracy => Metric::Accuracy,

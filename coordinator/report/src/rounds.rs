@@ -165,9 +165,12 @@ fn details(comparison: &Comparison) -> Vec<String> {
         ));
     }
     if !comparison.classes.is_empty() {
-        let mut objectives = Objective::ALL.into_iter();
-        let objective = objectives.find(|objective| Metric::headline(*objective) == metric);
-        let [_, outputs] = objective.unwrap_or_default().output_nouns();
+        let objective = match metric {
+            Metric::Map => Objective::MultiLabel,
+            Metric::Mae | Metric::Rmse | Metric::R2 => Objective::Regression,
+            _ => Objective::SingleLabel,
+        };
+        let [_, outputs] = objective.output_nouns();
         let consequence = if comparison.confounded {
             "which may explain the change, because the earlier run has not stored its labels"
         } else {

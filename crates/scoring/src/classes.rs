@@ -5,11 +5,11 @@ use std::iter::zip;
 
 use crate::accuracy::{effective_samples, wilson};
 use crate::confusion::{Confusion, Evaluated};
+use crate::decision::DecisionRule;
 use crate::evaluation::{Estimate, Estimates, Evaluation, Mistake, OutputEvaluation};
 use crate::groups::ImageGroups;
 use crate::metric::Metric;
 use crate::ranking::{ClassRanking, Softmax, rank_classes};
-use crate::recall::Threshold;
 
 impl From<Evaluated> for Mistake {
     fn from(image: Evaluated) -> Self {
@@ -109,8 +109,8 @@ pub struct Classified<'a> {
 }
 
 impl Classified<'_> {
-    /// Returns the evaluation, and the images with the classes that the `threshold` gives them.
-    pub fn evaluate(self, threshold: Option<Threshold>) -> (Evaluation, Vec<Evaluated>) {
+    /// Returns the evaluation, and the images with the classes that the `rule` gives them.
+    pub fn evaluate(self, rule: DecisionRule) -> (Evaluation, Vec<Evaluated>) {
         let Self {
             classes,
             images,
@@ -121,15 +121,17 @@ impl Classified<'_> {
         let has_logits = !logits.is_empty()
             && logits.len() == images.len() * classes
             && logits.iter().all(|logit| logit.is_finite());
-        let threshold = threshold.filter(|_| has_logits);
-        let decided = threshold.map_or_else(
-            || images.to_vec(),
-            |rule| rule.apply(images, logits, classes),
-        );
+        let threshold = rule.threshold.filter(|_| has_logits);
+        let mut decided = images.to_vec();
+        if threshold.is_some() {
+            for (image, row) in zip(&mut decided, logits.chunks(classes)) {
+                image.predicted = rule.class(row);
+            }
+        }
         let mut evaluation =
             Evaluation::of_classes(classes as u32, &decided, self.top5_correct, groups);
         evaluation.operating_point =
-            threshold.map(|rule| Box::new(rule.effect([&decided, images], groups)));
+            threshold.map(|own| Box::new(own.effect([&decided, images], groups)));
         if has_logits {
             let labels = Vec::from_iter(images.iter().map(|image| image.truth));
             evaluation = evaluation

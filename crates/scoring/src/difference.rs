@@ -1,4 +1,4 @@
-//! The difference between the headline metrics of two models on the same images, with a paired confidence interval.
+//! The difference between the metrics of two models on the same images, with a paired confidence interval.
 //! Both models find the same images hard, so it is far narrower than the interval of either metric.
 
 use std::iter::{repeat_n, zip};
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bootstrap;
 use crate::groups::Z;
-use crate::{ImageGroups, Metric, Truth};
+use crate::{DecisionRule, ImageGroups, Metric, Truth};
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Difference {
@@ -51,43 +51,64 @@ impl Difference {
         }
     }
 
-    /// Compares the outputs of two multi-label or regression models, by a bootstrap that draws the same `groups` for both.
+    /// Compares the headline metric of two multi-label or regression models with the same thresholds.
     pub fn of_outputs(
         truth: Truth<'_>,
         before: &[f32],
         after: &[f32],
         groups: &ImageGroups,
     ) -> Self {
-        let width = truth.stats.len();
+        let models = [(truth, before), (truth, after)];
+        Self::of_metric(Metric::headline(truth.objective), models, groups)
+    }
+
+    /// Compares any `metric` of two models' outputs for the same images, by a bootstrap that draws the same `groups` for
+    /// both. An image gets the class with the highest output.
+    pub fn of_metric(
+        metric: Metric,
+        models: [(Truth<'_>, &[f32]); 2],
+        groups: &ImageGroups,
+    ) -> Self {
+        let images = groups.numbers().len();
+        let width = models[0].1.len() / images.max(1);
+        let values = |rows: &[usize]| {
+            models.map(|(truth, outputs)| {
+                let drawn = rows.iter().flat_map(|row| &outputs[row * width..][..width]);
+                let truth = Truth {
+                    labels: &Vec::from_iter(
+                        rows.iter()
+                            .filter_map(|row| truth.labels.get(*row).copied()),
+                    ),
+                    targets: &Vec::from_iter(
+                        rows.iter()
+                            .filter_map(|row| truth.targets.get(*row).cloned()),
+                    ),
+                    ..truth
+                };
+                truth.value(
+                    &Vec::from_iter(drawn.copied()),
+                    metric,
+                    DecisionRule::default(),
+                )
+            })
+        };
         let change = |counts: Vec<u8>| {
             let rows = groups.numbers().iter().enumerate();
             let rows = rows.flat_map(|(row, group)| repeat_n(row, counts[*group].into()));
-            let targets = Vec::from_iter(rows.clone().map(|row| truth.targets[row].clone()));
-            let [before, after] = [before, after].map(|outputs| {
-                let drawn = Vec::from_iter(
-                    rows.clone()
-                        .flat_map(|row| &outputs[row * width..][..width])
-                        .copied(),
-                );
-                Truth {
-                    targets: &targets,
-                    ..truth
-                }
-                .headline(&drawn)
-            });
+            let [before, after] = values(&Vec::from_iter(rows));
             after - before
         };
-        let cells_per_group = width * truth.targets.len() / groups.count().max(1);
+        let cells_per_group = width * images / groups.count().max(1);
         let changes = bootstrap::resamples(groups.count(), cells_per_group)
             .into_iter()
             .map(change);
-        let [before, after] = [before, after].map(|outputs| truth.headline(outputs));
+        let [before, after] = values(&Vec::from_iter(0..images));
         let margin = groups
             .error_factor()
             .zip(bootstrap::standard_error(changes));
         let margin = margin.map(|(factor, error)| factor * error);
         Self {
-            metric: Metric::headline(truth.objective),
+            metric,
             before,
             after,
             interval: margin.map(|margin| [after - before - margin, after - before + margin]),

@@ -5,7 +5,7 @@ use std::iter::zip;
 use protocol::calibration::{TEMPERATURE_PENALTY, TEMPERATURES};
 
 use crate::paired::{block_losses, is_clearly_lower};
-use crate::{ImageGroups, Metric, Truth};
+use crate::{Classified, DecisionRule, Evaluated, Evaluation, ImageGroups, Metric, Ranking};
 
 /// The most members of an ensemble, unless the user names a number.
 pub const DEFAULT_SIZE: usize = 3;
@@ -13,12 +13,12 @@ pub const DEFAULT_SIZE: usize = 3;
 pub const CONTENDERS_PER_MEMBER: usize = 4;
 
 /// Forward selection (Caruana et al.: "Ensemble selection from libraries of models", 2004), without replacement. It
-/// starts with the first of the models' `outputs`, and adds the model that lowers the `loss` of the mean most, until
-/// none does or there are `most`. Returns their indices and their mean.
+/// starts with the first of the models' `outputs`, and adds the model that lowers the `cost` of the mean most, until
+/// none does or there are `most`. A cost's second number decides ties. Returns their indices and their mean.
 pub fn select(
     outputs: &[Vec<f32>],
     most: usize,
-    loss: impl Fn(&[f32]) -> f64,
+    cost: impl Fn(&[f32]) -> [f64; 2],
 ) -> (Vec<usize>, Vec<f32>) {
     let (mut members, mut mean) = (vec![0], outputs[0].clone());
     while members.len() < most {
@@ -27,12 +27,14 @@ pub fn select(
             let extended =
                 zip(&mean, &outputs[index]).map(|(mean, own)| (mean * count + own) / (count + 1.0));
             let extended = Vec::from_iter(extended);
-            (loss(&extended), index, extended)
+            (cost(&extended), index, extended)
         };
         let others = (0..outputs.len()).filter(|index| !members.contains(index));
-        let finite = others.map(with).filter(|(loss, ..)| loss.is_finite());
-        match finite.min_by(|one, other| one.0.total_cmp(&other.0)) {
-            Some((lowest, index, extended)) if lowest < loss(&mean) => {
+        let finite = others
+            .map(with)
+            .filter(|(cost, ..)| cost.iter().all(|part| part.is_finite()));
+        match finite.reduce(|best, next| if next.0 < best.0 { next } else { best }) {
+            Some((lowest, index, extended)) if lowest < cost(&mean) => {
                 members.push(index);
                 mean = extended;
             }
@@ -46,17 +48,17 @@ pub fn select(
 /// loss that is lower by more than noise.
 pub fn select_if_clearly_better(
     outputs: &[Vec<f32>],
-    truth: Truth<'_>,
+    ranking: Ranking<'_>,
     groups: &ImageGroups,
 ) -> Option<(Vec<usize>, Vec<f32>)> {
-    let (members, mean) = select(outputs, DEFAULT_SIZE, |outputs| truth.loss(outputs));
-    let blocks = |outputs: &[f32]| block_losses(&truth.image_losses(outputs), groups);
+    let (members, mean) = select(outputs, DEFAULT_SIZE, |outputs| ranking.cost(outputs));
+    let blocks = |outputs: &[f32]| block_losses(&ranking.truth.image_losses(outputs), groups);
     let is_clear = is_clearly_lower(&blocks(&mean), &blocks(&outputs[0]))?;
-    let rise = truth.headline(&mean) - truth.headline(&outputs[0]);
-    let is_better = match Metric::headline(truth.objective).lower_is_better() {
-        true => rise < 0.0,
-        false => rise > 0.0,
+    let cost = |outputs: &[f32]| {
+        let (metric, value) = ranking.figure(outputs);
+        metric.cost(value)
     };
+    let is_better = cost(&mean) < cost(&outputs[0]);
     (is_clear && is_better).then_some((members, mean))
 }
 
@@ -67,8 +69,8 @@ pub(crate) struct Logits<'a> {
     pub(crate) labels: &'a [u32],
 }
 
-impl Logits<'_> {
-    fn rows(&self) -> impl Iterator<Item = (&[f32], usize)> {
+impl<'a> Logits<'a> {
+    pub(crate) fn rows(self) -> impl Iterator<Item = (&'a [f32], usize)> {
         let rows = self.values.chunks(self.values.len() / self.labels.len());
         zip(rows, self.labels.iter().map(|label| *label as usize))
     }
@@ -121,17 +123,26 @@ impl Logits<'_> {
             .map_or(1.0, |(_, temperature)| temperature)
     }
 
-    /// Returns whether each image is classified correctly.
-    pub(crate) fn hits(&self) -> Vec<bool> {
-        let is_right = |(row, label): (&[f32], usize)| {
-            let highest = row.iter().copied().fold(f32::MIN, f32::max);
-            row.iter().position(|logit| *logit == highest) == Some(label)
+    /// Evaluates the decisions of the `rule` as far as the `metric` needs it.
+    pub(crate) fn evaluate(self, metric: Metric, rule: DecisionRule) -> Evaluation {
+        let decide = |(row, label): (&[f32], usize)| Evaluated {
+            sample: 0,
+            truth: label as u32,
+            predicted: rule.class(row),
+            loss: 0.0,
         };
-        self.rows().map(is_right).collect()
-    }
-
-    pub(crate) fn accuracy(&self) -> f64 {
-        self.hits().into_iter().filter(|hit| *hit).count() as f64 / self.labels.len() as f64
+        let classified = Classified {
+            classes: self.values.len() / self.labels.len(),
+            images: &Vec::from_iter(self.rows().map(decide)),
+            top5_correct: 0,
+            logits: if metric == Metric::Auroc {
+                self.values
+            } else {
+                &[]
+            },
+            groups: &ImageGroups::independent(self.labels.len()),
+        };
+        classified.evaluate(DecisionRule::default()).0
     }
 }
 
@@ -142,10 +153,8 @@ mod tests {
     #[test]
     fn a_model_joins_if_it_corrects_the_others_and_not_if_it_is_only_good() {
         let squared_error = |outputs: &[f32]| {
-            outputs
-                .iter()
-                .map(|output| f64::from(output * output))
-                .sum::<f64>()
+            let squares = outputs.iter().map(|output| f64::from(output * output));
+            [0.0, squares.sum::<f64>()]
         };
         let outputs = [
             vec![1.0, 1.0],
@@ -160,11 +169,14 @@ mod tests {
         );
         assert_eq!(select(&outputs, 9, squared_error).0, [0, 3, 4]);
         assert_eq!(select(&outputs[..3], 9, squared_error).0, [0]);
+        let never_negative =
+            |outputs: &[f32]| [f64::from(outputs[0] < 0.0), squared_error(outputs)[1]];
+        assert_eq!(select(&outputs[..4], 2, never_negative).0, [0]);
     }
 
     #[test]
     fn an_ensemble_is_clearly_better_only_if_it_corrects_enough_images() {
-        let truth = Truth {
+        let truth = crate::Truth {
             objective: crate::Objective::SingleLabel,
             labels: &[0; 64],
             targets: &[],
@@ -177,7 +189,8 @@ mod tests {
         let in_groups = |size, first, second| {
             let groups = ImageGroups::new((0..64).map(|image: u32| image / size));
             let outputs = [wrong_on(first), wrong_on(second)];
-            select_if_clearly_better(&outputs, truth, &groups).map(|(members, _)| members)
+            select_if_clearly_better(&outputs, Ranking::by_loss(truth), &groups)
+                .map(|(members, _)| members)
         };
         let members = |first, second| in_groups(1, first, second);
         assert_eq!(in_groups(10, 0..10, 10..20), None);
@@ -197,13 +210,14 @@ mod tests {
                 values: &values,
                 labels: &labels,
             };
+            let evaluation = logits.evaluate(Metric::Accuracy, DecisionRule::default());
             assert!(
                 (logits.lowest_loss() - entropy).abs() < 1e-6,
                 "{confidence}"
             );
             assert_eq!(
-                (logits.temperature(), logits.accuracy()),
-                (confidence.into(), 0.75)
+                (logits.temperature(), evaluation.value(Metric::Accuracy)),
+                (confidence.into(), Some(0.75))
             );
         }
     }

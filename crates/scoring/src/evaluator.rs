@@ -9,11 +9,12 @@ use protocol::{DataFile, Objective, OutOfFold, OutputStats, Targets, ValidationS
 
 use crate::classes::Classified;
 use crate::confusion::Evaluated;
+use crate::decision::DecisionRule;
 use crate::evaluation::Evaluation;
 use crate::groups::ImageGroups;
 use crate::moments::{moments, standardization};
 use crate::predictions::Predictions;
-use crate::recall::{MinRecall, Threshold};
+use crate::recall::MinRecall;
 use crate::sample::stratified_sample;
 use crate::truth::ValidationOutputs;
 
@@ -128,18 +129,16 @@ impl Evaluator<'_> {
         let pooled = out_of_fold
             .filter(|own| !(needs_logits && own.sum.outputs.is_empty()))
             .map(|OutOfFold { samples, sum }| [&[(&samples[..], sum)], chunks].concat());
-        let threshold = self.class_threshold(pooled.as_deref().unwrap_or(chunks), temperature);
-        let cross_validated = pooled.map(|pooled| {
-            self.evaluate(&pooled, &stats, &units, threshold, calibrate)
-                .1
-        });
+        let rule = self.decision_rule(pooled.as_deref().unwrap_or(chunks), temperature);
+        let cross_validated =
+            pooled.map(|pooled| self.evaluate(&pooled, &stats, &units, rule, calibrate).1);
         let cross_validated = cross_validated.filter(|pooled| pooled.headline().is_some());
         let (loss, validation) =
             self.evaluate(
                 chunks,
                 &stats,
                 &units,
-                threshold,
+                rule,
                 |predictions| match &cross_validated {
                     Some(pooled) => predictions.evaluate_tuned(&pooled.output_stats()),
                     None => calibrate(predictions),
@@ -154,8 +153,10 @@ impl Evaluator<'_> {
     }
 
     /// Chooses the threshold of a class on those images of the `chunks` that are new to the backbone.
-    fn class_threshold(&self, chunks: &[ChunkResult<'_>], temperature: f64) -> Option<Threshold> {
-        let demand = self.min_recall.filter(|_| self.objective.has_classes())?;
+    fn decision_rule(&self, chunks: &[ChunkResult<'_>], temperature: f64) -> DecisionRule {
+        let Some(demand) = self.min_recall.filter(|_| self.objective.has_classes()) else {
+            return DecisionRule::of(&[], temperature);
+        };
         let (mut labels, mut logits) = (Vec::new(), Vec::new());
         for (chunk, sum) in chunks {
             for (sample, row) in zip(sum.evaluated(chunk), sum.outputs.chunks_exact(self.outputs)) {
@@ -269,7 +270,7 @@ impl Evaluator<'_> {
             chunks,
             &stats,
             &units,
-            Threshold::of(&stats, temperature),
+            DecisionRule::of(&stats, temperature),
             |predictions| predictions.evaluate(&stats),
         )
     }
@@ -281,19 +282,19 @@ impl Evaluator<'_> {
         units.numbers()
     }
 
-    /// Returns the mean loss and the evaluation. The `threshold` applies to classes, and `evaluate_rows` to the other tasks.
+    /// Returns the mean loss and the evaluation. The `rule` applies to classes, and `evaluate_rows` to the other tasks.
     fn evaluate(
         &self,
         chunks: &[ChunkResult<'_>],
         stats: &[OutputStats],
         units: &[u32],
-        threshold: Option<Threshold>,
+        rule: DecisionRule,
         evaluate_rows: impl FnOnce(&Predictions<'_>) -> Evaluation,
     ) -> (f64, Evaluation) {
         let samples = chunks.iter().flat_map(|(chunk, sum)| sum.evaluated(chunk));
         let groups = ImageGroups::new(samples.clone().map(|sample| units[sample as usize]));
         if self.objective.has_classes() {
-            return self.evaluate_classes(chunks, &groups, threshold);
+            return self.evaluate_classes(chunks, &groups, rule);
         }
         let predictions = Predictions {
             objective: self.objective,
@@ -322,7 +323,7 @@ impl Evaluator<'_> {
         &self,
         chunks: &[ChunkResult<'_>],
         groups: &ImageGroups,
-        threshold: Option<Threshold>,
+        rule: DecisionRule,
     ) -> (f64, Evaluation) {
         let images = Vec::from_iter(chunks.iter().flat_map(|chunk| self.classified(*chunk)));
         let sums = chunks.iter().map(|(_, sum)| sum);
@@ -335,7 +336,7 @@ impl Evaluator<'_> {
             logits,
             groups,
         };
-        let (evaluation, _) = classified.evaluate(threshold);
+        let (evaluation, _) = classified.evaluate(rule);
         let loss = sums.map(|sum| sum.loss_sum()).sum::<f64>() / evaluation.samples as f64;
         (loss, evaluation)
     }

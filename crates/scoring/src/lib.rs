@@ -8,6 +8,7 @@ mod bootstrap;
 mod classes;
 mod column;
 mod confusion;
+mod decision;
 pub mod difference;
 mod doubts;
 pub mod ensemble;
@@ -23,11 +24,13 @@ mod ranking;
 mod recall;
 mod regression;
 mod sample;
+mod selection;
 mod truth;
 
 pub use accuracy::{Accuracy, Balance};
 pub use classes::Classified;
 pub use confusion::{ClassCounts, Confusion, Evaluated, MISTAKES};
+pub use decision::{DecisionRule, Threshold};
 pub use doubts::{Doubt, FEW_PER_LABEL};
 pub use evaluation::{
     Estimate, Estimates, Evaluation, Mistake, OperatingPoint, OutputEvaluation, PendingIntervals,
@@ -40,8 +43,9 @@ pub use multi_label::sigmoid;
 pub use predictions::Predictions;
 pub use protocol::{Objective, OutputStats, Targets};
 pub use ranking::ClassRanking;
-pub use recall::{MinRecall, Threshold};
+pub use recall::MinRecall;
 pub use sample::stratified_sample;
+pub use selection::Ranking;
 pub use truth::{Truth, ValidationOutputs};
 
 #[cfg(test)]

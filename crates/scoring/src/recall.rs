@@ -6,6 +6,7 @@ use protocol::{OutputStats, Targets};
 
 use crate::accuracy::interval_in_groups;
 use crate::confusion::Evaluated;
+use crate::decision::{DecisionRule, Threshold};
 use crate::evaluation::{Estimate, OperatingPoint};
 use crate::groups::ImageGroups;
 use crate::multi_label::sigmoid;
@@ -16,16 +17,6 @@ use crate::ranking::{Ranked, Softmax};
 pub struct MinRecall {
     pub output: u32,
     pub recall: f64,
-}
-
-/// The decision rule of a single-label model: an image gets `class` if that has at least this `probability`, and
-/// otherwise its most probable class. So the threshold never lowers the recall.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Threshold {
-    pub class: u32,
-    pub probability: f64,
-    /// The divisor of the logits before the softmax.
-    pub temperature: f64,
 }
 
 impl MinRecall {
@@ -60,15 +51,19 @@ impl MinRecall {
     }
 
     /// Chooses the threshold on rows of `logits` with these `labels`. There is none without an image of the class.
-    pub fn of_class(self, logits: &[f32], labels: &[u32], temperature: f64) -> Option<Threshold> {
-        let softmax = Softmax::new(logits, logits.len().checked_div(labels.len())?, temperature);
-        let has_class = labels.iter().map(|label| *label == self.output);
-        let probability = self.threshold(zip(softmax.column(self.output), has_class))?;
-        Some(Threshold {
-            class: self.output,
-            probability,
+    pub fn of_class(self, logits: &[f32], labels: &[u32], temperature: f64) -> DecisionRule {
+        let threshold = logits.len().checked_div(labels.len()).and_then(|classes| {
+            let softmax = Softmax::new(logits, classes, temperature);
+            let has_class = labels.iter().map(|label| *label == self.output);
+            Some(Threshold {
+                class: self.output,
+                probability: self.threshold(zip(softmax.column(self.output), has_class))?,
+            })
+        });
+        DecisionRule {
             temperature,
-        })
+            threshold,
+        }
     }
 
     /// Replaces the label's threshold in `stats` by that for rows of `logits` with these `targets`.
@@ -91,38 +86,6 @@ impl MinRecall {
 }
 
 impl Threshold {
-    /// Reads the `stats` of single-label weights.
-    pub fn of(stats: &[OutputStats], temperature: f64) -> Option<Self> {
-        let (class, probability) =
-            zip(0.., stats).find_map(|(class, own)| Some((class, own.threshold?)))?;
-        Some(Self {
-            class,
-            probability,
-            temperature,
-        })
-    }
-
-    /// Applies the rule to `images`, each of which has a row of `logits`.
-    pub(crate) fn apply(
-        self,
-        images: &[Evaluated],
-        logits: &[f32],
-        classes: usize,
-    ) -> Vec<Evaluated> {
-        let softmax = Softmax::new(logits, classes, self.temperature);
-        let decide = |(image, probability): (&Evaluated, f64)| match probability >= self.probability
-        {
-            true => Evaluated {
-                predicted: self.class,
-                ..*image
-            },
-            false => *image,
-        };
-        zip(images, softmax.column(self.class))
-            .map(decide)
-            .collect()
-    }
-
     /// Compares the same images with the threshold and without it.
     pub(crate) fn effect(self, both: [&[Evaluated]; 2], groups: &ImageGroups) -> OperatingPoint {
         let share_right = |counts: &dyn Fn(&Evaluated) -> bool| {

@@ -3,9 +3,11 @@
 use protocol::{Objective, OutputStats, Targets};
 
 use crate::accuracy::interval_in_groups;
+use crate::decision::DecisionRule;
 use crate::ensemble::Logits;
 use crate::evaluation::class_stats;
 use crate::groups::ImageGroups;
+use crate::metric::Metric;
 use crate::predictions::Predictions;
 use crate::recall::MinRecall;
 
@@ -77,21 +79,35 @@ impl<'a> Truth<'a> {
         }
     }
 
-    pub fn headline(self, outputs: &'a [f32]) -> f64 {
-        match self.logits(outputs) {
-            Some(logits) => logits.accuracy(),
-            None => self
-                .predictions(outputs)
-                .evaluate(self.stats)
-                .headline()
-                .map_or(f64::NAN, |(_, estimate)| estimate.value),
-        }
+    /// Returns the value of a `metric`, or NaN if it is undefined. The `rule` decides between classes.
+    pub fn value(self, outputs: &'a [f32], metric: Metric, rule: DecisionRule) -> f64 {
+        let evaluation = match self.logits(outputs) {
+            Some(logits) => logits.evaluate(metric, rule),
+            None => self.predictions(outputs).evaluate(self.stats),
+        };
+        evaluation.value(metric).unwrap_or(f64::NAN)
+    }
+
+    pub fn headline(self, outputs: &'a [f32], rule: DecisionRule) -> f64 {
+        self.value(outputs, Metric::headline(self.objective), rule)
+    }
+
+    /// Returns whether the `rule` gives each image its class. Without classes, it is empty.
+    pub fn hits(self, outputs: &'a [f32], rule: DecisionRule) -> Vec<bool> {
+        let rows = self.logits(outputs).into_iter().flat_map(Logits::rows);
+        rows.map(|(row, label)| rule.class(row) as usize == label)
+            .collect()
     }
 
     /// Returns the 95 % confidence interval of [`Self::headline`] on images in these `groups`.
-    pub fn headline_interval(self, outputs: &'a [f32], groups: &ImageGroups) -> Option<[f64; 2]> {
+    pub fn headline_interval(
+        self,
+        outputs: &'a [f32],
+        rule: DecisionRule,
+        groups: &ImageGroups,
+    ) -> Option<[f64; 2]> {
         match self.logits(outputs) {
-            Some(logits) => Some(interval_in_groups(&logits.hits(), groups)),
+            Some(_) => Some(interval_in_groups(&self.hits(outputs, rule), groups)),
             None => {
                 self.predictions(outputs)
                     .evaluate(self.stats)
@@ -112,8 +128,8 @@ impl<'a> Truth<'a> {
     ) -> (f64, Vec<OutputStats>) {
         if let Some(logits) = self.logits(outputs) {
             let temperature = logits.temperature();
-            let threshold =
-                demand.and_then(|demand| demand.of_class(outputs, self.labels, temperature));
+            let threshold = demand
+                .and_then(|demand| demand.of_class(outputs, self.labels, temperature).threshold);
             let stats = threshold.map(|own| {
                 class_stats(
                     own.class,

@@ -236,6 +236,37 @@ fn only_the_policy_tests_the_device() {
     assert!(!files_that(|file| is_in(file, &homes) && tests_device(file)).is_empty());
 }
 
+/// A class that users see comes from `scoring::DecisionRule`, which knows the model's threshold.
+#[test]
+fn only_the_decision_rule_picks_a_class() {
+    let exempt = [
+        // They report the most probable class, and the logits to which the coordinator applies the rule.
+        "worker/src/trainer/validation/",
+        // They score heads and features that have no threshold.
+        "worker/src/probe/",
+        "worker/src/inference/survey/",
+        "worker/src/model/network.rs",
+        // They rank images and suggest labels by their probabilities.
+        "worker/src/inference/review/",
+    ];
+    let picks = |file: &File| {
+        let tokens = without_tests(file.tokens.clone());
+        let words = [
+            "argmax",
+            "f_argmax",
+            "max_dim",
+            "f_max_dim",
+            "topk",
+            "f_topk",
+        ];
+        words.iter().any(|word| has_word(&tokens, word))
+    };
+    let is_bound = |file: &File| is_in(file, &["worker/src/", "coordinator/"]) && !is_test(file);
+    let found = files_that(|file| is_bound(file) && !is_in(file, &exempt) && picks(file));
+    judge("an arg max", found);
+    assert!(!files_that(|file| is_in(file, &exempt) && picks(file)).is_empty());
+}
+
 /// Tests the source parser and the cycle detection on small examples.
 #[test]
 fn samples_are_read_as_expected() {

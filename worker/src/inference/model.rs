@@ -9,7 +9,7 @@ use models::preprocessing::{Preprocessing, UnknownValue};
 use models::{InputShape, Model, Readout};
 use raster::profile::Profile;
 use safetensors::SafeTensors;
-use scoring::{Objective, OutputStats, Threshold};
+use scoring::{DecisionRule, Objective, OutputStats};
 use tch::{Device, Kind, Tensor};
 use weight_files::ensemble::{self, Member};
 use worker_data::Transform;
@@ -32,10 +32,8 @@ pub(super) struct Trained {
     pub(super) transform: Transform,
     /// What the model was trained on. Older files do not say.
     profile: Option<Profile>,
-    /// The divisor of the logits for temperature scaling; 1 if the file has none.
-    pub(super) temperature: f64,
-    /// The class that `--min-recall` has given a threshold.
-    pub(super) threshold: Option<Threshold>,
+    /// The temperature and the threshold of classes.
+    pub(super) rule: DecisionRule,
     /// The unit-length feature centroid of each class, `[classes, features]`, and a threshold. An image is
     /// out-of-distribution if its cosine similarity to the nearest centroid is below the threshold.
     centroids: Option<(Tensor, f64)>,
@@ -120,10 +118,13 @@ impl Trained {
             .filter(|_| objective.has_classes());
         let stats: Vec<OutputStats> =
             stats.map_or(Ok(Vec::new()), |json| serde_json::from_str(json))?;
-        let threshold = Threshold::of(&stats, temperature.unwrap_or(1.0));
+        let stats = if stats.len() == classes.len() {
+            &stats[..]
+        } else {
+            &[]
+        };
         Ok(Self {
-            temperature: temperature.unwrap_or(1.0),
-            threshold: threshold.filter(|_| stats.len() == classes.len()),
+            rule: DecisionRule::of(stats, temperature.unwrap_or(1.0)),
             centroids: centroids(&metadata, classes.len() as i64).zip(number("unknown_below")),
             profile: (metadata.get(Profile::METADATA_KEY))
                 .and_then(|json| Profile::from_json(json)),

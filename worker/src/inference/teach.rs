@@ -58,7 +58,7 @@ pub fn run(arguments: &TeachArgs) -> Result<()> {
             return Err(InferenceError::Other(reason.into()));
         }
         let own = extracted.outputs(&member.model, |all| all.to_device(device));
-        outputs += own.f_to_device(Device::Cpu)? * (member.weight / teacher.temperature);
+        outputs += own.f_to_device(Device::Cpu)? * (member.weight / teacher.rule.temperature);
     }
     for (index, row) in taught.into_iter().zip(values(&outputs).chunks(width)) {
         write_line(&TeacherLine::Outputs(index, Row::new(row)))?;

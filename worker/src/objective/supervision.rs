@@ -100,19 +100,24 @@ impl Supervision {
         values
     }
 
-    /// Returns the output to show for each sample, with its probability or number: the predicted class, or else the
-    /// worst output by the thresholds in `stats`.
+    /// Returns the output to show for each sample, with its probability or number: the class that the `temperature`
+    /// and the thresholds in `stats` give it, or else its worst output.
     pub(crate) fn shown(
         &self,
         stats: &[OutputStats],
+        temperature: f64,
         samples: &[u32],
         logits: &Tensor,
     ) -> Vec<(u32, f32)> {
         if self.objective.has_classes() {
-            let (values, classes) = logits.softmax(-1, Kind::Float).max_dim(1, false);
-            let class = |row| classes.int64_value(&[row]) as u32;
-            let top = |row| (class(row), values.double_value(&[row]) as f32);
-            return (0..samples.len() as i64).map(top).collect();
+            let rule = scoring::DecisionRule::of(stats, temperature);
+            let decide = |row: &Vec<f32>| {
+                let class = rule.class(row);
+                (class, rule.probabilities(row)[class as usize] as f32)
+            };
+            let rows =
+                Vec::<Vec<f32>>::try_from(logits.to_device(tch::Device::Cpu).to_kind(Kind::Float));
+            return rows.unwrap_or_default().iter().map(decide).collect();
         }
         let outputs = self.unstandardize(logits);
         let predictions = self.predictions(samples, &outputs);

@@ -96,8 +96,8 @@ impl Evaluator<'_> {
             .map(|(file, truth)| InferenceRequest::WithTarget(file, *truth));
         let mut truths = (0..).zip(samples.files.iter().map(|(_, truth)| *truth));
         let (mut evaluated, mut top5_correct, mut logits) = (Vec::new(), 0, Vec::new());
-        let (classes, threshold) = (samples.classes.len(), self.weights.threshold);
-        let keeps_logits = threshold.is_some() || classes * samples.files.len() <= MAX_LOGITS;
+        let (classes, rule) = (samples.classes.len(), self.weights.rule);
+        let keeps_logits = rule.threshold.is_some() || classes * samples.files.len() <= MAX_LOGITS;
         let mut counter = self.output.counter("images", samples.files.len())?;
         let record = |response: Response<Score>| {
             let (sample, truth) = truths.next().unwrap_or_default();
@@ -123,7 +123,7 @@ impl Evaluator<'_> {
             logits: &logits,
             groups: &self.groups(evaluated.iter().map(|image| image.sample)),
         };
-        let (evaluation, decided) = classified.evaluate(threshold);
+        let (evaluation, decided) = classified.evaluate(rule);
         Ok((loss, evaluation.with_all_mistakes(&decided)))
     }
 

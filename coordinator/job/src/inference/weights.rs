@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use dataset::manifest::Companions;
 use raster::profile::Profile;
-use scoring::{Objective, OutputStats, Threshold};
+use scoring::{DecisionRule, Objective, OutputStats};
 use weight_files::{class_names, metadata};
 
 use crate::exit::Failure;
@@ -24,7 +24,7 @@ pub struct Weights {
     pub outputs: Vec<OutputStats>,
     /// What the classes have in their place, if one has a threshold.
     pub(crate) of_classes: Vec<OutputStats>,
-    pub(crate) threshold: Option<Threshold>,
+    pub(crate) rule: DecisionRule,
 }
 
 impl Weights {
@@ -47,7 +47,7 @@ impl Weights {
             names: class_names(&path).unwrap_or_default(),
             outputs: objective.targets(&stats).to_vec(),
             of_classes: objective.classes(&stats).to_vec(),
-            threshold: Threshold::of(objective.classes(&stats), temperature.unwrap_or(1.0)),
+            rule: DecisionRule::of(objective.classes(&stats), temperature.unwrap_or(1.0)),
             path,
             run,
         })

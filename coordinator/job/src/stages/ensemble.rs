@@ -11,7 +11,7 @@ use report::scores::{format_value, loss};
 use rundir::study::StudyRecord;
 use rundir::{CANDIDATES, COMPARISON, Delivered, ENSEMBLE, StoredRun, VALIDATED_HEADS, exports};
 use scoring::ensemble::{CONTENDERS_PER_MEMBER, DEFAULT_SIZE, select};
-use scoring::{Metric, MinRecall, OutputStats, Truth};
+use scoring::{MinRecall, OutputStats, Ranking, Truth};
 
 use crate::exit::Failure;
 use crate::export::best_model;
@@ -82,7 +82,8 @@ struct Builder<'a> {
 }
 
 impl Builder<'_> {
-    /// Builds the ensemble of up to `size` of the `contenders` that has the lowest loss on their shared validation set.
+    /// Builds the ensemble of up to `size` of the `contenders` that is best on their shared validation set, by what has
+    /// ranked them.
     fn choose(&self, contenders: &[usize], size: usize) -> Result<String, Failure> {
         let mut samples = Samples::of(&self.run, SplitChoice::Validation)?;
         let mut counter = self.output.counter("candidates", contenders.len())?;
@@ -101,25 +102,37 @@ impl Builder<'_> {
             stats: &winner.outputs,
         };
         let outputs = Vec::from_iter(scored.iter().map(|candidate| candidate.outputs.clone()));
-        let (members, mean) = select(&outputs, size, |outputs| truth.loss(outputs));
+        let ranking = Ranking {
+            truth,
+            metric: self.study.ranked_by(),
+            balances_loss: self.study.ranks_by_balanced_loss(),
+            demand: self.min_recall(&winner)?,
+        };
+        let (members, mean) = select(&outputs, size, |outputs| ranking.cost(outputs));
         if members.len() == 1 {
             store(self.owned, None, self.output)?;
-            return Ok(
-                "no ensemble: no other candidate lowers the winner's validation loss".to_owned(),
-            );
+            return Ok(match ranking.metric {
+                Some(metric) => format!(
+                    "no ensemble: no other candidate improves the winner's {}",
+                    metric.title()
+                ),
+                None => {
+                    "no ensemble: no other candidate lowers the winner's validation loss".to_owned()
+                }
+            });
         }
 
         let members = Vec::from_iter(members.iter().map(|index| &scored[*index]));
-        let (temperature, stats) = truth.calibrate(&mean, self.min_recall(&winner)?);
+        let (temperature, stats) = truth.calibrate(&mean, ranking.demand);
         drop(counter);
         let is_refitted = self.store_average(&members, temperature, &stats, &samples)?;
-        print(&summary(&self.study, &members, &mean, temperature, &truth))?;
+        print(&summary(&self.study, &members, &mean, temperature, ranking))?;
         if is_refitted {
             print(
                 "They are of the heads before the refit. The ensemble has the refitted heads.\n",
             )?;
         }
-        Ok(result(members.len(), &mean, &truth))
+        Ok(result(members.len(), &mean, ranking))
     }
 
     /// Builds the ensemble of these `folds`. Together they have trained on every image outside the test set, so nothing
@@ -285,9 +298,9 @@ fn average(
 }
 
 /// Describes an ensemble of so many `members`, whose outputs have this `mean`.
-fn result(members: usize, mean: &[f32], truth: &Truth<'_>) -> String {
-    let metric = Metric::headline(truth.objective);
-    let value = format_value(metric, truth.headline(mean));
+fn result(members: usize, mean: &[f32], ranking: Ranking<'_>) -> String {
+    let (metric, value) = ranking.figure(mean);
+    let value = format_value(metric, value);
     format!(
         "{members} candidates, validation {} {value}",
         metric.title()
@@ -357,14 +370,14 @@ fn summary(
     members: &[&Scored],
     mean: &[f32],
     temperature: f64,
-    truth: &Truth<'_>,
+    ranking: Ranking<'_>,
 ) -> String {
-    let metric = Metric::headline(truth.objective);
     let figures = |outputs: &[f32], temperature: f64, seconds: f64| {
-        let (value, milliseconds) = (format_value(metric, truth.headline(outputs)), 1e3 * seconds);
+        let (metric, value) = ranking.figure(outputs);
+        let (value, milliseconds) = (format_value(metric, value), 1e3 * seconds);
         format!(
             "validation loss {}, {} {value}, {milliseconds:.1} ms per image",
-            loss(truth.loss_at(outputs, temperature)),
+            loss(ranking.truth.loss_at(outputs, temperature)),
             metric.title()
         )
     };

@@ -48,8 +48,8 @@ fn rankings_and_thresholds_are_those_of_scikit_learn() {
             output: 0,
             recall: case.recall,
         };
-        let threshold = demand.of_class(&case.logits, &case.labels, case.temperature);
-        let (evaluation, _) = classified.evaluate(threshold);
+        let rule = demand.of_class(&case.logits, &case.labels, case.temperature);
+        let (evaluation, _) = classified.evaluate(rule);
         near(evaluation.value(Metric::Auroc).unwrap(), case.auroc);
         assert_eq!(evaluation.rankings.len(), classes);
         for (ranking, expected) in zip(&evaluation.rankings, case.average_precision) {
@@ -69,8 +69,8 @@ fn rankings_and_thresholds_are_those_of_scikit_learn() {
             .for_each(|(found, expected)| near(found, expected));
         assert!(recall >= case.recall && recall >= point.recall[1].unwrap().value);
         assert_eq!(
-            Threshold::of(&evaluation.output_stats(), case.temperature),
-            threshold
+            DecisionRule::of(&evaluation.output_stats(), case.temperature),
+            rule
         );
     }
 }
@@ -81,8 +81,8 @@ fn a_class_without_images_has_no_threshold() {
         output: 1,
         recall: 0.9,
     };
-    assert_eq!(demand.of_class(&[1.0, 0.0], &[0], 1.0), None);
-    assert_eq!(demand.of_class(&[], &[], 1.0), None);
+    assert_eq!(demand.of_class(&[1.0, 0.0], &[0], 1.0).threshold, None);
+    assert_eq!(demand.of_class(&[], &[], 1.0).threshold, None);
     assert_eq!(
         [8, 9, 19].map(|positives| demand.rank(positives)),
         [9, 9, 18]

@@ -10,9 +10,10 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use common::inference::{Bytes, InferenceRequest, Outcome, Prediction, Response, Row, Score};
+use scoring::DecisionRule;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tch::{Device, Kind, Tensor};
+use tch::{Device, Tensor};
 use worker_data::decode::decode_file;
 use worker_data::pictures::framed;
 use worker_data::{ImageFile, Transform};
@@ -20,7 +21,7 @@ use worker_data::{ImageFile, Transform};
 use super::cli::{ComputeArgs, EmbedArgs};
 use super::model::Trained;
 use super::pass::{BatchSize, Pass, readable};
-use super::{InferenceError, Result, write_line};
+use super::{InferenceError, Result, values, write_line};
 use crate::features::StoredFeatures;
 use crate::model::{Explained, Statistics};
 use crate::objective::activation_maps;
@@ -224,10 +225,10 @@ fn next_requests(
 
 /// Returns an answer with each row of a matrix.
 fn rows(matrix: &Tensor) -> Result<Vec<Answer>> {
-    let values = Vec::<f32>::try_from(matrix.f_to_device(Device::Cpu)?.f_reshape([-1])?)?;
+    let cells = Vec::<f32>::try_from(matrix.f_to_device(Device::Cpu)?.f_reshape([-1])?)?;
     let answer = |row| (Outcome::Done(json!(Row::new(row))), None);
     let width = matrix.size2()?.1 as usize;
-    Ok(values.chunks(width).map(answer).collect())
+    Ok(cells.chunks(width).map(answer).collect())
 }
 
 /// Returns the output index of each image's heat map.
@@ -236,30 +237,16 @@ fn shown_outputs(trained: &Trained, requests: &[&FileRequest], logits: &Tensor) 
         FileRequest::WithTarget(_, output) if (*output as usize) < trained.outputs.len() => {
             i64::from(*output)
         }
-        _ => (Vec::<f64>::try_from(&logits).ok())
-            .and_then(|row| outputs::shown(trained.objective, &trained.outputs, &row))
-            .map(|at| at as i64)
-            .or_else(|| class_at_threshold(trained, &logits).ok()?)
-            .unwrap_or_else(|| logits.argmax(0, false).int64_value(&[])),
+        _ => {
+            let row = values(&logits);
+            let wide = Vec::from_iter(row.iter().copied().map(f64::from));
+            let shown = outputs::shown(trained.objective, &trained.outputs, &wide);
+            shown.map_or_else(|| trained.rule.class(&row).into(), |at| at as i64)
+        }
     };
     Tensor::from_slice(&Vec::from_iter(
         requests.iter().zip(logits.unbind(0)).map(shown),
     ))
-}
-
-/// Returns the class that has a threshold, if the image with these `logits` reaches it.
-fn class_at_threshold(trained: &Trained, logits: &Tensor) -> Result<Option<i64>> {
-    let Some(threshold) = trained.threshold else {
-        return Ok(None);
-    };
-    let class = i64::from(threshold.class);
-    let scaled = logits
-        .f_to_kind(Kind::Double)?
-        .f_div_scalar(threshold.temperature)?;
-    let probability = scaled
-        .f_softmax(-1, Kind::Double)?
-        .f_double_value(&[class])?;
-    Ok((probability >= threshold.probability).then_some(class))
 }
 
 /// Returns the answer for the image at index `at` of a batch's outputs.
@@ -293,33 +280,22 @@ fn answer_one(
             }))
         }
         FileRequest::Image(_) => {
-            let kept = options.top.clamp(1, trained.classes.len()) as i64;
-            let temperature = if options.uncalibrated {
-                1.0
-            } else {
-                trained.temperature
+            let row = values(logits);
+            let top = trained.rule.top(&row, options.top.max(1));
+            let probabilities = match options.uncalibrated {
+                true => DecisionRule::default().probabilities(&row),
+                false => trained.rule.probabilities(&row),
             };
-            let probabilities = logits
-                .f_div_scalar(temperature)?
-                .f_softmax(-1, Kind::Double)?;
-            let (_, places) = probabilities.f_topk(kept, -1, true, true)?;
-            let mut places: Vec<i64> = places.try_into()?;
-            if let Some(class) = class_at_threshold(trained, logits)? {
-                places.retain(|place| *place != class);
-                places.insert(0, class);
-                places.truncate(kept as usize);
-            }
-            let values = probabilities.f_index_select(0, &Tensor::f_from_slice(&places)?)?;
-            let name = |at: &i64| trained.classes[*at as usize].clone();
-            let unknown = match places.first().filter(|_| !options.uncalibrated) {
+            let unknown = match top.first().filter(|_| !options.uncalibrated) {
                 Some(class) => {
-                    trained.is_unknown(&explained.features.f_narrow(0, at, 1)?, *class)?
+                    trained.is_unknown(&explained.features.f_narrow(0, at, 1)?, (*class).into())?
                 }
                 None => None,
             };
+            let top = top.iter().map(|class| *class as usize);
             Outcome::Done(json!(Prediction::Classes {
-                classes: places.iter().map(name).collect(),
-                probabilities: values.try_into()?,
+                classes: top.clone().map(|at| trained.classes[at].clone()).collect(),
+                probabilities: top.map(|at| probabilities[at]).collect(),
                 unknown
             }))
         }

@@ -192,7 +192,7 @@ impl Evidence<'_> {
     /// Returns the calibrated outputs of the run's model for some images.
     fn outputs(&self, images: &[usize]) -> Tensor {
         let outputs = (self.extracted).outputs(&self.trained.model, |all| rows_of(all, images));
-        outputs / self.trained.temperature
+        outputs / self.trained.rule.temperature
     }
 
     fn entry(&self, image: usize, outputs: &Tensor) -> Entry {

@@ -20,6 +20,7 @@ pub(crate) struct BestModel {
     replica: Replica,
     /// The thresholds or prediction intervals that are stored with the weights.
     output_stats: Vec<OutputStats>,
+    temperature: f64,
     stored: Option<StoredFeatures>,
 }
 
@@ -37,7 +38,11 @@ impl BestModel {
         context.data.supervision.standardize_head(model.head());
         let stats = weight_files::metadata_in(&file[..], OutputStats::METADATA_KEY);
         let stats = serde_json::from_str(stats.as_deref().unwrap_or("[]"));
+        let temperature = weight_files::metadata_in(&file[..], "temperature");
         Ok(Self {
+            temperature: temperature
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(1.0),
             stored: context.stored_features(&replica),
             replica,
             output_stats: stats.map_err(internal)?,
@@ -61,6 +66,7 @@ impl BestModel {
             &context.data,
             samples,
             &self.output_stats,
+            self.temperature,
             augmentation,
         )?;
         let upload = Upload::Predictions(predictions);

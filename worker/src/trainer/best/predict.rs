@@ -20,6 +20,7 @@ pub(crate) fn predict(
     data: &Data,
     samples: &[u32],
     stats: &[OutputStats],
+    temperature: f64,
     augmentation: Augmentation,
 ) -> Result<Predictions, TrainError> {
     let (cache, supervision) = (&data.cache, &data.supervision);
@@ -28,7 +29,11 @@ pub(crate) fn predict(
     let normaliser = Normaliser::new(preprocessing, cache.size(), replica.device(), Kind::Float);
     let images = normaliser.map_err(internal)?.apply(&pixels);
     let images = images.map_err(internal)?;
-    let shown = |logits: &Tensor| supervision.shown(stats, samples, logits).into_iter();
+    let shown = |logits: &Tensor| {
+        supervision
+            .shown(stats, temperature, samples, logits)
+            .into_iter()
+    };
     let choose = |logits: &Tensor| {
         let outputs = shown(logits).map(|(output, _)| i64::from(output));
         Tensor::from_slice(&Vec::from_iter(outputs))

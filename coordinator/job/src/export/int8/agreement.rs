@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::iter::zip;
 
-use scoring::{Objective, OutputStats, Truth, sigmoid};
+use scoring::{DecisionRule, Objective, OutputStats, Truth, sigmoid};
 
 /// Two predicted numbers agree if they differ by at most this share of the float model's mean absolute error.
 const CLOSE: f32 = 0.5;
@@ -14,13 +14,14 @@ pub(super) struct Agreement(Vec<Vec<(usize, bool)>>);
 
 impl Agreement {
     /// `float` and `own` have a row of `width` outputs for each image of `truth`, and then for further images.
-    /// `own_stats` has the thresholds of the quantised model.
+    /// `own_stats` has the thresholds of the quantised model's labels, and `rules` decide between the classes of each model.
     pub(super) fn new(
         truth: Truth<'_>,
         width: usize,
         float: &[f32],
         own: &[f32],
         own_stats: &[OutputStats],
+        rules: [DecisionRule; 2],
     ) -> Self {
         let rows = || zip(float.chunks(width), own.chunks(width));
         if !own.iter().all(|output| output.is_finite()) {
@@ -28,7 +29,7 @@ impl Agreement {
         }
         Self(match truth.objective {
             Objective::SingleLabel => {
-                let equal = rows().map(|(float, own)| top_class(float) == top_class(own));
+                let equal = rows().map(|(float, own)| rules[0].class(float) == rules[1].class(own));
                 vec![equal.enumerate().collect()]
             }
             // Most labels are absent from most images, so only those count that one of the models predicts.
@@ -79,11 +80,6 @@ impl Agreement {
     }
 }
 
-/// Returns the first class with the highest of the `logits`.
-pub(super) fn top_class(logits: &[f32]) -> Option<usize> {
-    (0..logits.len()).min_by(|one, other| logits[*other].total_cmp(&logits[*one]))
-}
-
 /// Returns the share of equal `predictions`, or 1 if there are none.
 fn share(predictions: &[(usize, bool)]) -> f64 {
     let changed = predictions.iter().filter(|(_, is_equal)| !is_equal);
@@ -114,8 +110,29 @@ mod tests {
                 targets: &targets,
                 stats: &stats,
             };
-            Agreement::new(truth, 2, &float, &own, &stats).share()
+            Agreement::new(truth, 2, &float, &own, &stats, Default::default()).share()
         });
         assert_eq!(found, [0.75, 0.75, 0.5]);
+    }
+
+    #[test]
+    fn an_image_that_falls_below_a_threshold_has_changed() {
+        let truth = Truth {
+            objective: Objective::SingleLabel,
+            labels: &[1],
+            targets: &[],
+            stats: &[],
+        };
+        let threshold = Some(scoring::Threshold {
+            class: 1,
+            probability: 0.2,
+        });
+        let rule = DecisionRule {
+            threshold,
+            temperature: 1.0,
+        };
+        let share =
+            |rule| Agreement::new(truth, 2, &[1.0, 0.0], &[2.0, 0.0], &[], [rule; 2]).share();
+        assert_eq!([DecisionRule::default(), rule].map(share), [1.0, 0.0]);
     }
 }

@@ -5,7 +5,7 @@
 
 use std::iter::zip;
 
-use scoring::{OutputStats, Truth};
+use scoring::{DecisionRule, OutputStats, Truth};
 
 /// One output of both models. All but the means are sums over the images.
 struct Output {
@@ -95,6 +95,14 @@ impl Drift {
                 sum(|output| output.own_variance),
                 sum(|output| output.covariance),
             )
+    }
+
+    /// Returns the rule of the quantised model. A threshold is a calibrated probability, which the temperature preserves.
+    pub(super) fn rule(&self, float: DecisionRule) -> DecisionRule {
+        DecisionRule {
+            temperature: self.temperature(float.temperature),
+            ..float
+        }
     }
 
     /// Moves each threshold along the least-squares line between the logits, and scales each margin with its error.

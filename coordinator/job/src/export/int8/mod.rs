@@ -17,7 +17,7 @@ use dataset::manifest::ManifestError;
 use export::{Dtype, Interface, Trained};
 use input::text::quoted;
 use quantizer::Quantizer;
-use scoring::{ImageGroups, Truth};
+use scoring::{DecisionRule, ImageGroups, Truth};
 use verdict::Measured;
 
 use crate::exit::Failure;
@@ -69,9 +69,8 @@ pub fn quantize(
     max_bytes: u64,
     counter: &mut Counter,
 ) -> Result<(Vec<u8>, Verdict), Failure> {
-    let has_test_set = find::trained(run)?
-        .split()?
-        .is_some_and(|split| !split.test.is_empty());
+    let split = find::trained(run)?.split()?;
+    let has_test_set = split.is_some_and(|split| !split.test.is_empty());
     counter.add(STEPS + usize::from(has_test_set));
     counter.name_step("preparing the images");
     let quantizer = Quantizer::new("--int8")?;
@@ -98,7 +97,8 @@ pub fn quantize(
     let float = quantizer.measure_float(&float, weights.names.len())?;
     counter.advance();
     let groups = ImageGroups::new(&validation.units);
-    let verdict = Verdict::new(truth, groups, &float, processor()).map_err(error::data)?;
+    let verdict =
+        Verdict::new(truth, weights.rule, groups, &float, processor()).map_err(error::data)?;
     let mut verdict = try_modes(
         &quantizer, verdict, truth, &float, named, max_bytes, counter,
     )?;
@@ -107,9 +107,8 @@ pub fn quantize(
             "The validation figures are of the probe before its refit. The file has the refitted head.\n",
         )?;
     }
-    let temperature = trained
-        .temperature()
-        .map_err(super::unusable(&weights.path))?;
+    let temperature = trained.temperature();
+    let temperature = temperature.map_err(super::unusable(&weights.path))?;
     // Only the complete file shows whether a mode that has left little room is small enough after all.
     let mut file = Vec::new();
     let mut mode = Int8Mode::Full;
@@ -133,7 +132,8 @@ pub fn quantize(
     if has_test_set {
         counter.name_step("testing the file");
         // The test set decides nothing, so the file is complete without its figure.
-        match test(run, &quantizer, &trained, &weights, mode) {
+        let rule = verdict.drift().rule(weights.rule);
+        match test(run, &quantizer, &trained, &weights, rule, mode) {
             Ok(value) => verdict.set_test(value),
             Err(failure) => print(&format!("no test figure: {}\n", failure.message))?,
         }
@@ -191,6 +191,7 @@ fn test(
     quantizer: &Quantizer,
     trained: &Trained,
     weights: &Weights,
+    rule: DecisionRule,
     mode: Int8Mode,
 ) -> Result<f64, Failure> {
     let mut samples = images(run, SplitChoice::Test)?;
@@ -215,7 +216,7 @@ fn test(
     };
     let is_finite = outputs.iter().all(|output| output.is_finite());
     Ok(if is_finite {
-        truth.headline(&outputs)
+        truth.headline(&outputs, rule)
     } else {
         f64::NAN
     })

@@ -1,15 +1,13 @@
 //! Judges quantised models by their metric on the validation images, and by how close they stay to the float model.
 //! Their latency is shown, but decides nothing.
 
-use std::iter::zip;
-
 use coordinator_core::words::count;
 use report::scores::{format_value, percent};
 use rundir::trade_off::{Latency, MeasuredModel};
 use scoring::difference::Difference;
-use scoring::{ImageGroups, Metric, Objective, Targets, Truth};
+use scoring::{DecisionRule, ImageGroups, Metric, Objective, Targets, Truth};
 
-use super::agreement::{Agreement, top_class};
+use super::agreement::Agreement;
 use super::drift::Drift;
 use super::{Int8Mode, VALIDATION_IMAGES};
 use crate::output::table;
@@ -62,6 +60,8 @@ enum Excess {
 /// The figures of the float model and of each mode that was tried. Its methods judge the chosen one.
 pub struct Verdict {
     metric: Metric,
+    /// How the float model decides between classes.
+    rule: DecisionRule,
     /// The number of validation images.
     images: usize,
     /// The groups of the validation images.
@@ -78,20 +78,20 @@ pub struct Verdict {
 
 impl Excess {
     /// `float` and `own` have a row of finite outputs for each image of `truth`.
-    fn new(truth: Truth<'_>, groups: &ImageGroups, float: &[f32], own: &[f32]) -> Self {
+    fn new(
+        truth: Truth<'_>,
+        groups: &ImageGroups,
+        float: &[f32],
+        own: &[f32],
+        rules: [DecisionRule; 2],
+    ) -> Self {
         let width = float.len() / truth.labels.len();
         // Rounding must not reject exactly one image in a hundred.
         let of_fraction =
             |found: Difference| Self::of(&found, found.before - found.after > TOLERANCE + 1e-9);
         match truth.objective {
             Objective::SingleLabel => {
-                let [float, own]: [Vec<bool>; 2] = [float, own].map(|outputs| {
-                    let is_right =
-                        |(row, label): (&[f32], &u32)| top_class(row) == Some(*label as usize);
-                    zip(outputs.chunks(width), truth.labels)
-                        .map(is_right)
-                        .collect()
-                });
+                let (float, own) = (truth.hits(float, rules[0]), truth.hits(own, rules[1]));
                 of_fraction(Difference::of_accuracies(&float, &own, groups))
             }
             Objective::MultiLabel => of_fraction(Difference::of_outputs(truth, float, own, groups)),
@@ -131,6 +131,7 @@ impl Row {
     fn new(
         mode: Option<Int8Mode>,
         truth: Truth<'_>,
+        rule: DecisionRule,
         groups: &ImageGroups,
         float: &Measured,
         own: &Measured,
@@ -140,19 +141,27 @@ impl Row {
         let is_finite = outputs.iter().all(|output| output.is_finite());
         let drift = Drift::new(truth, of_float, outputs);
         let stats = drift.stats(truth.stats);
-        let agreement = Agreement::new(truth, own.width, &float.outputs, &own.outputs, &stats);
+        let rules = [rule, drift.rule(rule)];
+        let agreement = Agreement::new(
+            truth,
+            own.width,
+            &float.outputs,
+            &own.outputs,
+            &stats,
+            rules,
+        );
         Self {
             mode,
             value: if is_finite {
-                truth.headline(outputs)
+                truth.headline(outputs, rules[1])
             } else {
                 f64::NAN
             },
             interval: is_finite
-                .then(|| truth.headline_interval(outputs, groups))
+                .then(|| truth.headline_interval(outputs, rules[1], groups))
                 .flatten(),
             excess: if is_finite {
-                Excess::new(truth, groups, of_float, outputs)
+                Excess::new(truth, groups, of_float, outputs, rules)
             } else {
                 Excess::Clear
             },
@@ -190,13 +199,14 @@ impl Row {
 impl Verdict {
     pub(super) fn new(
         truth: Truth<'_>,
+        rule: DecisionRule,
         groups: ImageGroups,
         float: &Measured,
         processor: String,
     ) -> Result<Self, String> {
         let metric = Metric::headline(truth.objective);
         let all_images = float.outputs.len() / float.width;
-        let float = Row::new(None, truth, &groups, float, float);
+        let float = Row::new(None, truth, rule, &groups, float, float);
         if !float.value.is_finite() {
             return Err(format!(
                 "--int8 cannot be measured: the model has no {} on its validation images; train with more of them",
@@ -205,6 +215,7 @@ impl Verdict {
         }
         Ok(Self {
             metric,
+            rule,
             images: truth.labels.len(),
             groups,
             all_images,
@@ -224,8 +235,14 @@ impl Verdict {
         float: &Measured,
         own: &Measured,
     ) {
-        self.tried
-            .push(Row::new(Some(mode), truth, &self.groups, float, own));
+        self.tried.push(Row::new(
+            Some(mode),
+            truth,
+            self.rule,
+            &self.groups,
+            float,
+            own,
+        ));
         self.choose(mode);
     }
 
@@ -416,8 +433,15 @@ mod tests {
         };
         let float = measured(float, 1.0);
         let groups = ImageGroups::independent(truth.labels.len());
-        let mut verdict = Verdict::new(truth, groups, &float, "a CPU".to_owned()).unwrap();
-        for (mode, own) in zip(
+        let mut verdict = Verdict::new(
+            truth,
+            DecisionRule::default(),
+            groups,
+            &float,
+            "a CPU".to_owned(),
+        )
+        .unwrap();
+        for (mode, own) in std::iter::zip(
             [Int8Mode::Full, Int8Mode::Partial, Int8Mode::Weights],
             outputs,
         ) {

@@ -4,7 +4,7 @@ use coordinator_core::budget::ValidatedEpoch;
 use rundir::StoredRun;
 use rundir::study::{EnsembleAdvice, StudyRecord};
 use scoring::ensemble::{CONTENDERS_PER_MEMBER, DEFAULT_SIZE, select_if_clearly_better};
-use scoring::{ImageGroups, Objective, OutputStats, Truth, ValidationOutputs, paired};
+use scoring::{ImageGroups, Objective, OutputStats, Ranking, Truth, ValidationOutputs, paired};
 
 use super::lineup::Lineup;
 
@@ -106,7 +106,9 @@ fn groups_of(run: &StoredRun, validation: &ValidationOutputs) -> Option<ImageGro
 
 /// Returns the ensemble that `coordinator ensemble` would build, if it is clearly better than the study's leader.
 pub(crate) fn advise_ensemble(lineup: &Lineup, study: &StudyRecord) -> Option<EnsembleAdvice> {
-    if study.folds > 1 || study.ranks_by_balanced_loss() || study.ranked_by().is_some() {
+    let is_by_loss = !study.ranks_by_balanced_loss() && study.ranked_by().is_none();
+    // The gain under a threshold is known only once the ensemble has its own.
+    if study.folds > 1 || !is_by_loss || lineup.config.min_recall.is_some() {
         return None;
     }
     let mut standings = study.standings();
@@ -137,17 +139,18 @@ pub(crate) fn advise_ensemble(lineup: &Lineup, study: &StudyRecord) -> Option<En
         }
     }
     let truth = best.truth();
-    let (members, mean) = select_if_clearly_better(&outputs, truth, &best.groups)?;
+    let ranking = Ranking::by_loss(truth);
+    let (members, mean) = select_if_clearly_better(&outputs, ranking, &best.groups)?;
     let members = members.iter().map(|member| indices[*member]);
     let work = |index: usize| lineup.candidates[index].config.forward_work();
-    let (mut loss, mut metric) = (truth.loss(&mean), truth.headline(&mean));
+    let (mut loss, mut metric) = (truth.loss(&mean), ranking.figure(&mean).1);
     // The advice stands beside the leader's figures. If those are of other images, it adds its gain to them.
     let figures = study.candidates[leader].figures()?;
     let own = &best.validation.outputs;
     let own_loss = truth.loss(own);
     if !is_same_loss(own_loss, figures.loss) {
         loss = (loss + figures.loss - own_loss).max(0.0);
-        metric += figures.metric - truth.headline(own);
+        metric += figures.metric - ranking.figure(own).1;
         if best.objective != Objective::Regression {
             metric = metric.min(1.0);
         }

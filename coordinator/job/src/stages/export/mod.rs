@@ -167,15 +167,11 @@ impl Export<'_> {
                 .note("the teacher is gone, so none of its candidates competes with the student");
             return Ok(None);
         };
-        let own = Assessment::read_figures(student);
-        let own = own
-            .set(SetKind::Validation)
-            .and_then(|set| set.evaluation.headline());
-        match (Rival::find(teacher, self.config, self.output)?, own) {
-            (Some(rival), Some((metric, own))) if rival.beats(own.value, metric) => {
+        match Rival::find(teacher, self.config, self.output)? {
+            Some(rival) if rival.beats(student, self.config.required_metric()) => {
                 self.deliver(rival).map(|()| None)
             }
-            (loser, _) => Ok(loser),
+            loser => Ok(loser),
         }
     }
 

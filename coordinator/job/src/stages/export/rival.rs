@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use common::inference::LatencyRequest;
 use coordinator_config::RunConfig;
 use export::{Dtype, Ensemble, Interface};
+use report::assessment::{Assessment, SetKind};
 use rundir::trade_off::{Latency, MeasuredModel};
 use rundir::{CANDIDATES, StoredRun};
 use scoring::Metric;
@@ -75,12 +76,14 @@ impl Rival {
     }
 
     /// Returns whether it is better than the `student` on the validation set, which they share. The student wins a tie.
-    pub(super) fn beats(&self, student: f64, metric: Metric) -> bool {
-        if metric.lower_is_better() {
-            self.figures.metric < student
-        } else {
-            self.figures.metric > student
-        }
+    pub(super) fn beats(&self, student: &StoredRun, metric: Metric) -> bool {
+        let cost = |run: &StoredRun| {
+            let results = Assessment::read_figures(run);
+            Some(metric.cost(results.set(SetKind::Validation)?.evaluation.value(metric)?))
+        };
+        cost(&self.run)
+            .zip(cost(student))
+            .is_some_and(|(own, other)| own < other)
     }
 }
 

@@ -9,7 +9,7 @@ use std::iter::zip;
 use std::path::PathBuf;
 
 use common::inference::Outcome;
-use coordinator_config::{RunConfig, changes};
+use coordinator_config::{Criterion, RunConfig, changes};
 use coordinator_core::split::Set;
 use coordinator_core::words::count;
 use correspondence::Correspondence;
@@ -23,8 +23,8 @@ use report::rounds::{
     worse_than_earlier_model,
 };
 use rundir::{COMPARISON, ClassChange, Comparison, StoredRun};
-use scores::Image;
-use scoring::Objective;
+use scores::{Decider, Image};
+use scoring::{Metric, Objective};
 
 use crate::error;
 use crate::exit::Failure;
@@ -229,7 +229,16 @@ fn compare(
         })
     };
     let images: Vec<Image<'_>> = (0..images.len()).filter_map(image).collect();
-    let scored = scores::difference(task, &models[1].weights.outputs, &matches, &images);
+    let deciders = models.each_ref().map(|model| Decider {
+        rule: model.weights.rule,
+        stats: &model.weights.outputs,
+    });
+    let settings = effective(after)?;
+    let metric = settings
+        .metric
+        .and_then(Criterion::metric)
+        .unwrap_or(Metric::headline(task));
+    let scored = scores::difference(task, metric, deciders, &matches, &images);
     let (groups, mut difference) = scored.ok_or_else(|| nothing_in_common(task, &classes))?;
     let confounded =
         !earlier.are_known() && classes.iter().any(|change| may_confound(task, change));
@@ -245,7 +254,7 @@ fn compare(
         groups: (!groups.are_independent()).then_some(groups.count()),
         classes,
         confounded,
-        settings: changes::between(&effective(before)?, &effective(after)?),
+        settings: changes::between(&effective(before)?, &settings),
     })
 }
 

@@ -2,7 +2,7 @@
 
 use coordinator_core::correspondence::{Match, class_of};
 use scoring::difference::Difference;
-use scoring::{ImageGroups, Objective, OutputStats, Targets, Truth};
+use scoring::{DecisionRule, ImageGroups, Metric, Objective, OutputStats, Targets, Truth};
 
 /// An image that both runs have held out.
 pub(super) struct Image<'a> {
@@ -15,44 +15,65 @@ pub(super) struct Image<'a> {
     pub(super) group: usize,
 }
 
-/// Returns the groups of the `images` that count, and the difference on them. `stats` are those of the later model.
+/// How a model turns its outputs into decisions.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Decider<'a> {
+    pub(super) rule: DecisionRule,
+    /// The statistics of each label or target.
+    pub(super) stats: &'a [OutputStats],
+}
+
+/// Returns the groups of the `images` that count, and the difference of the `metric` on them.
 pub(super) fn difference(
     objective: Objective,
-    stats: &[OutputStats],
+    metric: Metric,
+    models: [Decider<'_>; 2],
     matches: &[Match],
     images: &[Image<'_>],
 ) -> Option<(ImageGroups, Difference)> {
     let compared: Vec<&Match> = matches.iter().filter(|found| found.is_compared).collect();
     let (groups, difference) = if objective.has_classes() {
-        of_classes(&compared, images)?
+        of_classes(metric, models.map(|model| model.rule), &compared, images)?
     } else {
-        of_targets(objective, stats, &compared, images)?
+        of_targets(
+            objective,
+            metric,
+            models.map(|model| model.stats),
+            &compared,
+            images,
+        )?
     };
     difference.is_defined().then_some((groups, difference))
 }
 
-/// Each model chooses among the `compared` matches, by the sum of its probabilities for their classes.
-fn of_classes(compared: &[&Match], images: &[Image<'_>]) -> Option<(ImageGroups, Difference)> {
+/// Each model chooses among the `compared` matches, by the sum of its probabilities for their classes, unless one of
+/// them reaches its threshold.
+fn of_classes(
+    metric: Metric,
+    rules: [DecisionRule; 2],
+    compared: &[&Match],
+    images: &[Image<'_>],
+) -> Option<(ImageGroups, Difference)> {
     // With a single choice, both models would always be right.
     compared.get(1)?;
-    let match_of = |run: usize, targets: &Targets| {
-        let class = class_of(targets)?;
+    let match_with = |run: usize, class: usize| {
         compared
             .iter()
             .position(|found| found.outputs[run].contains(&class))
     };
-    let predicted = |run: usize, logits: &[f32]| {
-        let score = |at: &usize| {
-            log_sum_exp(
-                compared[*at].outputs[run]
-                    .iter()
-                    .map(|class| logits[*class]),
-            )
-        };
-        (0..compared.len()).min_by(|one, other| score(other).total_cmp(&score(one)))
+    let match_of = |run: usize, targets: &Targets| match_with(run, class_of(targets)?);
+    let scores = |run: usize, logits: &[f32]| {
+        let score =
+            |found: &&Match| log_sum_exp(found.outputs[run].iter().map(|class| logits[*class]));
+        Vec::from_iter(compared.iter().map(score))
     };
-    let mut hits = [Vec::new(), Vec::new()];
-    let mut groups = Vec::new();
+    let predicted = |run: usize, logits: &[f32]| {
+        let flagged = rules[run]
+            .flagged(logits)
+            .and_then(|class| match_with(run, class as usize));
+        flagged.unwrap_or_else(|| DecisionRule::default().class(&scores(run, logits)) as usize)
+    };
+    let (mut counted, mut labels) = (Vec::new(), Vec::new());
     for image in images {
         let Some(truth) = match_of(1, image.targets) else {
             continue;
@@ -66,14 +87,38 @@ fn of_classes(compared: &[&Match], images: &[Image<'_>]) -> Option<(ImageGroups,
         };
         let is_fair = |earlier| match_of(0, earlier).is_some_and(|at| at == truth || is_plain(at));
         if image.earlier.is_none_or(is_fair) {
-            groups.push(image.group);
-            for (run, hits) in hits.iter_mut().enumerate() {
-                hits.push(predicted(run, image.outputs[run]) == Some(truth));
-            }
+            counted.push(image);
+            labels.push(truth as u32);
         }
     }
-    let groups = ImageGroups::new(groups);
-    let difference = Difference::of_accuracies(&hits[0], &hits[1], &groups);
+    counted.first()?;
+    let groups = ImageGroups::new(counted.iter().map(|image| image.group));
+    let rows = |run: usize| counted.iter().map(move |image| image.outputs[run]);
+    let difference = if metric == Metric::Accuracy {
+        let [before, after] = [0, 1].map(|run| {
+            let is_right = |(row, label): (_, &u32)| predicted(run, row) == *label as usize;
+            Vec::from_iter(rows(run).zip(&labels).map(is_right))
+        });
+        Difference::of_accuracies(&before, &after, &groups)
+    } else {
+        // AUROC takes the scores, and the other metrics only the decision.
+        let outputs = |run: usize, logits: &[f32]| match metric {
+            Metric::Auroc => scores(run, logits),
+            _ => {
+                let class = predicted(run, logits);
+                Vec::from_iter((0..compared.len()).map(|at| f32::from(at == class)))
+            }
+        };
+        let [before, after] =
+            [0, 1].map(|run| Vec::from_iter(rows(run).flat_map(|row| outputs(run, row))));
+        let truth = Truth {
+            objective: Objective::SingleLabel,
+            labels: &labels,
+            targets: &[],
+            stats: &[],
+        };
+        Difference::of_metric(metric, [(truth, &before), (truth, &after)], &groups)
+    };
     Some((groups, difference))
 }
 
@@ -88,7 +133,8 @@ fn log_sum_exp(logits: impl Iterator<Item = f32> + Clone) -> f32 {
 
 fn of_targets(
     objective: Objective,
-    stats: &[OutputStats],
+    metric: Metric,
+    stats: [&[OutputStats]; 2],
     compared: &[&Match],
     images: &[Image<'_>],
 ) -> Option<(ImageGroups, Difference)> {
@@ -104,14 +150,17 @@ fn of_targets(
         rows.flat_map(|row| columns(run).map(|column| row[column]))
             .collect()
     });
-    let truth = Truth {
+    let targets = images.iter().map(targets).collect::<Vec<Targets>>();
+    let stats = [0, 1].map(|run| Vec::from_iter(columns(run).map(|column| stats[run][column])));
+    let truth = |run: usize| Truth {
         objective,
         labels: &[],
-        targets: &images.iter().map(targets).collect::<Vec<Targets>>(),
-        stats: &columns(1).map(|column| stats[column]).collect::<Vec<_>>(),
+        targets: &targets,
+        stats: &stats[run],
     };
     let groups = ImageGroups::new(images.iter().map(|image| image.group));
-    let difference = Difference::of_outputs(truth, &before, &after, &groups);
+    let difference =
+        Difference::of_metric(metric, [(truth(0), &before), (truth(1), &after)], &groups);
     Some((groups, difference))
 }
 
@@ -124,6 +173,15 @@ mod tests {
     /// Returns the number of images that count, and both accuracies. Each of the `kinds` stands for ten images, and has
     /// their class in each run, and the classes as each model ranks them.
     fn accuracies(classes: [&str; 2], kinds: &[[&str; 4]]) -> Option<(usize, f64, f64)> {
+        values(Metric::Accuracy, Default::default(), classes, kinds)
+    }
+
+    fn values(
+        metric: Metric,
+        models: [Decider<'_>; 2],
+        classes: [&str; 2],
+        kinds: &[[&str; 4]],
+    ) -> Option<(usize, f64, f64)> {
         let labels: Vec<[Targets; 2]> = kinds
             .iter()
             .map(|kind| [0, 1].map(|run| targets(classes[run], kind[run])))
@@ -146,7 +204,7 @@ mod tests {
         let objective = Objective::SingleLabel;
         let found =
             Correspondence::new(objective, [&names(classes[0]), &names(classes[1])], &shared);
-        let (groups, difference) = difference(objective, &[], &found.matches, &images)?;
+        let (groups, difference) = difference(objective, metric, models, &found.matches, &images)?;
         Some((groups.count(), difference.before, difference.after))
     }
 
@@ -180,6 +238,27 @@ mod tests {
             accuracies(["ab", "b"], &[["a", "b", "ab", "b"], ["b", "b", "ab", "b"]]),
             None
         );
+    }
+
+    #[test]
+    fn each_model_decides_with_its_own_threshold_and_is_judged_by_the_metric() {
+        let threshold = Some(scoring::Threshold {
+            class: 1,
+            probability: 1e-5,
+        });
+        let eager = Decider {
+            rule: DecisionRule {
+                threshold,
+                temperature: 1.0,
+            },
+            stats: &[],
+        };
+        let common = ["a", "a", "ab", "ab"];
+        let kinds = [common, common, common, ["b", "b", "ba", "ba"]];
+        let of = |metric| values(metric, [Decider::default(), eager], ["ab", "ab"], &kinds);
+        assert_eq!(of(Metric::Accuracy), Some((40, 1.0, 0.25)));
+        assert_eq!(of(Metric::BalancedAccuracy), Some((40, 1.0, 0.5)));
+        assert_eq!(of(Metric::Auroc), Some((40, 1.0, 1.0)));
     }
 
     #[test]

@@ -220,6 +220,12 @@ def write_data(folder, photos):
             values = np.random.default_rng([label, number]).normal(50 * label, 100, shape)
             save = save_named_bands if name == "sentinel" else np.save
             save(folder / name / COLOURS[label] / str(number), values)
+    # A recall of 0.9 takes 29 validation images.
+    for name, count, brightest in (("defect", 190, 256), ("good", 30, 128)):
+        (folder / "parts" / name).mkdir(parents=True)
+        for number in range(count):
+            noise = np.random.default_rng([brightest, number]).integers(brightest, size=(40, 40, 3), dtype=np.uint8)
+            Image.fromarray(noise).save(folder / f"parts/{name}/{number}.png")
     (folder / "inbox").mkdir()
     for number in range(4):
         noise = np.random.default_rng(number).integers(256, size=(40, 40, 3), dtype=np.uint8)

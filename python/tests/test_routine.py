@@ -17,7 +17,7 @@ import finetune_rs as ft
 from finetune_rs.programs import flags
 
 SETTINGS: dict[str, Any] = TINY | {"epochs": 3, "batch_size": 16, "lr": 1e-3, "test_fraction": 0.3}
-STRICT: dict[str, Any] = {"metric": "balanced_accuracy", "min_recall": "rare=0.8", "validation_fraction": 0.3}
+STRICT: dict[str, Any] = {"metric": "balanced_accuracy", "min_recall": "rare=0.75", "validation_fraction": 0.3}
 
 
 def write_class(folder: Path, images: int, colour: tuple[int, int, int]) -> None:
@@ -42,9 +42,9 @@ def images_of(run: ft.Run, part: str) -> list[str]:
 @pytest.fixture(scope="module")
 def data(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("data")
-    write_class(folder / "green", 60, (100, 150, 100))
-    write_class(folder / "grey", 60, (120, 120, 120))
-    write_class(folder / "rare", 24, (145, 115, 115))
+    write_class(folder / "green", 90, (100, 150, 100))
+    write_class(folder / "grey", 90, (120, 120, 120))
+    write_class(folder / "rare", 45, (145, 115, 115))
     return folder
 
 
@@ -117,12 +117,11 @@ def test_a_sweep_ranks_by_the_metric_and_a_missed_score_keeps_it(data: Path) -> 
 def test_a_label_gets_its_recall_in_an_ensemble_too(data: Path) -> None:
     rows = (f"{path},{int(path.parent.name == 'rare')},{int(path.parent.name == 'green')}" for path in data.glob("*/*"))
     Path("labels.csv").write_text("\n".join(["path,rare,green", *sorted(rows)]))
-    task = {"task": "multi-label", "label_column": "rare,green", "metric": "average_precision", "min_recall": "rare=1"}
-    run = ft.sweep("labels.csv", vary={"lr": [1e-3, 2e-3]}, ensemble=2, **SETTINGS | task | {"lr": None})
+    task = {"task": "multi-label", "label_column": "rare,green", "metric": "average_precision"}
+    run = ft.sweep("labels.csv", vary={"lr": [1e-3, 2e-3]}, ensemble=2, **SETTINGS | STRICT | task | {"lr": None})
     for model in (run, ft.Run(run.candidates[0].location)):
         label = model.evaluate()["outputs"][model.classes.index("rare")]
         assert label["metrics"]["recall"]["value"] == 1
-    assert any("too few to promise a recall of 100.00 %" in warning for warning in run.warnings)
 
 
 @pytest.mark.parametrize(
@@ -130,6 +129,8 @@ def test_a_label_gets_its_recall_in_an_ensemble_too(data: Path) -> None:
     [
         ({"metric": "r2"}, "does not apply to task single-label"),
         ({"min_recall": "rare=95"}, "at most 1"),
+        ({"min_recall": "rare=1"}, "no number of images"),
+        ({"min_recall": "rare=0.9"}, "needs 29 validation images of rare"),
         ({"min_recall": "rae=0.9"}, "names rae, but the data has only green, grey"),
         ({"required_score": 90}, "cannot be reached"),
         ({"mlflow_uri": "http://me:secret@127.0.0.1:1"}, "without credentials"),

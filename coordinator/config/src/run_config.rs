@@ -266,7 +266,8 @@ pub struct RunConfig {
 
     /// Give one class or label a threshold that reaches this recall, such as defect=0.95 [default: none]
     ///
-    /// The validation set chooses the threshold. All figures, `predict` and the ONNX and HTML exports apply it
+    /// The validation set chooses the threshold, so that the recall holds with 95 % confidence. All figures, `predict` and
+    /// the ONNX and HTML exports apply it
     #[arg(long, value_name = "CLASS=RECALL", help_heading = RECIPE)]
     #[setting(on_resume = OnResume::Fixed("the best weights hold its threshold"), is_shared)]
     pub min_recall: Option<ClassRecall>,

@@ -24,9 +24,28 @@ impl Assessment {
         ))
     }
 
-    /// Describes the threshold on the images of the headline figure.
+    /// Describes the threshold on the largest held-out set, which shows its cost best, and on the images of the headline
+    /// figure.
     pub(crate) fn operating_point(&self) -> Option<Remark> {
-        let set = self.sets.first()?;
+        let (first, largest) = (
+            self.sets.first()?,
+            self.sets.iter().max_by_key(|set| set.evaluation.samples)?,
+        );
+        let (output, threshold, mut effect) = self.effect_on(first)?;
+        if largest.evaluation.samples > first.evaluation.samples
+            && let Some((.., on_largest)) = self.effect_on(largest)
+        {
+            effect = format!("{effect}. {}", crate::words::capitalized(&on_largest));
+        }
+        let (name, threshold) = (self.names.get(output)?, format_number(threshold));
+        Some((
+            "Threshold",
+            format!("{name} is predicted from a probability of {threshold}; {effect}"),
+        ))
+    }
+
+    /// Returns the class or label that has the threshold, its value, and what it does on a `set`.
+    fn effect_on(&self, set: &EvaluatedSet) -> Option<(usize, f64, String)> {
         let text = |estimate: Option<Estimate>| {
             estimate.map_or(DASH.to_owned(), |own| {
                 format_estimate(
@@ -47,8 +66,10 @@ impl Assessment {
             Some(point) => {
                 let [recall, precision, accuracy] =
                     [point.recall, point.precision, point.accuracy].map(|both| plain(both[1]));
+                let with = plain(point.accuracy[0]);
                 let without = format!(
-                    "; without the threshold, recall {recall}, precision {precision} and accuracy {accuracy}"
+                    ", at an accuracy of {with}; without the threshold, recall {recall}, precision {precision} and \
+                     accuracy {accuracy}"
                 );
                 (
                     point.class as usize,
@@ -69,15 +90,25 @@ impl Assessment {
             SetKind::Test | SetKind::Other => "",
             _ => ", which chose it",
         };
-        let text = format!(
-            "{} is predicted from a probability of {}; on {}{tuned}, its recall is {} and its precision {}{without}",
-            self.names.get(output)?,
-            format_number(threshold),
+        // The hits are both the positives times the recall, and the flagged images times the precision.
+        let own = set.evaluation.outputs.get(output);
+        let flagged = own
+            .zip(recall.zip(precision))
+            .and_then(|(own, (recall, precision))| {
+                let share =
+                    own.positives? as f64 * recall.value / precision.value / own.known as f64;
+                share
+                    .is_finite()
+                    .then(|| format!(" it flags {}, and", percent(share)))
+            });
+        let effect = format!(
+            "on {}{tuned},{} its recall is {} and its precision {}{without}",
             set.images(),
+            flagged.unwrap_or_default(),
             text(recall),
             text(precision),
         );
-        Some(("Threshold", text))
+        Some((output, threshold, effect))
     }
 
     /// Warns if the threshold rests on too few images to promise the demanded recall.
@@ -97,7 +128,9 @@ impl Assessment {
             percent(*recall)
         );
         let remedy = "add images of it, or raise --validation-fraction";
-        (demand.rank(positives) > positives)
+        demand
+            .rank(positives)
+            .is_none()
             .then(|| Warning::new(WarningKind::UnreliableOutputs, cause, remedy).with_count(1))
     }
 

@@ -12,6 +12,9 @@ use crate::groups::ImageGroups;
 use crate::multi_label::sigmoid;
 use crate::ranking::{Ranked, Softmax};
 
+/// The chance that a threshold misses the demanded recall on new images.
+const RISK: f64 = 0.05;
+
 /// The recall that the user demands for one class or label.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct MinRecall {
@@ -20,13 +23,24 @@ pub struct MinRecall {
 }
 
 impl MinRecall {
-    /// Returns how many of so many `positives` must reach the threshold. With this rank of split conformal prediction,
-    /// a new image reaches it with at least the demanded probability.
-    pub fn rank(self, positives: usize) -> usize {
-        // The margin keeps a product that is a whole number from being rounded up.
-        ((positives + 1) as f64 * self.recall - 1e-9)
-            .ceil()
-            .max(1.0) as usize
+    /// Returns how many of so many `positives` must reach the threshold, or `None` if they are too few. A threshold at
+    /// the k-th highest of n scores has a lower recall than R as often as k or more of n trials succeed with the chance R.
+    pub fn rank(self, positives: usize) -> Option<usize> {
+        let (n, odds) = (positives as f64, (1.0 - self.recall) / self.recall);
+        // The logarithm of the chance of exactly `rank` successes, and the chance of at least so many.
+        let (mut exactly, mut at_least) = (n * self.recall.ln(), 0.0);
+        let is_safe = |rank: &usize| {
+            at_least += exactly.exp();
+            exactly += (*rank as f64 / (n - *rank as f64 + 1.0) * odds).ln();
+            at_least <= RISK
+        };
+        (1..=positives).rev().take_while(is_safe).last()
+    }
+
+    /// Returns the fewest positive images that have a [rank](Self::rank). No number proves a recall of 1.
+    pub fn images_needed(self) -> Option<usize> {
+        let estimate = (self.recall < 1.0).then(|| (RISK.ln() / self.recall.ln()) as usize)?;
+        (estimate..=estimate + 2).find(|images| self.rank(*images).is_some())
     }
 
     /// Returns a threshold halfway between the positive image of that rank, or else the last one, and the next image.
@@ -35,7 +49,7 @@ impl MinRecall {
         let mut positives =
             Vec::from_iter(images.iter().filter(|image| image.1).map(|image| image.0));
         positives.sort_unstable_by(|one, other| other.total_cmp(one));
-        let rank = self.rank(positives.len()).min(positives.len());
+        let rank = self.rank(positives.len()).unwrap_or(positives.len());
         let last = positives[rank.checked_sub(1)?];
         let lower = images
             .iter()

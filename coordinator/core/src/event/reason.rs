@@ -167,12 +167,36 @@ pub enum DataError {
     },
     #[error(
         "--min-recall names {name}, but the data has only {}",
-        crate::words::few(known)
+        crate::words::few(&likeliest_first(known, name))
     )]
     UnknownOutput { name: String, known: Vec<String> },
+    #[error(
+        "--min-recall {name}={recall} needs {needed} {kind} images of {name} to hold with 95 % confidence, but \
+         there are {found}; add images, {remedy}or demand a lower recall"
+    )]
+    TooFewForRecall {
+        name: String,
+        recall: String,
+        needed: usize,
+        found: usize,
+        /// The sets that choose the threshold.
+        kind: &'static str,
+        remedy: &'static str,
+    },
+    #[error(
+        "no number of images can show that a recall of 1 holds; give --min-recall a lower one, such as 0.99"
+    )]
+    PerfectRecall,
     /// A data error that a worker reported as text.
     #[error("{0}")]
     Reported(String),
+}
+
+/// Puts those `names` first that contain what the user has `typed`.
+fn likeliest_first<'a>(names: &'a [String], typed: &str) -> Vec<&'a String> {
+    let mut names = Vec::from_iter(names);
+    names.sort_by_cached_key(|name| !name.to_lowercase().contains(&typed.to_lowercase()));
+    names
 }
 
 /// A class that has no training images.

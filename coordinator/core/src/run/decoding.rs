@@ -354,10 +354,16 @@ impl Run {
             return self.fail(RunError::Data(error));
         }
         self.notify_all(self.dataset.skipped_warning());
+        let note = (self.dataset).find_fine_tuned(&self.spec, self.search_state.sample.as_ref());
+        // A stored run that has trained goes on, with a warning.
+        if !self.stepped
+            && let Err(error) = self.dataset.check_min_recall(&self.spec)
+        {
+            return self.fail(RunError::Data(error));
+        }
         if self.spec.scope == Scope::Split {
             return self.end_with_choice();
         }
-        let note = (self.dataset).find_fine_tuned(&self.spec, self.search_state.sample.as_ref());
         self.notify_all(note.map(Fact::SplitNote));
         self.become_assembling(0);
     }

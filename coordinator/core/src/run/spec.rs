@@ -168,4 +168,43 @@ impl RunSpec {
             recall: *recall,
         }))
     }
+
+    /// Fails if too few images will choose the threshold of `--min-recall`. `positives` returns the training and the
+    /// validation images of a class or label that are new to the backbone, and the data set has so many `files`.
+    pub fn check_min_recall(
+        &self,
+        classes: &[String],
+        files: usize,
+        positives: impl FnOnce(u32) -> [usize; 2],
+    ) -> Result<(), DataError> {
+        let Some(demand) = self.min_recall_among(classes)? else {
+            return Ok(());
+        };
+        // A run that only splits or searches may lead to a linear probe. The run that trains checks again.
+        let may_probe = self.search.is_some()
+            || self.scope == Scope::Split
+            || self.schedule.probes_first && self.budget.epochs == 1 && self.unlabelled == 0;
+        let [train, validation] = positives(demand.output);
+        let needed = demand.images_needed().ok_or(DataError::PerfectRecall)?;
+        let (found, kind, remedy) = match may_probe && files < self.streams_from {
+            true => (train + validation, "training and validation", ""),
+            false if train + validation < needed => (validation, "validation", ""),
+            false => (
+                validation,
+                "validation",
+                "hold out more of them with --validation-fraction, ",
+            ),
+        };
+        match found >= needed {
+            true => Ok(()),
+            false => Err(DataError::TooFewForRecall {
+                name: classes[demand.output as usize].clone(),
+                recall: demand.recall.to_string(),
+                needed,
+                found,
+                kind,
+                remedy,
+            }),
+        }
+    }
 }

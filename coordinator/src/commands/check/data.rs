@@ -123,6 +123,14 @@ pub(super) fn look(
                 found.method = format!("as the {origin} has it");
             }
             found.manifest.check().map_err(error::data)?;
+            if resumed.is_none() {
+                let positives = |output: u32| {
+                    let class = &found.classes[output as usize];
+                    [class.train, class.validation]
+                };
+                spec.check_min_recall(&found.manifest.classes, found.files, positives)
+                    .map_err(error::data)?;
+            }
             (Some(found), None)
         }
         Err(ManifestError::NotFound { .. }) if demo => {
@@ -384,9 +392,11 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_class_of_a_minimum_recall_must_exist() {
+    fn the_class_of_a_minimum_recall_must_exist_and_have_enough_images() {
         let root = folder(10, 5);
-        assert!(found(root.path(), "min-recall = 'bee=0.9'").is_ok());
+        assert!(found(root.path(), "min-recall = 'bee=0.01'").is_ok());
+        let refused = found(root.path(), "min-recall = 'bee=0.9'").unwrap_err();
+        assert!(format!("{refused:?}").contains("needs 29"), "{refused:?}");
         let refused = found(root.path(), "min-recall = 'wasp=0.9'").unwrap_err();
         let cause = "names wasp, but the data has only ant";
         assert!(format!("{refused:?}").contains(cause), "{refused:?}");

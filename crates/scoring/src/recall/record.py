@@ -5,6 +5,7 @@ from pathlib import Path
 
 import numpy as np
 from numpy.typing import NDArray
+from scipy import stats
 from sklearn import metrics
 
 
@@ -23,7 +24,7 @@ def case(random: np.random.Generator) -> dict[str, object]:
     temperature, recall = random.choice([0.5, 1.0, 1.7]), random.choice([0.5, 0.8, 0.95, 1.0])
     plain, calibrated, positive = softmax(logits), softmax(logits / temperature)[:, 0], labels == 0
     _, recalls, thresholds = metrics.precision_recall_curve(positive, calibrated)
-    needed = min(1, recall * (positive.sum() + 1) / positive.sum())
+    needed = min(1, (stats.binom.ppf(0.95, positive.sum(), recall) + 1) / positive.sum())
     at = np.flatnonzero(recalls[:-1] >= needed - 1e-9)[-1]
     predicted = np.where(calibrated >= thresholds[at], 0, logits.argmax(1))
     return {

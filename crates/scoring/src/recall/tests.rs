@@ -83,10 +83,42 @@ fn a_class_without_images_has_no_threshold() {
     };
     assert_eq!(demand.of_class(&[1.0, 0.0], &[0], 1.0).threshold, None);
     assert_eq!(demand.of_class(&[], &[], 1.0).threshold, None);
-    assert_eq!(
-        [8, 9, 19].map(|positives| demand.rank(positives)),
-        [9, 9, 18]
-    );
+}
+
+#[test]
+fn a_higher_recall_needs_more_images_and_a_perfect_one_cannot_be_promised() {
+    let demand = |recall| MinRecall { output: 0, recall };
+    let needed = [0.5, 0.8, 0.9, 0.95, 0.99].map(|recall| demand(recall).images_needed());
+    assert_eq!(needed, [5, 14, 29, 59, 299].map(Some));
+    assert_eq!(demand(1.0).images_needed(), None);
+    assert_eq!(demand(1.0).rank(1000), None);
+    let ranks = [0, 28, 29, 50, 100_000].map(|positives| demand(0.9).rank(positives));
+    assert_eq!(ranks, [None, None, Some(29), Some(49), Some(90_157)]);
+}
+
+/// The scores of the class are uniform, so a threshold t has the recall 1 - t on new images.
+#[test]
+fn the_demanded_recall_holds_in_nineteen_of_twenty_draws() {
+    for (recall, positives) in [
+        (0.8, 14),
+        (0.9, 29),
+        (0.9, 50),
+        (0.9, 200),
+        (0.95, 120),
+        (0.99, 1000),
+    ] {
+        let demand = MinRecall { output: 0, recall };
+        let holds = crate::groups::simulation::rate(4000, |random| {
+            let mut score = || random.below(1 << 40) as f64 / (1_u64 << 40) as f64;
+            // So many other images leave no gap below the last positive one.
+            let images = Vec::from_iter((0..positives + 2000).map(|at| (score(), at < positives)));
+            1.0 - demand.threshold(images.into_iter()).unwrap() >= recall
+        });
+        assert!(
+            (0.94..0.99).contains(&holds),
+            "{recall} of {positives}: {holds}"
+        );
+    }
 }
 
 #[test]
@@ -100,7 +132,7 @@ fn the_threshold_of_a_label_leaves_out_unknown_targets() {
     };
     let demand = MinRecall {
         output: 0,
-        recall: 0.6,
+        recall: 0.2,
     };
     let (_, stats) = truth.calibrate(&[2.0, 1.0, -1.0, -2.0, -3.0], Some(demand));
     near(

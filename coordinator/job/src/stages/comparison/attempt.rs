@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinator_config::{LogFormat, RunConfig};
 use coordinator_core::RunSpec;
-use coordinator_core::event::{EnvironmentError, ProcessStatus, RunError, StopReason};
+use coordinator_core::event::{DataError, EnvironmentError, ProcessStatus, RunError, StopReason};
 use coordinator_core::run::{NetworkTiming, Scope};
 use coordinator_core::study::Ending;
 use coordinator_server::observe::Dashboard;
@@ -263,6 +263,8 @@ fn blame(error: &RunError, config: &RunConfig) -> Ending {
     match error {
         // A missing file says nothing about the candidate, and a resume may find it.
         RunError::Weights(_) if lacks_weights => Ending::Fatal,
+        // A linear probe also has its cross-validated training images, which may be enough.
+        RunError::Data(DataError::TooFewForRecall { .. }) => Ending::Failed,
         RunError::Data(_) | RunError::RunDirectory(_) => Ending::Fatal,
         // The worker program does not start.
         RunError::ExitedEarly {

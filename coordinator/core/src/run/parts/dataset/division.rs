@@ -118,6 +118,23 @@ impl Dataset {
         (images > 0 && cross_validates).then_some(SplitNote::FineTunedBefore { images })
     }
 
+    pub(crate) fn check_min_recall(&self, spec: &RunSpec) -> Result<(), DataError> {
+        let Some(split) = self.split() else {
+            return Ok(());
+        };
+        spec.check_min_recall(&self.classes, self.files.len(), |output| {
+            let counts = |sample: &&u32| {
+                let file = &self.files[**sample as usize];
+                let is_positive = match spec.objective.has_classes() {
+                    true => file.label == output,
+                    false => file.targets.get(output) > 0.0,
+                };
+                is_positive && !self.is_fine_tuned(**sample)
+            };
+            [&split.train, &split.validation].map(|set| set.iter().filter(counts).count())
+        })
+    }
+
     pub(super) fn is_fine_tuned(&self, sample: u32) -> bool {
         self.fine_tuned.binary_search(&sample).is_ok()
     }

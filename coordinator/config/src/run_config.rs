@@ -257,9 +257,11 @@ pub struct RunConfig {
     #[setting(text = time_text, on_resume = OnResume::Limit, is_shared)]
     pub max_time: OrNone<Duration>,
 
-    /// What chooses the best epoch and the winner, such as balanced_accuracy, f1_macro or roc_auc [default: loss]
+    /// What chooses the best epoch and the winner, such as balanced_accuracy, f1_macro or roc_auc [default: the
+    /// calibrated loss]
     ///
-    /// It is computed on the validation set, and the loss decides its ties
+    /// It is computed on the validation set, and the loss decides its ties. `loss`, the default of --recipe notebook,
+    /// compares epochs without temperature scaling
     #[arg(long, value_name = "NAME", help_heading = RECIPE)]
     #[setting(on_resume = BEST, is_shared)]
     pub metric: Option<Criterion>,
@@ -291,8 +293,8 @@ pub struct RunConfig {
     #[setting(on_resume = BEST, is_of_steps)]
     pub min_delta: f64,
 
-    /// Early stopping: compare the epochs from epoch N on. Until then, the newest weights count as the best, so that no
-    /// lucky early epoch wins
+    /// Early stopping: compare the epochs from epoch N on, so that no lucky early epoch wins. A run that ends before N
+    /// keeps its best epoch
     #[arg(long, value_name = "N", default_value = "1", value_parser = whole::<u32>(1..), help_heading = RECIPE)]
     #[setting(on_resume = BEST, is_of_steps)]
     pub early_stopping_start: u32,

@@ -17,6 +17,8 @@ pub struct Calibration {
     pub error: f64,
     /// The mean loss at the temperature that makes it lowest. `None` in records of older versions.
     pub lowest_loss: Option<f64>,
+    /// Whether that loss chooses the best epoch.
+    pub chooses_epoch: bool,
 }
 
 impl Calibration {
@@ -50,6 +52,7 @@ impl Calibration {
             lowest_loss: of_temperature()
                 .map(|(_, sums)| sums[0] / images)
                 .reduce(f64::min),
+            chooses_epoch: false,
         })
     }
 }

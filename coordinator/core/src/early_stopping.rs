@@ -6,7 +6,8 @@ pub struct Rule {
     pub patience: u32,
     /// A loss counts as an improvement only if it is strictly below `best - min_delta`.
     pub min_delta: f64,
-    /// The first epoch that later ones are compared with. Up to it, each epoch with a finite loss counts as the best.
+    /// The first epoch that later ones are compared with. It replaces any earlier best epoch, which only a run
+    /// that ends before it keeps.
     pub start_epoch: u32,
     /// The first epoch that counts towards `patience`. An earlier one may still be the best.
     pub patience_start: u32,
@@ -53,11 +54,11 @@ impl EarlyStopping {
     }
 
     /// Records the validation loss of the next epoch, and returns whether it is the best so far. NaN is never
-    /// an improvement. If a metric gives the epochs a `cost`, that takes the place of the loss, which then decides ties.
+    /// an improvement. If a metric or temperature scaling gives the epochs a `cost`, that takes the place of the loss, which then decides ties.
     pub fn observe(&mut self, epoch: u32, loss: f64, cost: Option<f64>) -> bool {
         let min_delta = self.rule.min_delta;
         let improved = match self.state.best {
-            Some(best) if epoch > self.rule.start_epoch => match cost.zip(self.cost) {
+            Some(best) if epoch != self.rule.start_epoch => match cost.zip(self.cost) {
                 Some((own, lowest)) if own != lowest || min_delta > 0.0 => {
                     loss.is_finite() && own < lowest - min_delta
                 }
@@ -67,7 +68,7 @@ impl EarlyStopping {
         };
         if improved {
             self.prefer(epoch, loss, cost);
-        } else if epoch >= self.rule.patience_start {
+        } else if epoch >= self.rule.patience_start.max(self.rule.start_epoch) {
             self.state.wait += 1;
         }
         improved
@@ -126,10 +127,17 @@ mod tests {
             start_epoch: 3,
             patience_start: 1,
         });
-        let improved = (1..)
-            .zip([0.1, 0.5, 0.9, 0.8])
-            .map(|(epoch, loss)| stopping.observe(epoch, loss, None));
-        assert_eq!(Vec::from_iter(improved), [true; 4]);
+        let states = (1..).zip([0.1, 0.5, 0.9, 0.8]).map(|(epoch, loss)| {
+            stopping.observe(epoch, loss, None);
+            (
+                stopping.state().best.unwrap().epoch,
+                stopping.is_out_of_patience(),
+            )
+        });
+        assert_eq!(
+            Vec::from_iter(states),
+            [1, 1, 3, 4].map(|best| (best, false))
+        );
         assert!(!stopping.observe(5, 0.85, None) && stopping.is_out_of_patience());
     }
 

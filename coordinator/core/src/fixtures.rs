@@ -40,6 +40,7 @@ pub(crate) fn spec(workers: usize, local_ranks: u32) -> RunSpec {
         inherited: UsedImages::default(),
         is_fold: false,
         metric: None,
+        compares_calibrated_loss: false,
         min_recall: None,
         unlabelled: 0,
         balance: false,

@@ -375,17 +375,24 @@ pub fn curves(
     let Some(best) = best else { return trend };
     let (epoch, loss) = (best.epoch, loss(best.validation_loss));
     let verdict = match start_epoch {
-        ..=1 => format!("Epoch {epoch} is the best"),
-        start if epoch < start => {
-            format!(
-                "The losses count only from epoch {start} on, so the newest weights are kept: those of epoch {epoch}"
-            )
-        }
+        start if start <= 1 || epoch < start => format!("Epoch {epoch} is the best"),
         start => format!(
             "The losses count from epoch {start} on, and epoch {epoch} is the best of those"
         ),
     };
-    format!("{trend} {verdict}, with a loss of {loss}.")
+    let reason = match (best.metric, best.cost()) {
+        (Some(metric), _) => format!(
+            " by its {} of {}",
+            metric.title(),
+            format_score(metric, &best.scores)
+        ),
+        (None, Some(calibrated)) => format!(
+            " by its loss of {} after temperature scaling",
+            self::loss(calibrated)
+        ),
+        (None, None) => String::new(),
+    };
+    format!("{trend} {verdict}{reason}, with a loss of {loss}.")
 }
 
 #[cfg(test)]

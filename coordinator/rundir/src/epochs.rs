@@ -66,6 +66,8 @@ struct CalibrationFields {
     error: f64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     lowest_loss: Option<f64>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    chooses_epoch: bool,
 }
 
 #[derive(Serialize, Deserialize)]

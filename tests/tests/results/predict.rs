@@ -26,7 +26,7 @@ fn validation(ended: &Ended) -> Vec<PathBuf> {
 
 /// Returns the record of the epoch with the lowest validation loss.
 fn best_epoch(ended: &Ended) -> Value {
-    let loss = |epoch: &Value| epoch["validation_loss"].as_f64().unwrap();
+    let loss = |epoch: &Value| epoch["calibration"]["lowest_loss"].as_f64().unwrap();
     let epochs = ended.epochs().into_iter();
     epochs.min_by(|a, b| loss(a).total_cmp(&loss(b))).unwrap()
 }

@@ -67,7 +67,8 @@ fn the_auto_recipe_finds_the_one_flip_that_swaps_two_classes_or_labels() {
 fn a_run_that_flips_and_so_confuses_classes_names_the_flag_also_after_a_resume() {
     let folder = slopes();
     let flags = "--workers=1 --data=images --augment=flip --hflip=0.5 --epochs=15 --validation-fraction=0.5 \
-        --patience=99 --freeze=none --head=random --batch-norm=per-rank --precise-batch-norm=0 --image-size=33";
+        --patience=99 --freeze=none --head=random --batch-norm=per-rank --precise-batch-norm=0 --image-size=33 \
+        --metric=loss";
     let ended = start(&folder, flags).finish();
     let expected = ["falling and rising", "mirror images", "--hflip 0"];
     ended.assert_said(0, &expected);

@@ -114,9 +114,15 @@ pub struct FinishedEpoch {
 }
 
 impl FinishedEpoch {
-    /// Returns the value of the [`metric`](Self::metric) as a number that is lower for a better epoch.
+    /// Returns the value of the [`metric`](Self::metric) as a number that is lower for a better epoch, or else the
+    /// calibrated loss if that chooses the epoch.
     pub fn cost(&self) -> Option<f64> {
-        let metric = self.metric?;
+        let Some(metric) = self.metric else {
+            return self
+                .calibration
+                .filter(|own| own.chooses_epoch)?
+                .lowest_loss;
+        };
         Some(metric.cost(self.scores.get(metric)?))
     }
 

@@ -59,7 +59,7 @@ impl Run {
         let skipped: u64 = sums.clone().map(|sum| sum.skipped.len() as u64).sum();
         let chunks = Vec::from_iter(split.validation.chunks(self.spec.validation_chunk));
         let chunks = Vec::from_iter(sums.clone().map(|sum| (chunks[sum.chunk as usize], sum)));
-        let calibration = Calibration::of(sums);
+        let calibration = Calibration::of(sums).map(|fitted| self.with_role(fitted));
         let (loss, mut breakdown) = self.validate(&chunks, &reports, calibration);
         let validated = breakdown.validation.samples;
         if validated + skipped != expected || !self.ledger.is_whole(steps) {
@@ -123,6 +123,14 @@ impl Run {
             self.note_holders_of_best(epoch);
         }
         self.after_epoch(train_loss.is_finite() && loss.is_finite(), is_cut);
+    }
+
+    /// Notes in an epoch's calibration whether the epochs are compared by it.
+    fn with_role(&self, fitted: Calibration) -> Calibration {
+        Calibration {
+            chooses_epoch: self.spec.compares_calibrated_loss && self.history.all_have_costs(),
+            ..fitted
+        }
     }
 
     /// Returns the validation loss and the evaluations of the `chunks` in these `reports`.

@@ -132,6 +132,8 @@ pub struct RunSpec {
     pub stopping: Rule,
     /// The metric that chooses the best epoch, unless the loss does.
     pub metric: Option<scoring::Metric>,
+    /// Whether the loss that chooses it is that after temperature scaling, which label smoothing does not inflate.
+    pub compares_calibrated_loss: bool,
     /// The name of a class or label, and the recall that its threshold has to reach.
     pub min_recall: Option<(String, f64)>,
     /// Whether a file that cannot be decoded fails the run, instead of being skipped.

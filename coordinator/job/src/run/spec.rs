@@ -203,6 +203,8 @@ pub fn run_spec(config: &RunConfig) -> RunSpec {
             patience_start: config.patience_start(),
         },
         metric: config.chosen_metric(),
+        compares_calibrated_loss: config.metric.is_none()
+            && config.recipe != config::Preset::Notebook,
         min_recall: config
             .min_recall
             .clone()

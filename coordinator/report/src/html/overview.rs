@@ -288,9 +288,8 @@ fn outcome(report: &Report) -> Option<String> {
     let best = report.run.record.best()?;
     let loss = words::loss(best.validation_loss);
     let which = match report.start_epoch() {
-        ..=1 => "best epoch".to_owned(),
-        start if best.epoch < start => "last epoch".to_owned(),
-        start => format!("best epoch from {start} on"),
+        start if (2..=best.epoch).contains(&start) => format!("best epoch from {start} on"),
+        _ => "best epoch".to_owned(),
     };
     Some(format!(
         "The {which} is {}, with a validation loss of {loss}.",

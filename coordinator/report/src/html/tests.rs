@@ -50,6 +50,7 @@ fn judged() -> Assessment {
         sets: vec![set],
         data_warnings: vec![Warning::new(WarningKind::Other, HOSTILE.to_owned(), "")],
         calibration: Some(Calibration {
+            chooses_epoch: false,
             lowest_loss: None,
             temperature: 1.4,
             error_before: 0.0625,

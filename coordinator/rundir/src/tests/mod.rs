@@ -59,6 +59,7 @@ pub(crate) fn record(epoch: u32, validation_loss: f64) -> FinishedEpoch {
         one_worker_images_per_second: None,
         scores: [(Metric::Accuracy, 0.75), (Metric::Top5Accuracy, 1.0)].into(),
         calibration: Some(Calibration {
+            chooses_epoch: false,
             lowest_loss: None,
             temperature: 2.0,
             error_before: 0.25,

@@ -75,6 +75,11 @@ impl History {
         found.and_then(|epoch| epoch.temperature).unwrap_or(1.0)
     }
 
+    /// Returns whether a further epoch can be compared by a cost. A run that has begun with the plain loss keeps that.
+    pub(crate) fn all_have_costs(&self) -> bool {
+        self.validated.iter().all(|epoch| epoch.cost.is_some())
+    }
+
     pub(crate) fn epochs(&self) -> u32 {
         self.validated.len() as u32
     }

@@ -44,6 +44,7 @@ fn spec() -> RunSpec {
         division_asked: Vec::new(),
         is_fold: false,
         metric: None,
+        compares_calibrated_loss: false,
         min_recall: None,
         unlabelled: 0,
         balance: false,

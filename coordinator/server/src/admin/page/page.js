@@ -167,7 +167,7 @@ function showFigures(now) {
   const [left, ofEpoch] = [words.timeLeft(now), words.remaining(now, now.epoch_seconds_left)];
   const start = now.early_stopping_start;
   const counts = start > 1 ? `; losses count from epoch ${start}` : "";
-  // With --metric, the best epoch need not have the best loss.
+  // With --metric or temperature scaling, the best epoch need not have the best loss.
   const isBeaten = best && now.history.some((epoch) => epoch.epoch >= start && (epoch.validation_loss ?? NaN) < best.validation_loss);
   const shown = [
     ["Throughput", words.number(now.images_per_second || NaN, 1), "images/s"],
@@ -249,7 +249,7 @@ function showCurves(now, again = false) {
     running,
     best: best && {
       ...best,
-      loss: `${best.epoch < start ? "newest" : "best"} ${words.loss(best.validation_loss)}`,
+      loss: `best ${words.loss(best.validation_loss)}`,
       score: words.score(metric, best),
     },
     start,

@@ -171,8 +171,8 @@ impl Progress {
     }
 }
 
-/// Returns whether none of `epochs` has a better result than `epoch`. Until early stopping starts, a run keeps the
-/// weights of each epoch, even if they are worse.
+/// Returns whether none of `epochs` has a better result than `epoch`. A run keeps the weights of the epoch at which
+/// early stopping starts, even if they are worse.
 pub(super) fn is_unbeaten(epoch: &FinishedEpoch, epochs: &[FinishedEpoch]) -> bool {
     let rank = |epoch: &FinishedEpoch| (epoch.cost(), epoch.validation_loss);
     !epochs.iter().any(|other| rank(other) < rank(epoch))

@@ -180,7 +180,7 @@ table! {
          `recall` and `f1` for `--task multi-label`, and `mae`, `rmse` and `r2` for `--task regression`. NaN before \
          the first validation.";
     best_validation_loss: Gauge []
-        "Validation loss of the best epoch. A later loss can be lower by less than `--min-delta`. NaN before the first \
+        "Validation loss of the best epoch. Another can be lower, because it is not calibrated. NaN before the first \
          validation.";
     best_epoch: Gauge []
         "The best epoch according to early stopping, counted from 1. 0 before the first validation.";

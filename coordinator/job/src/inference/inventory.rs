@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 
 use common::inference::Unreadable;
 use common::review::{ReviewImage, Role};
+use coordinator_config::RunConfig;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
 use dataset::content_id::ContentId;
 use dataset::image_file::{ImageFile, ReadError};
-use dataset::manifest::{Companions, Manifest, Part, exists, is_collection};
+use dataset::manifest::{Companions, Layout, Manifest, Part, exists, is_collection};
 use dataset::storage::{is_dir, read_each};
 use input::class_name::positions;
 use input::text::printable;
@@ -195,25 +196,36 @@ impl Inventory {
         images.chain(references).collect()
     }
 
-    /// Gives the unlabelled images the groups that the run's pattern finds in their names.
-    pub fn add_groups(&mut self, data: &RunData) {
-        let Some(origin) = &data.manifest.reading.groups_from else {
-            return;
+    /// Gives the unlabelled images their groups, which are found as those of the run's own.
+    pub fn add_groups(&mut self, data: &RunData) -> Result<(), Failure> {
+        let (Some(origin), Some(collection)) =
+            (&data.manifest.reading.groups_from, &self.collection)
+        else {
+            return Ok(());
         };
         let images = Vec::from_iter(
             self.images
                 .iter_mut()
                 .filter(|image| image.request.role == Role::Unlabelled),
         );
+        let source = RunConfig::source_at(collection, Layout::default());
+        let files = Vec::from_iter(images.iter().map(|image| &image.request.file));
+        let known = data
+            .manifest
+            .known_groups(&source, &files)
+            .map_err(error::data)?;
         let names = Vec::from_iter(images.iter().map(|image| image.name.as_str()));
         let pattern = data.source.layout.group_pattern.as_deref();
-        let groups = data.manifest.groups_of(pattern, &names);
-        // A pattern with folders may take in the class, which an unlabelled path lacks.
-        let is_reliable = pattern.is_some_and(|pattern| !pattern.contains('/'));
-        let unknown = groups
-            .iter()
-            .filter(|group| group.is_none() || !is_reliable)
-            .count();
+        let (groups, unknown) = known.unwrap_or_else(|| {
+            let groups = data.manifest.groups_of(pattern, &names);
+            // A pattern with folders may take in the class, which an unlabelled path lacks.
+            let is_reliable = pattern.is_some_and(|pattern| !pattern.contains('/'));
+            let unknown = groups
+                .iter()
+                .filter(|group| group.is_none() || !is_reliable)
+                .count();
+            (groups, unknown)
+        });
         for (image, group) in images.into_iter().zip(groups) {
             image.request.group = group;
         }
@@ -226,6 +238,7 @@ impl Inventory {
                 "leave out those that belong to a held-out group, because they would train";
             Warning::new(WarningKind::UnusedGroups, cause, remedy)
         });
+        Ok(())
     }
 
     /// Reads the `files`, and returns those that are readable with their indices and their ids.

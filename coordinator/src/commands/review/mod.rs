@@ -204,7 +204,7 @@ impl ReviewArgs {
         }
         if let Some(path) = &self.unlabelled {
             inventory.add_unlabelled(Collection::list(path, companions)?, MAX_UNLABELLED, seed)?;
-            inventory.add_groups(data);
+            inventory.add_groups(data)?;
         }
         note_sample(inventory.describe_sample(sample.len(), files.len()), output);
         Ok(inventory)

@@ -15,6 +15,7 @@ use super::error::{ManifestError, Result, counted};
 use super::names::folder_and_name;
 use super::{DataFile, Manifest, Purpose};
 use crate::extension::may_be_dicom;
+use crate::image_file::ImageFile;
 use crate::storage::read_each;
 
 /// The first number of the groups that nobody has declared. The fingerprint leaves them out, so that a run's data stays
@@ -23,14 +24,24 @@ pub(super) const FIRST_DETECTED: u32 = 1 << 31;
 /// The bytes at the start of a DICOM file in which its patient is looked up.
 const PATIENT_BYTES: usize = 32 << 10;
 
+pub(super) const PATIENTS: &str = "the patients of the DICOM files";
+
+pub(super) fn is_dicom(path: &str) -> bool {
+    has_extension(path, &["dcm", "dicom"]) || may_be_dicom(path)
+}
+
+pub(super) fn patient(file: &ImageFile) -> Option<u64> {
+    raster::dicom::patient(&file.start(PATIENT_BYTES).ok()?)
+}
+
 /// Groups DICOM files by their patient, unless no class has two, as when an anonymiser gives all files one ID.
 pub(super) fn by_patient(manifest: &mut Manifest) {
-    let is_dicom = |path: &str| has_extension(path, &["dcm", "dicom"]) || may_be_dicom(path);
     let files = manifest.files.iter().zip(0..);
     let scans = Vec::from_iter(files.filter_map(|(file, at)| is_dicom(&file.path).then_some(at)));
-    let patient =
-        |at: &u32| raster::dicom::patient(&manifest.image(*at)?.start(PATIENT_BYTES).ok()?);
-    let patients = zip(&scans, read_each(&scans, patient));
+    let patients = zip(
+        &scans,
+        read_each(&scans, |at| patient(&manifest.image(*at)?)),
+    );
     let patients = Vec::from_iter(patients.filter_map(|(at, id)| Some((*at as usize, id?))));
     let mut first = HashMap::new();
     let is_second =
@@ -42,7 +53,7 @@ pub(super) fn by_patient(manifest: &mut Manifest) {
             manifest.files[at].group = Some(group);
             manifest.group_names.insert(group, id.to_string());
         }
-        manifest.reading.groups_from = Some("the patients of the DICOM files".to_owned());
+        manifest.reading.groups_from = Some(PATIENTS.to_owned());
     }
 }
 

@@ -19,6 +19,7 @@ mod exclusion;
 mod folder;
 mod form;
 mod groups;
+mod known_groups;
 mod layout;
 mod leaves;
 mod list;

@@ -42,21 +42,40 @@ pub fn list_images(source: &Source, notes: &mut Vec<String>) -> Result<Vec<Image
     source.checked(images_of(source, notes))
 }
 
-fn images_of(source: &Source, notes: &mut Vec<String>) -> Result<Vec<ImageFile>> {
-    let (data, mut tree) = (&source.data, Tree::without(Exclusion::of(source, true)?));
+/// Returns the images of the list `source.data`, each with its cell of the `group_column`.
+pub(super) fn rows_of(
+    source: &Source,
+    group_column: Option<&str>,
+    notes: &mut Vec<String>,
+) -> Result<Vec<(ImageFile, Option<String>)>> {
+    let mut tree = tree_of(source)?;
+    open::mount_holder(&mut tree, &source.data, Names::Careful)?;
+    let request = ListingRequest {
+        source,
+        purpose: Purpose::Evaluation,
+        rules: Rules::Current,
+        known: &[],
+        is_checked: false,
+    };
+    let rows = list::images_in(&tree, &request, group_column, notes)?.into_iter();
+    Ok(rows
+        .map(|(path, group)| (tree.file(&path), group))
+        .collect())
+}
+
+fn tree_of(source: &Source) -> Result<Tree> {
+    let mut tree = Tree::without(Exclusion::of(source, true)?);
     tree.companions = source.companions;
+    Ok(tree)
+}
+
+fn images_of(source: &Source, notes: &mut Vec<String>) -> Result<Vec<ImageFile>> {
+    let data = &source.data;
     if list::is_list(data) {
-        open::mount_holder(&mut tree, data, Names::Careful)?;
-        let request = ListingRequest {
-            source,
-            purpose: Purpose::Evaluation,
-            rules: Rules::Current,
-            known: &[],
-            is_checked: false,
-        };
-        let paths = list::images_in(&tree, &request, notes)?;
-        return Ok(paths.iter().map(|path| tree.file(path)).collect());
+        let rows = rows_of(source, None, notes)?.into_iter();
+        return Ok(rows.map(|(image, _)| image).collect());
     }
+    let tree = tree_of(source)?;
     let mut images = Vec::new();
     let mut skipped = 0;
     let mut add = |file: &Path, mut listing: Listing, below: &Path| {

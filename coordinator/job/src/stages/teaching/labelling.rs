@@ -77,7 +77,7 @@ pub(super) fn list(teacher: &Teacher, unlabelled: Option<&Path>) -> Result<Lesso
     check_unchanged(teacher, &inventory)?;
     if let Some(collection) = collection {
         inventory.add_unlabelled(collection, selection.unlabelled, 0)?;
-        inventory.add_groups(data);
+        inventory.add_groups(data)?;
     }
     let trains = |at: &usize| files[*at].part == Part::Train;
     let train = (0..files.len()).filter(trains).count();

@@ -159,12 +159,13 @@ pub(super) fn is_predicted(headings: &[String]) -> bool {
 }
 
 /// Returns the image paths of a list in row order. Labels are not required. Paths are relative to the list, or
-/// else to the working directory, as `find` prints them.
+/// else to the working directory, as `find` prints them. Each has its cell of the `group_column`.
 pub(in crate::manifest) fn images_in(
     tree: &Tree,
     request: &ListingRequest,
+    group_column: Option<&str>,
     notes: &mut Vec<String>,
-) -> Result<Vec<PathBuf>> {
+) -> Result<Vec<(PathBuf, Option<String>)>> {
     let (list, layout) = (&request.source.data, &request.source.layout);
     let (mut finder, table) = (
         Finder::new(tree, request),
@@ -174,9 +175,15 @@ pub(in crate::manifest) fn images_in(
         return Ok(Vec::new());
     }
     let columns = columns::paths(&table, layout);
+    let group = group_column.map(|name| {
+        let missing = || flawed(list, (table.line, format!("there is no column {name}")));
+        table.find(name).ok_or_else(missing)
+    });
+    let group = group.transpose()?;
     let mut first = None;
     for column in columns.map_err(|what| flawed(list, (table.line, what)))? {
-        let columns = Columns::only_paths(column);
+        let mut columns = Columns::only_paths(column);
+        columns.group = group;
         let mut rows = match rows::read(&table, &columns, &Format::of(&table, &columns, layout)) {
             Err(_) if first.is_some() => continue,
             rows => rows.map_err(|flaw| flawed(list, flaw))?,
@@ -194,7 +201,9 @@ pub(in crate::manifest) fn images_in(
             Ok((PathBuf::new(), None))
         })?;
         let kept = rows.iter().filter(|row| !tree.exclusion.matches(&row.path));
-        let paths = kept.map(|row| urls::location(&root, &row.path)).collect();
+        let paths = kept
+            .map(|row| (urls::location(&root, &row.path), row.group.clone()))
+            .collect();
         if any_found(&rows) {
             notes.extend(note.filter(|_| has_urls));
             return Ok(paths);

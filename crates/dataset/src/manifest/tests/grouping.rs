@@ -34,6 +34,29 @@ fn the_column_with_the_largest_groups_is_used_unless_it_is_switched_off() {
 }
 
 #[test]
+fn unlabelled_images_join_their_groups_by_the_same_column_or_are_refused() {
+    let data = listed("patient_id", |at| format!("P{}", at / 4), "");
+    let inbox = tree("a.jpg b.jpg c.jpg")
+        .with("with.csv", "Patient ID,path\nP9,a.jpg\nP2,b.jpg\n,c.jpg\n")
+        .with("without.csv", "path\na.jpg\n");
+    let groups = |name: &str| {
+        let source = inbox.data(name);
+        let images = list_images(&source, &mut Vec::new()).unwrap();
+        data.known_groups(&source, &Vec::from_iter(&images))
+            .map(|known| known.map(|(groups, _)| groups))
+    };
+    let expected = vec![None, Some(FIRST_DETECTED + 2), None];
+    assert_eq!(groups("with.csv").unwrap(), Some(expected));
+    for lacking in ["without.csv", "."] {
+        let error = groups(lacking).unwrap_err().to_string();
+        assert!(
+            error.contains("held-out group of the column patient_id"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
 fn a_column_that_may_hold_categories_is_left_to_the_user() {
     for (name, size, is_used) in [
         ("age_group", 4, false),

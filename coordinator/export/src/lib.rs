@@ -164,6 +164,11 @@ impl Trained {
         self.outputs = outputs.to_vec();
     }
 
+    /// Adds an entry to the metadata of the file.
+    pub fn set_metadata(&mut self, key: &str, value: String) {
+        self.weights.metadata.insert(key.to_owned(), value);
+    }
+
     /// The index of the class that `--min-recall` has given a threshold, and the probability from which it is predicted.
     pub fn class_threshold(&self) -> Option<(usize, f64)> {
         let mut outputs = self

@@ -74,8 +74,7 @@ impl RunFiles {
 
     pub fn new(files: &[ListedFile], split: &Split, lineage: &Lineage) -> Self {
         let (mut all, inherited) = (Self::default(), lineage.used_images());
-        let mut untraced = lineage.untraced_classes.iter();
-        all.leaks.is_untraced = untraced.any(|class| split.classes.contains(class));
+        all.leaks.is_untraced = lineage.is_untraced(&split.classes, files);
         let (mut fine_tuned, mut unseen) = (0, 0);
         for (file, set) in split.listed(files) {
             let has_trained = |used: &UsedImages| {

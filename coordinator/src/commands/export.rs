@@ -13,6 +13,7 @@ use coordinator_job::exit_code::ExitCode;
 use coordinator_job::export::int8::{self, Int8Mode};
 use coordinator_job::export::{best_model, read, to_onnx, unusable};
 use coordinator_job::output::{Output, output_folder, print, printable_path};
+use coordinator_job::request::lineage;
 use coordinator_job::stored::find;
 use coordinator_job::stored::latest::run_to_apply;
 use coordinator_job::stored::run_change::record_measurements;
@@ -21,7 +22,7 @@ use export::{Dtype, Ensemble, Interface, Trained};
 use report::facts::name;
 use report::html::STYLE;
 use rundir::exports::HUB_FOLDER;
-use rundir::{ENSEMBLE, check_output, write_output};
+use rundir::{ENSEMBLE, Lineage, check_output, write_output};
 
 #[derive(Debug, Clone, clap::Args)]
 // A fixed width keeps a narrow terminal from wrapping the lines of the Python example.
@@ -53,7 +54,7 @@ pub struct ExportArgs {
     pub int8: bool,
 
     /// What to quantise. The file is then written even if the command fails for its loss
-    /// [default: the first mode that is accurate]
+    /// [default: the first mode that is accurate and close to the float model, or else the closest accurate one]
     #[arg(long, value_enum, value_name = "MODE", requires = "int8")]
     pub int8_mode: Option<Int8Mode>,
 
@@ -112,7 +113,7 @@ fn after_help() -> String {
 pub enum Format {
     /// An ONNX model for ONNX Runtime and browsers; with --raw, also for OpenCV, OpenVINO and TensorRT
     Onnx,
-    /// A state dict with timm's parameter names, and the model's metadata
+    /// A state dict with timm's parameter names, the model's metadata, and checksums of its images
     Safetensors,
     /// A folder for the Hugging Face Hub, which timm and transformers load: the weights, config.json and the model card
     Hf,
@@ -183,7 +184,7 @@ impl ExportArgs {
                 "this file has only the winner: for the run's ensemble, export as ONNX without --raw and --int8"
             );
         }
-        let (path, trained) = best_model(run)?;
+        let (path, mut trained) = best_model(run)?;
         if trained.is_exported() && format == ModelFormat::Onnx && self.half {
             let message = "an exported model has no ONNX file in fp16: leave out --half";
             return Err(Failure::usage(message.to_owned()));
@@ -201,7 +202,13 @@ impl ExportArgs {
                 return self.export_int8(run, trained, interface, output, console);
             }
             ModelFormat::Onnx => to_onnx(&trained, &path, interface, dtype)?,
-            ModelFormat::Safetensors => trained.to_safetensors(dtype).map_err(unusable(&path))?,
+            ModelFormat::Safetensors => {
+                let images = lineage::of_weights(&path);
+                if images.untraced_classes.is_empty() {
+                    trained.set_metadata(Lineage::METADATA_KEY, images.fingerprints());
+                }
+                trained.to_safetensors(dtype).map_err(unusable(&path))?
+            }
             ModelFormat::Html => trained
                 .to_html(&name(run), STYLE)
                 .map_err(unusable(&path))?

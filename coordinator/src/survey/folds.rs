@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use common::inference::Findings;
 use coordinator_config::{Asked, RunConfig, TrainArgs};
 use coordinator_core::event::SplitNote;
-use coordinator_core::split::{Blocks, Groups, Pair, Set};
+use coordinator_core::split::{Blocks, Groups, Pair, Set, UsedImages};
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::{count, few};
 use coordinator_job::error;
@@ -137,7 +137,11 @@ fn leave_out_trained(config: &RunConfig, manifest: &Manifest, found: &mut Findin
     let (mut trained, mut is_certain) = (BTreeSet::new(), true);
     for ((file, checksum), group) in manifest.files.iter().zip(checksums).zip(&found.groups) {
         let known = used.set_of(&file.path, file.size, checksum);
-        if known.or(vanished.get(file.path.as_str()).map(|usage| usage.set)) == Some(Set::Train) {
+        if known.or(vanished
+            .get(UsedImages::stem(&file.path))
+            .map(|usage| usage.set))
+            == Some(Set::Train)
+        {
             trained.insert(*group);
             is_certain &= known.is_some();
         }

@@ -78,16 +78,27 @@ impl UsedImages {
         self.sizes.contains(&size)
     }
 
-    /// Maps the path of each earlier image whose checksum is not in `present` to its use.
+    /// Maps the [stem](Self::stem) of each earlier image whose checksum is not in `present` to its use.
     pub fn vanished(&self, present: &HashSet<Checksum>) -> HashMap<&str, Usage> {
         let mut usages = HashMap::new();
         for ((path, _), (usage, checksum)) in &self.by_path {
             if checksum.is_none_or(|checksum| !present.contains(&checksum)) {
-                let known = usages.entry(path.as_str()).or_insert(*usage);
+                let known = usages.entry(Self::stem(path)).or_insert(*usage);
                 *known = (*usage).min(*known);
             }
         }
         usages
+    }
+
+    /// Returns a path without its extension, which stays the same when the image is converted to another format.
+    pub fn stem(path: &str) -> &str {
+        let parts = path.rsplit_once('.');
+        parts
+            .filter(|(_, extension)| {
+                extension.chars().all(char::is_alphanumeric)
+                    && !extension.chars().all(char::is_numeric)
+            })
+            .map_or(path, |(stem, _)| stem)
     }
 
     pub fn set_of(&self, path: &str, size: u64, checksum: Option<Checksum>) -> Option<Set> {
@@ -107,6 +118,17 @@ impl UsedImages {
 mod tests {
     use super::*;
     use crate::fixtures::listed_file;
+
+    #[test]
+    fn a_converted_image_has_the_stem_of_the_one_that_has_vanished() {
+        let mut used = UsedImages::default();
+        used.add(&listed_file("a/1.jpg", 9, 1), Set::Train);
+        let vanished = used.vanished(&HashSet::new());
+        assert_eq!(vanished[UsedImages::stem("a/1.jp2")].set, Set::Train);
+        for whole in ["a.b/c", "1.2.840.7", "c"] {
+            assert_eq!(UsedImages::stem(whole), whole);
+        }
+    }
 
     #[test]
     fn content_identifies_an_image_and_else_its_path_and_size() {

@@ -14,6 +14,7 @@ use rundir::{BEST_WEIGHTS, CONFIG, DELIVERED, Lineage, StoredRun};
 use settings::preprocessing::Preprocessing;
 use weight_files::metadata;
 
+use crate::request::corrections::{find_reviewed, reviewed};
 use crate::stored::find;
 
 /// Returns the images of all runs that have trained the initial weights of `config`.
@@ -27,7 +28,18 @@ pub(crate) fn of_study(config: &RunConfig) -> Lineage {
 }
 
 fn trace(config: &RunConfig, replaces_head: bool) -> Lineage {
-    let mut weights = pretrained(config).map(Path::to_owned);
+    let mut lineage = images_behind(pretrained(config), replaces_head);
+    lineage.parent = pretrained(config).and_then(run_of).as_ref().map(reviewed);
+    lineage
+}
+
+/// Returns the images of all runs that have led to the file `weights`, for the metadata of its export.
+pub fn of_weights(weights: &Path) -> Lineage {
+    images_behind(Some(weights), false)
+}
+
+fn images_behind(weights: Option<&Path>, replaces_head: bool) -> Lineage {
+    let mut weights = weights.map(Path::to_owned);
     let (mut lineage, mut visited) = (Lineage::default(), BTreeSet::new());
     while let Some(file) = weights.take().and_then(|file| file.canonicalize().ok()) {
         if !is_of_a_run(&file) || visited.contains(&file) {
@@ -36,6 +48,7 @@ fn trace(config: &RunConfig, replaces_head: bool) -> Lineage {
         visited.insert(file.clone());
         let classes = weight_files::class_names(&file).unwrap_or_default();
         let Some(run) = add_run(&mut lineage, &file, replaces_head) else {
+            metadata(&file, Lineage::METADATA_KEY).and_then(|text| lineage.add_fingerprints(&text));
             lineage.untraced_classes.extend(classes);
             break;
         };
@@ -106,7 +119,16 @@ fn replaces_head(config: &RunConfig) -> bool {
 
 /// Returns the run that `run` has started from, if that still exists.
 pub(crate) fn continued_run(run: &StoredRun) -> Option<StoredRun> {
-    run_of(&initial_weights(run)?)
+    let weights = initial_weights(run);
+    match run
+        .lineage()
+        .ok()
+        .flatten()
+        .and_then(|lineage| lineage.parent)
+    {
+        Some(parent) => find_reviewed(&parent, weights.as_deref().and_then(Path::parent)),
+        None => run_of(&weights?),
+    }
 }
 
 /// Returns the run whose model, or the first member of whose ensemble, is the file `weights`.

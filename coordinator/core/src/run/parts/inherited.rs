@@ -12,7 +12,7 @@ pub(super) struct EarlierSets<'a> {
     /// The use of each sample that an earlier run had.
     usages: HashMap<u32, Usage>,
     /// The uses of earlier images that are gone, by path. A file in the place of one is probably that image, resized or
-    /// saved again. It takes over the set, which does no harm otherwise, but it causes no warning.
+    /// converted. It takes over the set, which does no harm otherwise, but it causes no warning.
     vanished: HashMap<&'a str, Usage>,
 }
 
@@ -47,7 +47,10 @@ impl<'a> EarlierSets<'a> {
 
     /// Returns the use of a sample, or else that of the vanished image whose path it has.
     fn probable_usage(&self, sample: u32) -> Option<Usage> {
-        let by_path = || self.vanished.get(self.files[sample as usize].path.as_str());
+        let by_path = || {
+            self.vanished
+                .get(UsedImages::stem(&self.files[sample as usize].path))
+        };
         self.usages.get(&sample).or_else(by_path).copied()
     }
 

@@ -58,8 +58,10 @@ const BEST: OnResume =
     pub is_of_sweep: bool,
     /// The `config.toml` of an earlier run from which these flags inherit the data and the model, but not where it has run.
     pub inherits_from: Option<PathBuf>,
-    /// Whether that is the run of `--pretrained`, whose corrected labels are not inherited.
-    pub continues_run: bool
+    /// Whether that is the run of `--pretrained`.
+    pub continues_run: bool,
+    /// Whether the data still has that run's images, to which its corrections and its validation set belong.
+    pub continues_data: bool
 )]
 pub struct RunConfig {
     /// Number of worker processes, or `auto`
@@ -117,7 +119,7 @@ pub struct RunConfig {
     /// Comma-separated CSV files of corrected and new labels, from `coordinator review` [default: none]
     ///
     /// They can also leave out images, and do not change --data. The run keeps the split of the reviewed run, and is
-    /// compared with it
+    /// compared with it. `none` drops those that it would inherit
     #[arg(long, value_name = "FILES", help_heading = DATA)]
     #[setting(is_input, is_private)]
     pub corrections: Option<String>,

@@ -173,13 +173,14 @@ impl Asked {
             file.display()
         )];
         for key in [key::CORRECTIONS, key::VALIDATION] {
-            if is_stored(key)
-                && !self.inherits(key)
-                && !self.entries().any(|(setting, _)| setting.name == key)
-            {
-                notes.push(format!(
-                    "settings: repeat the {run} run's --{key} to keep using it"
-                ));
+            if is_stored(key) && !self.entries().any(|(setting, _)| setting.name == key) {
+                match self.inherits(key) {
+                    true if self.continues_run => notes.push(format!("settings: keeps the {run} run's --{key}")),
+                    true => {}
+                    false => notes.push(format!(
+                        "settings: the data has other images, so repeat the {run} run's --{key} to keep using it"
+                    )),
+                }
             }
         }
         notes
@@ -188,13 +189,17 @@ impl Asked {
     /// Returns whether these flags take the setting `key` from the run that they inherit from.
     fn inherits(&self, key: &str) -> bool {
         match key {
-            key::CORRECTIONS | key::UNLABELLED if self.continues_run => false,
-            key::VALIDATION if self.continues_run => self.data.is_none(),
+            key::CORRECTIONS | key::UNLABELLED | key::VALIDATION if self.continues_run => {
+                self.continues_data
+            }
             key::REQUIRED_SCORE if self.continues_run => self.metric.is_none(),
             _ => asked::declared(key).is_some_and(|setting| setting.decides_model()),
         }
     }
 }
+
+/// The value of `--corrections` that overrides those of another source.
+const NO_CORRECTIONS: &str = "none";
 
 pub(super) struct Merged {
     pub(super) asked: Asked,
@@ -277,6 +282,7 @@ pub(super) fn merge(sources: &Sources) -> Result<Merged, ConfigError> {
         let error = BrokenRule::new(&[&key], format!("{key} {wrong}")).into();
         return Err(origins.explain(error));
     }
+    asked.corrections.take_if(|files| files == NO_CORRECTIONS);
     Ok(Merged {
         asked,
         origins,

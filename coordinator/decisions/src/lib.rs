@@ -72,12 +72,40 @@ pub fn resolve(
         ));
     }
     let replaced = versions::keep_latest(&mut files);
-    let rows = Vec::from_iter(files.iter().flat_map(|file| &file.rows));
-    if rows.is_empty() {
+    if files.iter().all(|file| file.rows.is_empty()) {
         return Err(
             "the last saved state of the review has no decisions: decide on some images, and save it again".to_owned(),
         );
     }
+    let (mut resolved, data) = merge_rounds(&files, earlier, source)?;
+    resolved.notes.splice(1..1, replaced);
+    if let Some(earlier) = earlier {
+        resolved.corrections.reviewed = Some(earlier.run.clone());
+        let note = sides::keep(&mut resolved.corrections, earlier, &data, source)?;
+        resolved.notes.push(note);
+    }
+    Ok(resolved)
+}
+
+/// Applies the decisions of the `earlier` run to today's data, for a run that starts from its weights. That run divides
+/// new images too, so the result does not fix the split.
+pub fn inherit(earlier: &EarlierRound, source: &Source) -> Result<Resolved, String> {
+    let (mut resolved, _) = merge_rounds(&[], Some(earlier), source)?;
+    resolved
+        .corrections
+        .files
+        .clone_from(&earlier.corrections.files);
+    Ok(resolved)
+}
+
+/// Returns the labels after all rounds, without a split, and the data that they were matched with.
+fn merge_rounds(
+    files: &[DecisionFile],
+    earlier: Option<&EarlierRound>,
+    source: &Source,
+) -> Result<(Resolved, Data), String> {
+    let objective = source.layout.objective();
+    let rows = Vec::from_iter(files.iter().flat_map(|file| &file.rows));
     let data = Data::read(source, &rows, earlier)?;
     let none = Annotations::default();
     let inherited = earlier.map_or(&none, |earlier| &earlier.corrections);
@@ -86,7 +114,7 @@ pub fn resolve(
         .unwrap_or_default();
     let renamed = renames::note(&renames);
     let mut names = labels::Names::new(&data.manifest.classes, &inherited.new_outputs, renames);
-    let proposed = names.decisions(&files)?;
+    let proposed = names.decisions(files)?;
     let far_values = match objective {
         Objective::Regression => suspects::far_values(&rows, &proposed, &data.manifest),
         _ => None,
@@ -104,8 +132,7 @@ pub fn resolve(
     let labels = decisions
         .values()
         .filter_map(|decision| decision.label.as_ref());
-    let mut corrections = Annotations {
-        reviewed: earlier.map(|earlier| earlier.run.clone()),
+    let corrections = Annotations {
         files: files.iter().map(|file| file.id).collect(),
         is_data_unlabelled: data.is_unlabelled,
         new_outputs: names.new_among(&HashSet::from_iter(labels.flat_map(|label| label.names()))),
@@ -116,19 +143,18 @@ pub fn resolve(
     if !inherited.decisions.is_empty() {
         notes[0] += " (all rounds together)";
     }
-    notes.extend(replaced);
     notes.extend(renamed);
     if data.is_unlabelled {
         notes.push("data: the images and their labels are those of the decisions alone".to_owned());
     }
-    if let Some(earlier) = earlier {
-        notes.push(sides::keep(&mut corrections, earlier, &data, source)?);
-    }
-    Ok(Resolved {
-        corrections,
-        notes,
-        warnings,
-    })
+    Ok((
+        Resolved {
+            corrections,
+            notes,
+            warnings,
+        },
+        data,
+    ))
 }
 
 /// Counts the decisions of all rounds by their effect.

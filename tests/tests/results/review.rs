@@ -383,8 +383,19 @@ fn the_corrected_data_of_every_task_is_exported_as_a_list_that_reads_back() {
             .finish();
         let list = assert_list_is_the_same_data(&project, &second);
         assert_eq!(list.lines().next(), Some(header));
-        for item in [added, corrected] {
-            assert_contains(&list, &[&format!("/{}{row}\n", text(&item["image"]))]);
+        // The next run inherits the task and the corrections.
+        let continued = flag("pretrained", second.path());
+        let third =
+            Run::start_in(&project.0, &[&continued, "--workers=1", "--device=cpu"]).finish();
+        third.ask(
+            "export",
+            &[&flag("output", project.path("third.csv")), "--force"],
+            0,
+        );
+        for list in [list, read(project.path("third.csv"))] {
+            for item in [added, corrected] {
+                assert_contains(&list, &[&format!("/{}{row}\n", text(&item["image"]))]);
+            }
         }
     }
 }

@@ -58,6 +58,8 @@ pub fn config_of(file: Option<PathBuf>, flags: &mut Asked, varied: &Asked) -> Op
             .unwrap_or_default();
         let continued = lineage::settings_to_continue(&asked, varied);
         flags.continues_run = continued.is_some();
+        flags.continues_data =
+            (continued.as_ref()).is_some_and(|file| lineage::continues_data(file, &asked));
         flags.inherits_from = reviewed.or(continued);
     }
     file.or(flags.inherits_from.clone())
@@ -89,7 +91,15 @@ pub(crate) fn of_new_run(sources: &Sources) -> Result<Option<Resolved>, Failure>
     let resolved = match repeated(sources, &names)? {
         Some(stored) => {
             mount(&asked, stored.collections())?;
-            repeat(&stored, &names, &source)
+            match sources.file.as_deref().and_then(Path::parent) {
+                Some(run) if sources.flags.continues_run => {
+                    let earlier = earlier_round(&StoredRun::read(run)?)?;
+                    decisions::inherit(&earlier, &source).map_err(|cause| {
+                        refused(format!("{cause}, or drop them with --corrections none"))
+                    })?
+                }
+                _ => repeat(&stored, &names, &source),
+            }
         }
         None => resolve(sources, &asked, read(&names)?, &source)?,
     };

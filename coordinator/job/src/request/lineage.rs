@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use coordinator_config::{Asked, RunConfig, Settings};
-use coordinator_core::event::Checksum;
+use coordinator_core::event::{Checksum, ListedFile};
 use coordinator_core::split::{Set, Usage, UsedImages};
 use dataset::manifest::Manifest;
+use input::file_name::to_path;
 use models::Readout;
 use report::assessment::objective;
 use report::duplicates::checksum_for;
@@ -16,6 +17,9 @@ use weight_files::metadata;
 
 use crate::request::corrections::{find_reviewed, reviewed};
 use crate::stored::find;
+
+/// The number of an earlier run's images that are looked for in the data of the next.
+const SAMPLED_IMAGES: usize = 32;
 
 /// Returns the images of all runs that have trained the initial weights of `config`.
 pub fn of(config: &RunConfig) -> Lineage {
@@ -107,9 +111,31 @@ pub(crate) fn settings_to_continue(asked: &Asked, varied: &Asked) -> Option<Path
     let earlier = Asked::of_run(&run.settings).ok()?;
     // A setting of the optimizer's steps asks to fine-tune a linear probe.
     let fine_tunes = all.epochs.is_some() || all.entries().any(|(setting, _)| setting.is_of_steps);
-    let is_other = objective(&run) != all.layout.task.unwrap_or_default()
+    let is_other = all.layout.task.is_some_and(|task| task != objective(&run))
         || earlier.probes_first() && fine_tunes;
     (!(is_other || is_derived(&earlier) || earlier.has_to_choose())).then(|| run.path.join(CONFIG))
+}
+
+/// Returns whether the data that is `asked` for is that of the run with this `config` file, perhaps with more images or in
+/// another place.
+pub(crate) fn continues_data(config: &Path, asked: &Asked) -> bool {
+    let Some(data) = &asked.data else {
+        return true;
+    };
+    let has_images = || {
+        let (data, run) = (data.path()?, StoredRun::read(config.parent()?).ok()?);
+        let earlier = Asked::of_run(&run.settings).ok()?.data?;
+        let place = |path: &Path| path.canonicalize().unwrap_or(path.to_owned());
+        let folder = if data.is_file() { data.parent()? } else { data };
+        let is_there = |file: &ListedFile| {
+            let found = folder.join(to_path(&file.path)).metadata();
+            found.is_ok_and(|found| found.len() == file.size)
+        };
+        let files = run.files().ok()?;
+        let mut sample = files.iter().step_by(files.len() / SAMPLED_IMAGES + 1);
+        Some(earlier.path().map(place) == Some(place(data)) || sample.any(is_there))
+    };
+    has_images().unwrap_or(false)
 }
 
 /// Returns whether a run with this `config` fits a new head, so that the images of the earlier head do not matter.

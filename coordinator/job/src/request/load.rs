@@ -8,6 +8,7 @@ use models::STEPS_TO_NEW_STATISTICS;
 use models::bands::{BandNames, Bands, Declarations, IntensityRange};
 use raster::survey::Choice;
 use rundir::StoredRun;
+use scoring::Objective;
 use settings::model::AskedModel;
 use settings::preprocessing::Preprocessing;
 use settings::training::Head;
@@ -157,6 +158,10 @@ fn with_earlier_model(mut sources: Sources, asked: &Asked) -> Result<Loaded, Fai
                 .parse()
                 .map_err(|reason| Failure::usage(format!("model {reason}, not {model}")))?,
         );
+    }
+    if asked.layout.task.is_none() {
+        let task = weight_files::metadata(&weights, Objective::METADATA_KEY);
+        sources.flags.layout.task = task.and_then(|name| Objective::named(&name));
     }
     let inherited = lineage::preprocessing(&weights, asked);
     sources.flags = sources.flags.or(&inherited);

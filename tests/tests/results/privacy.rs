@@ -54,6 +54,7 @@ fn a_run_of_private_images_shows_them_to_nobody_else() {
         0,
     );
     run.ask("report", &[&output("output", "report.html")], 0);
+    run.ask("export", &[&output("output", "labels.csv")], 0);
     for path in sorted(outputs.path()).into_iter().chain([run.path()]) {
         assert_eq!(shared(&path), Vec::<PathBuf>::new());
     }

@@ -15,7 +15,7 @@ use coordinator_job::stored::run_data::RunData;
 use dataset::manifest::annotations::Label;
 use dataset::manifest::{Layout, Manifest, Part};
 use input::text::{printable, quoted};
-use rundir::{StoredRun, write_output};
+use rundir::{CONFIG, Destination, StoredRun, write_output};
 use scoring::Objective;
 
 use crate::rows::list::{self, Column};
@@ -32,6 +32,9 @@ pub(super) fn export(run: &Path, output: &Path, force: bool) -> Result<(), Failu
     let objective = data.source.layout.objective();
     let manifest = &data.manifest;
     let text = list::csv(manifest, objective, &further_columns(manifest)).map_err(error::data)?;
+    let destination = Destination::at(output);
+    destination.protect(&run.join(CONFIG));
+    destination.protect_listed(manifest);
     write_output(output, &text, force)?;
 
     let images = count(manifest.files.len(), "image");

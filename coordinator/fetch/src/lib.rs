@@ -23,8 +23,8 @@ use common::cache_dirs;
 use download::Client;
 use error::{DownloadError, Remedies};
 use models::Model;
-use sources::Source;
 pub use sources::Target;
+use sources::{Checksum, Source};
 
 /// The folder in which runs look for `caltech101/`, and for a copy of the weights in `weights/`.
 const DATA_DIR: &str = "data";
@@ -106,6 +106,44 @@ impl FetchArgs {
 pub fn weights(model: Model, folder: &Path, quiet: bool) -> Result<PathBuf, Error> {
     let source = Source::resolve(Target::Weights, model, None, None, variable)?;
     obtain(&source, folder, &impatient_client(quiet)).map_err(|error| Remedies::RUN.apply(error))
+}
+
+/// Fails if `file` is the cached copy of the published weights of `model`, and has another checksum. Any other file is the
+/// user's own.
+pub fn verify_cached(model: Model, file: &Path) -> Result<(), Error> {
+    let Ok(source) = Source::resolve(Target::Weights, model, None, None, variable) else {
+        return Ok(());
+    };
+    let sources = [Some(&source), source.equivalent.as_deref()]
+        .into_iter()
+        .flatten();
+    let is_in_cache = |source: &&Source| {
+        !file.starts_with(DATA_DIR) && source.cached.iter().any(|path| path == file)
+    };
+    for source in sources.filter(is_in_cache) {
+        let matches = |digits| {
+            let replacement = Source {
+                checksum: Checksum::Sha256(digits),
+                ..source.clone()
+            };
+            matches!(replacement.mismatch(file), Ok(None))
+        };
+        if let Some(wrong) = source.mismatch(file)?
+            && !std::fs::read_to_string(checksum_file(file))
+                .is_ok_and(|digits| !digits.is_empty() && matches(digits))
+        {
+            bail!(
+                "{} {wrong}; remove it, and the run downloads it again, or move it out of the cache if it is your own",
+                file.display()
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Returns the file with the checksum of `weights` that the user has fetched in place of the published ones.
+fn checksum_file(weights: &Path) -> PathBuf {
+    weights.with_added_extension("sha256")
 }
 
 /// Downloads `config.json` and `model.safetensors` of the Hub's repository `timm/NAME` into `folder`, unless they are
@@ -195,6 +233,9 @@ fn obtain_exactly(source: &Source, place: &Path, client: &Client) -> Result<Path
         }
     }
     if !is_archive {
+        if let (true, Checksum::Sha256(digits)) = (source.is_replacement, &source.checksum) {
+            std::fs::write(checksum_file(&file), digits).map_err(unwritable(&file))?;
+        }
         return Ok(file);
     }
     extract::unpack(&file, place)?;

@@ -198,6 +198,8 @@ pub(super) struct Source {
     /// An equivalent file on another host, tried if this one cannot be obtained.
     pub(super) fallback: Option<Box<Source>>,
     pub(super) checksum: Checksum,
+    /// Whether the user has given the checksum of another file than the published one.
+    pub(super) is_replacement: bool,
     pub(super) file_name: String,
     pub(super) licence: &'static str,
 }
@@ -221,6 +223,7 @@ impl Source {
             equivalent: None,
             fallback: None,
             checksum,
+            is_replacement: false,
             file_name: file_name.to_owned(),
             licence,
         }
@@ -262,11 +265,14 @@ impl Source {
                 known.url
             );
         }
+        let is_replacement =
+            url.is_some() && given.as_ref().is_some_and(|given| *given != known.checksum);
         let checksum = given.unwrap_or(known.checksum);
         Ok(match url {
             Some(url) => Self {
                 cached: known.cached,
                 equivalent: known.equivalent,
+                is_replacement,
                 ..Self::new(target, &url, checksum, &known.file_name, known.licence)
             },
             None => Self { checksum, ..known },

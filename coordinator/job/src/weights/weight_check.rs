@@ -92,6 +92,8 @@ fn read(
     // Report errors in the same order as a worker: the file format, the match with the model, then the
     // values.
     let opened = WeightsFile::open(file).map_err(unusable)?;
+    fetch::verify_cached(model, file)
+        .map_err(|error| Failure::new(ExitCode::Weights, error.to_string()))?;
     let mut contents = BufReader::with_capacity(BUFFER_BYTES, opened.file);
     let shape = |(name, tensor): &(String, TensorInfo)| (name.clone(), tensor.shape.clone());
     let (shapes, format, checked) = match &opened.header {

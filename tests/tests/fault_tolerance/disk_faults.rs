@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use integration_tests::baseline::Baseline;
 use integration_tests::disk::Disk;
 use integration_tests::{
-    Ended, LONGER, Run, SMALL, STEADY, STEADY_STEPS, assert_contains, pause, sorted, unpause,
+    Ended, LONGER, Run, SMALL, STEADY, STEADY_STEPS, assert_contains, coordinator, pause, printed,
+    sorted, unpause,
 };
 
 fn arguments() -> Vec<&'static str> {
@@ -137,6 +138,21 @@ fn a_full_disk_ends_the_run_and_loses_nothing() {
     let run = still_full.resume(&["--checkpoint-every=epoch"]);
     let ended = run.finish().left_no_process();
     Baseline::of(&[STEADY, LONGER].concat()).assert_same(&ended);
+}
+
+#[test]
+fn a_run_is_pruned_on_a_full_disk() {
+    let Some(disk) = Disk::of_mebibytes(60) else {
+        return;
+    };
+    let arguments = [SMALL, &["--workers=1", "--epochs=1"]].concat();
+    let ended = Run::start_on(Some(disk.clone()), &arguments, |_| {}).finish();
+    assert_ne!(checkpoints(&ended.path()), [""; 0]);
+    disk.fill();
+    let prune = ["cache", "prune", "--model-only", "--run"];
+    printed(coordinator().args(prune).arg(ended.path()), 0);
+    assert_eq!(checkpoints(&ended.path()), [""; 0]);
+    ended.weights();
 }
 
 #[test]

@@ -53,9 +53,11 @@ impl Checkpoints {
     /// Removes all checkpoints, and records that this was meant.
     pub(crate) fn give_up(&self) -> Result<(), StoreError> {
         let note = self.folder.join(REMOVED);
-        atomic_file::write(&note, REMOVED_TEXT.as_bytes()).map_err(StoreError::write(&note))?;
+        // An empty file fits on a full disk. If even that does not, the removal makes room for the note.
+        let _ = std::fs::File::create_new(&note).and_then(|_| atomic_file::sync(&self.folder));
         self.sweep()?;
-        self.discard_after(Position::start_of(0)).map(drop)
+        self.discard_after(Position::start_of(0))?;
+        atomic_file::write(&note, REMOVED_TEXT.as_bytes()).map_err(StoreError::write(&note))
     }
 
     /// Fails if all checkpoints have been removed on request, so that the run cannot continue.

@@ -204,6 +204,10 @@ impl Conductor {
             // A crash has come between the work of the last stage and its report.
             store.write_plan(&plan)?;
         }
+        if self.arguments.resume_if_exists && !store.root().join(rundir::REPORT).exists() {
+            // A crash has come between the end of the run and its report.
+            crate::stored::run_change::update_documents(&store);
+        }
         drop(store);
         if is_over
             && !self.arguments.resume_if_exists

@@ -1,6 +1,8 @@
 //! Tests that a run that ends prints the reason, keeps its results, and leaves no process behind.
 
-use integration_tests::{Cause, ENDLESS, NO_TIMEOUTS, Run, assert_exited, kill, read, words};
+use integration_tests::{
+    Cause, ENDLESS, NO_TIMEOUTS, Run, SMALL, assert_exited, coordinator, kill, printed, read, words,
+};
 use rustix::process::Signal;
 
 fn started_with_one_epoch_completed(further: &[&str]) -> Run {
@@ -77,6 +79,25 @@ fn a_run_writes_all_documented_files() {
         assert!(epoch[key].is_object(), "{key} in {epoch}");
     }
     ended.assert_said(0, &["finished after 3 epochs"]);
+}
+
+#[test]
+fn a_repeated_command_writes_the_report_that_a_kill_has_prevented() {
+    let ended = Run::small(1, &["--epochs=1"]).finish();
+    let documents = ["report.html", "warnings.json"].map(|name| ended.path().join(name));
+    for file in &documents {
+        std::fs::remove_file(file).unwrap();
+    }
+    let own = [
+        "--workers=1",
+        "--epochs=1",
+        "--resume-if-exists",
+        "--run-dir",
+    ];
+    printed(coordinator().args(SMALL).args(own).arg(ended.path()), 0);
+    for file in documents {
+        assert!(file.exists(), "{file:?}");
+    }
 }
 
 #[test]

@@ -28,6 +28,7 @@ enum Meant {
 ///
 /// A name that exists or starts with `./` is always local. No message repeats the name, which may hold a secret.
 pub fn check_path_or_url(path: &Path) -> Result<(), Error> {
+    check_tilde(path)?;
     let problem = match misspelt(path) {
         None => return Url::of(path).map(drop),
         Some(Meant::Bucket(url)) => {
@@ -44,6 +45,7 @@ pub fn check_path_or_url(path: &Path) -> Result<(), Error> {
 
 /// Is like [`check_path_or_url`] for a name that must be a local path.
 pub fn check_local_path(path: &Path) -> Result<(), Error> {
+    check_tilde(path)?;
     let meant = match is_url(path) {
         true => meant(&path.to_string_lossy()),
         false => misspelt(path),
@@ -60,6 +62,16 @@ pub fn check_local_path(path: &Path) -> Result<(), Error> {
         }
     };
     Err(Error::new(Kind::Invalid, problem))
+}
+
+/// Refuses a path that would create or search a folder named `~`.
+fn check_tilde(path: &Path) -> Result<(), Error> {
+    let problem =
+        "only a shell expands ~; write the home directory out, or ./~ for a folder of that name";
+    match path.starts_with("~") && !Path::new("~").exists() {
+        true => Err(Error::new(Kind::Invalid, problem.to_owned())),
+        false => Ok(()),
+    }
 }
 
 fn misspelt(path: &Path) -> Option<Meant> {
@@ -162,6 +174,15 @@ mod tests {
         for path in names.map(Path::new).into_iter().chain([stored.as_path()]) {
             check_path_or_url(path).unwrap();
             check_local_path(path).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_tilde_that_no_shell_has_expanded_is_refused() {
+        for check in [check_path_or_url, check_local_path] {
+            let results = ["~", "~/runs", "./~/runs", "~old", "a/~"]
+                .map(|path| check(Path::new(path)).is_ok());
+            assert_eq!(results, [false, false, true, true, true]);
         }
     }
 }

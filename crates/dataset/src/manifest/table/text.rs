@@ -9,6 +9,7 @@ use csv::{ReaderBuilder, StringRecord};
 use super::headings::is_known;
 use super::{LineError, Record, Table};
 use crate::extension::IMAGES;
+use crate::manifest::MAX_FILES;
 use crate::manifest::error::counted;
 
 /// The number of lines at the start of a list among which its header lies.
@@ -30,6 +31,17 @@ enum Separator {
 
 /// Parses a delimited list. Unless it is `labelled`, a line such as `01 beach.jpg` is one path.
 pub(crate) fn read(text: &[u8], labelled: bool) -> Result<Table, LineError> {
+    if labelled && text.len() > 2 * MAX_FILES {
+        let lines = text.split(|byte| matches!(byte, b'\n' | b'\r'));
+        // One line may be the header.
+        if lines
+            .filter(|line| !line.is_empty())
+            .nth(MAX_FILES + 1)
+            .is_some()
+        {
+            return Err((0, format!("too many rows; a run can have {MAX_FILES}")));
+        }
+    }
     let (mut records, delimiter) = match separator(text, labelled) {
         Separator::Byte(delimiter) => (delimited(text, delimiter)?, Some(delimiter)),
         separator => (spaced(text, separator), None),
@@ -271,4 +283,15 @@ fn line(position: Option<&csv::Position>, text: &[u8]) -> u64 {
     let rest = text.get(position.byte() as usize..).unwrap_or_default();
     let empty = rest.iter().take_while(|byte| matches!(byte, b'\r' | b'\n'));
     position.line() + empty.filter(|byte| **byte == b'\n').count() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_many_rows_are_refused_before_they_are_parsed() {
+        let (_, refusal) = read(&b"a,b\n".repeat(MAX_FILES + 2), true).err().unwrap();
+        assert_eq!(refusal, "too many rows; a run can have 8000000");
+    }
 }

@@ -22,6 +22,9 @@ pub enum AgentError {
     /// The coordinator refused the worker.
     #[error("the coordinator refused this worker: {0}")]
     Refused(String),
+    /// The coordinator has another join token. During a rotation, that passes.
+    #[error("the coordinator refused this worker: {0}")]
+    OtherToken(String),
     /// The coordinator refused this process, but may admit a new one later.
     #[error("the coordinator refused this worker: {0}")]
     NotAdmitted(String),

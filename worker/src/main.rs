@@ -78,7 +78,7 @@ fn main() {
                 AgentError::Usage(_) => Ending::Usage,
                 AgentError::Unreachable { .. } => Ending::Unreachable,
                 AgentError::Disconnected(_) => Ending::Disconnected,
-                AgentError::Refused(_) => Ending::Refused,
+                AgentError::Refused(_) | AgentError::OtherToken(_) => Ending::Refused,
                 // With `--stay`, a new process waits for the next run.
                 AgentError::RunLost(_) if !cli.stay => Ending::RunFailed,
                 _ => Ending::Crashed,

@@ -192,7 +192,7 @@ fn failed_attempt(error: &(dyn std::error::Error + 'static)) -> AgentError {
         .filter_map(|error| error.downcast_ref::<io::Error>()?.get_ref())
         .any(|inner| inner.is::<OtherToken>());
     if is_other_token {
-        AgentError::Refused(OtherToken.to_string())
+        AgentError::OtherToken(OtherToken.to_string())
     } else {
         AgentError::Broken(root_cause(error))
     }

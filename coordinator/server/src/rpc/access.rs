@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use common::cache_dirs::own_variable;
 use common::keepalive::KeepaliveTimeout;
-use common::token::{Token, TokenAcceptor, generated, open_to_others};
+use common::token::{Token, generated, open_to_others};
 use coordinator_config::RunConfig;
 use coordinator_config::exposure::{CallPolicy, Policy};
 use tokio::net::{TcpListener, UnixListener};
@@ -34,6 +34,7 @@ use super::refusals::Refusals;
 use super::transport::acceptor::{Acceptor, Credentials, Listener};
 use super::transport::connection::Connection;
 use super::transport::tls_reload::TlsReloader;
+use super::transport::token_reload::TokenReloader;
 use super::transport::uds::WORKER_SOCKET;
 
 /// The capacity of the queue of accepted connections that the server has not taken yet.
@@ -54,7 +55,8 @@ impl Access {
     pub fn new(config: &RunConfig, say: &mut impl FnMut(&str)) -> anyhow::Result<Self> {
         let policy = Policy::of(config);
         let reloader = config.tls_files().map(TlsReloader::new).transpose()?;
-        let token = TokenAcceptor::new(&join_token(config, policy, say)?)?;
+        let token =
+            TokenReloader::new(join_token(config, policy, say)?, config.token_file.clone())?;
         policy
             .warning(config.listen)
             .iter()
@@ -63,7 +65,7 @@ impl Access {
             policy,
             credentials: Credentials {
                 certificates: reloader.map(Arc::new),
-                token,
+                token: Arc::new(token),
             },
             refusals: Arc::default(),
         })

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::keepalive::{self, KeepaliveStream, KeepaliveTimeout};
-use common::token::{self, TokenAcceptor};
+use common::token;
 use coordinator_config::exposure::CallPolicy;
 use socket2::SockRef;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
@@ -17,6 +17,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::connection::{ByteStream, Caller, Connection, Remote};
 use super::tls_reload::TlsReloader;
+use super::token_reload::TokenReloader;
 use crate::rpc::auth;
 use crate::rpc::limits::{ADMISSION_TIMEOUT, MAX_PENDING};
 use crate::rpc::refusals::{Reason, Refusals};
@@ -32,7 +33,7 @@ const TLS_HANDSHAKE: u8 = 22;
 #[derive(Debug, Clone)]
 pub(in crate::rpc) struct Credentials {
     pub(in crate::rpc) certificates: Option<Arc<TlsReloader>>,
-    pub(in crate::rpc) token: TokenAcceptor,
+    pub(in crate::rpc) token: Arc<TokenReloader>,
 }
 
 #[derive(Debug)]
@@ -158,7 +159,7 @@ async fn handshake(
         // The client has no token. If it needs one, the answer to its first call says so.
         return Ok((Box::new(wire), policy));
     }
-    match credentials.token.accept(wire).await {
+    match credentials.token.current().accept(wire).await {
         Ok(stream) => Ok((Box::new(stream), CallPolicy::Allow)),
         Err((error, mut wire)) => {
             hang_up(&mut wire).await;
@@ -245,7 +246,7 @@ mod tests {
         let address = tcp.local_addr().unwrap();
         let credentials = Credentials {
             certificates: None,
-            token: TokenAcceptor::new(&token::Token::random().unwrap()).unwrap(),
+            token: Arc::new(TokenReloader::new(token::Token::random().unwrap(), None).unwrap()),
         };
         let tcp = Listener::Tcp(tcp, credentials);
         let unix = Listener::Unix(UnixListener::bind(&path).unwrap());

@@ -3,4 +3,5 @@
 pub(super) mod acceptor;
 pub mod connection;
 pub(super) mod tls_reload;
+pub(super) mod token_reload;
 pub mod uds;

@@ -53,7 +53,7 @@ pub enum RunError {
     },
     /// Several process groups in a row broke, although their members are alive.
     #[error(
-        "{groups} process groups in a row broke before they completed a step; last failure: {last}{}",
+        "{groups} process groups in a row broke before they completed a step, as with a wrong MTU; last failure: {last}{}",
         .p2p.advice()
     )]
     GroupsFailing {

@@ -238,7 +238,9 @@ impl Run {
             location: self.location(worker),
             cause,
         };
-        if let Some(groups) = self.failures.break_group(loss.clone()) {
+        if let Some(groups) = self.failures.break_group(loss.clone())
+            && !self.try_without_next()
+        {
             let last = Box::new(loss);
             let p2p = self.peer_to_peer.usage();
             return self.fail(RunError::GroupsFailing { groups, last, p2p });

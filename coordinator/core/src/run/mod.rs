@@ -405,6 +405,7 @@ impl Run {
             for member in self.members.values_mut().filter(|m| m.is_assigned()) {
                 (member.has_trained, member.strikes) = (true, 0);
             }
+            self.conclude_trial();
         }
         self.stepped = true;
         self.generation_stepped = true;

@@ -1,15 +1,16 @@
 //! Chooses the members that get a rank in the next generation.
 //!
 //! A *newcomer* is a member that has not trained yet, in a run whose other ranks have. It is a *suspect* if a group has
-//! broken before its first step with it. That finds the faults which a check of the links cannot see.
+//! broken before its first step with it. That finds the faults which a check of the links cannot see. If groups of proven
+//! members keep breaking, the run tries one without each machine before it gives up.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::Run;
-use super::parts::{Member, Readiness};
+use super::parts::{Blame, Member, Readiness};
 use crate::connected::Workers;
-use crate::event::{Position, RefusalReason, WorkerId};
+use crate::event::{Fact, Position, RefusalReason, WorkerId};
 
 /// The number of groups that may break with a newcomer before it is refused. Some of them may have failed because of
 /// another newcomer, or for want of a setting that NCCL gets after the third.
@@ -32,7 +33,7 @@ impl Run {
                 *id,
             )
         });
-        ready = self.with_few_suspects(self.connected(&ready));
+        ready = self.with_few_suspects(self.connected(&self.without_blamed(ready)));
         if self.spec.exchange.stays_on_one_machine {
             let first = ready.first().map_or("", |(_, member)| member.address());
             let (beside, others): (Vec<_>, Vec<_>) = ready
@@ -75,6 +76,88 @@ impl Run {
         };
         let group = workers.largest_group();
         group.into_iter().map(|number| ready[number]).collect()
+    }
+
+    /// Removes the members that are on trial or guilty, as far as `min_workers` allows.
+    fn without_blamed<'a>(&self, mut ready: Ready<'a>) -> Ready<'a> {
+        let mut dispensable = ready.len().saturating_sub(self.spec.min_workers);
+        for blame in [Blame::Guilty, Blame::OnTrial] {
+            ready.retain(|(_, member)| {
+                let is_out = member.blame == blame && dispensable > 0;
+                dispensable -= usize::from(is_out);
+                !is_out
+            });
+        }
+        ready
+    }
+
+    /// Puts the next machine on trial, because another group has broken. Returns `false`
+    /// if all have been tried without which `min_workers` remain.
+    pub(super) fn try_without_next(&mut self) -> bool {
+        let on_trial = self
+            .members
+            .values_mut()
+            .filter(|member| member.blame == Blame::OnTrial);
+        on_trial.for_each(|member| member.blame = Blame::Cleared);
+        let is_usable = |member: &Member| member.is_available() && member.blame != Blame::Guilty;
+        let usable = Vec::from_iter(self.members.iter().filter(|(_, member)| is_usable(member)));
+        let machine = |member: &Member| member.link_address().map(|address| address.ip());
+        let tried_with = |(_, member): &(WorkerId, &Member)| {
+            let beside = usable
+                .iter()
+                .filter(|(_, own)| machine(own) == machine(member));
+            Vec::from_iter(beside.map(|(other, _)| *other))
+        };
+        let untested = (usable.iter().rev())
+            .filter(|(_, member)| member.is_assigned() && member.blame == Blame::Untested);
+        let leaves_enough =
+            |tried: &Vec<WorkerId>| usable.len() - tried.len() >= self.spec.min_workers;
+        let Some(tried) = untested.map(tried_with).find(leaves_enough) else {
+            return self.pardon() && self.try_without_next();
+        };
+        for worker in tried {
+            if let Some(member) = self.members.get_mut(worker) {
+                member.blame = Blame::OnTrial;
+            }
+        }
+        true
+    }
+
+    /// Clears the guilty members, and returns whether there were any. A group with a flapping link can train by luck, so
+    /// its breaking again shows that the wrong ones were blamed.
+    fn pardon(&mut self) -> bool {
+        let guilty = self
+            .members
+            .values_mut()
+            .filter(|member| member.blame == Blame::Guilty);
+        guilty.map(|member| member.blame = Blame::Cleared).count() > 0
+    }
+
+    /// Blames the members on trial, because a group has trained without them.
+    pub(super) fn conclude_trial(&mut self) {
+        let is_absent =
+            |(_, member): &(_, &Member)| member.blame == Blame::OnTrial && !member.is_assigned();
+        let last = self
+            .failures
+            .last
+            .as_ref()
+            .map(|last| format!(" (last failure: {last})"));
+        let last = last.unwrap_or_default();
+        let facts = self.members.iter().filter(is_absent).map(|(worker, member)| Fact::Warned {
+            host: member.host.clone(),
+            warning: format!(
+                "{worker} stays a spare, because process groups broke with it and train without it{last}; check its \
+                 network for a link that flaps or a wrong MTU, and then restart it"
+            ),
+        });
+        let facts = Vec::from_iter(facts);
+        self.notify_all(facts);
+        for member in self.members.values_mut() {
+            member.blame = match member.blame {
+                Blame::OnTrial | Blame::Guilty if !member.is_assigned() => Blame::Guilty,
+                _ => Blame::Untested,
+            };
+        }
     }
 
     /// Keeps only one suspect, so that the next failure has one cause, unless `min_workers` needs more.

@@ -48,6 +48,7 @@ pub(crate) struct Member {
     pub(crate) has_trained: bool,
     /// The number of groups that have broken before the member's first step, although other ranks had trained.
     pub(crate) strikes: u32,
+    pub(crate) blame: Blame,
     /// Whether a broken link keeps the member out of the latest generation.
     pub(crate) is_left_out: bool,
     pub(crate) draining: bool,
@@ -59,6 +60,19 @@ pub(crate) struct Member {
     pub(crate) heard: Option<Now>,
     /// The member's rank in the current generation, until it has left that generation.
     pub(crate) assignment: Option<Assignment>,
+}
+
+/// What groups without a member have shown, after several in a row broke with it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Blame {
+    #[default]
+    Untested,
+    /// The next group is without it.
+    OnTrial,
+    /// That group broke too.
+    Cleared,
+    /// That group has trained, so the member is only a spare.
+    Guilty,
 }
 
 #[derive(Debug)]

@@ -25,7 +25,7 @@ pub use limits::Limits;
 pub(super) use links::{Links, Pair};
 pub(super) use local_workers::{Exit, LocalWorkers, Lost, REJOIN_GRACE};
 pub(super) use losses::{Failures, Hosts, Outage};
-pub(super) use members::{Assignment, Decoding, Member, Members, Readiness, Share, Stepped};
+pub(super) use members::{Assignment, Blame, Decoding, Member, Members, Readiness, Share, Stepped};
 pub(super) use peer_to_peer::PeerToPeer;
 pub(super) use progress::{History, Ledger};
 pub use sets::{Files, Sets};

@@ -192,6 +192,60 @@ fn a_run_that_still_has_its_workers_waits_for_no_replacement() {
 }
 
 #[test]
+fn after_six_broken_groups_the_run_tries_one_without_each_machine_before_it_gives_up() {
+    let break_groups = |count| {
+        let mut bench = Bench::across_machines(RunSpec {
+            min_workers: 2,
+            ..spec(3, 0)
+        });
+        let mut groups = Vec::new();
+        for _ in 0..count {
+            bench.break_group();
+            bench.check(&[]);
+            groups.push(bench.ranks());
+        }
+        (bench, groups)
+    };
+    let (mut hopeless, groups) = break_groups(8);
+    assert_eq!(groups[4..], [&[0, 1, 2][..], &[0, 1], &[0, 2], &[1, 2]]);
+    let actions = hopeless.fail(1, FailureKind::Collective, "timed out");
+    assert!(matches!(
+        outcome(&actions),
+        Some(Err(RunError::GroupsFailing { groups: 9, .. }))
+    ));
+
+    let (mut bench, _) = break_groups(7);
+    bench.form_group();
+    let actions = bench.step(0, 2);
+    let is_blamed = |action: &Action| matches!(action, Action::Notify(Fact::Warned { warning, .. }) if warning.starts_with("worker 1 stays a spare"));
+    assert!(actions.iter().any(is_blamed), "{actions:?}");
+    assert!(!bench.run.has_better_ranks());
+    bench.lose(2);
+    bench.leave_all(at(1, 2));
+    bench.tick_after(600);
+    assert_eq!(bench.ranks(), [0, 1]);
+}
+
+#[test]
+fn a_worker_is_pardoned_if_the_groups_without_it_break_too() {
+    let mut bench = Bench::across_machines(RunSpec {
+        min_workers: 2,
+        ..spec(3, 0)
+    });
+    let break_six = |bench: &mut Bench| {
+        for _ in 0..6 {
+            bench.break_group();
+            bench.check(&[]);
+        }
+        bench.ranks()
+    };
+    assert_eq!(break_six(&mut bench), [0, 1]);
+    bench.form_group();
+    bench.step(0, 2);
+    assert_eq!(break_six(&mut bench), [0, 2]);
+}
+
+#[test]
 fn a_newcomer_whose_groups_break_for_an_unseen_reason_is_singled_out_and_refused() {
     let mut bench = Bench::across_machines(elastic(1, 3));
     bench.arrive(1);

@@ -283,8 +283,8 @@ impl RunConfig {
             let address = uri.strip_prefix("http://").or(uri.strip_prefix("https://"));
             let is_plain = |rest: &str| !rest.is_empty() && !rest.contains(['@', '?', '#', ' ']);
             rule!(broken, [key::MLFLOW_URI], address.is_some_and(is_plain) =>
-                "mlflow-uri must be the http:// or https:// address of a server, without credentials or a query: \
-                 set MLFLOW_TRACKING_TOKEN, or MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD");
+                "mlflow-uri must be the http:// or https:// address of a server, without credentials or a query{}",
+                if uri.contains('@') { ": set MLFLOW_TRACKING_TOKEN, or MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD" } else { "" });
         }
         if let Some(endpoint) = &self.otlp_endpoint {
             rule!(broken, [key::OTLP_ENDPOINT], common::trace::is_endpoint(endpoint) =>

@@ -30,6 +30,7 @@ pub(super) struct Client {
     pub(super) server: String,
     /// The value of the header `Authorization`.
     authorization: Option<String>,
+    workspace: Option<String>,
     /// Whether the environment has credentials that may be meant for another server.
     withholds_credentials: bool,
 }
@@ -72,6 +73,7 @@ impl Client {
         Ok(Self {
             agent: agent.build().new_agent(),
             server,
+            workspace: variable("MLFLOW_WORKSPACE"),
             withholds_credentials: given.is_some() && !is_trusted,
             authorization: given.filter(|_| is_trusted),
         })
@@ -112,14 +114,28 @@ impl Client {
     }
 
     fn authorized<B>(&self, request: RequestBuilder<B>) -> RequestBuilder<B> {
-        match &self.authorization {
-            Some(value) => request.header("Authorization", value),
-            None => request,
-        }
+        let headers = [
+            ("Authorization", &self.authorization),
+            ("X-MLFLOW-WORKSPACE", &self.workspace),
+        ];
+        headers
+            .into_iter()
+            .fold(request, |request, (name, value)| match value {
+                Some(value) => request.header(name, value),
+                None => request,
+            })
     }
 
     fn answer(&self, response: Result<Response<Body>, ureq::Error>) -> Result<Value, Error> {
-        let unavailable = |error: ureq::Error| Error::Unavailable(error.to_string());
+        let unavailable = |error: ureq::Error| {
+            match error.to_string() {
+            cause if cause.contains("CaUsedAsEndEntity") => Error::Refused {
+                code: String::new(),
+                message: "the server's certificate is that of an authority; create it with `-addext basicConstraints=CA:FALSE`".to_owned(),
+            },
+            cause => Error::Unavailable(cause),
+        }
+        };
         let mut response = response.map_err(unavailable)?;
         let status = response.status().as_u16();
         let body = response.body_mut().read_to_vec().map_err(unavailable)?;

@@ -23,13 +23,22 @@ use crate::output::Output;
 const PAUSE: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
 /// How often the last pass is tried, while the server is unavailable.
 const LAST_ATTEMPTS: usize = 5;
+/// The wait for the last pass after which the user is told of it.
+const NOTICEABLE: Duration = Duration::from_secs(10);
+const PLACE_VARIABLES: [&str; 3] = [
+    "MLFLOW_WORKSPACE",
+    "MLFLOW_EXPERIMENT_NAME",
+    "MLFLOW_EXPERIMENT_ID",
+];
 
 pub(crate) struct Tracker {
     /// Takes the directory of each run of the job. Dropping it asks for the last pass.
     runs: Sender<PathBuf>,
     /// The line that says how the last pass has ended, or the reason why it has failed.
-    done: oneshot::Receiver<Result<Option<String>, String>>,
+    done: oneshot::Receiver<Result<Option<String>, Error>>,
     server: String,
+    /// The variables that choose the run's place on the server, as a shell sets them for one command.
+    variables: String,
     last: PathBuf,
 }
 
@@ -51,6 +60,10 @@ impl Tracker {
             runs,
             done,
             server: server.to_owned(),
+            variables: PLACE_VARIABLES
+                .iter()
+                .filter_map(|name| Some(format!("{name}={} ", quoted(&variable(name)?))))
+                .collect(),
             last: PathBuf::new(),
         })
     }
@@ -65,14 +78,25 @@ impl Tracker {
     /// Waits for the last pass until the job wants to `give_up`, and says how it has ended.
     pub(crate) async fn finish(self, give_up: impl Future<Output = ()>, output: &Output) {
         drop(self.runs);
+        let notice = async {
+            tokio::time::sleep(NOTICEABLE).await;
+            output.note("waiting for MLflow for a few minutes at most; Ctrl-C loses nothing, because the run directory has all results");
+            std::future::pending().await
+        };
         let ended = tokio::select! {
-            ended = self.done => ended.unwrap_or_else(|error| Err(error.to_string())),
-            () = give_up => Err("it has not answered in time".to_owned()),
+            ended = self.done => ended.unwrap_or_else(|error| Err(Error::Unavailable(error.to_string()))),
+            () = give_up => Err(Error::Unavailable("it has not answered in time".to_owned())),
+            never = notice => never,
         };
         let line = ended.unwrap_or_else(|cause| {
             let run = quoted(&bucket::cache::origin(&self.last).to_string_lossy());
+            let condition = match cause {
+                Error::Unavailable(_) => "",
+                Error::Refused { .. } => "once that is mended, ",
+            };
             Some(format!(
-                "warning: MLflow lacks a part of this run ({cause}); `coordinator train --run-dir {run} --resume-if-exists --mlflow-uri {}` sends the rest",
+                "warning: MLflow lacks a part of this run ({cause}); {condition}`{}coordinator train --run-dir {run} --resume-if-exists --mlflow-uri {}` sends the rest",
+                self.variables,
                 quoted(&self.server)
             ))
         });
@@ -80,7 +104,7 @@ impl Tracker {
     }
 }
 
-fn follow(mut uploader: Uploader, opened: &Receiver<PathBuf>) -> Result<Option<String>, String> {
+fn follow(mut uploader: Uploader, opened: &Receiver<PathBuf>) -> Result<Option<String>, Error> {
     let (mut runs, mut pause, mut is_failing) = (Vec::new(), PAUSE[0], false);
     loop {
         match opened.recv_timeout(pause) {
@@ -112,7 +136,7 @@ fn follow(mut uploader: Uploader, opened: &Receiver<PathBuf>) -> Result<Option<S
             sent = pass(&mut uploader, &runs, false);
         }
     }
-    sent.map_err(|error| error.to_string())?;
+    sent?;
     Ok(uploader.page.map(|(page, lacks_model)| match lacks_model {
         true => format!(
             "mlflow: {page}, without the model's files, which need a server with --serve-artifacts"

@@ -5,13 +5,16 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use coordinator_config::RunConfig;
+use dataset::content_id::ContentId;
 use rundir::{CANDIDATES, Checksum, StoredRun};
 use serde_json::{Value, json};
 
 use super::client::{Client, Error};
 use super::contents::{Contents, LAST_OF_EPOCH, Logged, Pairs, RUNNING, entries};
+use crate::request::corrections::lasting;
 
 const ID_TAG: &str = "finetune.id";
+const SOURCE_TAG: &str = "mlflow.source.name";
 /// The tags that hold the checksum of each uploaded file.
 const FILE_TAG: &str = "finetune.file.";
 /// MLflow's experiment `Default`.
@@ -46,6 +49,8 @@ pub(super) struct Uploader {
 /// A run on the server.
 struct Remote {
     id: String,
+    /// The value of its [`ID_TAG`].
+    tag: String,
     experiment: String,
     artifacts: String,
     status: String,
@@ -98,8 +103,10 @@ impl Uploader {
                     .unwrap_or_default()
                     .to_string_lossy()
                     .into_owned();
-                let source = ("mlflow.source.name", location.display().to_string());
-                self.open(self.experiments()?, &tags(id, name, source), &contents)?
+                let (experiments, place) = (self.experiments()?, lasting(&location));
+                let id = self.id_of(&experiments, id, &place)?;
+                let source = (SOURCE_TAG, place.display().to_string());
+                self.open(experiments, &tags(&id, name, source), &contents)?
             }
         };
         self.log(&mut parent, &contents)?;
@@ -118,7 +125,7 @@ impl Uploader {
             };
             let own = Contents::of(&candidate, false);
             let tags = tags(
-                &format!("{id}/{}", index + 1),
+                &format!("{}/{}", parent.tag, index + 1),
                 study.title(index),
                 ("mlflow.parentRunId", parent.id.clone()),
             );
@@ -176,6 +183,34 @@ impl Uploader {
         })
     }
 
+    /// Returns the run with this `id`, or null.
+    fn search(&self, experiments: &[String], id: &str) -> Result<Value, Error> {
+        let filter = format!("tags.`{ID_TAG}` = '{id}'");
+        let search = json!({"experiment_ids": experiments, "filter": filter, "max_results": 1});
+        Ok(self.client.post("runs/search", &search)?["runs"][0].clone())
+    }
+
+    /// Returns the id under which the server knows the run with this `id` at `place`. A run that has moved keeps its
+    /// own, but a copy gets another, so that it does not replace the model of its original.
+    fn id_of(&self, experiments: &[String], id: &str, place: &Path) -> Result<String, Error> {
+        let original = self.search(experiments, id)?;
+        let source = list(&original["data"]["tags"]).find(|tag| tag["key"] == SOURCE_TAG);
+        let real = |path: &Path| path.canonicalize().unwrap_or(path.to_owned());
+        let Some(source) = source
+            .map(|tag| PathBuf::from(text(&tag["value"])))
+            .filter(|source| real(source) != real(place))
+        else {
+            return Ok(id.to_owned());
+        };
+        let of_copy = format!(
+            "{id}-{:016x}",
+            ContentId::of(real(place).as_os_str().as_encoded_bytes()).checksum
+        );
+        let is_there = StoredRun::read(&source).is_ok_and(|run| run.record.run_id() == Some(id));
+        let is_copy = is_there || !self.search(experiments, &of_copy)?.is_null();
+        Ok(if is_copy { of_copy } else { id.to_owned() })
+    }
+
     /// Finds the run with these `tags` in the `experiments`, or creates it.
     fn open(
         &self,
@@ -183,9 +218,7 @@ impl Uploader {
         tags: &Pairs,
         contents: &Contents,
     ) -> Result<Remote, Error> {
-        let filter = format!("tags.`{ID_TAG}` = '{}'", tags[ID_TAG]);
-        let search = json!({"experiment_ids": experiments, "filter": filter, "max_results": 1});
-        let mut run = self.client.post("runs/search", &search)?["runs"][0].clone();
+        let mut run = self.search(&experiments, &tags[ID_TAG])?;
         if run.is_null() {
             let new = json!({"experiment_id": experiments[0], "start_time": contents.began, "tags": entries(tags)});
             run = self.client.post("runs/create", &new)?["run"].clone();
@@ -202,6 +235,7 @@ impl Uploader {
                 .collect()
         };
         Ok(Remote {
+            tag: tags[ID_TAG].clone(),
             experiment: text(&run["info"]["experiment_id"]),
             artifacts: text(&run["info"]["artifact_uri"]),
             status: text(&run["info"]["status"]),
@@ -246,8 +280,13 @@ impl Uploader {
                 .map_err(|error| Error::Unavailable(format!("{}: {error}", file.display())))?;
             let (key, value) = (format!("{FILE_TAG}{name}"), checksum.xxh3);
             if run.logged.tags.get(&key) != Some(&value) {
-                self.client
-                    .upload(&format!("{folder}/model/{name}"), file)?;
+                match self.client.upload(&format!("{folder}/model/{name}"), file) {
+                    // A server with --artifacts-presigned-only takes runs, but no files.
+                    Err(Error::Refused { code, .. }) if code == "PERMISSION_DENIED" => {
+                        return Ok(false);
+                    }
+                    uploaded => uploaded?,
+                }
                 self.client.post(
                     "runs/set-tag",
                     &json!({"run_id": run.id, "key": key, "value": value}),

@@ -21,6 +21,7 @@ class Awkward:
     file: bytes
     shown: np.ndarray
     stored: np.ndarray
+    is_deep: bool = False
 
 
 def blobs(seed: int) -> Image.Image:
@@ -57,7 +58,7 @@ def deep(ending: str, bits: int) -> Awkward:
     grey = ImageOps.autocontrast(blobs(bits).convert("L"))
     values = np.asarray(grey).astype(np.uint16) << (bits - 8)
     upper = Image.fromarray((values >> 8).astype(np.uint8))
-    return Awkward(saved(Image.fromarray(values), ending), rgb(grey), rgb(upper))
+    return Awkward(saved(Image.fromarray(values), ending), rgb(grey), rgb(upper), is_deep=True)
 
 
 def deep_colour(bits: int) -> Awkward:
@@ -73,7 +74,7 @@ def deep_colour(bits: int) -> Awkward:
     file = b"\x89PNG\r\n\x1a\n"
     for kind, data in chunks.items():
         file += struct.pack(">I", len(data)) + kind + data + struct.pack(">I", zlib.crc32(kind + data))
-    return Awkward(file, shown, (values >> 8).astype(np.uint8))
+    return Awkward(file, shown, (values >> 8).astype(np.uint8), is_deep=True)
 
 
 def images() -> dict[str, Awkward]:

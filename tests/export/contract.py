@@ -33,9 +33,10 @@ TOLERANCE = 2e-3
 
 
 class NewRun(RunTest):
-    """A run with the default settings."""
+    """A run with the default settings, which scales each 16-bit image by itself, because it has trained on none."""
 
     flags: tuple[str, ...] = ()
+    trains_on_deep = False
     expected: ClassVar = {"exif_orientation": "apply", "transparency": "auto", "bit_depth": "auto"}
     root: Path
     run_dir: Path
@@ -68,6 +69,8 @@ class NewRun(RunTest):
     @classmethod
     def write(cls, folder: Path, kind: str) -> None:
         for number, (name, image) in enumerate(IMAGES.items()):
+            if image.is_deep and folder.name == "train" and not cls.trains_on_deep:
+                continue
             path = folder / "ab"[number % 2] / name
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(image.file if kind == "awkward" else awkward.saved(Image.fromarray(cls.twin(image)), "png"))
@@ -150,10 +153,22 @@ class NewRun(RunTest):
                     self.assertAlmostEqual(probability, expected, delta=TOLERANCE)
 
 
+class DeepRun(NewRun):
+    """A run with the default settings, whose brightest training images need all 16 bits."""
+
+    trains_on_deep = True
+    expected: ClassVar = {"exif_orientation": "apply", "transparency": "auto", "bit_depth": "16"}
+
+    @staticmethod
+    def twin(image: awkward.Awkward) -> np.ndarray:
+        return image.stored if image.is_deep else image.shown
+
+
 class StoredRun(NewRun):
     """A run of `--recipe notebook`, whose weights then lose the keys that older versions did not write."""
 
     flags = ("--recipe=notebook",)
+    trains_on_deep = True
     expected: ClassVar = {"exif_orientation": "ignore", "transparency": "ignore", "bit_depth": "16"}
 
     @staticmethod

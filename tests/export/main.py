@@ -18,7 +18,7 @@ import onnx
 import onnxruntime
 import reference
 import shown
-from contract import NewRun, StoredRun  # noqa: F401 (unittest runs them)
+from contract import DeepRun, NewRun, StoredRun  # noqa: F401 (unittest runs them)
 from PIL import Image
 from safetensors import safe_open
 from safetensors.numpy import load_file, save_file

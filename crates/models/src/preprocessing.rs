@@ -213,9 +213,9 @@ pub enum Transparency {
 }
 
 /// The number of significant bits in a 16-bit sample. Higher values saturate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum BitDepth {
-    /// The lowest depth that holds each image's highest value
+    /// The lowest depth that holds the training images, or each image if the run has had no 16-bit ones
     Auto,
     /// White is 255
     #[value(name = "8")]

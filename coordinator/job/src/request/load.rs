@@ -6,6 +6,7 @@ use coordinator_config::layer_lr::Rates;
 use coordinator_config::{Asked, Loaded, Preset, RunConfig, Sources, Weights};
 use models::STEPS_TO_NEW_STATISTICS;
 use models::bands::{BandNames, Bands, Declarations, IntensityRange};
+use models::preprocessing::BitDepth;
 use raster::survey::Choice;
 use rundir::StoredRun;
 use scoring::Objective;
@@ -51,7 +52,9 @@ fn with_corrections(mut sources: Sources) -> Result<Loaded, Failure> {
 fn with_bands(mut sources: Sources) -> Result<Loaded, Failure> {
     let mut asked = sources.merged()?;
     let draft = with_earlier_model(sources.clone(), &asked)?;
-    // An inherited depth counts as given. `--recipe notebook` stores 16 bits without the user's asking.
+    let is_depth_open = matches!(asked.preprocessing.bit_depth, None | Some(BitDepth::Auto))
+        || sources.flags.continues_run && sources.flags.preprocessing.bit_depth.is_none();
+    // An inherited depth counts as given, unless it is too low. `--recipe notebook` stores 16 bits without the user's asking.
     let inherited = earlier_weights(&asked).and_then(|weights| {
         lineage::preprocessing(&weights, &asked)
             .preprocessing
@@ -65,7 +68,7 @@ fn with_bands(mut sources: Sources) -> Result<Loaded, Failure> {
         Some(choice) => Some(choice),
         None => measurements::choose(&draft.config, &asked)?,
     };
-    let Some(choice) = choice else {
+    let Some(mut choice) = choice else {
         let preprocessing = &draft.config.preprocessing;
         if preprocessing.declarations != Declarations::Auto || !preprocessing.reads_measurements() {
             return Ok(draft);
@@ -75,6 +78,12 @@ fn with_bands(mut sources: Sources) -> Result<Loaded, Failure> {
         return with_earlier_model(sources, &asked);
     };
     set_reading(&mut sources.flags, &choice);
+    if let Some(depth) = choice.bit_depth.filter(|_| is_depth_open) {
+        sources.flags.preprocessing.bit_depth = Some(depth);
+        choice.notes.push(format!(
+            "bit depth: {depth}, which holds the brightest of the training images (--bit-depth sets another)"
+        ));
+    }
     let mut loaded = with_earlier_model(sources, &asked)?;
     loaded.notes.splice(0..0, choice.notes);
     loaded.warnings.extend(choice.warnings);
@@ -136,6 +145,9 @@ pub(crate) fn keep_reading(flags: &mut Asked, asked: &Asked, chosen: &Asked) {
     }
     if asked.intensity_range == Some(IntensityRange::Auto) {
         flags.intensity_range = chosen.intensity_range.or(flags.intensity_range);
+    }
+    if asked.bit_depth == Some(BitDepth::Auto) {
+        flags.bit_depth = chosen.bit_depth.or(flags.bit_depth);
     }
     if asked.declarations == Some(Declarations::Auto) {
         flags.declarations = chosen.declarations.or(flags.declarations);

@@ -11,7 +11,7 @@ mod values;
 
 use models::ImageSize;
 use models::bands::{BandNames, Bands, Declarations, IntensityRange, MAX_BANDS, PerBand, Window};
-use models::preprocessing::Preprocessing;
+use models::preprocessing::{BitDepth, Preprocessing};
 use protocol::warning::Warning;
 
 use self::doubts::{
@@ -81,6 +81,8 @@ pub struct Choice {
     pub band_names: BandNames,
     pub intensity_range: IntensityRange,
     pub declarations: Declarations,
+    /// The one depth that holds all 16-bit photographs, if the requested one is open or lower.
+    pub bit_depth: Option<BitDepth>,
     /// One line for the user about each thing that was chosen.
     pub notes: Vec<String>,
     /// What the model is going to miss of the files. The counts are those of the sample.
@@ -265,6 +267,7 @@ pub fn choose(files: &[Summary], sampled: usize, request: Request<'_>) -> Result
         band_names,
         intensity_range: asked.intensity_range,
         declarations: asked.declarations,
+        bit_depth: None,
         notes,
         warnings,
     };
@@ -272,7 +275,25 @@ pub fn choose(files: &[Summary], sampled: usize, request: Request<'_>) -> Result
     if choice.intensity_range.is_fixed() {
         choice.warnings.extend(mixed_units(files));
     }
+    if choice.intensity_range == IntensityRange::None {
+        choice.bit_depth = common_depth(files).filter(|needed| *needed > asked.bit_depth);
+    }
     Ok(choice)
+}
+
+/// Returns the lowest depth that holds all 16-bit photographs among the `files`. A depth for each would erase the
+/// differences in their brightness.
+fn common_depth(files: &[Summary]) -> Option<BitDepth> {
+    let deep = files
+        .iter()
+        .filter(|file| file.sample_type == SampleType::U16 && file.is_photograph);
+    Some(match deep.map(Summary::white).reduce(f32::max)? {
+        ..=256.0 => BitDepth::Eight,
+        ..=1024.0 => BitDepth::Ten,
+        ..=4096.0 => BitDepth::Twelve,
+        ..=16384.0 => BitDepth::Fourteen,
+        _ => BitDepth::Sixteen,
+    })
 }
 
 /// Replaces the intensity range and the declarations of `choice` if they are open.

@@ -35,7 +35,8 @@ def scores(image: Path) -> dict[str, float]:
 def test_both_libraries_give_the_probabilities_of_predict(model: str, photos: list[Path]) -> None:
     with probe("photos", model) as run:
         folder = run.export("hub", format="hf")
-        assert sorted(file.name for file in folder.iterdir()) == ["README.md", "config.json", "model.safetensors"]
+        names = sorted(file.name for file in folder.iterdir())
+        assert names == ["README.md", "config.json", "inference.py", "model.safetensors"]
         assert "library_name: timm" in (folder / "README.md").read_text()
         loaded = timm.create_model("local-dir:hub", pretrained=True).eval()
         transform = timm.data.create_transform(**timm.data.resolve_model_data_config(loaded))

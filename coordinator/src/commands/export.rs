@@ -115,7 +115,7 @@ pub enum Format {
     Onnx,
     /// A state dict with timm's parameter names, the model's metadata, and checksums of its images
     Safetensors,
-    /// A folder for the Hugging Face Hub, which timm and transformers load: the weights, config.json and the model card
+    /// A folder for the Hugging Face Hub, which timm and transformers load: the weights, config.json, the model card and inference.py
     Hf,
     /// A standalone HTML page that classifies photos in the browser, offline
     Html,

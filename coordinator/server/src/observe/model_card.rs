@@ -28,6 +28,8 @@ const TIMM: &str = include_str!("model_card/timm.md");
 const MULTILAYER: &str = include_str!("model_card/multilayer.md");
 /// The section on use in the folder of `export --format hf`.
 const HUB: &str = include_str!("model_card/hub.md");
+/// The end of that folder's `inference.py`, after `load_image`.
+const HUB_INFERENCE: &str = include_str!("model_card/hub_inference.py.txt");
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct About {
@@ -77,22 +79,37 @@ impl About {
         text.concat()
     }
 
-    /// Returns `config.json` and `README.md` for a repository of the Hub, or `None` if timm lacks the architecture.
-    pub fn hub_files(&self, results: &Assessment, course: Course) -> Option<[String; 2]> {
+    /// Returns `config.json`, `README.md` and `inference.py` for a repository of the Hub, or `None` if timm lacks the
+    /// architecture.
+    pub fn hub_files(&self, results: &Assessment, course: Course) -> Option<[String; 3]> {
         let validation = results.set(SetKind::Validation);
         let config = hub::config(
             self,
             &results.names,
             validation.map(|set| set.evaluation.output_stats()),
         )?;
+        let has_threshold = validation.is_some_and(|set| set.evaluation.operating_point.is_some());
+        let libraries = match self.preprocessing.resize == Resize::Squash && !has_threshold {
+            true => {
+                "For opaque and upright 8-bit images, `transformers.pipeline(\"image-classification\", model=FOLDER)` and \
+                 timm's own transform give the same outputs, but apply no thresholds."
+            }
+            false => {
+                "timm and transformers load the model too, but predict other classes by themselves, because they cannot \
+                 express its resizing or its threshold."
+            }
+        };
         let card = [
-            self.front_matter(results, false),
+            self.front_matter(results, false).replace("  - onnx\n", ""),
             self.summary(results, course)
                 .replace("`labels.txt`", "`config.json`"),
-            HUB.to_owned(),
+            HUB.replace("{libraries}", libraries),
             self.training(course.epochs),
         ];
-        Some([config, card.concat()])
+        let (load_image, _) = Self::ONNX_EXAMPLE.split_once("\nmodel = onnxruntime")?;
+        let load_image =
+            load_image.replacen("onnxruntime", "json, pathlib, safetensors, timm, torch", 1);
+        Some([config, card.concat(), load_image + HUB_INFERENCE])
     }
 
     fn wording(&self) -> &'static Wording {

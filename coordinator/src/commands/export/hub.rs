@@ -12,7 +12,7 @@ use export::Dtype;
 use report::assessment::Assessment;
 use rundir::{Delivered, HUB_CONFIG, MODEL_CARD, StoredRun, check_output, write_output};
 
-const FILES: [&str; 3] = ["model.safetensors", HUB_CONFIG, "README.md"];
+const FILES: [&str; 4] = ["model.safetensors", HUB_CONFIG, "README.md", "inference.py"];
 
 pub(super) fn export(run: &Path, folder: &Path, dtype: Dtype, force: bool) -> Result<(), Failure> {
     let refusal =
@@ -35,7 +35,11 @@ pub(super) fn export(run: &Path, folder: &Path, dtype: Dtype, force: bool) -> Re
             "the bands and the intensity range of this model's files: use --format onnx or safetensors",
         ));
     }
-    let [config, mut card] = about.hub_files(&results, course).ok_or_else(|| {
+    if dtype == Dtype::F16 && about.objective == scoring::Objective::Regression {
+        let line = "transformers would compute the numbers in fp16, which overflows above 65,504: leave out --half";
+        return Err(Failure::usage(line.to_owned()));
+    }
+    let [config, mut card, inference] = about.hub_files(&results, course).ok_or_else(|| {
         refusal("a multilayer head, a model of your own or the demo's: use --format onnx, or train a built-in model with --timm-compatible")
     })?;
     if rundir::is_edited(run, MODEL_CARD)
@@ -50,13 +54,19 @@ pub(super) fn export(run: &Path, folder: &Path, dtype: Dtype, force: bool) -> Re
         .iter()
         .try_for_each(|file| check_output(file, force))?;
     std::fs::create_dir_all(folder).map_err(|source| error::unwritable(folder, source))?;
-    for (file, contents) in files
-        .iter()
-        .zip([&weights, config.as_bytes(), card.as_bytes()])
-    {
+    for (file, contents) in files.iter().zip([
+        &weights,
+        config.as_bytes(),
+        card.as_bytes(),
+        inference.as_bytes(),
+    ]) {
         write_output(file, contents, force)?;
     }
-    super::note_threshold(&trained);
+    if trained.class_threshold().is_some() {
+        eprintln!(
+            "timm and transformers do not apply --min-recall: predict with inference.py of this folder"
+        );
+    }
     print(&format!(
         "{}: {}\n",
         printable_path(folder),

@@ -14,7 +14,7 @@ OF_CANDIDATES = ("Validation loss of each candidate", "Progress of each candidat
 # Why a panel, `panel: legend` for one of its queries, or an annotation may have no data.
 QUIET = {
     **dict.fromkeys(("Utilisation", "Memory used", "Temperature", "Power", "Last XID error"),
-                    "needs a GPU and the DCGM exporter"),
+                    "needs a GPU, and some the DCGM exporter"),
     **dict.fromkeys(OF_CANDIDATES, "the run has no candidates"),
     "State: coordinator down": "the coordinator answers, or its run is over",
     "State: {{state}}": "the coordinator is down",

@@ -162,19 +162,24 @@ TIME = row(
           Q("finetune_generation", "generation"), steps=True, min=0, decimals=0),
 )
 
+# DCGM's exporter renamed its metrics in version 4.9.0.
+POWER = 'label_replace(DCGM_FI_DEV_BOARD_POWER_WATTS or DCGM_FI_DEV_POWER_USAGE, "gpu_uuid", "$1", "UUID", "(.+)")'
+
 GPUS = row(
-    "GPUs (with the DCGM exporter)",
-    *(graph(title, unit, f"{about} One curve for each rank; point at it for the rank.", Q(
-        f'finetune_worker_info{{{RANK}, gpu_uuid!=""}} * on (gpu_uuid) group_left () '
-        f'max by (gpu_uuid) (label_replace({metric}, "gpu_uuid", "$1", "UUID", "(.+)"))',
-        "rank {{rank}}"), legend=False, min=0, **more)
-      for title, unit, about, metric, more in (
-          ("Utilisation", "percent", "Part of the time in which the GPU computes.", "DCGM_FI_DEV_GPU_UTIL", {"max": 100}),
-          ("Memory used", "mbytes", "Memory in use.", "DCGM_FI_DEV_FB_USED", {}),
-          ("Temperature", "celsius", "A GPU that is too hot lowers its clock.", "DCGM_FI_DEV_GPU_TEMP", {}),
-          ("Power", "watt", "Power draw.", "DCGM_FI_DEV_POWER_USAGE", {}))),
+    "GPUs",
+    *(graph(title, unit, f"{about} One curve for each rank; point at it for the rank.", Q(query, "rank {{rank}}"),
+            legend=False, min=0, **more)
+      for title, unit, about, query, more in (
+          ("Utilisation", "percentunit", "Part of the time in which the GPU computes.",
+           f"finetune_gpu_utilization_ratio{{{RANK}}}", {"max": 1}),
+          ("Memory used", "bytes", "Memory in use.", f'finetune_gpu_memory_bytes{{{RANK}, state="used"}}', {}),
+          ("Temperature", "celsius", "A GPU that is too hot lowers its clock.",
+           f"finetune_gpu_temperature_celsius{{{RANK}}}", {}),
+          ("Power", "watt", "Power draw, from the DCGM exporter.",
+           f'finetune_worker_info{{{RANK}, gpu_uuid!=""}} * on (gpu_uuid) group_left () max by (gpu_uuid) ({POWER})',
+           {}))),
     graph("Last XID error", "none",
-          "The code of the driver's last error; 0: none. 48, 63, 64, 74, 79, 94 and 95 are faults of the hardware. "
+          "The driver's last error, from the DCGM exporter; 0: none. 48, 63, 64, 74, 79, 94 and 95 are faults of the hardware. "
           "Point at a curve for the rank.",
           Q(f"rank:dcgm_xid:last{{{RANK}}}", "rank {{rank}}"), width=24, legend=False, steps=True, min=0),
     collapsed=True,

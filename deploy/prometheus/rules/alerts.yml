@@ -225,8 +225,9 @@ groups:
           finetune_worker_info{gpu_uuid!=""}
           * on (gpu_uuid) group_left ()
           max by (gpu_uuid) (label_replace(
-            max by (UUID) (DCGM_FI_DEV_XID_ERRORS) > 0
-            unless max by (UUID) (DCGM_FI_DEV_XID_ERRORS) == max by (UUID) (DCGM_FI_DEV_XID_ERRORS offset 15m),
+            max by (UUID) (DCGM_FI_DEV_XID_ERROR or DCGM_FI_DEV_XID_ERRORS) > 0
+            unless max by (UUID) (DCGM_FI_DEV_XID_ERROR or DCGM_FI_DEV_XID_ERRORS)
+              == max by (UUID) (DCGM_FI_DEV_XID_ERROR offset 15m or DCGM_FI_DEV_XID_ERRORS offset 15m),
             "gpu_uuid", "$1", "UUID", "(.+)"
           ))
         labels:

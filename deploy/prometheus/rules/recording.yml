@@ -31,9 +31,9 @@ groups:
           and count by (job, instance) (rank:finetune_phase:ratio_rate5m{phase="optimizer"}) > 1
 
       # The last XID error on the GPU of each rank. DCGM's gauge keeps its value as long as the
-      # exporter runs.
+      # exporter runs. Before version 4.9.0, its name was in the plural.
       - record: rank:dcgm_xid:last
         expr: >
           finetune_worker_info{gpu_uuid!=""}
           * on (gpu_uuid) group_left ()
-          max by (gpu_uuid) (label_replace(DCGM_FI_DEV_XID_ERRORS, "gpu_uuid", "$1", "UUID", "(.+)"))
+          max by (gpu_uuid) (label_replace(DCGM_FI_DEV_XID_ERROR or DCGM_FI_DEV_XID_ERRORS, "gpu_uuid", "$1", "UUID", "(.+)"))

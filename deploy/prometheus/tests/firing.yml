@@ -165,3 +165,14 @@ tests:
     promql_expr_test:
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 9m, exp_samples: [] }
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 12m, exp_samples: [{ labels: 'ALERTS{alertname="FinetuneGpuXid", alertstate="firing", severity="critical", job="finetune", instance="c:9095", rank="1", host="b", device="cuda:0", gpu_uuid="GPU-2"}', value: 1 }] }
+
+  # The same with the name that DCGM's exporter has used since 4.9.0.
+  - interval: 1m
+    input_series:
+      - { series: 'finetune_worker_info{job="finetune", instance="c:9095", rank="0", host="a", device="cuda:0", gpu_uuid="GPU-1"}', values: '1x60' }
+      - { series: 'finetune_worker_info{job="finetune", instance="c:9095", rank="1", host="b", device="cuda:0", gpu_uuid="GPU-2"}', values: '1x60' }
+      - { series: 'DCGM_FI_DEV_XID_ERROR{job="dcgm", instance="a:9400", gpu="0", UUID="GPU-1"}', values: '0x60' }
+      - { series: 'DCGM_FI_DEV_XID_ERROR{job="dcgm", instance="b:9400", gpu="0", UUID="GPU-2"}', values: '0x9 79x50' }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 9m, exp_samples: [] }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 12m, exp_samples: [{ labels: 'ALERTS{alertname="FinetuneGpuXid", alertstate="firing", severity="critical", job="finetune", instance="c:9095", rank="1", host="b", device="cuda:0", gpu_uuid="GPU-2"}', value: 1 }] }

@@ -48,7 +48,7 @@ def panels_are_explained():
 
 @check
 def panels_fit_their_sources() -> Iterator[str]:
-    """Dashboards: no query depends on the name of the scrape job, and DCGM's memory has its unit."""
+    """Dashboards: no query depends on the name of the scrape job."""
     for path in DASHBOARDS:
         for each in json.loads(path.read_text())["panels"]:
             for panel in [each] if each["type"] != "row" else each["panels"]:
@@ -56,5 +56,3 @@ def panels_fit_their_sources() -> Iterator[str]:
                 queries = " ".join(target["expr"] for target in panel["targets"])
                 if re.search(r'\bjob=~?"', queries):
                     yield f"{place} selects a job, which the Prometheus Operator names after the Service"
-                if "DCGM_FI_DEV_FB_" in queries and panel["fieldConfig"]["defaults"]["unit"] != "mbytes":
-                    yield f"{place} shows MiB, whose unit in Grafana is mbytes"

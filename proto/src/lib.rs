@@ -16,7 +16,7 @@ pub mod v1 {
 
 /// The protocol version, checked in `Register`. Increase it with every change that an older peer would
 /// misread.
-pub const PROTOCOL_VERSION: u32 = 29;
+pub const PROTOCOL_VERSION: u32 = 30;
 
 /// The maximum message size that either side accepts, in bytes. Per-image values of a whole data set fit into
 /// one message, but paths do not, so file lists are sent in parts.

@@ -182,7 +182,7 @@ pub struct Training {
 
     /// Precise BN: before each validation, recompute BatchNorm's statistics from up to N training images, as
     /// torch.optim.swa_utils.update_bn; 0 disables it. They are validated and saved in place of the running statistics,
-    /// which lag in a short run. Training does not change. N is at least 32. With a fitted head, it starts after 30
+    /// which lag in a short run. Training does not change. N is at least 32. After a linear probe, it starts after 30
     /// steps
     #[arg(long, value_name = "N", default_value = "0", value_parser = precise_images)]
     #[setting(is_of_steps, is_shared)]
@@ -282,11 +282,19 @@ impl Training {
             .find(|epoch| self.updates_statistics(*epoch))
     }
 
-    /// Whether the running statistics after this `epoch` of so many `steps` still hold much of those to which the head was
-    /// fitted. Precise BN would discard them, and the steps have not yet made up for that.
+    /// Whether the running statistics are adapted to the data before the head is fitted. The steps will normalize by the
+    /// statistics of a batch, under which a head that suits the pretrained ones can be worse than chance.
+    pub fn adapts_statistics(&self) -> bool {
+        matches!(self.head, Head::Fitted | Head::Soft) && self.updates_statistics(1)
+    }
+
+    /// Whether the running statistics after this `epoch` of so many `steps` still hold much of the pretrained ones, to which
+    /// the head was fitted. Precise BN would discard them, and the steps have not yet made up for that.
     pub fn needs_initial_statistics(&self, epoch: u32, steps: usize) -> bool {
         let epochs = (1..=epoch).filter(|epoch| self.updates_statistics(*epoch));
-        self.head != Head::Random && epochs.count() * steps < STEPS_TO_NEW_STATISTICS
+        self.head != Head::Random
+            && !self.adapts_statistics()
+            && epochs.count() * steps < STEPS_TO_NEW_STATISTICS
     }
 }
 
@@ -457,13 +465,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_fitted_head_needs_the_initial_statistics_and_only_for_some_steps() {
+    fn only_a_probe_needs_the_initial_statistics_and_only_for_some_steps() {
         let needs = |head| {
             let training = read("head", head).unwrap();
             [2, 3, 4].map(|epoch| training.needs_initial_statistics(epoch, 10))
         };
         assert_eq!(needs("random"), [false; 3]);
-        assert_eq!(needs("soft"), [true, false, false]);
+        assert_eq!(needs("soft"), [false; 3]);
         assert_eq!(needs("probe"), [true, true, false]);
     }
 

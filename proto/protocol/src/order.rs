@@ -141,6 +141,9 @@ pub struct EpochPlan {
     /// The training samples from which BatchNorm's statistics are recomputed before validation. All ranks get the
     /// same ones. Empty if the running statistics are validated.
     pub batch_norm_samples: Vec<u32>,
+    /// Before a run's first step, the training samples to which BatchNorm's statistics are adapted if a head is fitted.
+    /// All ranks get the same ones.
+    pub adaptation_samples: Vec<u32>,
     /// Whether horizontal and vertical flips are left out, because they would turn one class into another.
     pub omitted_flips: [bool; 2],
     pub validation: Vec<Chunk>,

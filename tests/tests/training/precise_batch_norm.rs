@@ -1,5 +1,7 @@
 //! Tests of `--precise-batch-norm`.
 
+use std::collections::HashMap;
+
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{
@@ -84,25 +86,46 @@ fn statistics_that_training_keeps_are_not_recomputed() {
 }
 
 #[test]
-fn a_fitted_head_keeps_the_running_statistics_of_its_first_steps() {
+fn a_probe_keeps_the_running_statistics_of_its_first_steps() {
     let folder = tempfile::tempdir().unwrap();
     let weights = pretrained(folder.path(), "tiny");
     let of = |more: &[&str]| {
         let flags = [
-            STILL,
             &[
+                "--epochs=2",
+                "--layer-lr=uniform=1e-20",
                 "--batch-norm=per-rank",
-                "--head=soft",
+                "--head=probe",
                 &weights,
                 "--image-size=36",
             ],
             more,
         ];
-        statistics(&Run::small(1, &flags.concat()).finish())
+        Run::small(1, &flags.concat())
+            .finish()
+            .column("validation_loss")
     };
     for (batch, is_kept) in [("--global-batch=16", true), ("--global-batch=3", false)] {
         assert_eq!(of(&[batch, PRECISE[0]]) == of(&[batch]), is_kept, "{batch}");
     }
+}
+
+/// The statistics of these weights are far from those of the images, as ImageNet's are from those of spectrograms. A head
+/// that is fitted under them starts at a loss above that of chance.
+#[test]
+fn a_fitted_head_starts_better_than_chance_under_the_statistics_of_a_batch() {
+    let folder = tempfile::tempdir().unwrap();
+    let (weights, data) = (pretrained(folder.path(), "tiny"), flag("data", demo_set()));
+    let own = words("--head=fitted --image-size=36 --limit-per-class=24 --global-batch=32");
+    let [alone, two] = [1, 2].map(|workers| {
+        let flags = [STILL, &own, &[&weights, &data, "--batch-norm=ghost"]].concat();
+        let run = Run::small(workers, &flags).finish();
+        let classes = HashMap::<_, _>::from_iter(run.weights())["fc.bias"].len();
+        let (loss, chance) = (run.column("train_loss")[0], (classes as f64).ln());
+        assert!(loss < 0.9 * chance, "{loss} against {chance}");
+        loss
+    });
+    assert!((alone - two).abs() < 1e-3, "{alone} against {two}");
 }
 
 /// Asserts that the statistics are the same after the few steps of large batches and the many of small ones. The running

@@ -103,6 +103,7 @@ mod tests {
             class_weights: Vec::new(),
             batch_weights: Vec::new(),
             batch_norm_samples: Vec::new(),
+            adaptation_samples: Vec::new(),
             omitted_flips: [false; 2],
             validation: Vec::new(),
             granted: 1,

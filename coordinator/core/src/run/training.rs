@@ -17,6 +17,9 @@ use crate::schedule::Epoch;
 use crate::shard::{Chunk, epoch_order, shard, validation_chunks};
 use crate::split::Flip;
 
+/// The number of images to which BatchNorm's statistics are adapted before a head is fitted.
+const ADAPTATION_IMAGES: usize = 256;
+
 /// How long validation may take while all ranks are draining. They exit 20 seconds after their signal, and need most
 /// of that time to upload a checkpoint.
 const DRAINING_VALIDATION: Now = Now::from_secs(3);
@@ -107,6 +110,10 @@ impl Run {
         let lr_factors: Vec<f64> = lr_factors.collect();
         let class_weights = self.class_weights(&split.train, left);
         let batch_norm_samples = self.batch_norm_samples(&split.train);
+        let adaptation_samples = match (epoch, completed) {
+            (1, 0) => self.samples_for_statistics(&split.train, ADAPTATION_IMAGES),
+            _ => Vec::new(),
+        };
         let omitted_flips = self.omitted_flips().map(|note| note.is_some());
         let stored = self.stored_samples(&split.validation);
         let (generation, shares) = (self.generation, self.balance.shares());
@@ -135,6 +142,7 @@ impl Run {
                 class_weights: class_weights.of_classes.clone(),
                 batch_weights: class_weights.of_batches.clone(),
                 batch_norm_samples: batch_norm_samples.clone(),
+                adaptation_samples: adaptation_samples.clone(),
                 omitted_flips,
                 validation: with_logits(validation, &stored),
                 granted,
@@ -173,17 +181,22 @@ impl Run {
         })
     }
 
-    /// Returns the samples of precise BN in the current epoch. They depend only on the seed and the split, so that all
-    /// epochs are compared on equal terms.
+    /// Returns the samples of precise BN in the current epoch.
     fn batch_norm_samples(&self, train: &[u32]) -> Vec<u32> {
         match self.spec.precise_batch_norm {
             Some(precise) if precise.first_epoch <= self.position.epoch => {
-                let mut samples = epoch_order(train, self.spec.seed, 0);
-                samples.truncate(precise.images);
-                samples
+                self.samples_for_statistics(train, precise.images)
             }
             _ => Vec::new(),
         }
+    }
+
+    /// Returns up to `count` samples from which to compute BatchNorm's statistics. They depend only on the seed and the
+    /// split, so that all epochs are compared on equal terms.
+    fn samples_for_statistics(&self, train: &[u32], count: usize) -> Vec<u32> {
+        let mut samples = epoch_order(train, self.spec.seed, 0);
+        samples.truncate(count);
+        samples
     }
 
     /// Returns whether the workers report the logits of all of so many `images`, for the ranking of classes.

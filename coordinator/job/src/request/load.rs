@@ -12,7 +12,6 @@ use rundir::StoredRun;
 use scoring::Objective;
 use settings::model::AskedModel;
 use settings::preprocessing::Preprocessing;
-use settings::training::Head;
 
 use crate::exit::Failure;
 use crate::request::{corrections, lineage, measurements};
@@ -22,9 +21,9 @@ use crate::stored::find;
 pub(crate) fn new(sources: Sources) -> Result<Loaded, Failure> {
     let mut loaded = with_corrections(sources)?;
     let training = &loaded.config.training;
+    let first_epoch = training.first_epoch_with_statistics();
     if training.precise_batch_norm > 0
-        && training.head != Head::Random
-        && training.first_epoch_with_statistics().is_some()
+        && first_epoch.is_some_and(|epoch| training.needs_initial_statistics(epoch, 1))
         && loaded.config.selection.is_none()
     {
         loaded.notes.push(format!(

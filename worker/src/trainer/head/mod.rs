@@ -11,9 +11,9 @@ mod probe;
 use std::cell::Cell;
 use std::time::Instant;
 
-use protocol::EpochPlan;
+use protocol::{EpochPlan, Grouping};
 use settings::training::Head;
-use tch::Tensor;
+use tch::{Kind, Tensor};
 use worker_control::TrainError;
 use worker_data::Labels;
 
@@ -26,6 +26,7 @@ use super::link::Outgoing;
 use super::machine::threads::PULSE;
 use super::replica::Replica;
 use super::step::epoch::batches;
+use super::validation::precise_batch_norm::PreciseBatchNorm;
 use crate::model::no_grad;
 use crate::objective::class_weights;
 use crate::probe::fixed_penalty::{Problem, with_ones};
@@ -72,6 +73,10 @@ impl<'a> HeadFit<'a> {
             all if all == bias.size()[0] => return Ok(()),
             _ => Some(Tensor::cat(&[&weight, &bias.unsqueeze(1)], 1)),
         };
+        // Kept rows suit the statistics that came with them.
+        if kept.is_none() && self.context.settings.training.adapts_statistics() {
+            self.adapt_statistics()?;
+        }
         // New rows are fitted to the scale of the kept ones.
         let scale = if kept.is_some() { 1.0 } else { scale(kind) };
         let steps = no_grad(|| {
@@ -109,6 +114,23 @@ impl<'a> HeadFit<'a> {
         self.set_head([fitted.narrow(1, 0, features), fitted.select(1, features)])
     }
 
+    /// Sets BatchNorm's running statistics to those of the training images, so that the features of the fit are those
+    /// that the steps will see. The result does not depend on the running statistics, so a fit can start again.
+    fn adapt_statistics(&mut self) -> Result<(), TrainError> {
+        let samples = &self.plan.adaptation_samples;
+        let mut pass = PreciseBatchNorm::over(self.context, self.replica, samples)?;
+        let all_reduce = self.rank.all_reduce();
+        for index in 0..Grouping::GHOST.count(samples.len()) {
+            self.report_fitting(0);
+            self.context.proceed()?;
+            pass.add_group(self.context, self.replica, self.cache, index)?;
+            // This acts as a barrier, as in `features_of_steps`.
+            all_reduce(&mut Tensor::zeros(1, (Kind::Float, self.replica.device())))?;
+        }
+        let statistics = self.replica.adopt_recomputed_statistics();
+        self.broadcast(&statistics)
+    }
+
     /// Concatenates the rows of this rank's samples from all `steps`.
     pub(super) fn without_placeholders(&self, steps: impl Iterator<Item = Tensor>) -> Tensor {
         let steps = steps.zip(&self.plan.local_counts);
@@ -116,14 +138,19 @@ impl<'a> HeadFit<'a> {
         Tensor::cat(&Vec::from_iter(rows), 0)
     }
 
-    /// Broadcasts rank 0's fitted weight and bias. Each rank's own result can differ in the last bits between
-    /// processor types.
-    pub(super) fn of_rank_0(&self, fitted: [Tensor; 2]) -> Result<[Tensor; 2], TrainError> {
-        let fitted = fitted.map(|part| part.contiguous());
+    /// Overwrites `tensors` with rank 0's. Each rank's own result can differ in the last bits between processor types.
+    fn broadcast(&self, tensors: &[Tensor]) -> Result<(), TrainError> {
         if let Some(group) = self.rank.group() {
-            group.broadcast(&fitted, 0).map_err(collective)?;
+            group.broadcast(tensors, 0).map_err(collective)?;
             group.confirm().map_err(collective)?;
         }
+        Ok(())
+    }
+
+    /// Returns rank 0's fitted weight and bias.
+    pub(super) fn of_rank_0(&self, fitted: [Tensor; 2]) -> Result<[Tensor; 2], TrainError> {
+        let fitted = fitted.map(|part| part.contiguous());
+        self.broadcast(&fitted)?;
         Ok(fitted)
     }
 

@@ -316,6 +316,18 @@ impl Replica {
         self.recomputed_at = Some(self.position);
     }
 
+    /// Makes the recomputed statistics the running ones, and returns those. They share the model's memory.
+    pub(super) fn adopt_recomputed_statistics(&mut self) -> Vec<Tensor> {
+        let frozen = self.frozen_stages();
+        let running = self.model.batch_norm_statistics(frozen);
+        let recomputed = self.validated_model().batch_norm_statistics(frozen);
+        for (running, recomputed) in running.iter().zip(&recomputed) {
+            running.shallow_clone().copy_(recomputed);
+        }
+        self.recomputed_at = None;
+        running
+    }
+
     /// Returns the validated network's float32 logits followed by its features, `[B, classes + features]`.
     /// `inputs` are the output of the first `frozen` stages.
     pub(super) fn evaluate(&self, frozen: usize, inputs: &Tensor) -> Result<Tensor, TrainError> {

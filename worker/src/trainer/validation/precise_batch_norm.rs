@@ -24,8 +24,7 @@ pub(crate) struct PreciseBatchNorm {
 }
 
 impl PreciseBatchNorm {
-    /// Copies the weights that are validated, and starts the loader. The pass has no groups while the head needs the
-    /// initial statistics.
+    /// Begins the pass before the validation of `plan`. It has no groups while the head needs the initial statistics.
     pub(crate) fn begin(
         context: &Context<'_>,
         replica: &mut Replica,
@@ -40,6 +39,15 @@ impl PreciseBatchNorm {
             true => &[][..],
             false => &plan.batch_norm_samples,
         };
+        Self::over(context, replica, samples)
+    }
+
+    /// Copies the weights that are validated, and starts to load `samples`.
+    pub(crate) fn over(
+        context: &Context<'_>,
+        replica: &mut Replica,
+        samples: &[u32],
+    ) -> Result<Self, TrainError> {
         replica.copy_for_validation()?;
         let at_once = replica.policy.precise_batch / Grouping::GHOST.size();
         Self::new(context, replica, samples, at_once.max(1))

@@ -8,7 +8,8 @@ use clap::{Parser, ValueEnum};
 /// from the coordinator.
 #[derive(Debug, Parser)]
 #[command(
-    version,
+    // The generator of the manual includes this file without the build script.
+    version = option_env!("WORKER_BUILD").unwrap_or_default(),
     after_help = "Examples:\n  worker --coordinator http://10.0.0.1:7000 --data /data/caltech101\n  worker --coordinator http://10.0.0.1:7000 --data /data/caltech101 --nproc-per-node gpu\n\nExit codes:\n    0  the run ended (without --stay), or the worker left on SIGTERM, SIGHUP, SIGUSR1, SIGUSR2 or --preemption-file\n    1  the worker failed, or the coordinator refused it; the log gives the reason\n    2  a flag or configuration value is wrong\n    8  libtorch is missing, or the CUDA libraries cannot be downloaded\n   12  the coordinator could not be reached before the timeout\n  130  with --nproc-per-node: a second Ctrl-C or SIGTERM killed the workers"
 )]
 pub struct Cli {

@@ -12,10 +12,10 @@ use std::process::{Child, Stdio};
 use certificates::Authority;
 use integration_tests::baseline::Baseline;
 use integration_tests::{
-    ENDLESS, Ended, Run, STEADY, assert_contains, assert_exited, journal, read, resident_kib,
-    worker,
+    ENDLESS, Ended, Run, STEADY, assert_contains, assert_exited, assert_succeeded, journal, read,
+    resident_kib, worker,
 };
-use rogue_client::{RogueClient, until_closed};
+use rogue_client::{BUILD, RogueClient, until_closed};
 use serde_json::Value;
 use tonic::Code;
 
@@ -114,6 +114,22 @@ fn a_run_that_starts_its_own_workers_takes_no_others() {
     let ended = run.interrupt();
     ended.assert_said(130, &["refused 127.0.0.1:"]);
     assert!(ended.events("lost").is_empty(), "{}", ended.output);
+}
+
+#[test]
+fn a_worker_of_another_build_is_refused_with_both_names() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let token = token_file(folder.path(), SECRET);
+    let (mut run, url) = waiting(&["--epochs=1", &token]);
+    let first = run.join(&[&token]);
+    run.until("the first worker", |run| !run.events("joined").is_empty());
+    let refused =
+        RogueClient::at(&url, Some(SECRET)).register(|message| message.build = "0.0.1+0".into());
+    assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
+    assert_contains(refused.message(), &["0.0.1+0", &BUILD]);
+    let second = run.join(&[&token]);
+    undisturbed(run.wait());
+    assert_succeeded([first, second]);
 }
 
 #[test]

@@ -144,6 +144,7 @@ async fn register(
     let outbox = Outbox(outbox);
     outbox.send(Up::Register(v1::Register {
         protocol_version: proto::PROTOCOL_VERSION,
+        build: env!("WORKER_BUILD").to_owned(),
         host: uname().nodename().to_string_lossy().into_owned(),
         pid: std::process::id(),
         local_rank: who.local_rank,

@@ -76,7 +76,7 @@ impl Endpoint {
         let serving = limits::server()
             .layer(tower::layer::layer_fn(counted))
             .layer(self.access.auth())
-            .add_service(TrainerService { route }.into_server())
+            .add_service(TrainerService::new(route).into_server())
             .serve_with_incoming_shutdown(incoming, async {
                 // Dropping the sender also triggers the shutdown.
                 let _ = closing.await;

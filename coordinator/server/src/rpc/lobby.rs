@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tonic::{Request, Status, Streaming};
 
 use super::admission::Admission;
+use super::builds::Builds;
 use super::run_service::RunService;
 use super::session::Registering;
 use crate::runtime::channels::RunOver;
@@ -105,9 +106,10 @@ impl Lobby {
         &self,
         request: Request<Streaming<v1::WorkerMessage>>,
         former: Option<String>,
+        builds: &Builds,
     ) -> Result<Messages, Status> {
         let _starting = self.admission.session()?;
-        let registering = Registering::receive(request).await?;
+        let registering = Registering::receive(request, builds).await?;
         let session = self.next_session.fetch_add(1, Ordering::Relaxed);
         let (order, ordered) = oneshot::channel();
         let (register, hasher) = (

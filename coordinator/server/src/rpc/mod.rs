@@ -5,6 +5,7 @@ pub mod access;
 pub mod admission;
 pub mod auth;
 mod blobs;
+mod builds;
 pub mod convert;
 pub mod dataset;
 mod file_lists;

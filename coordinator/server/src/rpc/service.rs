@@ -11,6 +11,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::blobs::BlobStream;
+use super::builds::Builds;
 use super::lobby::{Lobby, Messages};
 use super::run_service::RunService;
 use super::session::Registering;
@@ -28,10 +29,16 @@ pub enum Route {
 #[derive(Debug)]
 pub struct TrainerService {
     /// There is no route before the first run of a job, and between its runs.
-    pub route: watch::Receiver<Option<Route>>,
+    route: watch::Receiver<Option<Route>>,
+    builds: Builds,
 }
 
 impl TrainerService {
+    pub fn new(route: watch::Receiver<Option<Route>>) -> Self {
+        let builds = Builds::default();
+        Self { route, builds }
+    }
+
     /// Returns the run to which `request` belongs.
     fn run<T>(&self, request: &Request<T>) -> Result<RunService, Status> {
         match self.route.borrow().as_ref().ok_or(RunOver)? {
@@ -70,12 +77,12 @@ impl Trainer for TrainerService {
         Ok(Response::new(match self.next_route().await? {
             Route::Run(run) => {
                 let starting = run.admission.session()?;
-                let registering = Registering::receive(request).await?;
+                let registering = Registering::receive(request, &self.builds).await?;
                 run.sessions.open(registering, starting).await?.boxed()
             }
             Route::Lobby(lobby) => {
                 let former = named_run(&request).map(str::to_owned);
-                lobby.enter(request, former).await?
+                lobby.enter(request, former, &self.builds).await?
             }
         }))
     }

@@ -18,6 +18,7 @@ use tokio_stream::Stream;
 use tonic::{Request, Status, Streaming};
 
 use super::admission::{Admission, Permit};
+use super::builds::Builds;
 use super::convert::{self, MessageContext};
 use super::dataset::OwnCopy;
 use super::file_lists::{FileLists, Part};
@@ -48,18 +49,23 @@ pub(super) struct Registering {
     pub(super) register: v1::Register,
     host: Option<String>,
     inbound: Streaming<v1::WorkerMessage>,
+    /// Keeps workers of other builds out while the session lasts.
+    build: Arc<String>,
 }
 
 impl Registering {
     /// Waits for `Register`.
     pub(super) async fn receive(
         request: Request<Streaming<v1::WorkerMessage>>,
+        builds: &Builds,
     ) -> Result<Self, Status> {
         let host = request.remote_addr().map(host_of);
         let mut inbound = request.into_inner();
         let first = within(REGISTER_TIMEOUT, "Register", inbound.message()).await?;
+        let register = validate::register(first)?;
         Ok(Self {
-            register: validate::register(first)?,
+            build: builds.admit(&register.build)?,
+            register,
             host,
             inbound,
         })
@@ -78,6 +84,7 @@ impl Sessions {
             register,
             host,
             inbound,
+            build,
         } = registering;
         let registration = convert::registration(register);
         let (own_copy, local_rank) = (Arc::clone(&self.own_copy), registration.local_rank);
@@ -100,7 +107,7 @@ impl Sessions {
             let Ok(worker) = name.await else {
                 return;
             };
-            let _live = admission.live(worker.0);
+            let _live = (admission.live(worker.0), build);
             drop(starting);
             // Sending fails if the client has disconnected, which the first read also detects.
             let _ = admit.send(worker);

@@ -32,6 +32,7 @@ pub fn register(first: Option<v1::WorkerMessage>) -> Result<v1::Register, Status
         )));
     }
     name("Register.host", &register.host)?;
+    name("Register.build", &register.build)?;
     register.processors.iter().try_for_each(processors)?;
     match register.instance {
         0 => Err(invalid("Register.instance is not set")),

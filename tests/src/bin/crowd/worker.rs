@@ -199,9 +199,8 @@ async fn try_to_register(shared: &Shared, number: usize) -> anyhow::Result<Sessi
         protocol_version: proto::PROTOCOL_VERSION,
         host: format!("host-{number}"),
         pid: number as u32 + 1,
-        local_rank: None,
         instance: number as u64 + 1,
-        processors: None,
+        ..v1::Register::default()
     }))?;
     let answer = client
         .session(UnboundedReceiverStream::new(outgoing))

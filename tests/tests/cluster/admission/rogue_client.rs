@@ -2,13 +2,14 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::sync::Arc;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::thread::JoinHandle;
 
 use common::token::Token;
 use hyper_util::rt::TokioIo;
-use integration_tests::TIMEOUT;
+use integration_tests::{TIMEOUT, binary, printed};
 use proto::v1;
 use proto::v1::trainer_client::TrainerClient;
 use proto::v1::worker_message::Message as Up;
@@ -26,8 +27,15 @@ pub(crate) struct RogueClient {
     token: Option<Token>,
 }
 
+/// The build that `worker --version` names.
+pub(crate) static BUILD: LazyLock<String> = LazyLock::new(|| {
+    let [version, _] = printed(Command::new(binary("worker")).arg("--version"), 0);
+    version.split_whitespace().last().unwrap().to_owned()
+});
+
 fn register_message() -> v1::Register {
     v1::Register {
+        build: BUILD.clone(),
         protocol_version: proto::PROTOCOL_VERSION,
         host: "rogue".to_owned(),
         instance: fastrand::u64(1..),

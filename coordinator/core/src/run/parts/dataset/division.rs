@@ -1,9 +1,9 @@
 //! Applies the split to a run's data set, and derives its folds and the sample of its trials.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
-use protocol::MIN_UNSEEN_IMAGES;
 use protocol::groups::Blocks;
+use protocol::{MIN_UNSEEN_IMAGES, Part};
 
 use super::Dataset;
 use crate::RunSpec;
@@ -139,8 +139,8 @@ impl Dataset {
         self.fine_tuned.binary_search(&sample).is_ok()
     }
 
-    /// Divides the training and validation images into `folds` stratified folds, each of which takes whole units and whole
-    /// published folds. Returns the fold of each image in the order of their paths, or `folds` for one that always trains.
+    /// Divides the training and validation images into `folds` stratified folds, each of which takes whole units, whole
+    /// published folds, and all or none of the data's own validation set. Returns the fold of each image in the order of their paths, or `folds` for one that always trains.
     pub(crate) fn folds(&self, folds: usize, seed: u64) -> Option<Vec<usize>> {
         let split = self.split()?;
         let mut samples = [&split.train[..], &split.validation].concat();
@@ -150,9 +150,15 @@ impl Dataset {
         folded.retain(|sample| !blocks.always_trains(*sample));
         let labels = Vec::from_iter(folded.iter().map(|sample| self.label(*sample)));
         let order = epoch_order(&Vec::from_iter(0..folded.len() as u32), seed, 0);
-        let keys = folded
-            .iter()
-            .map(|sample| Some(blocks.numbers[*sample as usize]));
+        // The data's own validation set may be of other subjects than its training set, without naming them.
+        let block = |sample: &u32| blocks.numbers[*sample as usize];
+        let is_given = |sample: &&u32| {
+            self.files[**sample as usize].part == Part::Validation
+                && blocks.fold(**sample).is_none()
+        };
+        let given = HashSet::<u32>::from_iter(folded.iter().filter(is_given).map(block));
+        let keys = (folded.iter().map(block))
+            .map(|block| Some((!given.contains(&block)).then_some(block)));
         let drawn = Groups::by_key(keys).folds(&labels, folds, &order);
         let drawn = HashMap::<u32, usize>::from_iter(folded.into_iter().zip(drawn));
         // The folds are numbered in the order of the published ones.

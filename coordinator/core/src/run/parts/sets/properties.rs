@@ -120,6 +120,9 @@ proptest! {
         let folded = BTreeSet::from_iter(split.train.iter().chain(&split.validation).copied());
         let folds = HashMap::from_iter(folded.into_iter().zip(dataset.folds(3, seed).unwrap()));
         data.assert_whole(&folds);
+        let given = folds.iter().filter(|(at, _)| data.files[**at as usize].part == Part::Validation);
+        let has_published = data.files.iter().any(|file| file.fold.is_some());
+        prop_assert!(has_published || BTreeSet::from_iter(given.map(|(_, fold)| fold)).len() <= 1);
         let mut of_published = HashMap::new();
         let is_copy = |at: &u32| data.copies.iter().any(|(one, other)| at == one || at == other);
         for (at, fold) in folds.iter().filter(|(at, _)| !is_copy(at)) {

@@ -356,8 +356,8 @@ impl RunView {
         gpu: Option<GpuUsage>,
     ) -> Option<usize> {
         let view = self.workers.iter_mut().find(|view| view.worker == worker)?;
-        view.gpu = gpu;
-        view.rank.inspect(|_| view.heartbeat_timestamp = Some(now))
+        (view.heartbeat_timestamp, view.gpu) = (Some(now), gpu);
+        view.rank
     }
 
     /// Returns the number of missing workers, given the number that have joined. A worker that joins replaces

@@ -45,7 +45,7 @@ function lost() {
 
 /** Keeps the final status on screen after the coordinator has exited, and removes the links, which no longer work. */
 function keep() {
-  link("over", "The coordinator has ended; see report.html in the run directory");
+  link("over", "The coordinator has ended; its results are in the run directory");
   $("links").hidden = true;
   $("predictions").removeAttribute("href");
 }

@@ -17,6 +17,9 @@ const LARGEST_PHOTOGRAPH: u32 = 10_000;
 /// A fraction from which more training has little to gain.
 const NEARLY_PERFECT: f64 = 0.98;
 
+/// A fraction below which another way to train promises more than class weights.
+const POOR: f64 = 0.5;
+
 const NEW_IMAGES: &str =
     "measure the model on images from another source, with `coordinator evaluate RUN --data DIR`";
 
@@ -36,9 +39,8 @@ impl Training {
             .sets
             .first()
             .and_then(|set| set.evaluation.headline());
-        let is_perfect = headline.is_some_and(|(metric, estimate)| {
-            metric.is_fraction() && estimate.value >= NEARLY_PERFECT
-        });
+        let fraction =
+            headline.and_then(|(metric, estimate)| metric.is_fraction().then_some(estimate.value));
         let step = if self.is_interrupted {
             "continue the run with --resume"
         } else if self.has_non_finite_loss {
@@ -50,22 +52,30 @@ impl Training {
         } else if let Some(advice) = self.flip_advice(results) {
             return advice;
         } else {
-            return self.usual_step(results, is_perfect);
+            return self.usual_step(results, fraction);
         };
         step.to_owned()
     }
 
-    /// Returns the next step that follows from the figures and the data of a complete run.
-    fn usual_step(&self, results: &Assessment, is_perfect: bool) -> String {
+    /// Returns the next step that follows from the figures and the data of a complete run, whose headline may be a
+    /// `fraction`.
+    fn usual_step(&self, results: &Assessment, fraction: Option<f64>) -> String {
+        let is_perfect = fraction.is_some_and(|fraction| fraction >= NEARLY_PERFECT);
+        let is_poor = fraction.is_some_and(|fraction| fraction < POOR)
+            && self.settings.recipe != Some(Preset::Auto);
         let sets = || results.sets.iter();
         let is_weak = sets().any(|set| results.weakness(set).is_some());
         let is_leaking = results.leaks.spoil_held_out_images();
+        let draws_split = !results.is_of_student() && self.settings.corrections.is_none();
         let step = if self.settings.training.class_weights == Some(ClassWeights::None)
+            && !is_poor
             && self.neglects_small_classes(results)
         {
             "try --class-weights balanced, so that the small classes count as much as the large ones"
         } else if is_weak || !is_perfect && self.squashing().is_some() {
             return self.improvement(true);
+        } else if is_poor && !is_leaking {
+            return self.improvement(false);
         } else if is_leaking
             || results
                 .data_warnings
@@ -73,7 +83,7 @@ impl Training {
                 .any(|warning| warning.kind.is_about_data() && !warning.is_minor())
         {
             return format!("correct the data as the warnings say, or {NEW_IMAGES}");
-        } else if !results.is_of_student() && sets().all(|set| set.evaluation.has_few_images()) {
+        } else if draws_split && sets().all(|set| set.evaluation.has_few_images()) {
             "hold out more images with --validation-fraction, or score all of them with --folds 5"
         } else if is_perfect {
             NEW_IMAGES
@@ -232,6 +242,13 @@ mod tests {
         assert!(advice("none", (0, 10)).contains("--class-weights balanced"));
         assert!(!advice("none", (9, 10)).contains("--class-weights"));
         assert!(!advice("balanced", (0, 10)).contains("--class-weights"));
+    }
+
+    #[test]
+    fn a_model_that_is_mostly_wrong_is_told_of_the_auto_recipe_first() {
+        let results = assessed(&[(SetKind::Validation, [(40, 90), (0, 10)])]);
+        let advice = training("class-weights = 'none'", [64, 64]).next_step(&results);
+        assert!(advice.contains("--recipe auto"), "{advice}");
     }
 
     #[test]

@@ -76,6 +76,10 @@ impl CacheArgs {
         let rows = job::treat(root, self.action, self.dry_run)?;
         match self.action {
             Action::List => print(&text::job_listing(root, JobSize::of(root).total, &rows)),
+            _ if rows.is_empty() => {
+                self.report(&rows, Some(root))?;
+                print(text::NOTHING_PRUNED)
+            }
             _ => self.report(&rows, Some(root)),
         }
     }

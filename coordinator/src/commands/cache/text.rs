@@ -10,6 +10,9 @@ use rundir::surplus::JobSize;
 
 use super::decision::{Disposition, Reason, Section};
 
+pub(super) const NOTHING_PRUNED: &str =
+    "To remove the checkpoints too, after which the run cannot be resumed, add --model-only.\n";
+
 pub(super) const AFTER_SHRINKING: &str = "\
 Without these files, the run still predicts, exports and serves as --pretrained. It cannot be
 resumed, and gets no further candidates or ensemble. A later run can be compared with a refitted

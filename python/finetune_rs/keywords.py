@@ -123,7 +123,7 @@ class Settings(TypedDict, total=False):
     `none`."""
     metric: Literal["loss", "accuracy", "balanced_accuracy", "f1_macro", "roc_auc", "average_precision", "mean_absolute_error", "root_mean_squared_error", "r2"] | None
     """What chooses the best epoch and the winner, such as balanced_accuracy, f1_macro or roc_auc. Command-line default:
-    loss."""
+    the calibrated loss."""
     min_recall: str | None
     """Give one class or label a threshold that reaches this recall, such as defect=0.95. Command-line default: none."""
     patience: int | None
@@ -132,7 +132,8 @@ class Settings(TypedDict, total=False):
     min_delta: float | None
     """Early stopping: --metric counts as improved only if it changes by more than this. Command-line default: `0`."""
     early_stopping_start: int | None
-    """Early stopping: compare the epochs from epoch N on. Command-line default: `1`."""
+    """Early stopping: compare the epochs from epoch N on, so that no lucky early epoch wins. Command-line default:
+    `1`."""
     global_batch: int | None
     """Batch size summed over workers. Command-line default: 32, or more for many images."""
     batch_size: int | None
@@ -366,7 +367,8 @@ class ExportOptions(TypedDict, total=False):
     int8: bool | None
     """Quantise the ONNX model to 25 to 40 % of its size, and measure it on the validation set."""
     int8_mode: Literal["full", "partial", "weights"] | None
-    """What to quantise. Command-line default: the first mode that is accurate."""
+    """What to quantise. Command-line default: the first mode that is accurate and close to the float model, or else the
+    closest accurate one."""
     raw: bool | None
     """Export the ONNX model without preprocessing: it takes normalised tensors and returns logits."""
     force: bool | None

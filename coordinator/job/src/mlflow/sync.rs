@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::client::{Client, Error};
 use super::contents::{Contents, LAST_OF_EPOCH, Logged, Pairs, RUNNING, entries};
-use crate::request::corrections::lasting;
+use crate::stored::identity::lasting;
 
 const ID_TAG: &str = "finetune.id";
 const SOURCE_TAG: &str = "mlflow.source.name";

@@ -9,9 +9,10 @@ use super::teacher_first;
 use crate::exit::Failure;
 use crate::output::Output;
 use crate::request::RunArguments;
-use crate::request::corrections::{config_of, reviewed};
+use crate::request::corrections::config_of;
 use crate::stages::teaching::Student;
 use crate::stored::find::{self, LATEST, Needs};
+use crate::stored::identity::reviewed;
 use crate::stored::location::{check_new, named_run, stored_run};
 use crate::stored::remote;
 

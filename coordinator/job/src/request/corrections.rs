@@ -6,20 +6,20 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use coordinator_config::{Asked, DEFAULT_RUNS, DataSource, RunConfig, Settings, Sources};
+use coordinator_config::{Asked, DataSource, RunConfig, Settings, Sources};
 use coordinator_core::event::ListedFile;
 use coordinator_core::warning::{Warning, WarningKind, one_per_kind};
 use coordinator_core::words::count;
-use dataset::manifest::annotations::{Annotations, ReviewedRun};
+use dataset::manifest::annotations::Annotations;
 use dataset::manifest::{Layout, Source, exists};
 use decisions::{DecisionFile, EarlierRound, Resolved};
 use input::text::{printable, quoted};
-use rundir::{ANNOTATIONS, CONFIG, StoredRun, run_directories};
+use rundir::{ANNOTATIONS, CONFIG, StoredRun};
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
 use crate::request::lineage;
-use crate::stored::find::{self, Needs};
+use crate::stored::identity::{find_reviewed, lasting, reviewed};
 use crate::stored::remote::{config_file, mount_data};
 
 /// The largest file of decisions, which has room for more than 200,000.
@@ -310,14 +310,6 @@ fn uncorrected(asked: &Asked) -> Result<Source, Failure> {
     })
 }
 
-/// Returns a name for `path` that holds in any working directory.
-pub fn lasting(path: &Path) -> PathBuf {
-    match bucket::is_url(path) {
-        true => path.to_owned(),
-        false => std::path::absolute(path).unwrap_or_else(|_| path.to_owned()),
-    }
-}
-
 fn read(names: &str) -> Result<Vec<DecisionFile>, Failure> {
     let file = |name: &str| {
         let path = config_file(name.as_ref())?;
@@ -386,26 +378,4 @@ fn earlier_round(run: &StoredRun) -> Result<EarlierRound, Failure> {
             .collect(),
         corrections: run.annotations()?.unwrap_or_default(),
     })
-}
-
-/// Returns how decisions refer to `run`.
-pub fn reviewed(run: &StoredRun) -> ReviewedRun {
-    ReviewedRun {
-        id: run.record.run_id().unwrap_or_default().to_owned(),
-        location: lasting(&bucket::cache::origin(&run.path)),
-    }
-}
-
-/// Looks for a run in the directory `hint`, where it was, and in `runs/`.
-pub fn find_reviewed(wanted: &ReviewedRun, hint: Option<&Path>) -> Option<StoredRun> {
-    let is_wanted = |run: &StoredRun| run.record.run_id().unwrap_or_default() == wanted.id;
-    let read = |path: &Path| StoredRun::read(path).ok().filter(is_wanted);
-    hint.and_then(read)
-        .or_else(|| read(&find::run(&wanted.location, Needs::Nothing).ok()?))
-        .or_else(|| {
-            run_directories(DEFAULT_RUNS.as_ref())
-                .ok()?
-                .iter()
-                .find_map(|path| read(path))
-        })
 }

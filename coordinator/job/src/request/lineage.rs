@@ -15,8 +15,8 @@ use rundir::{BEST_WEIGHTS, CONFIG, DELIVERED, Lineage, StoredRun};
 use settings::preprocessing::Preprocessing;
 use weight_files::metadata;
 
-use crate::request::corrections::{find_reviewed, reviewed};
 use crate::stored::find;
+use crate::stored::identity::{find_reviewed, reviewed};
 
 /// The number of an earlier run's images that are looked for in the data of the next.
 const SAMPLED_IMAGES: usize = 32;

@@ -1,6 +1,7 @@
 //! Finds, reads and changes the runs that are stored on disk or in a bucket.
 
 pub mod find;
+pub mod identity;
 pub mod inputs;
 pub mod latest;
 pub(crate) mod location;

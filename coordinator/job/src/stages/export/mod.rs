@@ -22,9 +22,9 @@ use crate::export::{best_model, int8, to_onnx};
 use crate::inference::workers::WorkerArgs;
 use crate::limits;
 use crate::output::{Counter, Output, print, printable_path, table};
-use crate::request::corrections::{find_reviewed, reviewed};
 use crate::stages::test;
 use crate::stored::find;
+use crate::stored::identity::{find_reviewed, reviewed};
 use crate::stored::run_change::{OwnedRun, update_documents};
 
 /// A smaller excess over `--max-latency` may be noise.

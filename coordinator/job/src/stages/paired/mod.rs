@@ -34,9 +34,9 @@ use crate::inference::weights::Weights;
 use crate::inference::workers::{WorkerArgs, ask_rows};
 use crate::output::{Counter, Output, print};
 use crate::request::corrections::repeat::effective;
-use crate::request::corrections::{find_reviewed, reviewed};
 use crate::request::lineage::continued_run;
 use crate::stored::find;
+use crate::stored::identity::{find_reviewed, reviewed};
 use crate::stored::run_change::{OwnedRun, update_documents};
 use crate::stored::run_data::RunData;
 

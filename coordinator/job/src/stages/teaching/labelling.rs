@@ -25,7 +25,7 @@ use crate::inference::inventory::{Collection, Image, Inventory};
 use crate::inference::weights::companions_of;
 use crate::inference::workers::{WorkerArgs, run_workers};
 use crate::output::{Output, printable_path};
-use crate::request::corrections::{lasting, reviewed};
+use crate::stored::identity::{lasting, reviewed};
 
 /// The room for a student's annotations in a message of 64 MiB.
 const MAX_BYTES: usize = 56 << 20;

@@ -20,8 +20,8 @@ use crate::exit_code::ExitCode;
 use crate::inference::candidate::before_refit;
 use crate::inference::weights::Weights;
 use crate::output::printable_path;
-use crate::request::corrections::{lasting, reviewed};
 use crate::stored::find::{self, Needs};
+use crate::stored::identity::{lasting, reviewed};
 use crate::stored::remote::mount_data;
 use crate::stored::run_data::{self, RunData};
 

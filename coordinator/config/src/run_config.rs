@@ -58,7 +58,7 @@ const BEST: OnResume =
     pub is_of_sweep: bool,
     /// The `config.toml` of an earlier run from which these flags inherit the data and the model, but not where it has run.
     pub inherits_from: Option<PathBuf>,
-    /// Whether that is the run of `--pretrained`.
+    /// Whether `inherits_from` belongs to the run that `--pretrained` names.
     pub continues_run: bool,
     /// Whether the data still has that run's images, to which its corrections and its validation set belong.
     pub continues_data: bool

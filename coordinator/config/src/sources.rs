@@ -198,7 +198,7 @@ impl Asked {
     }
 }
 
-/// The value of `--corrections` that overrides those of another source.
+/// `--corrections none` trains on the data's own labels, even if a config file or an earlier run names corrections.
 const NO_CORRECTIONS: &str = "none";
 
 pub(super) struct Merged {

@@ -17,7 +17,7 @@ pub struct Calibration {
     pub error: f64,
     /// The mean loss at the temperature that makes it lowest. `None` in records of older versions.
     pub lowest_loss: Option<f64>,
-    /// Whether that loss chooses the best epoch.
+    /// Whether epochs are compared by `lowest_loss`, and not by the plain validation loss.
     pub chooses_epoch: bool,
 }
 

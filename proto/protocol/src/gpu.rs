@@ -12,7 +12,7 @@ pub struct GpuUsage {
     pub temperature_celsius: u32,
 }
 
-/// Sums up readings of one or several GPUs, as their mean utilization and the highest of the other values.
+/// Aggregates NVML readings over time and GPUs: the mean utilization, the peak memory and the peak temperature.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct GpuSummary {
     sum: GpuUsage,

@@ -240,13 +240,13 @@ fn only_the_policy_tests_the_device() {
 #[test]
 fn only_the_decision_rule_picks_a_class() {
     let exempt = [
-        // They report the most probable class, and the logits to which the coordinator applies the rule.
+        // Validation reports the arg max and the logits. The coordinator then applies the threshold.
         "worker/src/trainer/validation/",
         // They score heads and features that have no threshold.
         "worker/src/probe/",
         "worker/src/inference/survey/",
         "worker/src/model/network.rs",
-        // They rank images and suggest labels by their probabilities.
+        // These files use the arg max to rank images and to suggest labels, not to report a prediction.
         "worker/src/inference/review/",
     ];
     let picks = |file: &File| {

@@ -125,7 +125,7 @@ impl Run {
         self.after_epoch(train_loss.is_finite() && loss.is_finite(), is_cut);
     }
 
-    /// Notes in an epoch's calibration whether the epochs are compared by it.
+    /// Records whether the loss after temperature scaling chooses the best epoch.
     fn with_role(&self, fitted: Calibration) -> Calibration {
         Calibration {
             chooses_epoch: self.spec.compares_calibrated_loss && self.history.all_have_costs(),

@@ -132,7 +132,8 @@ pub struct RunSpec {
     pub stopping: Rule,
     /// The metric that chooses the best epoch, unless the loss does.
     pub metric: Option<scoring::Metric>,
-    /// Whether the loss that chooses it is that after temperature scaling, which label smoothing does not inflate.
+    /// Without a metric, whether the best epoch is chosen by the validation loss after temperature scaling. Label
+    /// smoothing inflates the plain loss.
     pub compares_calibrated_loss: bool,
     /// The name of a class or label, and the recall that its threshold has to reach.
     pub min_recall: Option<(String, f64)>,

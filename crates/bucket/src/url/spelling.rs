@@ -64,7 +64,7 @@ pub fn check_local_path(path: &Path) -> Result<(), Error> {
     Err(Error::new(Kind::Invalid, problem))
 }
 
-/// Refuses a path that would create or search a folder named `~`.
+/// Refuses a path that starts with `~`. Only a shell expands that, so it would name a folder called `~`.
 fn check_tilde(path: &Path) -> Result<(), Error> {
     let problem =
         "only a shell expands ~; write the home directory out, or ./~ for a folder of that name";

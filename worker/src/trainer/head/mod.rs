@@ -73,7 +73,7 @@ impl<'a> HeadFit<'a> {
             all if all == bias.size()[0] => return Ok(()),
             _ => Some(Tensor::cat(&[&weight, &bias.unsqueeze(1)], 1)),
         };
-        // Kept rows suit the statistics that came with them.
+        // Rows of a classifier from an earlier run suit that run's running statistics.
         if kept.is_none() && self.context.settings.training.adapts_statistics() {
             self.adapt_statistics()?;
         }

@@ -62,7 +62,7 @@ pub(crate) struct Member {
     pub(crate) assignment: Option<Assignment>,
 }
 
-/// What groups without a member have shown, after several in a row broke with it.
+/// Whether a worker causes the repeated failures of process groups, as found by forming a group without it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Blame {
     #[default]

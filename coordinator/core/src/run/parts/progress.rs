@@ -75,7 +75,7 @@ impl History {
         found.and_then(|epoch| epoch.temperature).unwrap_or(1.0)
     }
 
-    /// Returns whether a further epoch can be compared by a cost. A run that has begun with the plain loss keeps that.
+    /// Returns whether every epoch so far has a metric or a calibrated loss. Otherwise the run goes on with the plain loss.
     pub(crate) fn all_have_costs(&self) -> bool {
         self.validated.iter().all(|epoch| epoch.cost.is_some())
     }

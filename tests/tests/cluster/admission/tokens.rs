@@ -1,11 +1,11 @@
 //! Tests of the generated join token, and of what a token does for a connection.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
 use integration_tests::{
-    ENDLESS, PATIENT, Run, SMALL, assert_succeeded, demo_set, flag, printed, sorted, worker,
+    ENDLESS, PATIENT, Run, SMALL, assert_succeeded, demo_set, events, flag, printed, sorted, worker,
 };
 use tonic::Code;
 
@@ -135,14 +135,17 @@ fn a_worker_with_a_token_never_falls_back_to_a_coordinator_without_it() {
     let flags = [ENDLESS, PATIENT, &["--hold-timeout=170"]].concat();
     let mut run = Run::small(1, &flags);
     let url = run.url();
-    let joined = start(&url, &[]);
+    let mut joined = start(&url, &[]);
     run.until("a first step", |run| run.steps() > 0);
     let resumed = run.kill().resume(&["--insecure"]);
-    for worker in [joined, start(&url, &[token])] {
-        let said = worker.wait_with_output().unwrap().stderr;
-        let said = String::from_utf8_lossy(&said);
-        assert!(said.contains("another join token"), "{said}");
-    }
+    // A worker of the run keeps trying, because the token may be in rotation.
+    let said = BufReader::new(joined.stderr.take().unwrap()).lines();
+    let mut said = said.map_while(Result::ok);
+    assert!(said.any(|line| line.contains("another join token")));
+    ended(start(&url, &[token]), 1, &["another join token"]);
+    assert_eq!(events(&resumed.path(), "joined").len(), 1);
+    joined.kill().unwrap();
+    joined.wait().unwrap();
     resumed.interrupt();
 }
 

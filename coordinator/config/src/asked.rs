@@ -3,13 +3,14 @@
 use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
+use std::iter::zip;
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-use declaration::{Declaration, Open, Values};
+use declaration::{Declaration, Open, Settings, Values};
 use models::{ImageSize, Model};
 use serde::{Deserialize, Deserializer};
 use settings::augment::FlipChance;
@@ -25,9 +26,13 @@ pub type Texts = BTreeMap<String, String>;
 pub(super) static FLAGS: LazyLock<Command> = LazyLock::new(settings::command::<RunConfig>);
 
 pub(super) fn flag(key: &str) -> Option<&'static Arg> {
-    FLAGS
-        .get_arguments()
-        .find(|flag| flag.get_long() == Some(key))
+    static BY_NAME: LazyLock<BTreeMap<&str, &Arg>> = LazyLock::new(|| {
+        let flags = FLAGS.get_arguments();
+        flags
+            .filter_map(|flag| Some((flag.get_long()?, flag)))
+            .collect()
+    });
+    BY_NAME.get(key).copied()
 }
 
 pub(super) fn declared(key: &str) -> Option<&'static Declaration> {
@@ -71,8 +76,15 @@ impl Asked {
 
     /// Like [`Self::from_texts`], but leaves out what is no valid setting.
     pub fn from_valid_texts(texts: &Texts) -> Self {
-        let mut asked = Self::default();
-        for (key, text) in texts {
+        // A stored run has every setting, and mostly its default, which is far quicker to copy than to parse.
+        static DEFAULTS: LazyLock<(Asked, Texts)> = LazyLock::new(|| {
+            let defaults = RunConfig::defaults().to_asked();
+            let texts = defaults.texts();
+            (defaults, texts)
+        });
+        let is_default = |key: &str| texts.get(key) == DEFAULTS.1.get(key);
+        let mut asked = DEFAULTS.0.only(|setting| is_default(setting.name));
+        for (key, text) in texts.iter().filter(|(key, _)| !is_default(key)) {
             asked.set(key, text).ok();
         }
         asked
@@ -84,8 +96,21 @@ impl Asked {
 
     /// Returns each setting that has a value, with the text of that value, in the order of the help.
     pub fn entries(&self) -> impl Iterator<Item = (&'static Declaration, String)> + use<> {
-        let entry = |setting: &'static Declaration| Some((setting, self.text(setting.name)?));
-        Vec::from_iter(Self::declarations().iter().filter_map(entry)).into_iter()
+        let all = zip(Self::declarations(), self.optional_texts());
+        all.filter_map(|(setting, text)| Some((setting, text?)))
+    }
+
+    /// Returns the text of each setting, in the order of their declarations.
+    fn optional_texts(&self) -> Vec<Option<String>> {
+        let mut texts = Vec::new();
+        self.each(&mut |_, text| texts.push(text.map(|text| text())));
+        texts
+    }
+
+    /// Takes the values of `other` for the settings that are `wanted`, in the order of their declarations.
+    fn take_from(mut self, other: &Self, mut wanted: impl Iterator<Item = bool>) -> Self {
+        self.copy(other, &mut |_| wanted.next() == Some(true));
+        self
     }
 
     pub fn is_empty(&self) -> bool {
@@ -99,31 +124,33 @@ impl Asked {
     /// Returns the values of the settings that are `wanted`.
     #[must_use]
     pub fn only(&self, wanted: impl Fn(&Declaration) -> bool) -> Self {
-        let mut part = Self::default();
-        for setting in Self::declarations()
+        let undone = self
+            .undone
             .iter()
-            .filter(|setting| wanted(setting))
-        {
-            part.copy(setting.name, self);
-        }
-        part
+            .copied()
+            .filter(|setting| wanted(setting));
+        let part = Self {
+            undone: undone.collect(),
+            ..Self::default()
+        };
+        part.take_from(self, Self::declarations().iter().map(wanted))
     }
 
-    /// Adds the values of `defaults` for the settings that have none.
+    /// Adds the values of `defaults` for the settings that have none, and that are not undone.
     #[must_use]
-    pub fn or(mut self, defaults: &Self) -> Self {
-        for setting in Self::declarations() {
-            if !self.has(setting) {
-                self.copy(setting.name, defaults);
-            }
-        }
-        self
+    pub fn or(self, defaults: &Self) -> Self {
+        let is_open = |(setting, text): (&Declaration, Option<String>)| {
+            text.is_none() && !self.undoes(setting.name)
+        };
+        let open = Vec::from_iter(zip(Self::declarations(), self.optional_texts()).map(is_open));
+        self.take_from(defaults, open.into_iter())
     }
 
     /// Returns the values that `other` lacks, or has otherwise.
     #[must_use]
     pub fn unlike(&self, other: &Self) -> Self {
-        self.only(|setting| self.text(setting.name) != other.text(setting.name))
+        let both = zip(self.optional_texts(), other.optional_texts());
+        Self::default().take_from(self, both.map(|(own, other)| own != other))
     }
 
     /// Makes these the only settings of a run. A job that has divided the user's settings among its runs must not read the

@@ -125,7 +125,9 @@ impl RunConfig {
             .into_iter()
             .filter(|setting| !self.division_set.contains(setting));
         unset.for_each(|setting| {
-            declaration::Values::copy(&mut saved, setting.name(), &Asked::default())
+            declaration::Values::copy(&mut saved, &Asked::default(), &mut |name| {
+                name == setting.name()
+            })
         });
         // The default follows --workers when a resume adds workers.
         saved.max_workers.take_if(|most| *most == self.workers);

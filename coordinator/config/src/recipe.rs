@@ -1,6 +1,8 @@
 //! The recipes: each changes some of the declared defaults. docs/development/design-decisions.md explains their values, and
 //! `models` has those that depend on the family.
 
+use std::sync::LazyLock;
+
 use clap::ValueEnum;
 use coordinator_core::run::Cadence;
 use coordinator_core::schedule::GroupLrs;
@@ -12,7 +14,7 @@ use settings::preprocessing::Preprocessing;
 use settings::training::{BatchNorm, Convolution, Head, Optimizer};
 
 use super::facts::InitialWeights;
-use super::{Asked, LrInterval, LrSchedule, Precision, Preset, RunConfig, batch};
+use super::{Asked, LrInterval, LrSchedule, Precision, Preset, RunConfig, Texts, batch};
 
 pub(super) const WEIGHT_DECAY: f64 = 0.05;
 
@@ -247,11 +249,14 @@ fn recipe_values(recipe: Preset) -> Asked {
 
 /// Returns the value that the default recipe gives to the flag `--NAME` for a pretrained ResNet18.
 pub fn pretrained_default(name: &str) -> Option<String> {
-    recipe_values(Preset::Default).texts().remove(name)
+    static VALUES: LazyLock<Texts> = LazyLock::new(|| recipe_values(Preset::Default).texts());
+    VALUES.get(name).cloned()
 }
 
-/// Returns the long help of `--recipe`, which lists the values of every recipe.
-pub(super) fn help() -> String {
+/// The long help of `--recipe`, which lists the values of every recipe.
+pub(super) static HELP: LazyLock<String> = LazyLock::new(help);
+
+fn help() -> String {
     let flags = |recipe: &Preset| {
         let values = recipe_values(*recipe).entries();
         let flags =

@@ -52,6 +52,8 @@ const BEST: OnResume =
 /// The effective settings of a run. Every `auto` is resolved, except those that only a worker can decide.
 #[derive(Debug, Clone, PartialEq, Args, Settings)]
 #[asked(
+    /// The settings that were given as their default `none` or `all`, and so take no value from another source.
+    pub undone: Vec<&'static declaration::Declaration>,
     /// Whether the environment variables are left out when these values are the flags of a run.
     pub ignores_variables: bool,
     /// Whether these are the flags of one candidate of a sweep, which gets only some of the workers.

@@ -24,7 +24,7 @@ struct Parts {
     apply: Expr,
     to_asked: Expr,
     declare: Expr,
-    text: Expr,
+    visit: Expr,
     parse: Expr,
     copy: Expr,
 }
@@ -58,7 +58,7 @@ fn expand(group: &ItemStruct) -> syn::Result<TokenStream> {
     let each = |part: fn(&Parts) -> &Expr| Vec::from_iter(parts.iter().map(part));
     let fields = parts.iter().map(|parts| &parts.field);
     let (apply, to_asked) = (each(|parts| &parts.apply), each(|parts| &parts.to_asked));
-    let (declare, text) = (each(|parts| &parts.declare), each(|parts| &parts.text));
+    let (declare, visit) = (each(|parts| &parts.declare), each(|parts| &parts.visit));
     let (parse, copy) = (each(|parts| &parts.parse), each(|parts| &parts.copy));
     let code = quote! {
         /// The names of these settings.
@@ -92,13 +92,13 @@ fn expand(group: &ItemStruct) -> syn::Result<TokenStream> {
                 });
                 &ALL
             }
-            fn text(&self, name: &str) -> Option<String> { #(#text;)* None }
+            fn each(&self, visit: &mut dyn FnMut(&'static str, Option<declaration::Format<'_>>)) { #(#visit;)* }
             fn parse(&mut self, name: &str, text: &str) -> Result<bool, declaration::Refused> {
                 static FLAGS: std::sync::LazyLock<clap::Command> = std::sync::LazyLock::new(declaration::command::<#name>);
                 #(#parse;)*
                 Ok(false)
             }
-            fn copy(&mut self, name: &str, other: &Self) { #(#copy;)* }
+            fn copy(&mut self, other: &Self, wanted: &mut dyn FnMut(&'static str) -> bool) { #(#copy;)* }
         }
     };
     Ok(code.into())
@@ -112,9 +112,9 @@ fn of_group(field: &Ident, group: &Type) -> Parts {
         apply: parse_quote!(declaration::Settings::apply(&mut self.#field, &asked.#field)),
         to_asked: parse_quote!(asked.#field = declaration::Settings::to_asked(&self.#field)),
         declare: parse_quote!(all.extend(<#asked as declaration::Values>::declarations())),
-        text: parse_quote!(if let Some(text) = self.#field.text(name) { return Some(text); }),
+        visit: parse_quote!(self.#field.each(visit)),
         parse: parse_quote!(if self.#field.parse(name, text)? { return Ok(true); }),
-        copy: parse_quote!(self.#field.copy(name, &other.#field)),
+        copy: parse_quote!(self.#field.copy(&other.#field, wanted)),
     }
 }
 
@@ -163,9 +163,12 @@ fn of_setting(field: &Ident, key: &str, declared: &Type, entries: &[(Ident, Expr
             all.push(declaration::Declaration { name: #key, ..Default::default() });
             #(if let Some(last) = all.last_mut() { last.#names = #values; })*
         }),
-        text: parse_quote!(if name == #key { return self.#field.as_ref().map(|value| #text); }),
+        visit: parse_quote!(match &self.#field {
+            Some(value) => visit(#key, Some(&|| #text)),
+            None => visit(#key, None),
+        }),
         parse: parse_quote!(if name == #key { self.#field = Some(#parsed); return Ok(true); }),
-        copy: parse_quote!(if name == #key { self.#field.clone_from(&other.#field); }),
+        copy: parse_quote!(if wanted(#key) { self.#field.clone_from(&other.#field); }),
     }
 }
 

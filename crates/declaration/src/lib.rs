@@ -37,24 +37,41 @@ pub trait Settings: Clone + 'static {
     }
 }
 
+/// Returns the text of a value.
+pub type Format<'a> = &'a dyn Fn() -> String;
+
 /// Access by name, for the edges at which settings are text: the command line, files and messages.
 pub trait Values: Default {
     /// Returns the settings in the order of their fields.
     fn declarations() -> &'static [Declaration];
 
-    fn text(&self, name: &str) -> Option<String>;
+    /// Calls `visit` for each setting in that order, with its name and, if it has a value, a way to format that.
+    fn each(&self, visit: &mut dyn FnMut(&'static str, Option<Format<'_>>));
 
     /// Parses `text` into the setting `name`, and returns whether there is such a setting.
     fn parse(&mut self, name: &str, text: &str) -> Result<bool, Refused>;
 
-    /// Gives the setting `name` the value that it has in `other`, which may be none.
-    fn copy(&mut self, name: &str, other: &Self);
+    /// Gives each setting the value that it has in `other`, which may be none, if `wanted` says so. That is asked once
+    /// for each setting, in order.
+    fn copy(&mut self, other: &Self, wanted: &mut dyn FnMut(&'static str) -> bool);
+
+    fn text(&self, name: &str) -> Option<String> {
+        let mut found = None;
+        self.each(&mut |own, text| {
+            if let Some(text) = text
+                && own == name
+            {
+                found = Some(text());
+            }
+        });
+        found
+    }
 
     /// Returns the name and the text of each setting that has a value.
     fn pairs(&self) -> Vec<(String, String)> {
-        let pair =
-            |setting: &Declaration| Some((setting.name.to_owned(), self.text(setting.name)?));
-        Self::declarations().iter().filter_map(pair).collect()
+        let mut pairs = Vec::new();
+        self.each(&mut |name, text| pairs.extend(text.map(|text| (name.to_owned(), text()))));
+        pairs
     }
 }
 

@@ -4,9 +4,12 @@ use std::path::{Path, PathBuf};
 
 use coordinator_config::Asked;
 use models::Model;
+use rundir::record::JournalEntry;
 use rundir::study::StudyRecord;
 use rundir::trade_off::MeasuredModel;
-use rundir::{BAD_FILES, CONFIG, CURVES, INPUTS, PREDICTIONS, Split, StoreError, StoredRun};
+use rundir::{
+    BAD_FILES, CANDIDATES, CONFIG, CURVES, INPUTS, PREDICTIONS, Split, StoreError, StoredRun,
+};
 use scoring::Objective;
 
 use crate::assessment::{Assessment, objective};
@@ -17,6 +20,8 @@ pub struct Report {
     pub(super) settings: Asked,
     pub(super) split: Option<Split>,
     pub(super) study: Option<StudyRecord>,
+    /// The number of each candidate that has lost workers, and how many.
+    pub(super) lost_by_candidates: Vec<(usize, usize)>,
     pub(super) trade_off: Vec<MeasuredModel>,
     pub(super) skipped: usize,
     pub(super) assessment: Option<Assessment>,
@@ -38,6 +43,20 @@ pub fn settings(run: &StoredRun) -> Result<Asked, StoreError> {
         .map_err(|error| StoreError::damaged(&run.path.join(CONFIG), error.message()))
 }
 
+/// Reads the journals of the candidates that are still in the directory of the `study`'s run.
+fn lost_by_candidates(run: &Path, study: Option<&StudyRecord>) -> Vec<(usize, usize)> {
+    let lost = |number: usize| {
+        let candidate = StoredRun::read(&run.join(CANDIDATES).join(number.to_string())).ok()?;
+        let lost = candidate
+            .record
+            .count(|event| matches!(event, JournalEntry::Lost { .. }));
+        (lost > 0).then_some((number, lost))
+    };
+    (1..=study.map_or(0, |study| study.candidates.len()))
+        .filter_map(lost)
+        .collect()
+}
+
 impl Report {
     /// Makes the report's commands name the run by `location`, such as its URL, instead of the directory that was read.
     pub fn located_at(mut self, location: PathBuf) -> Self {
@@ -52,6 +71,7 @@ impl Report {
         let path = run.path.clone();
         // The report describes the model with which the run predicts.
         let run = run.delivered_candidate()?.unwrap_or(run);
+        let study = run.study()?;
         let skipped = run.file(BAD_FILES)?.unwrap_or_default();
         Ok(Self {
             name,
@@ -64,7 +84,8 @@ impl Report {
             inputs: run.file(INPUTS)?,
             split: run.split()?,
             trade_off,
-            study: run.study()?,
+            lost_by_candidates: lost_by_candidates(&path, study.as_ref()),
+            study,
             run: StoredRun { path, ..run },
         })
     }

@@ -1,5 +1,6 @@
 //! Formats named metrics as plain text: single values, estimates, and the table of classes, labels or targets.
 
+use coordinator_core::event::FinishedEpoch;
 use std::collections::BTreeSet;
 
 use input::text::printable;
@@ -32,6 +33,7 @@ pub fn percent(share: f64) -> String {
 /// Formats a loss with about four significant digits.
 pub fn loss(value: f64) -> String {
     let decimals = match value {
+        1e5.. if value.is_finite() => return format!("{value:.1e}"),
         10.0.. => 2,
         1.0.. => 3,
         _ => 4,
@@ -137,6 +139,13 @@ pub fn heading(metric: Metric) -> String {
 pub fn epoch_metrics(objective: Objective) -> impl Iterator<Item = Metric> {
     let all = Metric::all_of(objective).iter().copied();
     all.filter(|metric| !matches!(metric, Metric::Top5Accuracy | Metric::Coverage))
+}
+
+/// Returns the metrics of a run's curves: the one that chooses its best epoch, and then those of its `objective`.
+pub fn curve_metrics(objective: Objective, epochs: &[FinishedEpoch]) -> Vec<Metric> {
+    let chosen = epochs.last().and_then(|epoch| epoch.metric);
+    let others = epoch_metrics(objective).filter(|metric| Some(*metric) != chosen);
+    chosen.into_iter().chain(others).collect()
 }
 
 /// Describes a metric to the scripts of the live page and the report.

@@ -1,4 +1,4 @@
-//! The report's sections on the curves of the loss and the headline metric, and on the learning rates.
+//! The report's sections on the curves of the loss and the run's metric, and on the learning rates.
 
 use coordinator_core::event::FinishedEpoch;
 use scoring::Metric;
@@ -7,7 +7,7 @@ use serde_json::json;
 use super::Section;
 use super::markup::{Base64, Cell, Html};
 use crate::facts::Report;
-use crate::scores::{descriptor, epoch_metrics, format_score, heading};
+use crate::scores::{curve_metrics, descriptor, format_score, heading};
 use crate::wording::Wording;
 use crate::words;
 
@@ -26,7 +26,8 @@ pub(super) fn section(report: &Report) -> Option<Section> {
         return None;
     }
     let best = report.run.record.best();
-    let (objective, metric) = (report.objective, Metric::headline(report.objective));
+    let metrics = curve_metrics(report.objective, epochs);
+    let (objective, metric) = (report.objective, *metrics.first()?);
     let said = words::curves(objective, epochs, best, report.start_epoch());
     let data = data(metric, epochs, best, report.start_epoch());
     let mut body = Html::of("<div id=\"curves-data\" data-run=\"{}\"></div>\n", &[&data]);
@@ -36,7 +37,7 @@ pub(super) fn section(report: &Report) -> Option<Section> {
         body.add(
             r#"<noscript><img class="whole" alt="Loss and {} over the epochs" src="data:image/png;base64,{}"></noscript>
 "#,
-            &[&metric.title(), &Base64(drawn)],
+            &[&Metric::headline(objective).title(), &Base64(drawn)],
         );
     }
     body.add("<p id=\"curves-words\" class=\"note\">{}</p>\n", &[&said]);
@@ -47,7 +48,7 @@ pub(super) fn section(report: &Report) -> Option<Section> {
             Cell::number(words::loss(epoch.train_loss), epoch.train_loss),
             Cell::number(words::loss(epoch.validation_loss), epoch.validation_loss),
         ];
-        cells.extend(epoch_metrics(objective).map(|metric| {
+        cells.extend(metrics.iter().copied().map(|metric| {
             let value = epoch.scores.get(metric).unwrap_or(f64::NAN);
             Cell::number(format_score(metric, &epoch.scores), value)
         }));
@@ -57,7 +58,7 @@ pub(super) fn section(report: &Report) -> Option<Section> {
     let mut columns = ["Epoch", "Training loss", "Validation loss", "Mark"]
         .map(str::to_owned)
         .to_vec();
-    columns.splice(3..3, epoch_metrics(objective).map(heading));
+    columns.splice(3..3, metrics.iter().copied().map(heading));
     let caption = format!("Losses and {} of each epoch", metric.title());
     body.table(&caption, &columns, epochs.iter().map(row), true);
     Some(Section::new("curves", "Curves", body))

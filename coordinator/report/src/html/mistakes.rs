@@ -78,13 +78,19 @@ pub(super) fn section(
     }
     body.raw("<ol class=\"worst\">\n");
     for (mistake, example) in mistakes {
-        body.push(item(results, mistake, example));
+        body.push(item(results, mistake, example, origin.is_empty()));
     }
     body.raw("</ol>\n");
     Some(Section::new("mistakes", "Worst mistakes", body))
 }
 
-fn item(results: &Assessment, mistake: &Mistake, example: &Example) -> Html {
+/// `has_own_pictures` says whether the weights that made the `mistake` have drawn the `example`.
+fn item(
+    results: &Assessment,
+    mistake: &Mistake,
+    example: &Example,
+    has_own_pictures: bool,
+) -> Html {
     let wording = Wording::of(results.objective);
     let name = |output: u32| {
         results
@@ -108,14 +114,17 @@ fn item(results: &Assessment, mistake: &Mistake, example: &Example) -> Html {
         value
     };
     let (predicted, facts) = match mistake.confused_with {
-        Some(other) => (
-            name(other),
-            [
-                ("labelled", name(mistake.output)),
-                ("its probability", value),
-            ],
-        ),
-        None => (value, [("true", truth), (noun, name(mistake.output))]),
+        Some(other) => {
+            // The loss is not calibrated, so only the picture knows the probability that `predict` gives.
+            let shown = example.thumbnail.as_ref().filter(|_| has_own_pictures);
+            let probability =
+                shown.map(|own| ("with probability", percent(own.probability.into())));
+            let facts = probability
+                .into_iter()
+                .chain([("labelled", name(mistake.output))]);
+            (name(other), facts.collect())
+        }
+        None => (value, vec![("true", truth), (noun, name(mistake.output))]),
     };
     html.add(
         "<dl><div><dt>predicted</dt><dd><b class=\"bad\">{}</b></dd></div>",

@@ -322,6 +322,12 @@ pub(super) fn incidents(report: &Report) -> Option<String> {
             "the run recovered {times}, {within} {longest}, {repeated}"
         ));
     }
+    for (number, lost) in &report.lost_by_candidates {
+        parts.push(format!(
+            "candidate {number} lost {} (see candidates/{number}/events.jsonl)",
+            count(*lost, "worker")
+        ));
+    }
     if resumed > 0 {
         let times = count(resumed, "time");
         parts.push(format!("another coordinator resumed it {times}"));

@@ -66,6 +66,7 @@ fn report(losses: &[f64], assessment: Option<Assessment>) -> Report {
     fixture::run(&path, SETTINGS, losses, Some(("max_epochs", true)));
     let report = Report::of(StoredRun::read(&path).unwrap()).unwrap();
     Report {
+        lost_by_candidates: Vec::new(),
         assessment,
         ..report
     }

@@ -23,6 +23,9 @@ pub(super) fn section(report: &Report) -> Option<Section> {
         record.count(|event| matches!(event, JournalEntry::Left { .. })),
         count(groups, "process group")
     ));
+    if report.study.is_some() {
+        body.note("These are the workers before and after the comparison. Each candidate has its own, in its own report.");
+    }
     let columns = ["Worker", "Host", "Device", "Started by", "Joined (UTC)"];
     body.table("Workers that joined", &columns, rows, true);
     if let Some(slices) = record.entries().rev().find_map(slices) {

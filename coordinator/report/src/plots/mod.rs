@@ -13,3 +13,4 @@ mod sheet;
 
 pub use grid::Tile;
 pub(crate) use panel::range_of;
+pub use sheet::legible;

@@ -60,6 +60,16 @@ pub(super) fn font(size: u32, colour: RGBColor) -> anyhow::Result<TextStyle<'sta
     Ok(style.pos(Pos::new(HPos::Left, VPos::Center)))
 }
 
+/// Returns the `name` of the output with this `index`, or else its number if the font lacks one of its letters.
+pub fn legible(name: &str, index: usize) -> String {
+    let has_letters =
+        |typeface: FontRef<'_>| name.chars().all(|letter| typeface.glyph_id(letter).0 != 0);
+    match FontRef::try_from_slice(UBUNTU_LIGHT).is_ok_and(has_letters) {
+        true => name.to_owned(),
+        false => format!("no. {} of labels.txt", index + 1),
+    }
+}
+
 /// Draws one line of text, vertically centred at `y` and aligned to `x` according to `style`. With a rotated
 /// font, the text runs upwards.
 ///

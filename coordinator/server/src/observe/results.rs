@@ -242,14 +242,18 @@ impl Observers {
         let (predicted, truth, is_right) =
             (Wording::of(self.view.objective).caption)(value, truth, threshold);
         // The name comes last, because a long caption is cut off.
-        let caption = format!("{predicted} ({name})");
+        let caption = format!("{predicted} ({})", report::plots::legible(name, output));
         Some((caption, grid::Detail::Target(truth, is_right)))
     }
 
     fn tiles(&self, predictions: Predictions) -> Vec<grid::Tile> {
         let (classes, labels) = (&self.view.data.classes, &self.view.data.labels);
         let size = predictions.image_size;
-        let name = |label: u32| classes.get(label as usize).cloned().unwrap_or_default();
+        let name = |label: u32| {
+            (classes.get(label as usize)).map_or_else(String::new, |name| {
+                report::plots::legible(name, label as usize)
+            })
+        };
         let tile = |prediction: Prediction| {
             let truth = labels.get(prediction.sample as usize);
             let (predicted, detail) = self.output_caption(&prediction).unwrap_or_else(|| {

@@ -11,7 +11,7 @@ use coordinator_core::schedule::GroupLrs;
 use coordinator_core::words::count;
 use report::assessment::{Assessment, SetKind};
 use report::leaderboard::Leaderboard;
-use report::scores::{self, LISTED, descriptor, epoch_metrics};
+use report::scores::{self, LISTED, curve_metrics, descriptor};
 use report::trials;
 use report::wording::Wording;
 use report::words::{self, EventDescription};
@@ -286,7 +286,7 @@ impl Status {
             stopped: outcome.map(|(reason, _)| words::stopped(reason).to_owned()),
             task: view.objective.name(),
             display: json!({
-                "metrics": Vec::from_iter(epoch_metrics(view.objective).map(descriptor)),
+                "metrics": Vec::from_iter(curve_metrics(view.objective, &record.epochs).into_iter().map(descriptor)),
                 "units": Wording::of(view.objective).chart_units,
                 "predictions": Wording::of(view.objective).predictions,
                 "outputs": view.results.as_ref().and_then(outputs),

@@ -8,6 +8,7 @@ export function number(value, decimals) {
 
 /** Formats a loss with about four significant digits. */
 export function loss(value) {
+  if (value >= 1e5 && value < Infinity) return value.toExponential(1).replace("+", "");
   return number(value, value >= 10 ? 2 : value >= 1 ? 3 : 4);
 }
 
@@ -111,7 +112,12 @@ export function state(status) {
   const parts = [`Stage ${status.stages.indexOf(stage) + 1} of ${status.stages.length}`, stageCount(stage)];
   // The status may still be that of an earlier run, and the other stages need no training workers.
   if (!isOver(status) && /(trials|comparison|training)$/.test(stage.name)) {
-    if (status.waiting_for) parts.push(ofRun.sentence);
+    const before = status.stages[status.stages.indexOf(stage) - 1];
+    const isStarting = status.state === "waiting" || status.state === "preparing";
+    if (stage.name.endsWith("training") && before?.name.endsWith("comparison") && isStarting) {
+      parts.push(status.waiting_for ? `The winner is chosen, and waits for ${status.waiting_for}` : "Loading the winner");
+    } else if (stage.name.endsWith("comparison") && stage.total && stage.done === stage.total) parts.push("Choosing the winner");
+    else if (status.waiting_for) parts.push(ofRun.sentence);
     else if (stage.name.endsWith("training")) parts.push(status.state === "preparing" ? ofRun.title : ofRun.sentence);
     else if (timeLeft(status)) parts.push(`about ${duration(timeLeft(status))} until all models have trained`);
   }

@@ -190,6 +190,11 @@ impl Asked {
     }
 
     pub(super) fn set(&mut self, key: &str, text: &str) -> Result<(), ConfigError> {
+        if undo::is_asked(key, text) {
+            self.copy(&Self::default(), &mut |name| name == key);
+            self.undone.extend(declared(key));
+            return Ok(());
+        }
         let sentence = match self.parse(key, &value_text(&toml_value(key, text))) {
             Ok(true) => return Ok(()),
             Ok(false) => format!("{key} is not a setting"),
@@ -271,18 +276,20 @@ impl<'de> Deserialize<'de> for Asked {
 impl Args for Asked {
     fn augment_args(command: Command) -> Command {
         // These flags also take values that are still open.
-        RunConfig::augment_args(command).mut_args(|flag| match flag.get_long() {
-            Some(key::MODEL) => flag.value_parser(ModelParser {
-                accepts_sources: true,
-            }),
-            Some(key::WORKERS) => flag.value_parser(str::parse::<Workers>),
-            // The help shows the recipes, which need the defaults of this declaration.
-            Some(key::RECIPE) => flag.long_help(recipe::help()),
-            // These two collect all their values, like argparse's action="append". Other flags keep only the last.
-            Some(key::CORRECTIONS) => flag.action(ArgAction::Append).num_args(1..),
-            Some(key::EXCLUDE) => flag.action(ArgAction::Append),
-            _ => flag,
-        })
+        RunConfig::augment_args(command)
+            .mut_args(undo::accept)
+            .mut_args(|flag| match flag.get_long() {
+                Some(key::MODEL) => flag.value_parser(ModelParser {
+                    accepts_sources: true,
+                }),
+                Some(key::WORKERS) => flag.value_parser(str::parse::<Workers>),
+                // The help shows the recipes, which need the defaults of this declaration.
+                Some(key::RECIPE) => flag.long_help(recipe::HELP.as_str()),
+                // These collect all their values, like argparse's action="append". Other flags keep only the last.
+                Some(key::CORRECTIONS) => flag.action(ArgAction::Append).num_args(1..),
+                Some(key::EXCLUDE | key::MIN_RECALL) => flag.action(ArgAction::Append),
+                _ => flag,
+            })
     }
 
     fn augment_args_for_update(command: Command) -> Command {

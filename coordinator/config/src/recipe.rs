@@ -237,7 +237,7 @@ fn quick(config: &mut RunConfig) {
 }
 
 /// Returns the values in which `recipe` departs from the declared defaults, for pretrained weights of the default model.
-fn recipe_values(recipe: Preset) -> Asked {
+pub(super) fn recipe_values(recipe: Preset) -> Asked {
     let pretrained = InitialWeights {
         file: Some("weights".into()),
         ..InitialWeights::default()

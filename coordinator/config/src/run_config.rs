@@ -14,7 +14,7 @@ use coordinator_core::schedule::GroupLrs;
 use coordinator_core::search::MAX_CANDIDATES;
 use coordinator_core::split::DivisionSetting;
 use dataset::manifest::annotations::Annotations;
-use declaration::{OnResume, Settings};
+use declaration::{Inherited, OnResume, Settings};
 use settings::layout::Layout;
 use settings::preprocessing::Preprocessing;
 use settings::training::Training;
@@ -115,7 +115,7 @@ pub struct RunConfig {
     ///
     /// It has the same format as --data
     #[arg(long, value_name = "DIR|FILE", help_heading = DATA)]
-    #[setting(is_input, is_path)]
+    #[setting(is_input, is_path, inherited = Inherited::WithImages)]
     pub validation: Option<PathBuf>,
 
     /// Comma-separated CSV files of corrected and new labels, from `coordinator review` [default: none]
@@ -123,14 +123,14 @@ pub struct RunConfig {
     /// They can also leave out images, and do not change --data. The run keeps the split of the reviewed run, and is
     /// compared with it. `none` drops those that it would inherit
     #[arg(long, value_name = "FILES", help_heading = DATA)]
-    #[setting(is_input, is_private)]
+    #[setting(is_input, is_private, inherited = Inherited::WithImages)]
     pub corrections: Option<String>,
 
     /// Folder, archive, shards or list of images without labels [default: none]
     ///
     /// A student of --teacher trains on them too. With --corrections, it locates newly labelled images that have moved
     #[arg(long, value_name = "DIR|FILE", help_heading = DATA)]
-    #[setting(is_input, is_path)]
+    #[setting(is_input, is_path, inherited = Inherited::WithImages)]
     pub unlabelled: Option<PathBuf>,
 
     #[command(flatten)]
@@ -261,8 +261,8 @@ pub struct RunConfig {
     #[setting(text = time_text, on_resume = OnResume::Limit, is_shared)]
     pub max_time: OrNone<Duration>,
 
-    /// What chooses the best epoch and the winner, such as balanced_accuracy, f1_macro or roc_auc [default: the
-    /// calibrated loss]
+    /// What chooses the best epoch and the winner, such as balanced_accuracy, f1_macro or roc_auc [default: none,
+    /// so the calibrated loss]
     ///
     /// It is computed on the validation set, and the loss decides its ties. `loss`, the default of --recipe notebook,
     /// compares epochs without temperature scaling
@@ -281,9 +281,10 @@ pub struct RunConfig {
     /// End with exit code 13 if --metric is worse than this, and keep the run [default: none]
     ///
     /// It is judged on the test set, or else on the validation set. If --metric is the loss, it applies to the
-    /// accuracy, mAP or MAE. Write 90 % as 0.9
-    #[arg(long, value_name = "SCORE", value_parser = not_negative, help_heading = RUN)]
-    pub required_score: Option<f64>,
+    /// accuracy, mAP or MAE. Write 90 % as 0.9. `0.9,crack=0.8` also limits the recall of a class or label
+    #[arg(long, value_name = "SCORES", help_heading = RUN)]
+    #[setting(inherited = Inherited::WithMetric)]
+    pub required_score: Option<RequiredScores>,
 
     /// Early stopping: stop after N epochs without a better --metric. A value of --epochs or more disables it. The
     /// count begins with the last scheduled phase: at --unfreeze-epoch, after the warmup, at the last size of

@@ -11,6 +11,7 @@ use common::cache_dirs;
 use config::{Config, Environment, File, FileFormat, Source};
 use coordinator_core::search::Choice;
 use dataset::manifest::annotations::{self, Annotations};
+use declaration::Values;
 
 use super::asked::{self, FLAGS, table_texts};
 use super::{Asked, BrokenRule, ConfigError, Preset, check_path, key, run_file};
@@ -161,46 +162,6 @@ impl crate::RunConfig {
     }
 }
 
-impl Asked {
-    fn inheritance_notes(&self, file: &Path, is_stored: impl Fn(&str) -> bool) -> Vec<String> {
-        let run = if self.continues_run {
-            "earlier"
-        } else {
-            "reviewed"
-        };
-        let mut notes = vec![format!(
-            "settings: from the {run} run, in {}",
-            file.display()
-        )];
-        for key in [key::CORRECTIONS, key::VALIDATION] {
-            if is_stored(key) && !self.entries().any(|(setting, _)| setting.name == key) {
-                match self.inherits(key) {
-                    true if self.continues_run => notes.push(format!("settings: keeps the {run} run's --{key}")),
-                    true => {}
-                    false => notes.push(format!(
-                        "settings: the data has other images, so repeat the {run} run's --{key} to keep using it"
-                    )),
-                }
-            }
-        }
-        notes
-    }
-
-    /// Returns whether these flags take the setting `key` from the run that they inherit from.
-    fn inherits(&self, key: &str) -> bool {
-        match key {
-            key::CORRECTIONS | key::UNLABELLED | key::VALIDATION if self.continues_run => {
-                self.continues_data
-            }
-            key::REQUIRED_SCORE if self.continues_run => self.metric.is_none(),
-            _ => asked::declared(key).is_some_and(|setting| setting.decides_model()),
-        }
-    }
-}
-
-/// `--corrections none` trains on the data's own labels, even if a config file or an earlier run names corrections.
-const NO_CORRECTIONS: &str = "none";
-
 pub(super) struct Merged {
     pub(super) asked: Asked,
     pub(super) origins: Origins,
@@ -220,13 +181,9 @@ pub(super) fn merge(sources: &Sources) -> Result<Merged, ConfigError> {
     if let Some(path) = &sources.file {
         let (text, mut table) = read(path, &names)?;
         if let Some(mut stored) = run_file::settings(&text, table_texts(&table), path) {
-            of_run = Some(Asked::from_valid_texts(&stored));
+            let earlier = of_run.insert(Asked::from_valid_texts(&stored));
             if sources.flags.inherits_from.as_ref() == Some(path) {
-                notes.extend(
-                    sources
-                        .flags
-                        .inheritance_notes(path, |key| stored.contains_key(key)),
-                );
+                notes.extend(sources.flags.inheritance_notes(path, earlier));
                 stored.retain(|key, _| sources.flags.inherits(key));
             }
             table = stored
@@ -282,7 +239,8 @@ pub(super) fn merge(sources: &Sources) -> Result<Merged, ConfigError> {
         let error = BrokenRule::new(&[&key], format!("{key} {wrong}")).into();
         return Err(origins.explain(error));
     }
-    asked.corrections.take_if(|files| files == NO_CORRECTIONS);
+    asked.copy(&Asked::default(), &mut |name| sources.flags.undoes(name));
+    asked.undone.extend(&sources.flags.undone);
     Ok(Merged {
         asked,
         origins,

@@ -102,6 +102,18 @@ impl OnResume {
     pub const INPUT: Self = Self::Fixed("the weights were trained with it");
 }
 
+/// When a run that starts from the weights of an earlier one takes a setting over.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Inherited {
+    /// If it [decides the model](Declaration::decides_model), and so not if it only says where and how fast a run trains.
+    #[default]
+    WithModel,
+    /// If the data still has the earlier images, to which it belongs.
+    WithImages,
+    /// Unless the new run has its own metric, of which it is a value.
+    WithMetric,
+}
+
 /// What holds for a setting, whatever its value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Declaration {
@@ -118,8 +130,9 @@ pub struct Declaration {
     pub is_path: bool,
     /// Whether its value may name files or groups, which a published document must not show.
     pub is_private: bool,
+    pub inherited: Inherited,
     /// Whether it decides what the images and their labels are, so that a student takes it from its teacher.
-    pub is_inherited: bool,
+    pub is_of_teacher: bool,
     /// Whether it applies to both runs of a job that trains a teacher and then its student.
     pub is_shared: bool,
     /// Whether the time of a step depends on it.

@@ -27,11 +27,11 @@ pub const FILL: [u8; 3] = [124, 116, 104];
 /// The settings that turn an image file into pixels. Each field is also a flag, and cannot change on a resume.
 #[derive(Debug, Clone, Copy, PartialEq, Args, Settings)]
 #[command(next_help_heading = "Data")]
-#[setting(on_resume = OnResume::INPUT, is_inherited)]
+#[setting(on_resume = OnResume::INPUT, is_of_teacher)]
 pub struct Preprocessing {
     /// Image size in pixels, or HxW [default: 224; demo: 64]
     #[arg(long, value_name = "PIXELS|HxW", default_value = "224", hide_default_value = true, value_parser = image_size)]
-    #[setting(is_inherited = false, affects_speed)]
+    #[setting(is_of_teacher = false, affects_speed)]
     pub image_size: ImageSize,
 
     /// How an image is resized to --image-size
@@ -96,18 +96,18 @@ pub struct Preprocessing {
     /// Decode a large JPEG at 1/2, 1/4 or 1/8 of its size, as long as both sides keep this many pixels, like Pillow's
     /// Image.draft. It is faster, and changes the pixels slightly. 0 decodes at full size
     #[arg(long, value_name = "PIXELS", default_value = "0")]
-    #[setting(is_inherited = false)]
+    #[setting(is_of_teacher = false)]
     pub jpeg_draft: u32,
 
     /// Mean of torchvision's Normalize, on a scale of 0 to 1. The weights' metadata or timm's config.json can change
     /// the default
     #[arg(long, value_name = "R,G,B", default_value = IMAGENET_MEAN)]
-    #[setting(is_inherited = false)]
+    #[setting(is_of_teacher = false)]
     pub mean: Channels,
 
     /// Standard deviation of torchvision's Normalize. Its default follows the weights too
     #[arg(long, value_name = "R,G,B", default_value = IMAGENET_STD, value_parser = Channels::positive)]
-    #[setting(is_inherited = false)]
+    #[setting(is_of_teacher = false)]
     pub std: Channels,
 }
 

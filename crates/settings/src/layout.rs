@@ -8,7 +8,7 @@ pub use protocol::Objective;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args, Settings)]
 #[command(next_help_heading = "Data")]
-#[setting(on_resume = OnResume::SAMPLES, decides_split, is_inherited)]
+#[setting(on_resume = OnResume::SAMPLES, decides_split, is_of_teacher)]
 pub struct Layout {
     /// What is predicted: one class, several labels, or numbers [default: single-label]
     #[arg(long, value_name = "TASK", value_parser = PossibleValuesParser::new(Objective::ALL.map(Objective::name))

@@ -240,8 +240,8 @@ fn divide(asked: &Asked) -> (Asked, Asked) {
     let is_of_both = |setting: &Declaration| {
         !setting.is_of_candidate() || setting.is_shared || setting.decides_split
     };
-    let mut teacher = asked.only(|setting| is_of_both(setting) || setting.is_inherited);
-    let mut student = asked.only(|setting| is_of_both(setting) || !setting.is_inherited);
+    let mut teacher = asked.only(|setting| is_of_both(setting) || setting.is_of_teacher);
+    let mut student = asked.only(|setting| is_of_both(setting) || !setting.is_of_teacher);
     (teacher.run_dir, student.run_dir) = (None, None);
     teacher.unlabelled.take_if(|_| asked.corrections.is_none());
     (student.data, student.validation, student.corrections) = (None, None, None);

@@ -123,7 +123,7 @@ impl Teacher {
         settings.data = Some(DataSource::Directory(source.data.clone()));
         settings.validation = source.validation.clone().or(settings.validation.take());
         settings.unlabelled = settings.unlabelled.as_deref().map(lasting);
-        let mut inherited = self.config.saved().only(|setting| setting.is_inherited);
+        let mut inherited = self.config.saved().only(|setting| setting.is_of_teacher);
         inherited.training.class_weights = Some(self.config.training.class_weights);
         *settings = std::mem::take(settings).or(&inherited);
     }

@@ -82,3 +82,8 @@ def load(weights: Path, module: Module | None) -> Module:
     model: Module = timm.create_model(f"local-dir:{weights.parent}")
     model.load_state_dict(load_file(weights))
     return model.eval()
+
+
+def takes_arrays(weights: Path) -> bool:
+    """Returns whether the model in this file reads measurements, which no picture format can hold."""
+    return not {"bands", "intensity_range"}.isdisjoint(metadata(weights))

@@ -272,7 +272,7 @@ class Run:
         return weights
 
     def _takes_arrays(self) -> bool:
-        return not {"bands", "intensity_range"}.isdisjoint(models.metadata(self.path / "best.safetensors"))
+        return models.takes_arrays(self.path / "best.safetensors")
 
     def _with_files(self, settings: Mapping[str, Any]) -> dict[str, Any]:
         if not inputs.in_memory(settings):

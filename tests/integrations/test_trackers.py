@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import mlflow
+import pandas
 import pytest
 
 import finetune_rs as ft
@@ -116,7 +117,8 @@ def test_mlflow_has_every_value_after_failures_of_all_parties(server: Server) ->
     os.mkdir("back")
     mlflow.set_tracking_uri(server.uri)
     files = list(Path(client.download_artifacts(logged.info.run_id, "model", "back")).iterdir())
-    assert len(files) == 4 and all(file.read_bytes() == (run.path / file.name).read_bytes() for file in files)
+    copies = [file for file in files if file.name != "MLmodel"]
+    assert len(copies) == 4 and all(file.read_bytes() == (run.path / file.name).read_bytes() for file in copies)
 
     sweep = ["coordinator", "sweep", *SMALL, "--epochs=2", "--vary=lr=1e-4,1e-3", "--run-dir=sweep", uri]
     subprocess.run(sweep, check=True)
@@ -124,6 +126,21 @@ def test_mlflow_has_every_value_after_failures_of_all_parties(server: Server) ->
     for name in ("lr=1e-4", "lr=1e-3"):
         assert named[name].data.tags["mlflow.parentRunId"] == named["sweep"].info.run_id
         assert named[name].info.status == "FINISHED" and "test_accuracy" not in named[name].data.metrics
+
+
+def test_the_registry_takes_the_model_which_answers_as_predict_does(server: Server) -> None:
+    flags = ["--epochs=2", "--min-recall=red=0.2", "--required-score=0", "--run-dir=run", f"--mlflow-uri={server.uri}"]
+    subprocess.run(["coordinator", "train", *SMALL, *flags], check=True)
+    mlflow.set_tracking_uri(server.uri)
+    (logged,) = mlflow.MlflowClient().search_runs(["0"], "tags.`finetune.verdict` = 'passed'")
+    version = mlflow.register_model(f"runs:/{logged.info.run_id}/model", "photos")
+    images = sorted(map(str, Path("photos").glob("*/*")))
+    with ft.Run("run") as run:
+        expected = [(own.label, own.probabilities) for own in run.predict(images)]
+    for name in (f"runs:/{logged.info.run_id}/model", f"models:/photos/{version.version}"):
+        for given in (images, pandas.DataFrame({"image": [Path(image).read_bytes() for image in images]})):
+            answers = mlflow.pyfunc.load_model(name).predict(given)
+            assert [(answer["label"], answer["probabilities"]) for answer in answers] == expected
 
 
 def test_the_guide_logs_to_weights_and_biases(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,14 +1,12 @@
 //! The requests of MLflow's REST API, with the credentials in MLflow's environment variables.
 
-use std::fs::File;
-use std::path::Path;
 use std::time::Duration;
 
 use data_encoding::BASE64;
 use proxies::Proxies;
 use serde_json::Value;
 use ureq::http::Response;
-use ureq::{Agent, Body, RequestBuilder};
+use ureq::{Agent, AsSendBody, Body, RequestBuilder};
 
 /// The longest silence of the server, and the longest request without a file.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -100,12 +98,10 @@ impl Client {
         self.answer(request.send(body.to_string()))
     }
 
-    /// Stores the `file` under `path` in the server's own artifact store.
-    pub(super) fn upload(&self, path: &str, file: &Path) -> Result<(), Error> {
-        let opened = File::open(file)
-            .map_err(|error| Error::Unavailable(format!("{}: {error}", file.display())))?;
+    /// Stores the `contents` under `path` in the server's own artifact store.
+    pub(super) fn upload(&self, path: &str, contents: impl AsSendBody) -> Result<(), Error> {
         let url = format!("{}/api/2.0/mlflow-artifacts/artifacts/{path}", self.server);
-        self.answer(self.authorized(self.agent.put(url)).send(opened))
+        self.answer(self.authorized(self.agent.put(url)).send(contents))
             .map(drop)
     }
 

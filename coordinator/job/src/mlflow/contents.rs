@@ -21,6 +21,10 @@ const MAX_VALUE: usize = 6000;
 pub(super) const LAST_OF_EPOCH: &str = "train_loss";
 pub(super) const RUNNING: &str = "RUNNING";
 
+/// The start of `MLmodel`. It names no requirements, because MLflow would install them from an index.
+const DESCRIPTOR: &str =
+    "flavors:\n  python_function:\n    loader_module: finetune_rs.mlflow_model\n";
+
 pub(super) type Pairs = BTreeMap<String, String>;
 
 /// Metrics that share a step and a time in milliseconds. The time follows from the run, so that MLflow recognizes a
@@ -42,6 +46,8 @@ pub(super) struct Contents {
     results: Option<Point>,
     /// The model's files. None of them shows an image of the data.
     pub(super) files: Vec<PathBuf>,
+    /// The contents of the file `MLmodel`, by which MLflow loads the model.
+    pub(super) descriptor: Option<String>,
 }
 
 /// What the server has of a run.
@@ -143,10 +149,24 @@ impl Contents {
                 );
             }
         }
+        // MLflow shows the newest value, and the model may have changed since the run has ended.
+        let model = run.path.join(run.delivered().file());
+        let written = model.metadata().and_then(|file| file.modified()).ok();
+        let written = written
+            .and_then(|time| Timestamp::try_from(time).ok())
+            .map_or(0, Timestamp::as_millisecond);
         self.results = Some(Point {
             at: (run.record.epochs.len() as u64, self.ended),
             values,
         });
+        let verdict = run
+            .verdicts()
+            .pop()
+            .map_or("none", |verdict| verdict.word());
+        self.tags
+            .insert("finetune.verdict".to_owned(), verdict.to_owned());
+        let name = model.file_name().unwrap_or_default().display();
+        self.descriptor = Some(format!("{DESCRIPTOR}    data: {name}\n"));
         let warnings = run.warnings().unwrap_or_default().unwrap_or_default();
         let kinds = BTreeSet::from_iter(warnings.iter().map(|warning| warning.kind.to_string()));
         self.tags.insert(
@@ -158,10 +178,7 @@ impl Contents {
             Delivered::Candidate => (run.path.join(DELIVERED), Some(HUB_CONFIG)),
             Delivered::Ensemble(_) => (run.path.clone(), None),
         };
-        self.files = vec![
-            run.path.join(run.delivered().file()),
-            run.path.join(MODEL_CARD),
-        ];
+        self.files = vec![model, run.path.join(MODEL_CARD)];
         self.files.extend(
             [LABELS, CURVES]
                 .into_iter()

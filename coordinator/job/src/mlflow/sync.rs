@@ -2,12 +2,14 @@
 //! about it is stored here, and a resume on any machine continues it.
 
 use std::collections::HashMap;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use coordinator_config::RunConfig;
 use dataset::content_id::ContentId;
 use rundir::{CANDIDATES, Checksum, StoredRun};
 use serde_json::{Value, json};
+use ureq::AsSendBody;
 
 use super::client::{Client, Error};
 use super::contents::{Contents, LAST_OF_EPOCH, Logged, Pairs, RUNNING, entries};
@@ -140,7 +142,7 @@ impl Uploader {
         }
         // The status does not wait for the files, which a proxy may refuse for their size.
         self.set_status(&mut parent, &contents)?;
-        let has_files = self.upload(&mut parent, &contents.files)?;
+        let has_files = self.upload(&mut parent, &contents)?;
         let page = format!(
             "{}/#/experiments/{}/runs/{}",
             self.client.server, parent.experiment, parent.id
@@ -269,32 +271,61 @@ impl Uploader {
         Ok(())
     }
 
-    /// Uploads those of the `files` that the server lacks. Returns `false` if it leaves artifacts to its clients.
-    fn upload(&self, run: &mut Remote, files: &[PathBuf]) -> Result<bool, Error> {
-        let Some(folder) = served_folder(&run.artifacts) else {
-            return Ok(files.is_empty());
+    /// Uploads the model's files. Returns `false` if the server leaves artifacts to its clients.
+    fn upload(&self, run: &mut Remote, contents: &Contents) -> Result<bool, Error> {
+        let Some(folder) = served_folder(&run.artifacts).map(str::to_owned) else {
+            return Ok(contents.files.is_empty());
         };
-        for file in files {
-            let name = file.file_name().unwrap_or_default().to_string_lossy();
-            let checksum = Checksum::of_file(file, u64::MAX)
-                .map_err(|error| Error::Unavailable(format!("{}: {error}", file.display())))?;
-            let (key, value) = (format!("{FILE_TAG}{name}"), checksum.xxh3);
-            if run.logged.tags.get(&key) != Some(&value) {
-                match self.client.upload(&format!("{folder}/model/{name}"), file) {
-                    // A server with --artifacts-presigned-only takes runs, but no files.
-                    Err(Error::Refused { code, .. }) if code == "PERMISSION_DENIED" => {
-                        return Ok(false);
-                    }
-                    uploaded => uploaded?,
-                }
-                self.client.post(
-                    "runs/set-tag",
-                    &json!({"run_id": run.id, "key": key, "value": value}),
+        let mut upload_all = || {
+            for file in &contents.files {
+                let unreadable = |error| Error::Unavailable(format!("{}: {error}", file.display()));
+                let checksum = Checksum::of_file(file, u64::MAX).map_err(unreadable)?;
+                let name = file.file_name().unwrap_or_default().to_string_lossy();
+                self.upload_if_new(
+                    run,
+                    &folder,
+                    &name,
+                    checksum,
+                    File::open(file).map_err(unreadable)?,
                 )?;
-                run.logged.tags.insert(key, value);
             }
+            // It comes last, because it makes the folder a model.
+            contents.descriptor.iter().try_for_each(|text| {
+                self.upload_if_new(
+                    run,
+                    &folder,
+                    "MLmodel",
+                    Checksum::of(text.as_bytes()),
+                    text.as_str(),
+                )
+            })
+        };
+        match upload_all() {
+            // A server with --artifacts-presigned-only takes runs, but no files.
+            Err(Error::Refused { code, .. }) if code == "PERMISSION_DENIED" => Ok(false),
+            uploaded => uploaded.map(|()| true),
         }
-        Ok(true)
+    }
+
+    fn upload_if_new(
+        &self,
+        run: &mut Remote,
+        folder: &str,
+        name: &str,
+        checksum: Checksum,
+        contents: impl AsSendBody,
+    ) -> Result<(), Error> {
+        let (key, value) = (format!("{FILE_TAG}{name}"), checksum.xxh3);
+        if run.logged.tags.get(&key) != Some(&value) {
+            self.client
+                .upload(&format!("{folder}/model/{name}"), contents)?;
+            self.client.post(
+                "runs/set-tag",
+                &json!({"run_id": run.id, "key": key, "value": value}),
+            )?;
+            run.logged.tags.insert(key, value);
+        }
+        Ok(())
     }
 }
 

@@ -37,7 +37,7 @@ impl Checksum {
         Self { bytes, xxh3 }
     }
 
-    pub(crate) fn of(contents: &[u8]) -> Self {
+    pub fn of(contents: &[u8]) -> Self {
         Self::new(contents.len() as u64, XxHash3_64::oneshot(contents))
     }
 

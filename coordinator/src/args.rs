@@ -59,7 +59,7 @@ impl Cli {
     }
 }
 
-/// A parsed command line that has no URL in place of a local path, and no second `--config` or `--min-recall`.
+/// A parsed command line that has no URL in place of a local path, and no second `--config`.
 struct Checked(Cli);
 
 impl FromArgMatches for Checked {
@@ -122,7 +122,7 @@ pub enum Command {
     Cache(CacheArgs),
     /// Combine the best candidates of a sweep or of --recipe auto into the run's model
     Ensemble(EnsembleArgs),
-    /// Evaluate a run's best weights on its validation set or on other labelled images
+    /// Score a run's model on labelled images, choose its thresholds, or test it against limits
     Evaluate(EvaluateArgs),
     /// Write a page for fixing label errors and labelling the most useful new images
     Review(ReviewArgs),
@@ -233,22 +233,18 @@ mod tests {
     }
 
     #[test]
-    fn a_second_file_or_recall_is_refused_by_every_command() {
+    fn a_second_file_is_refused_by_every_command_and_recalls_add_up() {
         for command in ["", " train", " sweep", " check", " settings"] {
-            for (first, second, reason) in [
-                ("--config a.toml", "--config=b.toml", "takes one file"),
-                (
-                    "--min-recall a=0.9",
-                    "--min-recall b=0.8",
-                    "takes one class",
-                ),
-            ] {
-                let line = format!("coordinator{command} {first}");
-                assert!(parse(&line).is_ok());
-                let refusal = format!("{:?}", parse(&format!("{line} {second}")).unwrap_err());
-                assert!(refusal.contains(reason), "{line}: {refusal}");
-            }
+            let line = format!("coordinator{command} --config a.toml");
+            assert!(parse(&line).is_ok());
+            let refusal = format!(
+                "{:?}",
+                parse(&format!("{line} --config=b.toml")).unwrap_err()
+            );
+            assert!(refusal.contains("takes one file"), "{line}: {refusal}");
         }
+        let both = parse("coordinator --min-recall a=0.9 --min-recall b=0.8").unwrap();
+        assert_eq!(both.train.settings.min_recall, "a=0.9,b=0.8".parse().ok());
     }
 
     #[test]

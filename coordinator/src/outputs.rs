@@ -24,7 +24,11 @@ pub fn protect_inputs(command: &Command) -> Result<(), Failure> {
         ),
         Command::Evaluate(asked) => (
             asked.report.iter().collect(),
-            vec![&asked.run],
+            [&asked.run]
+                .into_iter()
+                .chain(&asked.baseline)
+                .chain(&asked.onnx)
+                .collect(),
             asked.data.as_ref(),
         ),
         Command::Export(asked) => (asked.output.iter().collect(), vec![&asked.run], None),

@@ -68,6 +68,7 @@ mod tests {
             "predict run a.jpg {}",
             "embed --model tiny --pretrained {} a.jpg -o a.npy",
             "evaluate run --data {}",
+            "evaluate run --data photos --baseline {}",
             "compare run {}",
             "runs {}",
             "download {}",

@@ -7,7 +7,7 @@ use models::Model;
 use report::assessment::{Assessment, SetKind};
 use report::scores::epoch_metrics;
 use rundir::{Delivered, RunState, StoredRun};
-use scoring::{Evaluation, Metric};
+use scoring::{Metric, OperatingPoint};
 use serde_json::{Value, json};
 
 use crate::run_table::{estimate, warnings};
@@ -56,6 +56,7 @@ pub(crate) fn listed(run: &StoredRun, path: &str) -> Value {
         },
         "model_file": best.map(|_| run.delivered().file()),
         "tested_file": best.map(|_| run.tested().file()),
+        "verdict": run.verdicts().pop(),
     });
     object["task"] = json!(results.objective.name());
     for set in [SetKind::Validation, SetKind::Test] {
@@ -77,7 +78,7 @@ pub(crate) fn listed(run: &StoredRun, path: &str) -> Value {
     object
 }
 
-/// Adds the settings, the operating point on the images of the headline figure, and the comparison with an earlier run.
+/// Adds the settings, the operating points on the images of the headline figure, and the comparison with an earlier run.
 pub(crate) fn complete(run: &StoredRun) -> Value {
     let mut object = listed(run, &bucket::cache::origin(&run.path).to_string_lossy());
     let candidate = run.delivered_candidate().unwrap_or_default();
@@ -88,12 +89,11 @@ pub(crate) fn complete(run: &StoredRun) -> Value {
         .collect();
     let names = run.split().unwrap_or_default().unwrap_or_default().classes;
     let results = Assessment::of_delivered(run);
-    object["operating_point"] = json!(
-        results
-            .sets
-            .first()
-            .and_then(|set| operating_point(&set.evaluation, &names))
-    );
+    let points = results
+        .sets
+        .first()
+        .map_or(&[][..], |set| &set.evaluation.operating_points);
+    add_operating_points(&mut object, points, &names);
     object["comparison"] = json!(
         run.comparison()
             .unwrap_or_default()
@@ -111,11 +111,19 @@ pub(crate) fn comparison(comparison: &rundir::Comparison) -> Value {
     object
 }
 
-pub(crate) fn operating_point(evaluation: &Evaluation, names: &[String]) -> Option<Value> {
-    let point = evaluation.operating_point.as_ref()?;
-    let mut object = json!(point);
-    object["class"] = json!(names.get(point.class as usize));
-    Some(object)
+/// Adds the thresholds of the classes with these `names`, and the first of them under a key of its own.
+pub(crate) fn add_operating_points(
+    object: &mut Value,
+    points: &[OperatingPoint],
+    names: &[String],
+) {
+    let named = Vec::from_iter(points.iter().map(|point| {
+        let mut object = json!(point);
+        object["class"] = json!(names.get(point.class as usize));
+        object
+    }));
+    object["operating_point"] = json!(named.first());
+    object["operating_points"] = json!(named);
 }
 
 /// Adds each figure of the `results` under a key such as `test_accuracy`, and its interval if it has one.

@@ -28,7 +28,7 @@ class DataError(CommandError):
 
 
 class ScoreError(CommandError):
-    """The model misses `required_score`. Its run is complete, and the message names its directory."""
+    """The model misses `required_score` or `baseline`. Its run is complete, and `Run.results` has the verdict."""
 
     exit_code = 13
 

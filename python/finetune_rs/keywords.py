@@ -20,7 +20,7 @@ class Settings(TypedDict, total=False):
     seed: int | None
     """Random seed of the split, the shuffling, the augmentation and the weight initialization. Command-line default:
     `42`."""
-    required_score: float | None
+    required_score: str | float | None
     """End with exit code 13 if --metric is worse than this, and keep the run. Command-line default: none."""
     validation: Any | None
     """Validation set with the same classes as --data. Command-line default: a fraction of --data."""

@@ -1,7 +1,10 @@
 """`mlflow_uri` against a small imitation of MLflow's server. `make integrations-test` uses the real one."""
 
 import json
+import shutil
+import subprocess
 import threading
+import warnings
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -11,6 +14,9 @@ import pytest
 from support import TINY
 
 import finetune_rs as ft
+from finetune_rs.mlflow_model import _load_pyfunc
+
+RELEASED = Path(__file__).resolve().parents[2] / "tests/tests/project/released/643024eb"
 
 
 class Server(HTTPServer):
@@ -100,7 +106,7 @@ def test_a_resume_continues_its_run_and_sends_what_an_outage_has_kept_back(serve
     assert sorted(param["key"] for param in logged["data"]["params"]) == sorted(run.settings)
     assert tags(logged)["changed.epochs"] == "3"
     assert sorted(server.files) == [
-        f"0/model/{name}" for name in ("best.safetensors", "curves.png", "labels.txt", "model-card.md")
+        f"0/model/{name}" for name in ("MLmodel", "best.safetensors", "curves.png", "labels.txt", "model-card.md")
     ]
     assert server.files["0/model/best.safetensors"] == (run.path / "best.safetensors").read_bytes()
     assert not any(b"secret-token" in file.read_bytes() for file in run.path.rglob("*") if file.is_file())
@@ -117,3 +123,34 @@ def test_candidates_are_nested_runs(server: Server, photos: Path) -> None:
             candidate.is_winner
         )
     assert all(name.startswith("0/") for name in server.files)
+
+
+def test_the_server_follows_verdicts_and_thresholds_and_its_model_predicts(server: Server, photos: Path) -> None:
+    uri = f"http://127.0.0.1:{server.server_port}"
+    run = ft.train(photos, **TINY | {"mlflow_uri": uri, "required_score": 0, "validation_fraction": 0.5})
+    (logged,) = server.runs
+    assert tags(logged)["finetune.verdict"] == "passed"
+    with pytest.MonkeyPatch.context() as patch, warnings.catch_warnings():
+        warnings.simplefilter("ignore")
+        patch.setenv("MLFLOW_TRACKING_URI", uri)
+        run.evaluate(min_recall="red=0.5", save=True)
+    assert tags(logged)["finetune.verdict"] == "none"
+    assert history(logged, "best_validation_threshold")[-1]["value"] == run.results["operating_point"]["threshold"]
+
+    name = server.files["0/model/MLmodel"].decode().split("data: ")[1].strip()
+    Path(name).write_bytes(server.files[f"0/model/{name}"])
+    images = sorted(photos.glob("*/[01].png"))
+    answers = _load_pyfunc(name).predict([images[0].read_bytes(), *images[1:]])
+    with run:
+        expected = [(own.label, own.probabilities) for own in run.predict(images)]
+    assert [(answer["label"], answer["probabilities"]) for answer in answers] == expected
+
+
+def test_a_run_of_the_last_release_keeps_its_place_on_the_server(server: Server) -> None:
+    shutil.copytree(RELEASED / "threshold", "threshold")
+    server.runs = json.loads((RELEASED / "threshold.mlflow.json").read_text())
+    uri = f"--mlflow-uri=http://127.0.0.1:{server.server_port}"
+    subprocess.run(["coordinator", "train", "--run-dir=threshold", "--resume-if-exists", uri], check=True)
+    (logged,) = server.runs
+    assert [point["step"] for point in history(logged, "train_loss")] == [1, 2]
+    assert "0/model/MLmodel" in server.files

@@ -2,13 +2,13 @@
 
 import json
 import shutil
-import subprocess
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 import onnxruntime
 import pytest
+from overlapping import coordinator, images_of, write_class, write_classes
 from PIL import Image
 from sklearn import metrics
 from support import TINY
@@ -20,32 +20,9 @@ SETTINGS: dict[str, Any] = TINY | {"epochs": 3, "batch_size": 16, "lr": 1e-3, "t
 STRICT: dict[str, Any] = {"metric": "balanced_accuracy", "min_recall": "rare=0.75", "validation_fraction": 0.3}
 
 
-def write_class(folder: Path, images: int, colour: tuple[int, int, int]) -> None:
-    """The colours of the classes overlap, so that no model is perfect."""
-    random = np.random.default_rng(colour)
-    folder.mkdir(parents=True)
-    for number in range(images):
-        pixels = colour + random.normal(0, 25, 3) + random.normal(0, 30, (33, 33, 3))
-        Image.fromarray(pixels.clip(0, 255).astype("uint8")).save(folder / f"{number}.png")
-
-
-def coordinator(*arguments: object, code: int = 0) -> subprocess.CompletedProcess[str]:
-    ended = subprocess.run(["coordinator", *map(str, arguments)], capture_output=True, text=True, check=False)
-    assert ended.returncode == code, ended.stderr
-    return ended
-
-
-def images_of(run: ft.Run, part: str) -> list[str]:
-    return list(json.loads((run.path / "split.json").read_text())[part])
-
-
 @pytest.fixture(scope="module")
 def data(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    folder = tmp_path_factory.mktemp("data")
-    write_class(folder / "green", 90, (100, 150, 100))
-    write_class(folder / "grey", 90, (120, 120, 120))
-    write_class(folder / "rare", 45, (145, 115, 115))
-    return folder
+    return write_classes(tmp_path_factory.mktemp("data"))
 
 
 @pytest.fixture(scope="module")
@@ -104,7 +81,9 @@ def test_a_sweep_ranks_by_the_metric_and_a_missed_score_keeps_it(data: Path) -> 
     assert winner.is_winner and winner.metric == pytest.approx(results["validation_auroc"])
     again = ["train", "--run-dir=sweep", "--resume-if-exists"]
     coordinator(*again, code=13)
+    assert not results["verdict"]["passed"] and results["verdict"]["checks"][0]["value"] == results["test_auroc"]
     coordinator(*again, f"--required-score={results['test_auroc'] - 1e-9}")
+    assert run.results["verdict"]["passed"]
 
     image = data / "rare/0.png"
     before = coordinator("predict", "sweep", image).stdout
@@ -133,6 +112,7 @@ def test_a_label_gets_its_recall_in_an_ensemble_too(data: Path) -> None:
         ({"min_recall": "rare=0.9"}, "needs 29 validation images of rare"),
         ({"min_recall": "rae=0.9"}, "names rae, but the data has only green, grey"),
         ({"required_score": 90}, "cannot be reached"),
+        ({"required_score": "0.5,rae=0.5"}, "--required-score names rae"),
         ({"mlflow_uri": "http://me:secret@127.0.0.1:1"}, "without credentials"),
     ],
 )

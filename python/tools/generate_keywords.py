@@ -24,7 +24,7 @@ from .programs import StrPath
 VALUE_TYPES = {
     "bool": "BOOL",
     "int": "K MIB N PIXELS SECONDS SEED",
-    "float": "ALPHA DECAY DEGREES EPSILON FACTOR FRACTION LOSS LR MB MS NORM P SCORE",
+    "float": "ALPHA DECAY DEGREES EPSILON FACTOR FRACTION LOSS LR MB MS NORM P",
     "str": "CLASS=RECALL IP:PORT LOSSES:SECONDS NAMES Ns REGEX TIME URL",
     "StrPath": "DIR FILE FILE.html PATH RUN",
     "StrPath | Sequence[StrPath]": "FILES",

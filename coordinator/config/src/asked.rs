@@ -17,7 +17,9 @@ use settings::augment::FlipChance;
 use settings::model::ModelParser;
 use settings::training::Head;
 
-use super::{Asked, BrokenRule, ConfigError, RunConfig, Weights, Workers, key, recipe};
+use super::{
+    Asked, BrokenRule, ConfigError, RequiredScores, RunConfig, Weights, Workers, key, recipe, undo,
+};
 
 /// Settings as stored files have them: the text of each value, by the name of its flag.
 pub type Texts = BTreeMap<String, String>;
@@ -222,6 +224,7 @@ pub(super) fn toml_value(key: &str, text: &str) -> toml::Value {
         TypeId::of::<Duration>(),
         TypeId::of::<FlipChance>(),
         TypeId::of::<ImageSize>(),
+        TypeId::of::<RequiredScores>(),
     ];
     let typed = match flag(key).map(|flag| flag.get_value_parser().type_id()) {
         Some(id) if id == TypeId::of::<bool>() => truth(text),

@@ -68,37 +68,122 @@ impl Criterion {
     }
 }
 
-/// A value of `--min-recall`.
-#[derive(Debug, Clone, PartialEq)]
-pub struct ClassRecall {
-    pub name: String,
-    pub recall: f64,
+/// Parses `NAME=NUMBER,NAME=NUMBER`. A name may contain both separators, and none may occur twice.
+fn named_numbers(text: &str) -> Option<Vec<(String, f64)>> {
+    let (mut entries, mut pending) = (Vec::<(String, f64)>::new(), Vec::new());
+    for piece in text.split(',') {
+        pending.push(piece);
+        let entry = pending.join(",");
+        if let Some((name, number)) = entry.rsplit_once('=')
+            && let Ok(number) = number.trim().parse()
+        {
+            let name = if entries.is_empty() {
+                name
+            } else {
+                name.trim_start()
+            };
+            if entries.iter().any(|(earlier, _)| earlier == name) {
+                return None;
+            }
+            entries.push((name.to_owned(), number));
+            pending.clear();
+        }
+    }
+    pending.is_empty().then_some(entries)
 }
 
-impl FromStr for ClassRecall {
-    type Err = String;
+fn entry_texts(entries: &[(String, f64)]) -> impl Iterator<Item = String> {
+    entries
+        .iter()
+        .map(|(name, number)| format!("{name}={number}"))
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let parsed = text.rsplit_once('=').and_then(|(name, recall)| {
-            let recall = recall
-                .trim()
-                .parse()
-                .ok()
-                .filter(|recall| *recall > 0.0 && *recall <= 1.0)?;
-            Some(Self {
-                name: name.to_owned(),
-                recall,
-            })
-        });
-        parsed.ok_or_else(|| {
-            "must be a class and a recall above 0 and at most 1, such as defect=0.95".to_owned()
-        })
+/// A value of `--min-recall`: the names of classes or labels, each with its recall.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct ClassRecalls(pub Vec<(String, f64)>);
+
+impl FromStr for ClassRecalls {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let is_recall = |(_, recall): &(String, f64)| *recall > 0.0 && *recall <= 1.0;
+        let entries = named_numbers(text).filter(|all| all.iter().all(is_recall));
+        entries.map(Self).ok_or(
+            "must give each class one recall above 0 and at most 1, such as crack=0.95,dent=0.9",
+        )
     }
 }
 
-impl fmt::Display for ClassRecall {
+impl fmt::Display for ClassRecalls {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}={}", self.name, self.recall)
+        formatter.write_str(&Vec::from_iter(entry_texts(&self.0)).join(","))
+    }
+}
+
+/// A value of `--required-score`.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct RequiredScores {
+    /// The limit of the run's metric.
+    pub overall: Option<f64>,
+    /// The limit of the [metric](Self::metric_of_output) of each named class, label or target.
+    pub outputs: Vec<(String, f64)>,
+}
+
+impl RequiredScores {
+    /// Returns what a limit means for one output of a run with this `metric`.
+    pub fn metric_of_output(task: Objective, metric: Metric) -> Metric {
+        match task {
+            Objective::Regression => metric,
+            Objective::SingleLabel | Objective::MultiLabel => Metric::Recall,
+        }
+    }
+
+    /// Describes a limit that no model of this `task` and `metric` can reach, if there is one.
+    pub fn unreachable(&self, task: Objective, metric: Metric) -> Option<String> {
+        let of_output = Self::metric_of_output(task, metric);
+        let outputs = self.outputs.iter().map(|(_, limit)| (*limit, of_output));
+        let mut all = self
+            .overall
+            .map(|limit| (limit, metric))
+            .into_iter()
+            .chain(outputs);
+        let (limit, metric) = all.find(|(limit, metric)| *limit > metric.range()[1])?;
+        let title = metric.title();
+        Some(format!(
+            "required-score {limit} cannot be reached, because the {title} is at most 1"
+        ))
+    }
+}
+
+impl FromStr for RequiredScores {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (first, rest) = text.split_once(',').unwrap_or((text, ""));
+        let overall: Option<f64> = first.trim().parse().ok();
+        let outputs = match overall {
+            Some(_) if rest.is_empty() => Some(Vec::new()),
+            Some(_) => named_numbers(rest.trim_start()),
+            None => named_numbers(text),
+        };
+        let is_limit = |limit: &f64| *limit >= 0.0 && limit.is_finite();
+        let outputs = outputs.filter(|all| {
+            all.iter()
+                .map(|(_, limit)| limit)
+                .chain(&overall)
+                .all(is_limit)
+        });
+        let wrong = "must be 0 or a positive number, and then one for each class that has its own, such as 0.9,crack=0.8";
+        outputs
+            .map(|outputs| Self { overall, outputs })
+            .ok_or(wrong)
+    }
+}
+
+impl fmt::Display for RequiredScores {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let overall = self.overall.iter().map(f64::to_string);
+        formatter.write_str(&Vec::from_iter(overall.chain(entry_texts(&self.outputs))).join(","))
     }
 }
 
@@ -112,5 +197,34 @@ impl crate::RunConfig {
     pub fn required_metric(&self) -> Metric {
         self.chosen_metric()
             .unwrap_or(Metric::headline(self.layout.objective()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_may_contain_the_separators_but_not_repeat() {
+        let recalls: ClassRecalls = "tench, Tinca=0.8, a=b=0.9".parse().unwrap();
+        let expected = [("tench, Tinca", 0.8), ("a=b", 0.9)];
+        assert_eq!(
+            recalls.0,
+            expected.map(|(name, recall)| (name.to_owned(), recall))
+        );
+        assert_eq!(recalls.to_string().parse(), Ok(recalls));
+        for wrong in ["", "a", "a=0.9,b", "a=0.9,a=0.8", "a=95", "a=0", "a=nan"] {
+            assert!(wrong.parse::<ClassRecalls>().is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn the_overall_limit_comes_first_and_may_be_absent() {
+        for text in ["0.9", "0.9,7=0.8", "crack=0.8,dent=1"] {
+            assert_eq!(text.parse::<RequiredScores>().unwrap().to_string(), text);
+        }
+        for wrong in ["", "-1", "0.9,0.8", "crack=0.8,0.9", "crack=inf"] {
+            assert!(wrong.parse::<RequiredScores>().is_err(), "{wrong}");
+        }
     }
 }

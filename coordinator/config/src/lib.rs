@@ -53,7 +53,7 @@ use common::tls::TlsFiles;
 use coordinator_core::scaling::Exchange;
 use coordinator_core::shard::Grouping;
 use coordinator_core::split::DivisionSetting;
-pub use criteria::{ClassRecall, Criterion};
+pub use criteria::{ClassRecalls, Criterion, RequiredScores};
 use dataset::manifest::{Layout, Source};
 pub use declaration::{Declaration, Settings};
 pub use error::{BrokenRule, ConfigError};

@@ -8,7 +8,8 @@ use clap::Arg;
 use crate::key;
 
 /// The ids of the arguments, of any command, that take the URL of a bucket.
-const TAKE_URLS: [&str; 14] = [
+const TAKE_URLS: [&str; 15] = [
+    "baseline",
     "config",
     key::CORRECTIONS,
     key::DATA,

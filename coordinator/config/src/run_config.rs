@@ -27,7 +27,7 @@ use super::values::{
     mebibytes, mebibytes_text, positive, quarantine, quarantine_text, samples, samples_text,
     seconds, time, time_text, weights,
 };
-use super::{AutoWeights, ClassRecall, Criterion, Selection, layer_lr};
+use super::{AutoWeights, ClassRecalls, Criterion, RequiredScores, Selection, layer_lr};
 
 const RUN: &str = "Run";
 const DATA: &str = "Data";
@@ -270,13 +270,13 @@ pub struct RunConfig {
     #[setting(on_resume = BEST, is_shared)]
     pub metric: Option<Criterion>,
 
-    /// Give one class or label a threshold that reaches this recall, such as defect=0.95 [default: none]
+    /// Give classes or labels thresholds that reach these recalls, such as crack=0.95,dent=0.9 [default: none]
     ///
-    /// The validation set chooses the threshold, so that the recall holds with 95 % confidence. All figures, `predict` and
-    /// the ONNX and HTML exports apply it
+    /// The validation set chooses them, so that each recall holds with 95 % confidence. `coordinator evaluate` can choose
+    /// others after training
     #[arg(long, value_name = "CLASS=RECALL", help_heading = RECIPE)]
     #[setting(on_resume = OnResume::Fixed("the best weights hold its threshold"), is_shared)]
-    pub min_recall: Option<ClassRecall>,
+    pub min_recall: Option<ClassRecalls>,
 
     /// End with exit code 13 if --metric is worse than this, and keep the run [default: none]
     ///

@@ -8,7 +8,7 @@ use declaration::Values;
 use weight_files::named;
 
 use crate::asked::table_texts;
-use crate::{Asked, Texts, key, upgrade};
+use crate::{Asked, ClassRecalls, Texts, key, upgrade};
 
 /// The start of the header's first line. The run directory follows, spelled as it was given to the run.
 const FIRST: &str = "# The effective settings of the run in ";
@@ -57,6 +57,20 @@ impl Asked {
             upgrade::settings(&mut stored);
         }
         Ok(Self::from_valid_texts(&stored))
+    }
+
+    /// Returns the `text` of a run's `config.toml` with other demanded `recalls`.
+    pub fn with_min_recall(text: &str, recalls: &ClassRecalls) -> String {
+        let is_former = |line: &&str| {
+            line.split_once('=')
+                .is_some_and(|(key, _)| key.trim() == key::MIN_RECALL)
+        };
+        let kept = text.lines().filter(|line| !is_former(line));
+        let demand = Self {
+            min_recall: Some(recalls.clone()).filter(|own| !own.0.is_empty()),
+            ..Self::default()
+        };
+        kept.flat_map(|line| [line, "\n"]).collect::<String>() + &demand.to_toml()
     }
 }
 

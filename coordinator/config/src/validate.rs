@@ -129,10 +129,11 @@ impl RunConfig {
         let (task, training) = (self.layout.objective(), &self.training);
         rule!(broken, [key::TASK, key::DATA], task == Objective::default() || self.data != DataSource::Demo =>
             "task {task} needs your own data: each image of the demo set has one class");
-        if let Some(score) = self.required_score {
-            let metric = self.required_metric();
-            rule!(broken, [key::REQUIRED_SCORE], (..=metric.range()[1]).contains(&score) =>
-                "required-score {score} cannot be reached, because the {} is at most 1", metric.title());
+        if let Some(required) = &self.required_score {
+            let unreachable = required.unreachable(task, self.required_metric());
+            broken.extend(
+                unreachable.map(|sentence| BrokenRule::new(&[key::REQUIRED_SCORE], sentence)),
+            );
             rule!(broken, [key::REQUIRED_SCORE, key::LR_FINDER], !self.lr_finder =>
                 "lr-finder keeps no model that could reach required-score: leave one out");
         }

@@ -16,6 +16,7 @@ pub mod calibration;
 pub mod class_weights;
 pub mod connected;
 pub mod correspondence;
+pub mod demands;
 pub mod early_stopping;
 pub mod known;
 pub mod plan;

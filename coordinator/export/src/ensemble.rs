@@ -53,6 +53,13 @@ impl Ensemble {
         &self.members[0].1
     }
 
+    /// Replaces the thresholds or margins of the ensemble's outputs.
+    pub fn set_outputs(&mut self, outputs: &[OutputStats]) -> Result<(), ExportError> {
+        let first = &mut self.members[0].1;
+        first.set_calibration(first.temperature()?, outputs);
+        Ok(())
+    }
+
     pub fn members(&self) -> impl ExactSizeIterator<Item = &Trained> {
         self.members.iter().map(|(_, member)| member)
     }

@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 pub use ensemble::Ensemble;
 use models::preprocessing::Preprocessing;
 use models::{Architecture, Model, Readout};
+pub use onnx::metadata as onnx_metadata;
 use protocol::{Objective, OutputStats};
 use weights::Weights;
 
@@ -169,14 +170,12 @@ impl Trained {
         self.weights.metadata.insert(key.to_owned(), value);
     }
 
-    /// The index of the class that `--min-recall` has given a threshold, and the probability from which it is predicted.
-    pub fn class_threshold(&self) -> Option<(usize, f64)> {
-        let mut outputs = self
-            .outputs
-            .iter()
-            .enumerate()
-            .filter(|_| self.objective.has_classes());
-        outputs.find_map(|(class, output)| Some((class, output.threshold?)))
+    /// The index of each class that `--min-recall` has given a threshold, and the probability from which it is predicted.
+    pub fn class_thresholds(&self) -> Vec<(usize, f64)> {
+        let outputs = self.objective.classes(&self.outputs).iter().enumerate();
+        outputs
+            .filter_map(|(class, output)| Some((class, output.threshold?)))
+            .collect()
     }
 
     /// The decision threshold of each label as a logit. Unlike a probability, it does not round to 0 or 1 in float32.

@@ -455,11 +455,12 @@ impl Conductor {
         if let Some(lease) = self.lease.take() {
             ended = remote::close(lease, ended, self.arguments.upload_timeout, &self.output).await;
         }
-        self.finish_tracking().await;
         let is_complete = matches!(ended, Ok(ExitCode::Success));
-        if let Some(config) = self.config.as_ref().filter(|_| is_complete) {
-            ended = gate::check(config).and(ended);
+        if let Some(config) = self.config.clone().filter(|_| is_complete) {
+            let judged = tokio::task::spawn_blocking(move || gate::check(&config)).await;
+            ended = judged.map_err(Failure::internal).flatten().and(ended);
         }
+        self.finish_tracking().await;
         if let Some(resources) = self.resources.take() {
             resources.close(is_complete).await;
         }

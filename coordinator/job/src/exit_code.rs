@@ -31,7 +31,7 @@ pub enum ExitCode {
     Fetch = 11,
     /// an output file already exists or cannot be written
     Output = 12,
-    /// the model misses --required-score; its run is complete, and is kept
+    /// the model misses --required-score or --baseline; its run is complete, and is kept
     ScoreMissed = 13,
     /// interrupted; the best weights so far are kept
     Interrupted = 130,

@@ -9,11 +9,11 @@ pub mod error;
 pub mod exit;
 pub mod exit_code;
 pub mod export;
-mod gate;
+pub mod gate;
 pub mod inference;
 mod limits;
 
-mod mlflow;
+pub mod mlflow;
 pub use conduct::run;
 pub mod output;
 pub mod plan;
@@ -22,6 +22,7 @@ pub mod resources;
 pub mod run;
 pub mod stages;
 pub mod stored;
+pub mod thresholds;
 pub mod weights;
 
 #[cfg(test)]

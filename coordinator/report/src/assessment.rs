@@ -11,6 +11,7 @@ use coordinator_core::split::FlippedClasses;
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
 use rundir::cross_validation::CrossValidation;
+use rundir::verdict::Verdict;
 use rundir::{Comparison, Delivered, MistakeImage, RunState, Split, StoreError, StoredRun};
 use scoring::{Breakdown, Estimate, Evaluation, Metric, Objective};
 
@@ -130,6 +131,8 @@ pub struct Assessment {
     pub comparison: Option<Comparison>,
     /// What a stored run may have in its place: the headline metric of the initial weights.
     pub earlier_score: Option<f64>,
+    /// The newest verdict on the model.
+    pub verdict: Option<Verdict>,
     pub detection: Detection,
     /// Whether the best weights were fitted to the validation images after these had been evaluated.
     pub is_refitted: bool,
@@ -303,6 +306,10 @@ impl Assessment {
             return Ok(None);
         };
         assessment.describe_delivered(run);
+        assessment.verdict = run.verdicts().pop();
+        assessment
+            .data_warnings
+            .extend(assessment.interrupted_choice(run));
         let metric = Metric::headline(assessment.objective);
         assessment
             .data_warnings

@@ -75,6 +75,7 @@ pub fn render(report: &Report) -> String {
             .map(|jpeg| inputs::section(jpeg, augmented)),
         results.and_then(confusion::section),
         results.and_then(outputs::plots),
+        results.and_then(rankings::thresholds),
         results.and_then(rankings::section),
         leaderboard::section(report),
         results.and_then(outputs::section),
@@ -100,6 +101,7 @@ pub fn evaluation(run: &Path, title: &str, results: &Assessment) -> String {
         outputs::section(results),
         confusion::section(results),
         outputs::plots(results),
+        rankings::thresholds(results),
         rankings::section(results),
     ];
     let sections = sections.into_iter().flatten();

@@ -21,6 +21,7 @@ pub mod survey;
 pub mod timing;
 pub mod trade_off;
 pub mod trials;
+pub mod verdict;
 pub mod wording;
 pub mod words;
 

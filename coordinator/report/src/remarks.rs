@@ -9,12 +9,14 @@ use crate::assessment::{Assessment, Detection, EvaluatedSet, SetKind};
 use crate::folds;
 use crate::rounds::{self, describe_comparison};
 use crate::scores::{format_number, format_value, percent};
+use crate::verdict;
 use crate::wording::Wording;
 
 /// A line below the figures, as a title and a text that starts in lower case.
 pub type Remark = (&'static str, String);
 
 pub const WARNING: &str = "Warning";
+pub const VERDICT: &str = "Verdict";
 pub const REFIT: &str = "Refit";
 pub const NEXT_STEP: &str = "Next step";
 
@@ -41,14 +43,23 @@ impl Assessment {
                 .and(self.cross_validation.as_ref())
                 .map(|pooled| ("Folds", folds::remark(pooled))),
             self.other_model(),
-            self.operating_point(),
+        ];
+        let last = [
             self.is_refitted.then(|| (REFIT, REFITTED.to_owned())),
             self.unknown_images().map(|text| ("Unknown images", text)),
             (self.training.as_ref()).map(|training| (NEXT_STEP, training.next_step(self))),
         ];
         let warnings = self.warnings().into_iter();
         let warnings = warnings.map(|warning| (WARNING, warning.with_kind()));
-        warnings.chain(others.into_iter().flatten()).collect()
+        let verdict = self
+            .verdict
+            .iter()
+            .map(|own| (VERDICT, verdict::describe(own)));
+        let first = verdict.chain(warnings).chain(others.into_iter().flatten());
+        first
+            .chain(self.operating_points())
+            .chain(last.into_iter().flatten())
+            .collect()
     }
 
     /// Says which model the figures describe, if the run does not predict with its best weights.
@@ -96,7 +107,7 @@ impl Assessment {
         Some((title, text))
     }
 
-    /// Returns the remarks for a document that is published. They have no next step. A recorded warning may name files or
+    /// Returns the remarks for a document that is published. They have no verdict and no next step. A recorded warning may name files or
     /// groups, which can identify a person, so only the warnings that follow from the figures keep their text.
     pub fn public_remarks(&self) -> Vec<Remark> {
         let text = |warning: &Warning| match self.data_warnings.contains(warning) {
@@ -107,7 +118,7 @@ impl Assessment {
         let warnings = warnings.iter().map(|warning| (WARNING, text(warning)));
         let others = self.remarks().into_iter();
         warnings
-            .chain(others.filter(|(title, _)| ![WARNING, NEXT_STEP].contains(title)))
+            .chain(others.filter(|(title, _)| ![VERDICT, WARNING, NEXT_STEP].contains(title)))
             .collect()
     }
 

@@ -1,6 +1,6 @@
 //! `epochs/003.json`: an epoch's confusion matrix or metrics per output on the validation set, and its worst
-//! mistakes. That of a linear probe has the same for its out-of-fold predictions. An epoch that is a candidate's best
-//! so far also has the outputs for the validation images, or for a sample of them.
+//! mistakes. That of a linear probe has the same for its out-of-fold predictions. An epoch that is the best
+//! so far also has the outputs for those images, or for a sample of them.
 //! The file is written before the epoch's record in `metrics.jsonl`.
 //!
 //! `mistakes.json`: the images of the best epoch's worst misclassifications, which a worker sends at the end
@@ -25,6 +25,8 @@ struct File {
     cross_validated: Option<StoredEvaluation>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     validation_outputs: Option<StoredOutputs>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cross_validated_outputs: Option<StoredOutputs>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -103,16 +105,17 @@ impl MistakeImage {
     }
 }
 
-fn name(epoch: u32) -> String {
+pub(crate) fn name(epoch: u32) -> String {
     format!("{EPOCHS}/{epoch:03}.json")
 }
 
-fn encode(epoch: u32, breakdown: &Breakdown) -> serde_json::Result<String> {
+pub(crate) fn encode(epoch: u32, breakdown: &Breakdown) -> serde_json::Result<String> {
     serde_json::to_string(&File {
         epoch,
         validation: (&breakdown.validation).into(),
         cross_validated: breakdown.cross_validated.as_ref().map(Into::into),
         validation_outputs: breakdown.outputs.as_ref().map(Into::into),
+        cross_validated_outputs: breakdown.cross_validated_outputs.as_ref().map(Into::into),
     })
 }
 
@@ -143,6 +146,9 @@ fn decode(text: &[u8]) -> anyhow::Result<Breakdown> {
     Ok(Breakdown {
         validation,
         outputs: file.validation_outputs.and_then(|all| all.decode(width)),
+        cross_validated_outputs: file
+            .cross_validated_outputs
+            .and_then(|all| all.decode(width)),
         cross_validated: file.cross_validated.map(Evaluation::try_from).transpose()?,
     })
 }

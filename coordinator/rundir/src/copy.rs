@@ -139,7 +139,7 @@ impl RunStore {
     }
 
     /// Gives a file these `contents` unless it has them, or removes it if there are none.
-    fn replace(&self, name: &str, contents: Option<&[u8]>) -> Result<(), StoreError> {
+    pub(crate) fn replace(&self, name: &str, contents: Option<&[u8]>) -> Result<(), StoreError> {
         self.directory().checked()?;
         let Some(bytes) = contents else {
             return declare::remove_files(&self.root, &[name]);

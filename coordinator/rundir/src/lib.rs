@@ -39,7 +39,9 @@ mod stored;
 pub mod study;
 pub mod surplus;
 pub mod tensorboard;
+pub mod thresholds;
 pub mod trade_off;
+pub mod verdict;
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -90,6 +92,7 @@ pub const PLAN: &str = "plan.json";
 /// The settings of the student that follows this run.
 pub const STUDENT: &str = "student.json";
 pub const TRADE_OFF: &str = "trade-off.json";
+pub const VERDICTS: &str = "verdicts.jsonl";
 pub const EVENTS: &str = "events.jsonl";
 pub const EPOCHS: &str = "epochs";
 pub const METRICS: &str = "metrics.jsonl";

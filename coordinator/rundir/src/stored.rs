@@ -9,7 +9,7 @@ use coordinator_core::warning::Warning;
 use data_encoding::BASE64;
 use dataset::manifest::annotations::{Annotations, Distillation};
 use scoring::difference::Difference;
-use scoring::{Breakdown, Objective, Targets};
+use scoring::{Breakdown, ImageGroups, Objective, Targets, ValidationOutputs};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -139,6 +139,23 @@ impl StoredRun {
         Some((outputs.samples.len(), outputs.sampled_from?))
     }
 
+    /// Joins the named groups of the images of stored `outputs` with the run's duplicates. Returns `None` if they are not
+    /// stored.
+    pub fn groups_of(&self, outputs: &ValidationOutputs) -> Option<ImageGroups> {
+        outputs.groups.first()?;
+        let files = self.files().ok()?;
+        let image = |(sample, group): (&u32, &Option<u32>)| {
+            Some((files.get(*sample as usize)?.path.as_str(), *group))
+        };
+        let images: Option<Vec<_>> = outputs
+            .samples
+            .iter()
+            .zip(&outputs.groups)
+            .map(image)
+            .collect();
+        Some(self.split().ok()??.groups(&images?))
+    }
+
     /// Returns what the run's teacher has handed to it, if the run is a student.
     pub fn distillation(&self) -> Result<Option<Distillation>, StoreError> {
         Ok(self
@@ -235,6 +252,11 @@ impl StoredRun {
     /// Returns the file of the model with which the run predicts, or of the first member of its ensemble.
     pub fn single_model(&self) -> PathBuf {
         self.path.join(self.delivered().single().file())
+    }
+
+    /// Returns an entry in the metadata of the model with which the run predicts.
+    pub fn model_metadata(&self, key: &str) -> Option<String> {
+        weight_files::metadata(&self.path.join(self.delivered().file()), key)
     }
 
     /// Returns the typical width and height of the images before resizing, if the run has measured them.

@@ -326,9 +326,9 @@ impl ExportArgs {
     }
 }
 
-/// Says that a file which ends with the logits leaves the threshold of `--min-recall` to its user.
+/// Says that a file which ends with the logits leaves the thresholds of `--min-recall` to its user.
 fn note_threshold(trained: &Trained) {
-    if let Some((class, threshold)) = trained.class_threshold() {
+    for (class, threshold) in trained.class_thresholds() {
         eprintln!(
             "this export does not apply --min-recall: predict the class with index {class} if its calibrated probability is at least {threshold}"
         );

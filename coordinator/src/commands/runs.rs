@@ -168,6 +168,11 @@ fn row(run: &StoredRun, names_metric: bool, now: Timestamp) -> (Vec<String>, Vec
     if results.delivered != Delivered::BestWeights {
         notes.push(format!("predicts with: {}", predicts_with(&results)));
     }
+    notes.extend(
+        run.verdicts()
+            .last()
+            .map(|own| format!("verdict: {}", report::verdict::heading(own))),
+    );
     let (mut result, mut interval) = (None, None);
     if let Some(metric) = epoch_metrics(results.objective).next()
         && let Some((set, name, estimate)) = [

@@ -5,7 +5,7 @@ use std::iter::zip;
 
 use crate::accuracy::{effective_samples, wilson};
 use crate::confusion::{Confusion, Evaluated};
-use crate::decision::DecisionRule;
+use crate::decision::{DecisionRule, Threshold};
 use crate::evaluation::{Estimate, Estimates, Evaluation, Mistake, OutputEvaluation};
 use crate::groups::ImageGroups;
 use crate::metric::Metric;
@@ -110,7 +110,7 @@ pub struct Classified<'a> {
 
 impl Classified<'_> {
     /// Returns the evaluation, and the images with the classes that the `rule` gives them.
-    pub fn evaluate(self, rule: DecisionRule) -> (Evaluation, Vec<Evaluated>) {
+    pub fn evaluate(self, rule: &DecisionRule) -> (Evaluation, Vec<Evaluated>) {
         let Self {
             classes,
             images,
@@ -121,17 +121,20 @@ impl Classified<'_> {
         let has_logits = !logits.is_empty()
             && logits.len() == images.len() * classes
             && logits.iter().all(|logit| logit.is_finite());
-        let threshold = rule.threshold.filter(|_| has_logits);
+        let has_thresholds = has_logits && !rule.thresholds.is_empty();
         let mut decided = images.to_vec();
-        if threshold.is_some() {
+        if has_thresholds {
             for (image, row) in zip(&mut decided, logits.chunks(classes)) {
                 image.predicted = rule.class(row);
             }
         }
         let mut evaluation =
             Evaluation::of_classes(classes as u32, &decided, self.top5_correct, groups);
-        evaluation.operating_point =
-            threshold.map(|own| Box::new(own.effect([&decided, images], groups)));
+        if has_thresholds {
+            let calibrated = Softmax::new(logits, classes, rule.temperature);
+            let effect = |own: &Threshold| own.effect([&decided, images], &calibrated, groups);
+            evaluation.operating_points = rule.thresholds.iter().map(effect).collect();
+        }
         if has_logits {
             let labels = Vec::from_iter(images.iter().map(|image| image.truth));
             evaluation = evaluation

@@ -6,7 +6,7 @@ use std::iter::zip;
 
 use protocol::OutputStats;
 
-/// The probability from which an image gets `class`, even if another is more probable. So it never lowers the recall.
+/// The probability from which an image gets `class`, even if a class without a threshold is more probable.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Threshold {
     pub class: u32,
@@ -14,11 +14,11 @@ pub struct Threshold {
 }
 
 /// How a model decides. By default, it takes the most probable class, and is not calibrated.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct DecisionRule {
     /// The divisor of the logits before the softmax.
     pub temperature: f64,
-    pub threshold: Option<Threshold>,
+    pub thresholds: Vec<Threshold>,
 }
 
 impl Default for DecisionRule {
@@ -30,18 +30,18 @@ impl Default for DecisionRule {
 impl DecisionRule {
     /// Reads the `stats` of single-label weights.
     pub fn of(stats: &[OutputStats], temperature: f64) -> Self {
-        let threshold = zip(0.., stats).find_map(|(class, own)| {
+        let thresholds = zip(0.., stats).filter_map(|(class, own)| {
             let probability = own.threshold?;
             Some(Threshold { class, probability })
         });
         Self {
             temperature,
-            threshold,
+            thresholds: thresholds.collect(),
         }
     }
 
     /// Returns the calibrated probabilities of one image.
-    pub fn probabilities(self, logits: &[f32]) -> Vec<f64> {
+    pub fn probabilities(&self, logits: &[f32]) -> Vec<f64> {
         let highest = f64::from(logits.iter().copied().fold(f32::MIN, f32::max));
         let weight = |logit: &f32| ((f64::from(*logit) - highest) / self.temperature).exp();
         let mut weights = Vec::from_iter(logits.iter().map(weight));
@@ -50,20 +50,24 @@ impl DecisionRule {
         weights
     }
 
-    /// Returns the class that has a threshold, if the image reaches it.
-    pub fn flagged(self, logits: &[f32]) -> Option<u32> {
-        let Threshold { class, probability } = self.threshold?;
-        (*self.probabilities(logits).get(class as usize)? >= probability).then_some(class)
+    /// Returns the most probable of the classes whose thresholds the image reaches.
+    pub fn flagged(&self, logits: &[f32]) -> Option<u32> {
+        self.thresholds.first()?;
+        let probabilities = self.probabilities(logits);
+        let reached = self.thresholds.iter().filter(|own| {
+            (probabilities.get(own.class as usize)).is_some_and(|found| *found >= own.probability)
+        });
+        reached.map(|own| own.class).min_by(descending(logits))
     }
 
     /// Returns the class of one image.
-    pub fn class(self, logits: &[f32]) -> u32 {
+    pub fn class(&self, logits: &[f32]) -> u32 {
         let most_probable = || (0..logits.len() as u32).min_by(descending(logits));
         self.flagged(logits).or_else(most_probable).unwrap_or(0)
     }
 
     /// Returns the class of one image, and then the most probable others, up to `count` in all.
-    pub fn top(self, logits: &[f32], count: usize) -> Vec<u32> {
+    pub fn top(&self, logits: &[f32], count: usize) -> Vec<u32> {
         let (first, by_logit) = (self.class(logits), descending(logits));
         let order = |a: &u32, b: &u32| (*a != first).cmp(&(*b != first)).then(by_logit(a, b));
         let mut classes = Vec::from_iter(0..logits.len() as u32);
@@ -77,7 +81,7 @@ impl DecisionRule {
 }
 
 /// Orders classes by their `logits`, the highest first. A tie goes to the lower class, and NaN counts as infinity.
-fn descending(logits: &[f32]) -> impl Fn(&u32, &u32) -> Ordering + Copy {
+pub(crate) fn descending(logits: &[f32]) -> impl Fn(&u32, &u32) -> Ordering + Copy {
     let logit = |class: &u32| match logits[*class as usize] {
         value if value.is_nan() => f32::INFINITY,
         // Adding 0 makes both zeros equal.
@@ -95,10 +99,10 @@ mod tests {
         let logits = [2.0, 0.0, 2.0, 1.0];
         let rule = |temperature| DecisionRule {
             temperature,
-            threshold: Some(Threshold {
+            thresholds: vec![Threshold {
                 class: 1,
                 probability: 0.1,
-            }),
+            }],
         };
         assert_eq!(rule(1.0).top(&logits, 3), [0, 2, 3]);
         assert_eq!(rule(2.0).top(&logits, 3), [1, 0, 2]);

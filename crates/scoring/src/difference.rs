@@ -88,7 +88,7 @@ impl Difference {
                 truth.value(
                     &Vec::from_iter(drawn.copied()),
                     metric,
-                    DecisionRule::default(),
+                    &DecisionRule::default(),
                 )
             })
         };

@@ -124,7 +124,7 @@ impl<'a> Logits<'a> {
     }
 
     /// Evaluates the decisions of the `rule` as far as the `metric` needs it.
-    pub(crate) fn evaluate(self, metric: Metric, rule: DecisionRule) -> Evaluation {
+    pub(crate) fn evaluate(self, metric: Metric, rule: &DecisionRule) -> Evaluation {
         let decide = |(row, label): (&[f32], usize)| Evaluated {
             sample: 0,
             truth: label as u32,
@@ -142,7 +142,7 @@ impl<'a> Logits<'a> {
             },
             groups: &ImageGroups::independent(self.labels.len()),
         };
-        classified.evaluate(DecisionRule::default()).0
+        classified.evaluate(&DecisionRule::default()).0
     }
 }
 
@@ -210,7 +210,7 @@ mod tests {
                 values: &values,
                 labels: &labels,
             };
-            let evaluation = logits.evaluate(Metric::Accuracy, DecisionRule::default());
+            let evaluation = logits.evaluate(Metric::Accuracy, &DecisionRule::default());
             assert!(
                 (logits.lowest_loss() - entropy).abs() < 1e-6,
                 "{confidence}"

@@ -54,9 +54,9 @@ pub struct Evaluation {
     /// For classes, how well their probabilities rank the images. It is empty if the logits were too many to collect.
     #[serde(skip)]
     pub rankings: Vec<ClassRanking>,
-    /// The threshold of a class and its effect. The confusion matrix is that with the threshold.
+    /// The thresholds of classes and their effect. The confusion matrix is that with the thresholds.
     #[serde(skip)]
-    pub operating_point: Option<Box<OperatingPoint>>,
+    pub operating_points: Vec<OperatingPoint>,
     /// What [`bootstrap`](Self::bootstrap) needs, until it has run.
     #[serde(skip)]
     pub pending: Option<Arc<PendingIntervals>>,
@@ -79,7 +79,7 @@ pub struct OutputEvaluation {
 }
 
 /// What the threshold of a class achieves and costs on a set of images.
-/// Each pair has the figure with it, and then without it.
+/// Each pair has the figure with the model's thresholds, and then without any.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct OperatingPoint {
     pub class: u32,
@@ -87,6 +87,12 @@ pub struct OperatingPoint {
     pub recall: [Option<Estimate>; 2],
     pub precision: [Option<Estimate>; 2],
     pub accuracy: [Option<Estimate>; 2],
+    /// The share of the images of other classes that get this one.
+    #[serde(default)]
+    pub false_alarm_rate: Option<f64>,
+    /// That rate and the recall at descending thresholds, if no other class had one.
+    #[serde(default)]
+    pub curve: Vec<[f32; 2]>,
 }
 
 /// An image's true class, or its worst-predicted label or target.
@@ -191,19 +197,29 @@ impl Evaluation {
 
     /// Returns the thresholds or prediction intervals to store with the weights. Classes have none, except at an operating point.
     pub fn output_stats(&self) -> Vec<OutputStats> {
-        if let Some(point) = &self.operating_point {
-            return class_stats(point.class, point.threshold, self.outputs.len());
+        if !self.operating_points.is_empty() {
+            let points = self.operating_points.iter();
+            return class_stats(
+                points.map(|point| (point.class, point.threshold)),
+                self.outputs.len(),
+            );
         }
         let outputs = self.outputs.iter().filter(|_| self.confusion.is_none());
         outputs.map(|output| output.stats).collect()
     }
 }
 
-/// Returns what single-label weights store for so many `classes`, of which one has a `threshold`.
-pub(crate) fn class_stats(class: u32, threshold: f64, classes: usize) -> Vec<OutputStats> {
-    let stats = |at: u32| OutputStats {
-        threshold: (at == class).then_some(threshold),
-        ..OutputStats::default()
-    };
-    (0..classes as u32).map(stats).collect()
+/// Returns what single-label weights store for so many `classes`, of which some have `thresholds`.
+pub(crate) fn class_stats(
+    thresholds: impl Iterator<Item = (u32, f64)>,
+    classes: usize,
+) -> Vec<OutputStats> {
+    let mut stats = Vec::new();
+    for (class, threshold) in thresholds {
+        stats.resize(classes, OutputStats::default());
+        if let Some(own) = stats.get_mut(class as usize) {
+            own.threshold = Some(threshold);
+        }
+    }
+    stats
 }

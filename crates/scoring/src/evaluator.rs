@@ -13,10 +13,10 @@ use crate::decision::DecisionRule;
 use crate::evaluation::Evaluation;
 use crate::groups::ImageGroups;
 use crate::moments::{moments, standardization};
+use crate::outputs::ValidationOutputs;
 use crate::predictions::Predictions;
 use crate::recall::MinRecall;
 use crate::sample::stratified_sample;
-use crate::truth::ValidationOutputs;
 
 /// The most outputs, summed over the images of a set, that a candidate stores, and that are ranked unasked.
 pub const MAX_STORED_CELLS: usize = 2_000_000;
@@ -34,7 +34,7 @@ pub struct Evaluator<'a> {
     pub train: &'a [u32],
     /// The samples on which an earlier run fine-tuned the backbone, in ascending order.
     pub fine_tuned: &'a [u32],
-    pub min_recall: Option<MinRecall>,
+    pub min_recall: &'a [MinRecall],
 }
 
 /// The evaluations at the end of an epoch.
@@ -44,8 +44,10 @@ pub struct Breakdown {
     /// For a linear probe, the evaluation of the validation images together with the out-of-fold predictions for the
     /// training images.
     pub cross_validated: Option<Evaluation>,
-    /// The outputs by which a study compares its candidates, if the epoch is a candidate's best so far.
+    /// For the best epoch so far, the outputs by which a study compares it, and from which thresholds are chosen later.
     pub outputs: Option<ValidationOutputs>,
+    /// Likewise, the outputs behind `cross_validated`.
+    pub cross_validated_outputs: Option<ValidationOutputs>,
 }
 
 impl From<Evaluation> for Breakdown {
@@ -125,11 +127,11 @@ impl Evaluator<'_> {
     ) -> (f64, Breakdown) {
         let (stats, units) = (self.training_stats(), self.units(duplicates));
         let calibrate = |predictions: &Predictions<'_>| self.calibrate(predictions, &stats);
-        let needs_logits = self.min_recall.is_some() && self.objective.has_classes();
+        let needs_logits = !self.min_recall.is_empty() && self.objective.has_classes();
         let pooled = out_of_fold
             .filter(|own| !(needs_logits && own.sum.outputs.is_empty()))
             .map(|OutOfFold { samples, sum }| [&[(&samples[..], sum)], chunks].concat());
-        let rule = self.decision_rule(pooled.as_deref().unwrap_or(chunks), temperature);
+        let rule = &self.decision_rule(pooled.as_deref().unwrap_or(chunks), temperature);
         let cross_validated =
             pooled.map(|pooled| self.evaluate(&pooled, &stats, &units, rule, calibrate).1);
         let cross_validated = cross_validated.filter(|pooled| pooled.headline().is_some());
@@ -147,16 +149,16 @@ impl Evaluator<'_> {
         let breakdown = Breakdown {
             validation,
             cross_validated,
-            outputs: None,
+            ..Breakdown::default()
         };
         (loss, breakdown)
     }
 
-    /// Chooses the threshold of a class on those images of the `chunks` that are new to the backbone.
+    /// Chooses the thresholds of classes on those images of the `chunks` that are new to the backbone.
     fn decision_rule(&self, chunks: &[ChunkResult<'_>], temperature: f64) -> DecisionRule {
-        let Some(demand) = self.min_recall.filter(|_| self.objective.has_classes()) else {
+        if self.min_recall.is_empty() || !self.objective.has_classes() {
             return DecisionRule::of(&[], temperature);
-        };
+        }
         let (mut labels, mut logits) = (Vec::new(), Vec::new());
         for (chunk, sum) in chunks {
             for (sample, row) in zip(sum.evaluated(chunk), sum.outputs.chunks_exact(self.outputs)) {
@@ -166,7 +168,7 @@ impl Evaluator<'_> {
                 }
             }
         }
-        demand.of_class(&logits, &labels, temperature)
+        DecisionRule::meeting(self.min_recall, &logits, &labels, temperature)
     }
 
     /// Returns the images of the `validation` set whose outputs a candidate stores: all, or a sample if they are too many.
@@ -238,7 +240,7 @@ impl Evaluator<'_> {
         let unseen = rows.filter(|((sample, _), _)| self.fine_tuned.binary_search(sample).is_err());
         let (samples, outputs): (Vec<_>, Vec<&[f32]>) =
             unseen.map(|(sample, row)| (*sample, row)).unzip();
-        if samples.len() == predictions.samples.len() && self.min_recall.is_none() {
+        if samples.len() == predictions.samples.len() && self.min_recall.is_empty() {
             return predictions.calibrate(stats);
         }
         let unseen = Predictions {
@@ -247,7 +249,7 @@ impl Evaluator<'_> {
             outputs: &outputs.concat(),
         };
         let mut tuned = unseen.calibrate(stats).output_stats();
-        if let Some(demand) = self.min_recall {
+        for demand in self.min_recall {
             let targets = unseen.samples.iter().map(|(_, targets)| *targets);
             demand.set_for_label(&mut tuned, unseen.outputs, targets);
         }
@@ -270,7 +272,7 @@ impl Evaluator<'_> {
             chunks,
             &stats,
             &units,
-            DecisionRule::of(&stats, temperature),
+            &DecisionRule::of(&stats, temperature),
             |predictions| predictions.evaluate(&stats),
         )
     }
@@ -288,7 +290,7 @@ impl Evaluator<'_> {
         chunks: &[ChunkResult<'_>],
         stats: &[OutputStats],
         units: &[u32],
-        rule: DecisionRule,
+        rule: &DecisionRule,
         evaluate_rows: impl FnOnce(&Predictions<'_>) -> Evaluation,
     ) -> (f64, Evaluation) {
         let samples = chunks.iter().flat_map(|(chunk, sum)| sum.evaluated(chunk));
@@ -323,7 +325,7 @@ impl Evaluator<'_> {
         &self,
         chunks: &[ChunkResult<'_>],
         groups: &ImageGroups,
-        rule: DecisionRule,
+        rule: &DecisionRule,
     ) -> (f64, Evaluation) {
         let images = Vec::from_iter(chunks.iter().flat_map(|chunk| self.classified(*chunk)));
         let sums = chunks.iter().map(|(_, sum)| sum);
@@ -376,7 +378,7 @@ mod tests {
         let row = |sample: &u32| [*sample as f32, -1.0];
         for objective in Objective::ALL {
             let evaluator = Evaluator {
-                min_recall: None,
+                min_recall: &[],
                 objective,
                 files: &files,
                 outputs: 2,
@@ -436,7 +438,7 @@ mod tests {
                     ..DataFile::default()
                 }));
                 let evaluator = Evaluator {
-                    min_recall: None,
+                    min_recall: &[],
                     objective,
                     files: &files,
                     outputs: 1 + usize::from(objective.has_classes()),
@@ -481,7 +483,7 @@ mod tests {
         };
         let files: Vec<_> = (0..2000).map(file).collect();
         let evaluator = Evaluator {
-            min_recall: None,
+            min_recall: &[],
             objective: Objective::SingleLabel,
             files: &files,
             outputs: 1001,

@@ -18,6 +18,7 @@ mod groups;
 mod metric;
 mod moments;
 mod multi_label;
+mod outputs;
 pub mod paired;
 mod predictions;
 mod ranking;
@@ -40,13 +41,14 @@ pub use groups::ImageGroups;
 pub use metric::{Metric, Scores};
 pub use moments::{moments, positive_weights, standardization};
 pub use multi_label::sigmoid;
+pub use outputs::{Calibrated, ValidationOutputs};
 pub use predictions::Predictions;
 pub use protocol::{Objective, OutputStats, Targets};
 pub use ranking::ClassRanking;
 pub use recall::MinRecall;
 pub use sample::stratified_sample;
 pub use selection::Ranking;
-pub use truth::{Truth, ValidationOutputs};
+pub use truth::Truth;
 
 #[cfg(test)]
 mod tests;

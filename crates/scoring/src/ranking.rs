@@ -71,7 +71,7 @@ pub(crate) fn rank_classes(softmax: &Softmax<'_>, labels: &[u32]) -> Vec<ClassRa
     all
 }
 
-fn rank_class(class: u32, mut images: Vec<Ranked>) -> Option<ClassRanking> {
+pub(crate) fn rank_class(class: u32, mut images: Vec<Ranked>) -> Option<ClassRanking> {
     let all_positives = images.iter().filter(|(_, has_class)| *has_class).count() as f64;
     if all_positives == 0.0 || all_positives == images.len() as f64 {
         return None;

@@ -1,4 +1,4 @@
-//! The operating point of `--min-recall`: the threshold at which one class or label reaches a recall, and its effect.
+//! The operating points of `--min-recall`: the thresholds at which classes or labels reach their recalls, and their effect.
 
 use std::iter::zip;
 
@@ -6,14 +6,17 @@ use protocol::{OutputStats, Targets};
 
 use crate::accuracy::interval_in_groups;
 use crate::confusion::Evaluated;
-use crate::decision::{DecisionRule, Threshold};
-use crate::evaluation::{Estimate, OperatingPoint};
+use crate::decision::{DecisionRule, Threshold, descending};
+use crate::evaluation::{Estimate, Evaluation, OperatingPoint};
 use crate::groups::ImageGroups;
+use crate::metric::Metric;
 use crate::multi_label::sigmoid;
-use crate::ranking::{Ranked, Softmax};
+use crate::ranking::{Ranked, Softmax, rank_class};
 
 /// The chance that a threshold misses the demanded recall on new images.
 const RISK: f64 = 0.05;
+/// The score of an image that no threshold is sure to give its class.
+const LOST: f64 = -1.0;
 
 /// The recall that the user demands for one class or label.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -43,14 +46,14 @@ impl MinRecall {
         (estimate..=estimate + 2).find(|images| self.rank(*images).is_some())
     }
 
-    /// Returns a threshold halfway between the positive image of that rank, or else the last one, and the next image.
+    /// Returns a threshold halfway between the positive image of that rank, or else the last that can be found, and the next image.
     fn threshold(self, images: impl Iterator<Item = Ranked>) -> Option<f64> {
         let images = Vec::from_iter(images.filter(|(probability, _)| probability.is_finite()));
         let mut positives =
             Vec::from_iter(images.iter().filter(|image| image.1).map(|image| image.0));
         positives.sort_unstable_by(|one, other| other.total_cmp(one));
         let rank = self.rank(positives.len()).unwrap_or(positives.len());
-        let last = positives[rank.checked_sub(1)?];
+        let last = *positives[..rank].iter().rfind(|score| **score != LOST)?;
         let lower = images
             .iter()
             .map(|image| image.0)
@@ -62,22 +65,6 @@ impl MinRecall {
                 .filter(|middle| *middle > next)
                 .unwrap_or(last),
         )
-    }
-
-    /// Chooses the threshold on rows of `logits` with these `labels`. There is none without an image of the class.
-    pub fn of_class(self, logits: &[f32], labels: &[u32], temperature: f64) -> DecisionRule {
-        let threshold = logits.len().checked_div(labels.len()).and_then(|classes| {
-            let softmax = Softmax::new(logits, classes, temperature);
-            let has_class = labels.iter().map(|label| *label == self.output);
-            Some(Threshold {
-                class: self.output,
-                probability: self.threshold(zip(softmax.column(self.output), has_class))?,
-            })
-        });
-        DecisionRule {
-            temperature,
-            threshold,
-        }
     }
 
     /// Replaces the label's threshold in `stats` by that for rows of `logits` with these `targets`.
@@ -99,9 +86,96 @@ impl MinRecall {
     }
 }
 
+impl Evaluation {
+    /// Returns whether these images, which have chosen the threshold of the `demand`, promise its recall. They do not if
+    /// they are too few, or if another demanded class takes too many of them.
+    pub fn promises(&self, demand: MinRecall) -> bool {
+        let found = || {
+            let own = self.outputs.get(demand.output as usize)?;
+            let (positives, recall) = (own.positives?, own.metrics.get(&Metric::Recall)?.value);
+            Some((recall * positives as f64).round() as usize >= demand.rank(positives as usize)?)
+        };
+        found() == Some(true)
+    }
+}
+
+impl DecisionRule {
+    /// Chooses the thresholds of the `demands` on rows of `logits` with these `labels`. A class without an image gets none.
+    ///
+    /// An image counts as found only if no other demanded class is more probable, so each recall holds whatever the
+    /// other thresholds are.
+    pub fn meeting(
+        demands: &[MinRecall],
+        logits: &[f32],
+        labels: &[u32],
+        temperature: f64,
+    ) -> Self {
+        let mut rule = Self::of(&[], temperature);
+        let classes = logits.len().checked_div(labels.len());
+        let Some(classes) = classes.filter(|classes| *classes > 0 && !demands.is_empty()) else {
+            return rule;
+        };
+        let softmax = Softmax::new(logits, classes, temperature);
+        let leader = |row| {
+            demands
+                .iter()
+                .map(|demand| demand.output)
+                .min_by(descending(row))
+        };
+        let leaders = Vec::from_iter(logits.chunks(classes).map(leader));
+        for demand in demands {
+            let class = demand.output;
+            let ranked = |((probability, label), leader): ((f64, &u32), &Option<u32>)| match *label
+                == class
+            {
+                true if *leader != Some(class) => (LOST, true),
+                has_class => (probability, has_class),
+            };
+            let probability =
+                demand.threshold(zip(softmax.column(class), labels).zip(&leaders).map(ranked));
+            rule.thresholds
+                .extend(probability.map(|probability| Threshold { class, probability }));
+        }
+        rule.thresholds.sort_by_key(|threshold| threshold.class);
+        rule
+    }
+}
+
 impl Threshold {
-    /// Compares the same images with the threshold and without it.
-    pub(crate) fn effect(self, both: [&[Evaluated]; 2], groups: &ImageGroups) -> OperatingPoint {
+    /// Returns the share of the other images that get the class, and its recall, as the threshold falls.
+    fn curve(self, plain: &[Evaluated], calibrated: &Softmax<'_>) -> Vec<[f32; 2]> {
+        // An image keeps its most probable class under any threshold of that class.
+        let ranked = |(image, probability): (&Evaluated, f64)| {
+            let score = if image.predicted == self.class {
+                1.0
+            } else {
+                probability
+            };
+            (score, image.truth == self.class)
+        };
+        let images = Vec::from_iter(zip(plain, calibrated.column(self.class)).map(ranked));
+        let positives = images.iter().filter(|image| image.1).count() as f32;
+        let odds = positives / (images.len() as f32 - positives);
+        let points = rank_class(self.class, images)
+            .into_iter()
+            .flat_map(|ranking| ranking.curve);
+        points
+            .map(|[recall, precision]| [recall * odds * (1.0 / precision - 1.0), recall])
+            .collect()
+    }
+
+    /// Compares the same images with the thresholds and without them.
+    pub(crate) fn effect(
+        self,
+        both: [&[Evaluated]; 2],
+        calibrated: &Softmax<'_>,
+        groups: &ImageGroups,
+    ) -> OperatingPoint {
+        let others = both[0].iter().filter(|image| image.truth != self.class);
+        let false_alarms = others
+            .clone()
+            .filter(|image| image.predicted == self.class)
+            .count() as f64;
         let share_right = |counts: &dyn Fn(&Evaluated) -> bool| {
             both.map(|images| {
                 let counted = zip(images, groups.numbers()).filter(|(image, _)| counts(image));
@@ -121,6 +195,9 @@ impl Threshold {
             recall: share_right(&|image| image.truth == self.class),
             precision: share_right(&|image| image.predicted == self.class),
             accuracy: share_right(&|_| true),
+            false_alarm_rate: Some(false_alarms / others.count() as f64)
+                .filter(|rate| rate.is_finite()),
+            curve: self.curve(both[1], calibrated),
         }
     }
 }

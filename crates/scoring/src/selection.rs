@@ -1,4 +1,4 @@
-//! Ranks models by what their run has asked for: its metric, after its threshold, or else the loss.
+//! Ranks models by what their run has asked for: its metric, after its thresholds, or else the loss.
 
 use crate::{DecisionRule, Metric, MinRecall, Truth};
 
@@ -10,7 +10,7 @@ pub struct Ranking<'a> {
     pub metric: Option<Metric>,
     /// Whether rare and frequent classes count equally in the loss.
     pub balances_loss: bool,
-    pub demand: Option<MinRecall>,
+    pub demands: &'a [MinRecall],
 }
 
 impl<'a> Ranking<'a> {
@@ -20,7 +20,7 @@ impl<'a> Ranking<'a> {
             truth,
             metric: None,
             balances_loss: false,
-            demand: None,
+            demands: &[],
         }
     }
 
@@ -42,13 +42,13 @@ impl<'a> Ranking<'a> {
     pub fn figure(self, outputs: &[f32]) -> (Metric, f64) {
         let objective = self.truth.objective;
         let metric = self.metric.unwrap_or(Metric::headline(objective));
-        let (temperature, stats) = self.truth.calibrate(outputs, self.demand);
+        let (temperature, stats) = self.truth.calibrate(outputs, self.demands);
         let rule = DecisionRule::of(objective.classes(&stats), temperature);
         let calibrated = Truth {
             stats: objective.targets(&stats),
             ..self.truth
         };
-        (metric, calibrated.value(outputs, metric, rule))
+        (metric, calibrated.value(outputs, metric, &rule))
     }
 }
 
@@ -87,12 +87,12 @@ mod tests {
         assert_eq!(by_metric.figure(&blind), (Metric::BalancedAccuracy, 0.5));
 
         // The blind model reaches the recall only by flagging every image.
-        let demand = Some(MinRecall {
+        let demands = &[MinRecall {
             output: 1,
             recall: 0.1,
-        });
+        }];
         assert_eq!(
-            Ranking { demand, ..by_loss }.figure(&blind),
+            Ranking { demands, ..by_loss }.figure(&blind),
             (Metric::Accuracy, 0.1)
         );
     }

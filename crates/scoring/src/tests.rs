@@ -237,7 +237,7 @@ fn out_of_fold_predictions_give_the_margin_and_the_mistakes_but_not_the_validati
     let files = vec![DataFile::default(); 19];
     let (train, validation) = (Vec::from_iter(0..17), [17, 18]);
     let evaluator = Evaluator {
-        min_recall: None,
+        min_recall: &[],
         objective: Objective::Regression,
         files: &files,
         outputs: 1,
@@ -294,7 +294,7 @@ fn images_that_have_trained_the_backbone_are_scored_but_do_not_calibrate() {
     };
     let stats = |objective, fine_tuned| {
         let evaluator = Evaluator {
-            min_recall: None,
+            min_recall: &[],
             objective,
             files: &files,
             outputs: 1,

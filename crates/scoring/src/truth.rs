@@ -11,24 +11,6 @@ use crate::metric::Metric;
 use crate::predictions::Predictions;
 use crate::recall::MinRecall;
 
-/// A model's outputs for the images of a validation set.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub struct ValidationOutputs {
-    pub samples: Vec<u32>,
-    /// The class of each sample. Without classes, it is empty.
-    pub labels: Vec<u32>,
-    /// The targets of each sample. With classes, it is empty.
-    pub targets: Vec<Targets>,
-    /// The group that the data set names for each sample, if any. It is empty if an older version has stored the outputs.
-    pub groups: Vec<Option<u32>>,
-    /// The logits or the regression outputs, `[samples, outputs]` in row-major order.
-    pub outputs: Vec<f32>,
-    /// The number of images in the validation set, if these are only a sample of them.
-    pub sampled_from: Option<usize>,
-    /// Whether no earlier run has fine-tuned the backbone on any validation image. Older versions have not stored it.
-    pub are_unseen: bool,
-}
-
 /// The classes or the targets of some images. The methods take a row of outputs for each image.
 #[derive(Debug, Clone, Copy)]
 pub struct Truth<'a> {
@@ -80,7 +62,7 @@ impl<'a> Truth<'a> {
     }
 
     /// Returns the value of a `metric`, or NaN if it is undefined. The `rule` decides between classes.
-    pub fn value(self, outputs: &'a [f32], metric: Metric, rule: DecisionRule) -> f64 {
+    pub fn value(self, outputs: &'a [f32], metric: Metric, rule: &DecisionRule) -> f64 {
         let evaluation = match self.logits(outputs) {
             Some(logits) => logits.evaluate(metric, rule),
             None => self.predictions(outputs).evaluate(self.stats),
@@ -88,12 +70,12 @@ impl<'a> Truth<'a> {
         evaluation.value(metric).unwrap_or(f64::NAN)
     }
 
-    pub fn headline(self, outputs: &'a [f32], rule: DecisionRule) -> f64 {
+    pub fn headline(self, outputs: &'a [f32], rule: &DecisionRule) -> f64 {
         self.value(outputs, Metric::headline(self.objective), rule)
     }
 
     /// Returns whether the `rule` gives each image its class. Without classes, it is empty.
-    pub fn hits(self, outputs: &'a [f32], rule: DecisionRule) -> Vec<bool> {
+    pub fn hits(self, outputs: &'a [f32], rule: &DecisionRule) -> Vec<bool> {
         let rows = self.logits(outputs).into_iter().flat_map(Logits::rows);
         rows.map(|(row, label)| rule.class(row) as usize == label)
             .collect()
@@ -103,7 +85,7 @@ impl<'a> Truth<'a> {
     pub fn headline_interval(
         self,
         outputs: &'a [f32],
-        rule: DecisionRule,
+        rule: &DecisionRule,
         groups: &ImageGroups,
     ) -> Option<[f64; 2]> {
         match self.logits(outputs) {
@@ -120,33 +102,37 @@ impl<'a> Truth<'a> {
         }
     }
 
-    /// Returns the temperature of classes, and the thresholds or margins, of which one meets the `demand`.
-    pub fn calibrate(
+    /// Returns the temperature of classes, and the thresholds or margins, which meet the `demands`.
+    pub fn calibrate(self, outputs: &'a [f32], demands: &[MinRecall]) -> (f64, Vec<OutputStats>) {
+        let temperature = self
+            .logits(outputs)
+            .map_or(1.0, |logits| logits.temperature());
+        (temperature, self.tune(outputs, temperature, demands))
+    }
+
+    /// Returns the thresholds or margins of a model with this `temperature`, which meet the `demands`.
+    pub fn tune(
         self,
         outputs: &'a [f32],
-        demand: Option<MinRecall>,
-    ) -> (f64, Vec<OutputStats>) {
-        if let Some(logits) = self.logits(outputs) {
-            let temperature = logits.temperature();
-            let threshold = demand
-                .and_then(|demand| demand.of_class(outputs, self.labels, temperature).threshold);
-            let stats = threshold.map(|own| {
-                class_stats(
-                    own.class,
-                    own.probability,
-                    outputs.len() / self.labels.len(),
-                )
-            });
-            return (temperature, stats.unwrap_or_default());
+        temperature: f64,
+        demands: &[MinRecall],
+    ) -> Vec<OutputStats> {
+        if self.objective.has_classes() {
+            let rule = DecisionRule::meeting(demands, outputs, self.labels, temperature);
+            let thresholds = rule
+                .thresholds
+                .iter()
+                .map(|own| (own.class, own.probability));
+            return class_stats(thresholds, outputs.len() / self.labels.len().max(1));
         }
         let mut stats = self
             .predictions(outputs)
             .calibrate(self.stats)
             .output_stats();
-        if let Some(demand) = demand {
+        for demand in demands {
             demand.set_for_label(&mut stats, outputs, self.targets.iter());
         }
-        (1.0, stats)
+        stats
     }
 }
 

@@ -8,6 +8,9 @@
 //! `released/b5617620` has jobs of that model too. `first` and `sweep` have finished, and the others were killed.
 //! `decisions.csv` is about a review of `first`, `corrected` trains with it, and `student` learns from `first`. They name
 //! their inputs below [`RECORDED_IN`], so the tests open a project that has moved.
+//!
+//! `released/643024eb` has a finished run with `--min-recall`, its `evaluate --part test`, and what it has sent to MLflow,
+//! which the Python package's tests continue. Its `resumed.jsonl` has a third epoch.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -27,7 +30,7 @@ struct Project(tempfile::TempDir);
 impl Project {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        for release in ["f9b7219a", "a872324b", "b5617620"] {
+        for release in ["f9b7219a", "a872324b", "b5617620", "643024eb"] {
             let files = Path::new(env!("CARGO_MANIFEST_DIR"))
                 .join("tests/project/released")
                 .join(release);
@@ -202,6 +205,30 @@ fn a_corrected_run_goes_on_without_its_decisions() {
     let project = Project::new();
     std::fs::remove_file(project.path("decisions.csv")).unwrap();
     project.assert_resumes_the_same("corrected", "--unlabelled=inbox", 3);
+}
+
+#[test]
+fn a_run_keeps_its_threshold_and_takes_another_without_stored_outputs() {
+    let project = Project::new();
+    project.assert_predicts_the_same("threshold", IMAGE);
+    let evaluate = |flags: &str| {
+        json_lines(&project.run(&format!("evaluate threshold --json {flags}"))).remove(0)
+    };
+    let (actual, expected) = (
+        evaluate("--part=test"),
+        project.json("threshold.evaluation.json"),
+    );
+    for key in ["confusion", "operating_point", "metrics"] {
+        assert!(
+            agrees(&actual[key], &expected[key], 1e-4),
+            "{key}: {actual}"
+        );
+    }
+    assert_eq!(
+        evaluate("--min-recall=cross=0.5")["operating_point"]["class"],
+        "cross"
+    );
+    project.assert_resumes_the_same("threshold", "--epochs=3 --mlflow-uri=none", 3);
 }
 
 /// The decisions confirm, correct, remove and add images.

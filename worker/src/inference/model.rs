@@ -32,7 +32,7 @@ pub(super) struct Trained {
     pub(super) transform: Transform,
     /// What the model was trained on. Older files do not say.
     profile: Option<Profile>,
-    /// The temperature and the threshold of classes.
+    /// The temperature and the thresholds of classes.
     pub(super) rule: DecisionRule,
     /// The unit-length feature centroid of each class, `[classes, features]`, and a threshold. An image is
     /// out-of-distribution if its cosine similarity to the nearest centroid is below the threshold.

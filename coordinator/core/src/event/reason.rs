@@ -166,10 +166,14 @@ pub enum DataError {
         part: &'static str,
     },
     #[error(
-        "--min-recall names {name}, but the data has only {}",
+        "--{setting} names {name}, but the data has only {}",
         crate::words::few(&likeliest_first(known, name))
     )]
-    UnknownOutput { name: String, known: Vec<String> },
+    UnknownOutput {
+        setting: &'static str,
+        name: String,
+        known: Vec<String>,
+    },
     #[error(
         "--min-recall {name}={recall} needs {needed} {kind} images of {name} to hold with 95 % confidence, but \
          there are {found}; add images, {remedy}or demand a lower recall"

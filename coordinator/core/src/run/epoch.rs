@@ -1,6 +1,7 @@
 //! The barrier at the end of an epoch: aggregates the ranks' reports, and decides whether training continues.
 
-use scoring::{Breakdown, ChunkResult, Evaluator, Scores};
+use protocol::OutOfFold;
+use scoring::{Breakdown, ChunkResult, Evaluator, Objective, Scores, ValidationOutputs};
 
 use super::parts::{Dataset, Share};
 use super::phase::{Pause, Phase, Training};
@@ -103,8 +104,8 @@ impl Run {
             self.history.prefer(epoch);
             improved = true;
         }
-        if self.spec.is_fold || improved && self.spec.scope == Scope::Candidate {
-            breakdown.outputs = self.dataset.evaluator().validation_outputs(&chunks);
+        if self.spec.is_fold || improved {
+            self.keep_outputs(&mut breakdown, &chunks, &reports);
         }
         let result = self.result(&finished, &breakdown, improved, &reports);
         self.notify_all(skipped_steps(epoch, &reports));
@@ -125,6 +126,27 @@ impl Run {
         self.after_epoch(train_loss.is_finite() && loss.is_finite(), is_cut);
     }
 
+    /// Adds the outputs by which a study compares its candidates, and from which thresholds can be chosen later.
+    fn keep_outputs(
+        &self,
+        breakdown: &mut Breakdown,
+        chunks: &[ChunkResult<'_>],
+        reports: &[EpochReport],
+    ) {
+        let evaluator = self.dataset.evaluator();
+        let has_thresholds = self.spec.objective != Objective::Regression;
+        let can_choose =
+            |outputs: &ValidationOutputs| has_thresholds && outputs.sampled_from.is_none();
+        let is_compared = self.spec.is_fold || self.spec.scope == Scope::Candidate;
+        breakdown.outputs =
+            (evaluator.validation_outputs(chunks)).filter(|own| is_compared || can_choose(own));
+        if let Some(own) = out_of_fold(reports).filter(|_| breakdown.cross_validated.is_some()) {
+            let pooled = [&[(&own.samples[..], &own.sum)], chunks].concat();
+            breakdown.cross_validated_outputs =
+                evaluator.validation_outputs(&pooled).filter(can_choose);
+        }
+    }
+
     /// Records whether the loss after temperature scaling chooses the best epoch.
     fn with_role(&self, fitted: Calibration) -> Calibration {
         Calibration {
@@ -140,12 +162,10 @@ impl Run {
         reports: &[EpochReport],
         calibration: Option<Calibration>,
     ) -> (f64, Breakdown) {
-        let mut out_of_fold = reports.iter().map(|report| &*report.out_of_fold);
-        let out_of_fold = out_of_fold.find(|predictions| !predictions.samples.is_empty());
         // The probe's folds were drawn before a late search, so the copies of an image may give its target away.
-        let out_of_fold = out_of_fold.filter(|_| !self.streams());
+        let out_of_fold = out_of_fold(reports).filter(|_| !self.streams());
         let evaluator = Evaluator {
-            min_recall: self
+            min_recall: &self
                 .spec
                 .min_recall_among(&self.dataset.classes)
                 .unwrap_or_default(),
@@ -286,4 +306,10 @@ fn is_complete(report: &EpochReport, share: &Share, dataset: &Dataset, chunk_siz
             let samples = validation.chunks(chunk_size).nth(sum.chunk as usize);
             samples.is_some_and(|samples| dataset.evaluator().accepts(samples, sum))
         })
+}
+
+/// Returns a linear probe's predictions of its training images, which one rank reports.
+fn out_of_fold(reports: &[EpochReport]) -> Option<&OutOfFold> {
+    let mut all = reports.iter().map(|report| &*report.out_of_fold);
+    all.find(|predictions| !predictions.samples.is_empty())
 }

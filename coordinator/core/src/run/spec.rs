@@ -5,6 +5,7 @@ use std::time::Duration;
 use scoring::MinRecall;
 
 use crate::budget::Budget;
+use crate::demands;
 use crate::early_stopping::Rule;
 use crate::event::{DataError, Objective, Precision};
 use crate::scaling::{Exchange, ExchangeConstraints};
@@ -135,8 +136,10 @@ pub struct RunSpec {
     /// Without a metric, whether the best epoch is chosen by the validation loss after temperature scaling. Label
     /// smoothing inflates the plain loss.
     pub compares_calibrated_loss: bool,
-    /// The name of a class or label, and the recall that its threshold has to reach.
-    pub min_recall: Option<(String, f64)>,
+    /// The names of classes or labels, each with the recall that its threshold has to reach.
+    pub min_recall: Vec<(String, f64)>,
+    /// The classes, labels or targets that `--required-score` names.
+    pub limited_outputs: Vec<String>,
     /// Whether a file that cannot be decoded fails the run, instead of being skipped.
     pub strict_data: bool,
     /// The number of images from which the run streams, instead of decoding all of them before it starts.
@@ -155,59 +158,33 @@ impl RunSpec {
         self.workers + self.spares
     }
 
-    /// Resolves the class name of `--min-recall` to its index in `classes`. Returns `None` without that setting, and
-    /// fails for an unknown name.
-    pub fn min_recall_among(&self, classes: &[String]) -> Result<Option<MinRecall>, DataError> {
-        let Some((name, recall)) = &self.min_recall else {
-            return Ok(None);
-        };
-        let output = classes.iter().position(|class| class == name);
-        let output = output.ok_or_else(|| DataError::UnknownOutput {
-            name: name.clone(),
-            known: classes.to_vec(),
-        })?;
-        Ok(Some(MinRecall {
-            output: output as u32,
-            recall: *recall,
-        }))
+    /// Resolves the names of `--min-recall` to their indices in `classes`. Fails if that setting or `--required-score`
+    /// has an unknown name.
+    pub fn min_recall_among(&self, classes: &[String]) -> Result<Vec<MinRecall>, DataError> {
+        for name in &self.limited_outputs {
+            demands::output("required-score", name, classes)?;
+        }
+        demands::recalls(&self.min_recall, classes)
     }
 
-    /// Fails if too few images will choose the threshold of `--min-recall`. `positives` returns the training and the
+    /// Fails if too few images will choose a threshold of `--min-recall`. `positives` returns the training and the
     /// validation images of a class or label that are new to the backbone, and the data set has so many `files`.
     pub fn check_min_recall(
         &self,
         classes: &[String],
         files: usize,
-        positives: impl FnOnce(u32) -> [usize; 2],
+        positives: impl Fn(u32) -> [usize; 2],
     ) -> Result<(), DataError> {
-        let Some(demand) = self.min_recall_among(classes)? else {
-            return Ok(());
-        };
         // A run that only splits or searches may lead to a linear probe. The run that trains checks again.
         let may_probe = self.search.is_some()
             || self.scope == Scope::Split
             || self.schedule.probes_first && self.budget.epochs == 1 && self.unlabelled == 0;
-        let [train, validation] = positives(demand.output);
-        let needed = demand.images_needed().ok_or(DataError::PerfectRecall)?;
-        let (found, kind, remedy) = match may_probe && files < self.streams_from {
-            true => (train + validation, "training and validation", ""),
-            false if train + validation < needed => (validation, "validation", ""),
-            false => (
-                validation,
-                "validation",
-                "hold out more of them with --validation-fraction, ",
-            ),
+        let counts_train = may_probe && files < self.streams_from;
+        let check = |demand: MinRecall| {
+            demands::check_images(demand, classes, positives(demand.output), counts_train)
         };
-        match found >= needed {
-            true => Ok(()),
-            false => Err(DataError::TooFewForRecall {
-                name: classes[demand.output as usize].clone(),
-                recall: demand.recall.to_string(),
-                needed,
-                found,
-                kind,
-                remedy,
-            }),
-        }
+        self.min_recall_among(classes)?
+            .into_iter()
+            .try_for_each(check)
     }
 }

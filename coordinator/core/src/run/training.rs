@@ -201,7 +201,7 @@ impl Run {
 
     /// Returns whether the workers report the logits of all of so many `images`, for the ranking of classes.
     pub(super) fn ranks_classes(&self, images: usize) -> bool {
-        let is_needed = self.spec.metric == Some(Metric::Auroc) || self.spec.min_recall.is_some();
+        let is_needed = self.spec.metric == Some(Metric::Auroc) || !self.spec.min_recall.is_empty();
         let is_cheap = images * self.dataset.evaluator().outputs <= MAX_STORED_CELLS;
         self.spec.objective.has_classes() && (is_needed || is_cheap)
     }

@@ -147,38 +147,27 @@ fn class(graph: &mut Graph, trained: &Trained, mut logits: String) -> Result<(),
     let over_classes = ("axis", Attribute::Int(1));
     graph.node("probabilities", "Softmax", &[&logits], &[over_classes]);
     let best = [over_classes, ("keepdims", Attribute::Int(0))];
-    let mut label = graph.node("label", "ArgMax", &[&logits], &best);
-    let mut doc = "the name of the most probable class";
-    if let Some((class, threshold)) = trained.class_threshold() {
-        graph.integers("threshold.class", &[class]);
-        graph.integers("threshold.axis", &[1]);
-        graph.floats("threshold", &[1], &[threshold as f32]);
-        let own = graph.node(
-            "threshold.column",
-            "Gather",
-            &["probabilities", "threshold.class"],
-            &[over_classes],
-        );
-        let own = graph.node(
-            "threshold.probability",
-            "Squeeze",
-            &[&own, "threshold.axis"],
-            &[],
-        );
-        let reaches = graph.node(
-            "threshold.reached",
+    let (mut scores, mut doc) = (logits, "the name of the most probable class");
+    let thresholds = trained.class_thresholds();
+    if !thresholds.is_empty() {
+        // A class that reaches its threshold outscores all others. No probability reaches 2.
+        let mut all = vec![2.0; trained.classes.len()];
+        for (class, threshold) in thresholds {
+            all[class] = threshold as f32;
+        }
+        graph.floats("thresholds", &[all.len()], &all);
+        graph.floats("one", &[1], &[1.0]);
+        let reached = graph.node(
+            "reached",
             "GreaterOrEqual",
-            &[&own, "threshold"],
+            &["probabilities", "thresholds"],
             &[],
         );
-        label = graph.node(
-            "decided",
-            "Where",
-            &[&reaches, "threshold.class", &label],
-            &[],
-        );
-        doc = "the name of the class that reaches its threshold in `outputs`, or else of the most probable one";
+        let below = graph.node("below", "Sub", &["probabilities", "one"], &[]);
+        scores = graph.node("scores", "Where", &[&reached, "probabilities", &below], &[]);
+        doc = "the name of the most probable class that reaches its threshold in `outputs`, or else of all";
     }
+    let label = graph.node("label", "ArgMax", &[&scores], &best);
     graph.strings("classes", &trained.classes);
     graph.node("class", "Gather", &["classes", &label], &[]);
     output_columns(graph, trained, "probabilities", element::FLOAT);

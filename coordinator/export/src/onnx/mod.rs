@@ -15,6 +15,8 @@ mod resize;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 use models::graph::METADATA_KEY;
 use prost::Message;
 use protocol::Objective;
@@ -113,6 +115,18 @@ impl Ensemble {
             Interface::Images,
         ))
     }
+}
+
+/// Returns the metadata of an ONNX `file`, or `None` if it is no such file.
+pub fn metadata(file: &[u8]) -> Option<BTreeMap<String, String>> {
+    /// A [`ModelProto`] whose graph is skipped.
+    #[derive(Message)]
+    struct Described {
+        #[prost(message, repeated, tag = "14")]
+        metadata_props: Vec<StringStringEntryProto>,
+    }
+    let entries = Described::decode(file).ok()?.metadata_props.into_iter();
+    Some(entries.map(|entry| (entry.key, entry.value)).collect())
 }
 
 fn head_output(trained: &Trained) -> &'static str {

@@ -1,6 +1,7 @@
 //! Runs the exporter of the Python package. It converts models before and after training, which itself runs no Python.
 
 use std::ffi::OsStr;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -33,6 +34,17 @@ pub(crate) fn run(
     packages: &str,
     arguments: &[&OsStr],
 ) -> Result<(), Failure> {
+    pipe(module, purpose, packages, arguments, |_| Ok(())).map(drop)
+}
+
+/// Like [`run`], but has `feed` write the module's input, and returns its output.
+pub(crate) fn pipe(
+    module: &str,
+    purpose: &str,
+    packages: &str,
+    arguments: &[&OsStr],
+    feed: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send,
+) -> Result<Vec<u8>, Failure> {
     let python = interpreter();
     let missing = |cause: &str| {
         let line = format!(
@@ -48,12 +60,21 @@ pub(crate) fn run(
         .args(["-m", &format!("finetune_rs.{module}")])
         .args(arguments);
     command.env("ORT_DISABLE_TELEMETRY", "1");
-    let output = command
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| missing(&error.to_string()))?;
+    command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let output = command.spawn().and_then(|mut child| {
+        let input = child.stdin.take();
+        std::thread::scope(|scope| {
+            // If the module stops reading, its exit says why.
+            scope.spawn(|| input.map(|mut input| feed(&mut input)));
+            child.wait_with_output()
+        })
+    });
+    let output = output.map_err(|error| missing(&error.to_string()))?;
     if output.status.success() {
-        return Ok(());
+        return Ok(output.stdout);
     }
     let errors = String::from_utf8_lossy(&output.stderr);
     let cause = match (errors.lines().next_back(), output.status.code()) {

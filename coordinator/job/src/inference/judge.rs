@@ -3,14 +3,15 @@
 
 use std::io;
 
-use common::inference::{InferenceRequest, Outcome, Prediction, Response, Score};
+use common::inference::{InferenceRequest, Outcome, Prediction, Response, Row, Score};
 use common::marks::{Mark, Tally};
 use coordinator_server::observe::mistakes::with_heat_map;
 use dataset::image_file::ImageFile;
 use report::assessment::{EvaluatedSet, Example, SetKind};
 use rundir::MistakeImage;
-use scoring::{Classified, Evaluated, Evaluation, ImageGroups, Mistake, Predictions};
+use scoring::{Classified, Evaluated, Evaluation, ImageGroups, Mistake, ValidationOutputs};
 
+use super::onnx;
 use super::samples::Samples;
 use crate::error;
 use crate::exit::Failure;
@@ -65,11 +66,36 @@ impl Problems {
 impl Evaluator<'_> {
     /// Returns the results on the readable images.
     pub fn judge(self, kind: SetKind) -> Result<(EvaluatedSet, Problems), Failure> {
-        let mut problems = Problems::default();
-        let (loss, evaluation) = match self.weights.outputs.is_empty() {
-            true => self.classify(&mut problems)?,
-            false => self.score_rows(kind, &mut problems)?,
-        };
+        if self.weights.outputs.is_empty() && !self.weights.is_onnx() {
+            let mut problems = Problems::default();
+            let (loss, evaluation) = self.classify(&mut problems)?;
+            return Ok((self.with_examples(kind, loss, evaluation)?, problems));
+        }
+        let (outputs, problems) = self.outputs()?;
+        Ok((self.judge_outputs(kind, &outputs)?, problems))
+    }
+
+    /// Returns the results of the [`outputs`](Self::outputs) of this model.
+    pub fn judge_outputs(
+        self,
+        kind: SetKind,
+        outputs: &ValidationOutputs,
+    ) -> Result<EvaluatedSet, Failure> {
+        let groups = self.groups(outputs.samples.iter().copied());
+        let (loss, evaluation) = outputs.evaluate(
+            self.weights.calibrated(),
+            &groups,
+            kind == SetKind::Validation,
+        );
+        self.with_examples(kind, loss, evaluation)
+    }
+
+    fn with_examples(
+        self,
+        kind: SetKind,
+        loss: f64,
+        evaluation: Evaluation,
+    ) -> Result<EvaluatedSet, Failure> {
         if evaluation.samples == 0 {
             return Err(error::data("no image can be read"));
         }
@@ -80,11 +106,10 @@ impl Evaluator<'_> {
                 .to_owned(),
             thumbnail: None,
         };
-        let set = EvaluatedSet {
+        Ok(EvaluatedSet {
             examples: evaluation.mistakes.iter().map(example).collect(),
             ..EvaluatedSet::new(kind, evaluation, Some(loss))
-        };
-        Ok((set, problems))
+        })
     }
 
     /// Has the workers classify the images. Returns the loss, and an evaluation that lists every mistake.
@@ -96,8 +121,9 @@ impl Evaluator<'_> {
             .map(|(file, truth)| InferenceRequest::WithTarget(file, *truth));
         let mut truths = (0..).zip(samples.files.iter().map(|(_, truth)| *truth));
         let (mut evaluated, mut top5_correct, mut logits) = (Vec::new(), 0, Vec::new());
-        let (classes, rule) = (samples.classes.len(), self.weights.rule);
-        let keeps_logits = rule.threshold.is_some() || classes * samples.files.len() <= MAX_LOGITS;
+        let (classes, rule) = (samples.classes.len(), &self.weights.rule);
+        let keeps_logits =
+            !rule.thresholds.is_empty() || classes * samples.files.len() <= MAX_LOGITS;
         let mut counter = self.output.counter("images", samples.files.len())?;
         let record = |response: Response<Score>| {
             let (sample, truth) = truths.next().unwrap_or_default();
@@ -127,53 +153,64 @@ impl Evaluator<'_> {
         Ok((loss, evaluation.with_all_mistakes(&decided)))
     }
 
-    /// Has the workers compute a row of outputs for each image. Returns the loss and the evaluation.
-    fn score_rows(
-        self,
-        kind: SetKind,
-        problems: &mut Problems,
-    ) -> Result<(f64, Evaluation), Failure> {
+    /// Returns the model's logits or numbers for the readable images, which count from 0 in the order of the samples.
+    pub fn outputs(self) -> Result<(ValidationOutputs, Problems), Failure> {
         let (weights, samples) = (self.weights, self.samples);
         let images = Vec::from_iter(samples.files.iter().map(|(file, _)| file));
-        let (mut all, mut readable, mut outputs) =
-            ((0..).zip(&samples.targets), Vec::new(), Vec::new());
+        let (mut all, mut problems, mut numbers) =
+            (ValidationOutputs::default(), Problems::default(), 0_u32..);
+        let mut record = |response: Response<Row>| {
+            if let (Some(sample), Some(row)) = (numbers.next(), problems.note(response)) {
+                all.samples.push(sample);
+                all.outputs.extend(row.values());
+            }
+        };
         let mut counter = self.output.counter("images", images.len())?;
-        ask_rows(
-            self.workers,
-            &weights.arguments(&["--raw"]),
-            &images,
-            |response| {
-                counter.advance();
-                let sample = all.next();
-                if let Some(row) = problems.note(response) {
-                    readable.extend(sample);
-                    outputs.extend(row.values());
-                }
-                Ok(())
-            },
-        )?;
-        let groups = self.groups(readable.iter().map(|(sample, _)| *sample));
-        let predictions = Predictions {
-            objective: weights.objective,
-            samples: readable,
-            outputs: &outputs,
-        };
-        let evaluation = match kind {
-            SetKind::Validation => predictions.evaluate_tuned(&weights.outputs),
-            _ => predictions.evaluate(&weights.outputs),
-        };
-        Ok((
-            predictions.loss(&weights.outputs),
-            evaluation.in_groups(&groups).bootstrap(),
-        ))
+        if weights.is_onnx() {
+            onnx::rows(&weights.path, &images, &mut counter)?
+                .into_iter()
+                .for_each(record);
+        } else {
+            ask_rows(
+                self.workers,
+                &weights.arguments(&["--raw"]),
+                &images,
+                |response| {
+                    counter.advance();
+                    record(response);
+                    Ok(())
+                },
+            )?;
+        }
+        let readable = all.samples.iter().map(|sample| *sample as usize);
+        match weights.objective.has_classes() {
+            true => all.labels.extend(readable.map(|at| samples.files[at].1)),
+            false => all
+                .targets
+                .extend(readable.map(|at| samples.targets[at].clone())),
+        }
+        match problems
+            .unreadable
+            .first()
+            .filter(|_| all.samples.is_empty())
+        {
+            Some(first) => Err(error::data(format!(
+                "no image can be read, such as {first}"
+            ))),
+            None => Ok((all, problems)),
+        }
     }
 
-    fn groups(self, samples: impl Iterator<Item = u32>) -> ImageGroups {
+    pub(crate) fn groups(self, samples: impl Iterator<Item = u32>) -> ImageGroups {
         ImageGroups::new(samples.map(|sample| self.samples.units[sample as usize]))
     }
 
     /// Attaches a thumbnail, rendered by a worker, to each example of `set`.
     pub fn draw_mistakes(self, set: &mut EvaluatedSet) -> Result<(), Failure> {
+        // An ONNX file has no heat maps.
+        if self.weights.is_onnx() {
+            return Ok(());
+        }
         let mistakes = set.evaluation.mistakes.iter().take(set.examples.len());
         // The heat map of a misclassified image shows the predicted class, which needs no index.
         let questions = mistakes.map(|mistake| {

@@ -5,6 +5,7 @@ pub mod images;
 pub mod inventory;
 pub mod judge;
 pub mod latency;
+mod onnx;
 pub mod samples;
 pub mod seen;
 pub mod weights;

@@ -86,6 +86,8 @@ pub struct Samples {
     pub classes: Vec<String>,
     /// The file and the class index of each image. Without classes, the index is 0.
     pub files: Vec<(ImageFile, u32)>,
+    /// The path of each image within its data set.
+    pub paths: Vec<String>,
     /// The targets of each image, in the order of the run's outputs.
     pub targets: Vec<Targets>,
     /// For each image, a number that it shares with its group and its duplicates.
@@ -195,10 +197,11 @@ impl Samples {
         })
     }
 
-    /// Selects the `chosen` split of `data`, by default every image outside its training set. What the model has seen in
-    /// training is left out, unless the training set or all images are chosen.
+    /// Selects the `chosen` split of `data`, by default every image outside its training set. What the model or its `baseline`
+    /// has seen in training is left out, unless the training set or all images are chosen.
     pub fn of_data(
         run: &StoredRun,
+        baseline: Option<&StoredRun>,
         data: &Path,
         chosen: Option<SplitChoice>,
         cells: &CellArgs,
@@ -210,10 +213,7 @@ impl Samples {
         own.layout = cells.applied_to(own.layout);
         let (is_own, folder) = (same(data, &own.data), quoted(&data.to_string_lossy()));
         let mut manifest = read_data(run, &own, (!is_own).then_some(data), &split)?;
-        let model = run.path.join(run.delivered().file());
-        let has_seen_validation =
-            weight_files::metadata(&model, "refit").is_some() || run.joins_folds();
-        let training = TrainingImages::of(run, has_seen_validation)?;
+        let training = TrainingImages::of_model(run)?;
         let mut sets = training.recognize(&manifest);
         assign(&mut manifest, &sets, chosen, is_own);
         manifest.check().map_err(error::data)?;
@@ -231,6 +231,9 @@ impl Samples {
         };
         if !sets.is_empty() && (!is_own || sets.contains(&None)) {
             units.join(&training.add_relatives(&manifest, &mut sets, search)?);
+        }
+        if let Some(baseline) = baseline.filter(|_| !sets.is_empty()) {
+            TrainingImages::of_model(baseline)?.mark(&manifest, &mut sets, search)?;
         }
         let mut units = units.numbers();
         let are_new = Vec::from_iter(sets.iter().map(|set| *set != Some(Set::Train)));
@@ -283,6 +286,11 @@ impl Samples {
         let objective = own.layout.objective();
         let mut samples = Self {
             files: files(objective, manifest, folder, &classes)?,
+            paths: manifest
+                .files
+                .iter()
+                .map(|file| file.path.clone())
+                .collect(),
             title: printable(&format!("{} of {folder}", kinds(manifest))),
             classes,
             ..Self::default()
@@ -294,6 +302,7 @@ impl Samples {
     /// Leaves out the images that are not `readable`. Fails if none is.
     pub(crate) fn keep_readable(&mut self, readable: &[bool]) -> Result<(), Failure> {
         keep(&mut self.files, readable);
+        keep(&mut self.paths, readable);
         keep(&mut self.targets, readable);
         keep(&mut self.units, readable);
         match self.files.is_empty() {

@@ -52,6 +52,31 @@ impl<'a> TrainingImages<'a> {
         })
     }
 
+    /// Returns the images that have trained the model with which the `run` predicts.
+    pub(crate) fn of_model(run: &'a StoredRun) -> Result<Self, Failure> {
+        Self::of(
+            run,
+            run.model_metadata("refit").is_some() || run.joins_folds(),
+        )
+    }
+
+    /// Moves those images of `manifest` to the training set of another run's `sets` that this run has seen in training.
+    pub(crate) fn mark(
+        &self,
+        manifest: &Manifest,
+        sets: &mut [Option<Set>],
+        search: Search<'_>,
+    ) -> Result<(), Failure> {
+        let mut own = self.recognize(manifest);
+        if own.contains(&None) {
+            self.add_relatives(manifest, &mut own, search)?;
+        }
+        for (set, own) in zip(sets, own) {
+            *set = own.filter(|own| *own == Set::Train).or(*set);
+        }
+        Ok(())
+    }
+
     /// Returns for each image of `manifest` the set in which the run has an exact copy of it.
     pub(crate) fn recognize(&self, manifest: &Manifest) -> Vec<Option<Set>> {
         let files = Vec::from_iter(manifest.files.iter().zip(0..));

@@ -1,18 +1,21 @@
 //! Finds the best weights of a run or its ensemble, and reads what they predict.
 
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use dataset::manifest::Companions;
 use raster::profile::Profile;
-use scoring::{DecisionRule, Objective, OutputStats};
+use scoring::{Calibrated, DecisionRule, Objective, OutputStats};
 use weight_files::{class_names, metadata};
 
 use crate::exit::Failure;
+use crate::exit_code::ExitCode;
 use crate::stored::find::{self, Needs};
 use crate::stored::latest::note_skipped_run;
 
 /// A weight file and its metadata. It is left to the worker to refuse a file whose metadata is missing or damaged.
+#[derive(Clone)]
 pub struct Weights {
     /// The run directory, or the file itself if that was named.
     pub run: PathBuf,
@@ -22,9 +25,11 @@ pub struct Weights {
     pub names: Vec<String>,
     /// The statistics of each label or target. Classes have none.
     pub outputs: Vec<OutputStats>,
-    /// What the classes have in their place, if one has a threshold.
+    /// What the classes have in their place, if any has a threshold.
     pub(crate) of_classes: Vec<OutputStats>,
     pub(crate) rule: DecisionRule,
+    /// The validation loss of the weights, which they share only with their exports.
+    pub id: String,
 }
 
 impl Weights {
@@ -37,20 +42,77 @@ impl Weights {
         } else {
             find::model(&run)?
         };
-        let [task, outputs] = [Objective::METADATA_KEY, OutputStats::METADATA_KEY]
-            .map(|key| metadata(&path, key).unwrap_or_default());
+        let names = class_names(&path).unwrap_or_default();
+        Ok(Self::described(run, path.clone(), names, |key| {
+            metadata(&path, key)
+        }))
+    }
+
+    /// Like [`find`](Self::find), but `name` may also be an ONNX export, which only an evaluation can apply.
+    pub fn find_or_onnx(name: &Path) -> Result<Self, Failure> {
+        if !is_onnx(name) {
+            return Self::find(name);
+        }
+        let unusable = |cause: &dyn Display| {
+            Failure::new(ExitCode::Weights, format!("{}: {cause}", name.display()))
+        };
+        let file = std::fs::read(name).map_err(|error| unusable(&error))?;
+        let entries = export::onnx_metadata(&file).unwrap_or_default();
+        let names = entries
+            .get("classes")
+            .and_then(|json| serde_json::from_str(json).ok());
+        let names = names.ok_or_else(|| {
+            unusable(&"it is damaged, or `coordinator export` has not written it")
+        })?;
+        Ok(Self::described(
+            name.to_owned(),
+            name.to_owned(),
+            names,
+            |key| entries.get(key).cloned(),
+        ))
+    }
+
+    fn described(
+        run: PathBuf,
+        path: PathBuf,
+        names: Vec<String>,
+        metadata: impl Fn(&str) -> Option<String>,
+    ) -> Self {
+        let [task, outputs, id] = [
+            Objective::METADATA_KEY,
+            OutputStats::METADATA_KEY,
+            "validation_loss",
+        ]
+        .map(|key| metadata(key).unwrap_or_default());
         let objective = Objective::named(&task).unwrap_or_default();
         let stats: Vec<OutputStats> = serde_json::from_str(&outputs).unwrap_or_default();
-        let temperature = metadata(&path, "temperature").and_then(|text| text.parse().ok());
-        Ok(Self {
+        let temperature = metadata("temperature").and_then(|text| text.parse().ok());
+        Self {
             objective,
-            names: class_names(&path).unwrap_or_default(),
+            names,
             outputs: objective.targets(&stats).to_vec(),
             of_classes: objective.classes(&stats).to_vec(),
             rule: DecisionRule::of(objective.classes(&stats), temperature.unwrap_or(1.0)),
+            id,
             path,
             run,
-        })
+        }
+    }
+
+    pub fn is_onnx(&self) -> bool {
+        is_onnx(&self.path)
+    }
+
+    pub(crate) fn calibrated(&self) -> Calibrated<'_> {
+        Calibrated {
+            objective: self.objective,
+            temperature: self.rule.temperature,
+            stats: if self.objective.has_classes() {
+                &self.of_classes
+            } else {
+                &self.outputs
+            },
+        }
     }
 
     /// Returns the arguments of `worker predict` with these weights and further `flags`.
@@ -59,6 +121,12 @@ impl Weights {
         arguments.extend(flags.iter().map(|flag| flag.as_ref().into()));
         arguments
     }
+}
+
+fn is_onnx(path: &Path) -> bool {
+    path.extension()
+        .is_some_and(|extension| extension.eq_ignore_ascii_case("onnx"))
+        && !path.is_dir()
 }
 
 /// Returns whether the model in the file `weights` takes DICOM files and arrays even where pictures lie beside them.

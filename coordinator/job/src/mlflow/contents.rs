@@ -132,21 +132,26 @@ impl Contents {
             .iter()
             .filter(|set| matches!(set.kind, SetKind::Test | SetKind::Validation))
         {
-            let mut add = |name, value: Option<f64>| {
+            let mut add = |name: &str, value: Option<f64>| {
                 values
                     .extend(value.map(|value| (key(format!("{}_{name}", set.kind.name())), value)))
             };
             add("loss", set.loss);
-            if let Some(point) = &set.evaluation.operating_point {
-                add("threshold", Some(point.threshold));
-                add(
-                    "recall_at_threshold",
-                    point.recall[0].map(|recall| recall.value),
-                );
-                add(
-                    "precision_at_threshold",
-                    point.precision[0].map(|precision| precision.value),
-                );
+            let points = &set.evaluation.operating_points;
+            for point in points {
+                // MLflow allows few characters in a key, so the classes have their numbers.
+                let class = if points.len() > 1 {
+                    format!("/{}", point.class)
+                } else {
+                    String::new()
+                };
+                add(&format!("threshold{class}"), Some(point.threshold));
+                for (name, both) in [("recall", point.recall), ("precision", point.precision)] {
+                    add(
+                        &format!("{name}_at_threshold{class}"),
+                        both[0].map(|own| own.value),
+                    );
+                }
             }
         }
         // MLflow shows the newest value, and the model may have changed since the run has ended.
@@ -156,7 +161,7 @@ impl Contents {
             .and_then(|time| Timestamp::try_from(time).ok())
             .map_or(0, Timestamp::as_millisecond);
         self.results = Some(Point {
-            at: (run.record.epochs.len() as u64, self.ended),
+            at: (run.record.epochs.len() as u64, self.ended.max(written)),
             values,
         });
         let verdict = run

@@ -7,7 +7,7 @@ mod client;
 mod contents;
 mod sync;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 
 use crate::exit::Failure;
 use crate::output::Output;
+use crate::stored::find;
 
 /// The pause between two passes over the directories, and the longest one after failures.
 const PAUSE: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
@@ -25,6 +26,8 @@ const PAUSE: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(30)];
 const LAST_ATTEMPTS: usize = 5;
 /// The wait for the last pass after which the user is told of it.
 const NOTICEABLE: Duration = Duration::from_secs(10);
+/// How long a command other than training waits for the server.
+const PATIENCE: Duration = Duration::from_secs(180);
 const PLACE_VARIABLES: [&str; 3] = [
     "MLFLOW_WORKSPACE",
     "MLFLOW_EXPERIMENT_NAME",
@@ -102,6 +105,19 @@ impl Tracker {
         });
         line.iter().for_each(|line| output.note(&printable(line)));
     }
+}
+
+/// Sends what a command has changed in the run at `location`, if that run has an MLflow server.
+pub fn send_changes(location: &Path, output: &Output) -> Result<(), Failure> {
+    let run = find::trained(location)?;
+    let Some(server) = report::facts::settings(&run)?.mlflow_uri else {
+        return Ok(());
+    };
+    let mut tracker = Tracker::start(&server, false)?;
+    tracker.add(run.path);
+    let runtime = tokio::runtime::Runtime::new().map_err(Failure::internal)?;
+    runtime.block_on(async { tracker.finish(tokio::time::sleep(PATIENCE), output).await });
+    Ok(())
 }
 
 fn follow(mut uploader: Uploader, opened: &Receiver<PathBuf>) -> Result<Option<String>, Error> {

@@ -205,10 +205,11 @@ pub fn run_spec(config: &RunConfig) -> RunSpec {
         metric: config.chosen_metric(),
         compares_calibrated_loss: config.metric.is_none()
             && config.recipe != config::Preset::Notebook,
-        min_recall: config
-            .min_recall
-            .clone()
-            .map(|demand| (demand.name, demand.recall)),
+        min_recall: config.min_recall.clone().unwrap_or_default().0,
+        limited_outputs: (config.required_score.iter())
+            .flat_map(|required| &required.outputs)
+            .map(|(name, _)| name.clone())
+            .collect(),
         strict_data: config.strict_data,
         streams_from: config.streams_from(),
         precision: match config.precision {

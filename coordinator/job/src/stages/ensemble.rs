@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use coordinator_config::MAX_ENSEMBLE;
+use coordinator_core::demands;
 use coordinator_core::words::count;
 use export::{Ensemble, Trained};
 use input::text::printable;
@@ -106,7 +107,7 @@ impl Builder<'_> {
             truth,
             metric: self.study.ranked_by(),
             balances_loss: self.study.ranks_by_balanced_loss(),
-            demand: self.min_recall(&winner)?,
+            demands: &self.min_recall(&winner)?,
         };
         let (members, mean) = select(&outputs, size, |outputs| ranking.cost(outputs));
         if members.len() == 1 {
@@ -123,7 +124,7 @@ impl Builder<'_> {
         }
 
         let members = Vec::from_iter(members.iter().map(|index| &scored[*index]));
-        let (temperature, stats) = truth.calibrate(&mean, ranking.demand);
+        let (temperature, stats) = truth.calibrate(&mean, ranking.demands);
         drop(counter);
         let is_refitted = self.store_average(&members, temperature, &stats, &samples)?;
         print(&summary(&self.study, &members, &mean, temperature, ranking))?;
@@ -166,7 +167,7 @@ impl Builder<'_> {
             stats: &winner.outputs,
         };
         let pooled = members.iter().flat_map(|fold| &fold.outputs);
-        let (temperature, stats) = truth.calibrate(&pooled.copied().collect::<Vec<_>>(), None);
+        let (temperature, stats) = truth.calibrate(&pooled.copied().collect::<Vec<_>>(), &[]);
         // Refitted heads have all seen the same images, so they would be copies of one model.
         let ensemble = average(members.iter().map(Scored::model), temperature, &stats)?;
         let built = Built {
@@ -195,16 +196,11 @@ impl Builder<'_> {
         })
     }
 
-    /// Returns the recall for which the `winner` has a threshold, and which the ensemble has to reach too.
-    fn min_recall(&self, winner: &Weights) -> Result<Option<MinRecall>, Failure> {
+    /// Returns the recalls for which the `winner` has thresholds, and which the ensemble has to reach too.
+    fn min_recall(&self, winner: &Weights) -> Result<Vec<MinRecall>, Failure> {
         let settings = report::facts::settings(&StoredRun::read(&self.run)?)?;
-        Ok(settings.min_recall.and_then(|demand| {
-            let output = winner.names.iter().position(|name| *name == demand.name)? as u32;
-            Some(MinRecall {
-                output,
-                recall: demand.recall,
-            })
-        }))
+        demands::recalls(&settings.min_recall.unwrap_or_default().0, &winner.names)
+            .map_err(crate::error::data)
     }
 
     fn location_of(&self, number: usize) -> PathBuf {

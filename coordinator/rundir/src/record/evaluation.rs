@@ -24,6 +24,9 @@ pub(crate) enum StoredEvaluation {
         rankings: Vec<ClassRanking>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         operating_point: Option<Box<OperatingPoint>>,
+        /// Those of the other classes that have a threshold.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        further_operating_points: Vec<OperatingPoint>,
     },
 }
 
@@ -33,13 +36,15 @@ impl From<&Evaluation> for StoredEvaluation {
             return Self::Outputs(evaluation.clone());
         };
         let mistake = |image: &Evaluated| (image.sample, image.truth, image.predicted, image.loss);
+        let mut points = evaluation.operating_points.iter().cloned();
         Self::Classes {
             classes: confusion.classes(),
             confusion: confusion.counts().collect(),
             mistakes: confusion.mistakes().iter().map(mistake).collect(),
             effective_samples: evaluation.effective_samples,
             rankings: evaluation.rankings.clone(),
-            operating_point: evaluation.operating_point.clone(),
+            operating_point: points.next().map(Box::new),
+            further_operating_points: points.collect(),
         }
     }
 }
@@ -48,25 +53,30 @@ impl TryFrom<StoredEvaluation> for Evaluation {
     type Error = anyhow::Error;
 
     fn try_from(stored: StoredEvaluation) -> anyhow::Result<Self> {
-        let (classes, counts, mistakes, effective_samples, rankings, operating_point) = match stored
-        {
-            StoredEvaluation::Outputs(evaluation) => return Ok(evaluation),
-            StoredEvaluation::Classes {
-                classes,
-                confusion,
-                mistakes,
-                effective_samples,
-                rankings,
-                operating_point,
-            } => (
-                classes,
-                confusion,
-                mistakes,
-                effective_samples,
-                rankings,
-                operating_point,
-            ),
-        };
+        let (classes, counts, mistakes, effective_samples, rankings, operating_points) =
+            match stored {
+                StoredEvaluation::Outputs(evaluation) => return Ok(evaluation),
+                StoredEvaluation::Classes {
+                    classes,
+                    confusion,
+                    mistakes,
+                    effective_samples,
+                    rankings,
+                    operating_point,
+                    further_operating_points,
+                } => (
+                    classes,
+                    confusion,
+                    mistakes,
+                    effective_samples,
+                    rankings,
+                    [
+                        Vec::from_iter(operating_point.map(|first| *first)),
+                        further_operating_points,
+                    ]
+                    .concat(),
+                ),
+            };
         let mistake = |(sample, truth, predicted, loss)| Evaluated {
             sample,
             truth,
@@ -77,7 +87,7 @@ impl TryFrom<StoredEvaluation> for Evaluation {
             Confusion::recorded(classes, counts, mistakes.into_iter().map(mistake).collect());
         let confusion = confusion.context("a class index is out of range")?;
         let evaluation = Self {
-            operating_point,
+            operating_points,
             ..Self::from(confusion)
         };
         Ok(evaluation

@@ -61,6 +61,12 @@ impl About {
     /// model's metadata, so it is right for every run.
     pub const ONNX_EXAMPLE: &str = include_str!("model_card/onnx_example.py.txt");
 
+    /// Returns the part of the [example](Self::ONNX_EXAMPLE) that defines `load_image`.
+    pub fn image_loader() -> &'static str {
+        let parts = Self::ONNX_EXAMPLE.split_once("\nmodel = onnxruntime");
+        parts.map_or(Self::ONNX_EXAMPLE, |(definition, _)| definition)
+    }
+
     /// Returns the contents of timm's `config.json`, or `None` if there are no best weights or timm lacks the
     /// architecture.
     pub(super) fn config(&self, view: &RunView) -> Option<String> {
@@ -88,7 +94,8 @@ impl About {
             &results.names,
             validation.map(|set| set.evaluation.output_stats()),
         )?;
-        let has_threshold = validation.is_some_and(|set| set.evaluation.operating_point.is_some());
+        let has_threshold =
+            validation.is_some_and(|set| !set.evaluation.operating_points.is_empty());
         let libraries = match self.preprocessing.resize == Resize::Squash && !has_threshold {
             true => {
                 "For opaque and upright 8-bit images, `transformers.pipeline(\"image-classification\", model=FOLDER)` and \
@@ -106,9 +113,11 @@ impl About {
             HUB.replace("{libraries}", libraries),
             self.training(course.epochs),
         ];
-        let (load_image, _) = Self::ONNX_EXAMPLE.split_once("\nmodel = onnxruntime")?;
-        let load_image =
-            load_image.replacen("onnxruntime", "json, pathlib, safetensors, timm, torch", 1);
+        let load_image = Self::image_loader().replacen(
+            "onnxruntime",
+            "json, pathlib, safetensors, timm, torch",
+            1,
+        );
         Some([config, card.concat(), load_image + HUB_INFERENCE])
     }
 

@@ -68,6 +68,7 @@ pub(super) fn of(
         "warning": (!warnings.is_empty()).then(|| warnings.join("; ")),
         "warnings": warnings,
         "warning_records": records,
+        "verdict": results.verdict,
         "unreadable": problems.unreadable,
         "marked": Value::from_iter(marked),
     });
@@ -77,6 +78,9 @@ pub(super) fn of(
         None => outputs(results, set),
     };
     run_json::add_estimates(&mut details, results);
+    if confusion.is_some() {
+        run_json::add_operating_points(&mut details, &evaluation.operating_points, &results.names);
+    }
     let matrix = confusion.map(|confusion| match results.names.len() {
         ..=MOST_IN_MATRIX => Matrix::Dense(confusion),
         _ => Matrix::Sparse(confusion.counts().collect()),
@@ -126,7 +130,6 @@ fn classes(
         "top5_accuracy": evaluation.value(Metric::Top5Accuracy),
         "balanced_accuracy": evaluation.value(Metric::BalancedAccuracy),
         "majority_baseline": own.and_then(|accuracy| accuracy.baseline),
-        "operating_point": run_json::operating_point(evaluation, names),
         "never_predicted": Vec::from_iter(confusion.never_predicted().filter_map(|class| names.get(class))),
         "macro_average": scores(&|metric| evaluation.value(metric)),
         "weighted_average": scores(&|metric| Some(evaluation.weighted_mean(metric))),

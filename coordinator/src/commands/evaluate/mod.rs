@@ -2,10 +2,13 @@
 //! with the same classes, labels or targets. Worker processes run the model, as for `coordinator predict`.
 
 mod json;
+mod promotion;
 mod text;
+mod thresholds;
 
 use std::path::PathBuf;
 
+use coordinator_config::{ClassRecalls, RequiredScores};
 use coordinator_core::words::count;
 use coordinator_job::exit::Failure;
 use coordinator_job::exit_code::ExitCode;
@@ -15,15 +18,18 @@ use coordinator_job::inference::samples::{CellArgs, Samples, SplitChoice};
 use coordinator_job::inference::seen::Search;
 use coordinator_job::inference::weights::Weights;
 use coordinator_job::inference::workers::WorkerArgs;
-use coordinator_job::output::{Output, print};
+use coordinator_job::output::{Output, print, printable_path};
 use coordinator_job::stored::find;
 use coordinator_job::stored::latest::run_to_apply;
+use coordinator_job::{gate, mlflow};
 use input::text::{printable, quoted};
+use promotion::Promotion;
 use report::assessment::{Assessment, EvaluatedSet, SetKind};
 use report::html;
 use report::remarks::REFITTED;
 use rundir::{Destination, ENSEMBLE, StoredRun, check_output, write_output};
 use scoring::MISTAKES;
+use tempfile::NamedTempFile;
 
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -41,6 +47,28 @@ pub struct EvaluateArgs {
     /// ensemble of folds; with --data, all images that are new to the model]
     #[arg(long, value_enum, value_name = "PART")]
     pub part: Option<SplitChoice>,
+
+    /// Score this ONNX export of the run in place of its weights. Needs Python with onnxruntime and Pillow
+    #[arg(long, value_name = "FILE")]
+    pub onnx: Option<PathBuf>,
+
+    /// End with exit code 13 if the run's --metric is worse than this. `0.9,crack=0.8` also limits the recall of a class
+    /// or label [default: with --baseline, the run's own]
+    #[arg(long, value_name = "SCORES")]
+    pub required_score: Option<RequiredScores>,
+
+    /// End with exit code 13 if the run's --metric is worse than that of this run, weight file or ONNX export
+    #[arg(long, value_name = "RUN", requires = "data")]
+    pub baseline: Option<PathBuf>,
+
+    /// Show what thresholds for these recalls, such as crack=0.95,dent=0.9 or `none`, do on the images that choose them
+    #[arg(long, value_name = "CLASS=RECALL", value_parser = thresholds::parse)]
+    #[arg(conflicts_with_all = ["data", "part", "onnx", "required_score", "baseline"])]
+    pub min_recall: Vec<ClassRecalls>,
+
+    /// Make the thresholds of --min-recall those of the run, and score its test set with them
+    #[arg(long, requires = "min_recall")]
+    pub save: bool,
 
     /// Print the metrics, the confusion matrix and all misclassified paths as JSON. Above 10,000 classes the matrix is
     /// sparse: `confusion_counts` lists `[true class, predicted class, count]`
@@ -72,8 +100,12 @@ or --part all.
 A multi-label or regression run is evaluated with its stored thresholds or prediction intervals. It has \
 metrics for each label or target in place of a confusion matrix, and --json lists its 24 worst mistakes.
 
+--required-score and --baseline end with a verdict, which the run stores.
+
 Examples:
   coordinator evaluate latest
+  coordinator evaluate latest --min-recall crack=0.9 --save
+  coordinator evaluate latest --data audit --baseline runs/live --required-score 0.9,crack=0.8
   coordinator evaluate latest --part train --report mistakes.html
                                                  often reveals label errors
   coordinator evaluate runs/A --data images --workers 4 --json";
@@ -83,21 +115,22 @@ impl EvaluateArgs {
     pub fn run(mut self, output: &Output) -> Result<bool, Failure> {
         let run = run_to_apply(&self.run)?;
         // Report missing weights before scanning for images.
-        let mut weights = Weights::find(&find::model(&run)?)?;
-        let is_ensemble = weights.path.ends_with(ENSEMBLE);
+        let own = Weights::find(&find::model(&run)?)?;
         if let Some(file) = &self.report {
             check_output(file, self.force)?;
         }
+        if !self.min_recall.is_empty() {
+            return thresholds::choose(&self, &run, output).map(|()| true);
+        }
         let stored = StoredRun::read(&run)?;
+        let (model, mut weights) = (stored.model_id(), self.export_of(own)?);
+        let promotion = Promotion::of(&self, &stored, &weights)?;
         self.part = self.part_of(&stored)?;
-        let samples = self.samples(&stored, output)?;
+        let baseline = promotion.as_ref().and_then(Promotion::baseline_run);
+        let samples = self.samples(&stored, baseline, output)?;
         samples.notes.iter().for_each(|note| eprintln!("{note}"));
         let kind = self.kind_of(&samples);
-        // The refitted heads of an ensemble have seen the validation images.
-        let validated = match is_ensemble && kind == SetKind::Validation {
-            true => before_refit(&run)?,
-            false => None,
-        };
+        let (mut results, validated) = self.known_results(&stored, &weights, kind)?;
         if let Some(file) = &validated {
             weights.path = file.path().to_owned();
         }
@@ -107,27 +140,19 @@ impl EvaluateArgs {
             workers: &self.workers,
             output,
         };
-        let mut results = recorded(&stored, kind).unwrap_or_default();
-        if is_ensemble {
-            if !self.json {
-                eprintln!("evaluating the run's ensemble");
-            }
-            results = Assessment {
-                data_warnings: results.data_warnings,
-                leaks: results.leaks,
-                is_refitted: validated.is_some(),
-                ..Assessment::default()
-            };
-        }
         (results.objective, results.names) = (weights.objective, samples.classes.clone());
         results.data_warnings.extend(samples.warnings.clone());
         // Refitted weights have seen the validation images, so the results from before the refit are shown.
         let kept = results.set(kind).filter(|_| results.is_refitted).cloned();
         let is_recorded = kept.is_some();
-        let (mut set, problems) = match kept {
-            Some(set) => (set, Problems::default()),
-            None => evaluator.judge(kind)?,
+        let (mut set, problems, compared) = match (kept, &promotion) {
+            (Some(set), _) => (set, Problems::default(), None),
+            (None, Some(promotion)) => promotion.judge(evaluator, kind)?,
+            (None, None) => evaluator
+                .judge(kind)
+                .map(|(set, problems)| (set, problems, None))?,
         };
+        results.verdict = promotion.map(|own| own.verdict(&set, compared, &samples.title));
         let marks = problems.tally.warnings().into_iter();
         let marks = Vec::from_iter(marks.map(|warning| warning.map_text(printable)));
         results.data_warnings.extend(marks.clone());
@@ -142,11 +167,11 @@ impl EvaluateArgs {
         if results.is_refitted && self.json {
             eprintln!("refit: {REFITTED}");
         }
-        let json = || json::of(&results, &set, &problems, samples.left_out);
-        print(&match self.json {
-            true => json().map_err(Failure::internal)? + "\n",
-            false => text::of(&results, &set, &problems.unreadable),
-        })?;
+        if let Some(verdict) = &results.verdict {
+            gate::store(&run, model, verdict);
+            mlflow::send_changes(&bucket::cache::origin(&run), output)?;
+        }
+        print(&self.formatted(&results, &set, &problems, samples.left_out)?)?;
         print(&self.test_set_hint(&stored)?.unwrap_or_default())?;
         if let Some(file) = &self.report {
             if !is_recorded {
@@ -158,14 +183,87 @@ impl EvaluateArgs {
             let report = html::evaluation(&run, &samples.title, &results);
             write_output(file, report.as_bytes(), self.force)?;
         }
+        results.verdict.as_ref().map_or(Ok(()), gate::outcome)?;
         Ok(problems.unreadable.is_empty())
     }
 
-    fn samples(&self, run: &StoredRun, output: &Output) -> Result<Samples, Failure> {
+    /// Returns the file of `--onnx`, which has to be an export of the run's `own` weights, or else those.
+    fn export_of(&self, own: Weights) -> Result<Weights, Failure> {
+        let Some(file) = &self.onnx else {
+            return Ok(own);
+        };
+        let export = Weights::find_or_onnx(file)?;
+        match export.is_onnx() && (&export.id, &export.names) == (&own.id, &own.names) {
+            true => Ok(export),
+            false => Err(Failure::new(
+                ExitCode::Weights,
+                format!(
+                    "{} is no .onnx export of the run's present weights",
+                    printable_path(file)
+                ),
+            )),
+        }
+    }
+
+    /// Returns what the `run` has recorded that bears on these `weights` and a set of this `kind`. For an ensemble whose
+    /// refitted heads have seen these images, it also returns a file with the heads from before.
+    fn known_results(
+        &self,
+        run: &StoredRun,
+        weights: &Weights,
+        kind: SetKind,
+    ) -> Result<(Assessment, Option<NamedTempFile>), Failure> {
+        let results = recorded(run, kind).unwrap_or_default();
+        let is_ensemble = weights.path.ends_with(ENSEMBLE);
+        if !is_ensemble && !weights.is_onnx() {
+            return Ok((results, None));
+        }
+        let is_refitted = kind == SetKind::Validation && run.model_metadata("refit").is_some();
+        if is_refitted && weights.is_onnx() {
+            let line =
+                "the export's head has seen the validation images: use --part test or --data";
+            return Err(Failure::new(ExitCode::Data, line));
+        }
+        if is_ensemble && !self.json {
+            eprintln!("evaluating the run's ensemble");
+        }
+        let validated = is_refitted
+            .then(|| before_refit(&run.path))
+            .transpose()?
+            .flatten();
+        let results = Assessment {
+            data_warnings: results.data_warnings,
+            leaks: results.leaks,
+            is_refitted,
+            ..Assessment::default()
+        };
+        Ok((results, validated))
+    }
+
+    fn formatted(
+        &self,
+        results: &Assessment,
+        set: &EvaluatedSet,
+        problems: &Problems,
+        left_out: usize,
+    ) -> Result<String, Failure> {
+        Ok(match self.json {
+            true => json::of(results, set, problems, left_out).map_err(Failure::internal)? + "\n",
+            false => text::of(results, set, &problems.unreadable),
+        })
+    }
+
+    fn samples(
+        &self,
+        run: &StoredRun,
+        baseline: Option<&StoredRun>,
+        output: &Output,
+    ) -> Result<Samples, Failure> {
         let workers = &self.workers;
         match &self.data {
             Some(data) => Samples::of_data(
                 run,
+                baseline,
                 data,
                 self.part,
                 &self.cells,
@@ -209,7 +307,8 @@ impl EvaluateArgs {
 
     /// Says how to evaluate the run's test set, if it has one and the text is about the validation set by default.
     fn test_set_hint(&self, run: &StoredRun) -> Result<Option<String>, Failure> {
-        if self.json || self.data.is_some() || self.part.is_some() {
+        if self.json || self.data.is_some() || self.part.is_some() || self.required_score.is_some()
+        {
             return Ok(None);
         }
         let images = run.split()?.map_or(0, |split| split.test.len());

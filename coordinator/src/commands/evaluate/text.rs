@@ -3,7 +3,10 @@
 use coordinator_job::output::table;
 use input::text::printable;
 use report::assessment::{Assessment, EvaluatedSet};
+use report::remarks::VERDICT;
+use report::rounds::lines;
 use report::scores::{format_estimate, outputs_table};
+use report::verdict::{describe_check, heading};
 use report::wording::Wording;
 use scoring::Metric;
 
@@ -11,11 +14,15 @@ use scoring::Metric;
 const MISTAKES: usize = 10;
 const UNREADABLE: usize = 3;
 
-/// Formats the metrics of the evaluated `set`, the remarks, the table of the outputs, the mistakes and the unreadable
-/// images.
+/// Formats the metrics of the evaluated `set`, the remarks, the table of the outputs, the mistakes, the unreadable
+/// images and the verdict.
 pub(super) fn of(results: &Assessment, set: &EvaluatedSet, unreadable: &[String]) -> String {
     let mut text = summary(results, set);
-    for (title, remark) in results.remarks() {
+    for (title, remark) in results
+        .remarks()
+        .into_iter()
+        .filter(|(title, _)| *title != VERDICT)
+    {
         text += &format!("{}: {}\n", title.to_lowercase(), printable(&remark));
     }
     let outputs = outputs_table(
@@ -32,6 +39,13 @@ pub(super) fn of(results: &Assessment, set: &EvaluatedSet, unreadable: &[String]
     for line in unreadable.iter().take(UNREADABLE) {
         text += &format!("  {}\n", printable(line));
     }
+    if let Some(verdict) = &results.verdict {
+        let checks = Vec::from_iter(verdict.checks.iter().map(describe_check));
+        text += &format!(
+            "\n{}\n",
+            lines(&format!("verdict: {}", heading(verdict)), &checks).join("\n")
+        );
+    }
     text
 }
 
@@ -46,7 +60,9 @@ fn summary(results: &Assessment, set: &EvaluatedSet) -> String {
         );
     }
     add("samples", set.images());
-    add("loss", format!("{:.4}", set.loss.unwrap_or(f64::NAN)));
+    if let Some(loss) = set.loss {
+        add("loss", format!("{loss:.4}"));
+    }
     for (metric, estimate) in evaluation
         .headline()
         .into_iter()

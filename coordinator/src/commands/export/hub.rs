@@ -62,7 +62,7 @@ pub(super) fn export(run: &Path, folder: &Path, dtype: Dtype, force: bool) -> Re
     ]) {
         write_output(file, contents, force)?;
     }
-    if trained.class_threshold().is_some() {
+    if !trained.class_thresholds().is_empty() {
         eprintln!(
             "timm and transformers do not apply --min-recall: predict with inference.py of this folder"
         );

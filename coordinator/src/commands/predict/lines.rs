@@ -46,7 +46,15 @@ fn parts(prediction: &Prediction) -> Vec<String> {
             classes,
             probabilities,
             ..
-        } => classes.iter().zip(probabilities).map(percent).collect(),
+        } => {
+            let mut parts = Vec::from_iter(classes.iter().zip(probabilities).map(percent));
+            if let [first, second, ..] = probabilities[..]
+                && first < second
+            {
+                parts[0] += " (reaches its threshold)";
+            }
+            parts
+        }
         Prediction::Labels { labels, .. } if labels.is_empty() => vec!["no label".to_owned()],
         Prediction::Labels {
             labels,

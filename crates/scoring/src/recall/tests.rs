@@ -48,15 +48,27 @@ fn rankings_and_thresholds_are_those_of_scikit_learn() {
             output: 0,
             recall: case.recall,
         };
-        let rule = demand.of_class(&case.logits, &case.labels, case.temperature);
-        let (evaluation, _) = classified.evaluate(rule);
+        let rule = DecisionRule::meeting(&[demand], &case.logits, &case.labels, case.temperature);
+        let (evaluation, _) = classified.evaluate(&rule);
         near(evaluation.value(Metric::Auroc).unwrap(), case.auroc);
         assert_eq!(evaluation.rankings.len(), classes);
         for (ranking, expected) in zip(&evaluation.rankings, case.average_precision) {
             near(ranking.average_precision, expected);
             assert_eq!(ranking.curve.last().unwrap()[0], 1.0);
         }
-        let point = evaluation.operating_point.as_ref().unwrap();
+        let point = &evaluation.operating_points[0];
+        let chosen = [
+            point.false_alarm_rate.unwrap(),
+            point.recall[0].unwrap().value,
+        ];
+        let is_chosen = |at: &[f32; 2]| {
+            zip(at, chosen).all(|(own, chosen)| (f64::from(*own) - chosen).abs() < 1e-5)
+        };
+        assert!(
+            point.curve.iter().any(is_chosen),
+            "{chosen:?} {:?}",
+            point.curve
+        );
         near(
             point.threshold,
             case.thresholds[0].midpoint(case.thresholds[1]),
@@ -81,8 +93,46 @@ fn a_class_without_images_has_no_threshold() {
         output: 1,
         recall: 0.9,
     };
-    assert_eq!(demand.of_class(&[1.0, 0.0], &[0], 1.0).threshold, None);
-    assert_eq!(demand.of_class(&[], &[], 1.0).threshold, None);
+    assert_eq!(
+        DecisionRule::meeting(&[demand], &[1.0, 0.0], &[0], 1.0).thresholds,
+        []
+    );
+    assert_eq!(
+        DecisionRule::meeting(&[demand], &[], &[], 1.0).thresholds,
+        []
+    );
+}
+
+/// Both demanded classes are often less probable than the third, and sometimes than each other.
+#[test]
+fn the_recalls_of_two_classes_hold_although_they_compete_for_images() {
+    let demands = [0, 1].map(|output| MinRecall {
+        output,
+        recall: 0.8,
+    });
+    let holds = crate::groups::simulation::rate(400, |random| {
+        let mut draw = |images: u32| {
+            let labels = Vec::from_iter((0..images).map(|at| at % 3));
+            let cells = labels
+                .iter()
+                .flat_map(|label| (0..3).map(move |class| (*label, class)));
+            let logits = Vec::from_iter(cells.map(|(label, class)| {
+                let noise = random.below(4000) as f32 / 1000.0;
+                noise + 2.5 * f32::from(label == class) + 2.0 * f32::from(class == 2)
+            }));
+            (logits, labels)
+        };
+        let ((logits, labels), new) = (draw(300), draw(1500));
+        let rule = DecisionRule::meeting(&demands, &logits, &labels, 1.0);
+        let found = |class: u32| {
+            let is_found =
+                |(row, label): &(&[f32], &u32)| **label == class && rule.class(row) == class;
+            zip(new.0.chunks(3), &new.1).filter(is_found).count()
+        };
+        found(0) >= 400 && found(1) >= 400
+    });
+    // Each of the two may fail in one of twenty draws, and the new images are a sample too.
+    assert!((0.85..0.999).contains(&holds), "{holds}");
 }
 
 #[test]
@@ -134,7 +184,7 @@ fn the_threshold_of_a_label_leaves_out_unknown_targets() {
         output: 0,
         recall: 0.2,
     };
-    let (_, stats) = truth.calibrate(&[2.0, 1.0, -1.0, -2.0, -3.0], Some(demand));
+    let (_, stats) = truth.calibrate(&[2.0, 1.0, -1.0, -2.0, -3.0], &[demand]);
     near(
         stats[0].threshold.unwrap(),
         sigmoid(-1.0).midpoint(sigmoid(-3.0)),

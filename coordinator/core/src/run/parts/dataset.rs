@@ -317,7 +317,7 @@ impl Dataset {
             outputs: self.classes.len(),
             train: self.split().map_or(&[], |split| &split.train),
             fine_tuned: &self.fine_tuned,
-            min_recall: None,
+            min_recall: &[],
         }
     }
 

@@ -21,7 +21,7 @@ impl Agreement {
         float: &[f32],
         own: &[f32],
         own_stats: &[OutputStats],
-        rules: [DecisionRule; 2],
+        rules: [&DecisionRule; 2],
     ) -> Self {
         let rows = || zip(float.chunks(width), own.chunks(width));
         if !own.iter().all(|output| output.is_finite()) {
@@ -110,7 +110,15 @@ mod tests {
                 targets: &targets,
                 stats: &stats,
             };
-            Agreement::new(truth, 2, &float, &own, &stats, Default::default()).share()
+            Agreement::new(
+                truth,
+                2,
+                &float,
+                &own,
+                &stats,
+                [&DecisionRule::default(); 2],
+            )
+            .share()
         });
         assert_eq!(found, [0.75, 0.75, 0.5]);
     }
@@ -123,16 +131,16 @@ mod tests {
             targets: &[],
             stats: &[],
         };
-        let threshold = Some(scoring::Threshold {
+        let thresholds = vec![scoring::Threshold {
             class: 1,
             probability: 0.2,
-        });
+        }];
         let rule = DecisionRule {
-            threshold,
+            thresholds,
             temperature: 1.0,
         };
         let share =
             |rule| Agreement::new(truth, 2, &[1.0, 0.0], &[2.0, 0.0], &[], [rule; 2]).share();
-        assert_eq!([DecisionRule::default(), rule].map(share), [1.0, 0.0]);
+        assert_eq!([&DecisionRule::default(), &rule].map(share), [1.0, 0.0]);
     }
 }

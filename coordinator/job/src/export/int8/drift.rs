@@ -98,10 +98,10 @@ impl Drift {
     }
 
     /// Returns the rule of the quantised model. A threshold is a calibrated probability, which the temperature preserves.
-    pub(super) fn rule(&self, float: DecisionRule) -> DecisionRule {
+    pub(super) fn rule(&self, float: &DecisionRule) -> DecisionRule {
         DecisionRule {
             temperature: self.temperature(float.temperature),
-            ..float
+            ..float.clone()
         }
     }
 

@@ -98,7 +98,7 @@ pub fn quantize(
     counter.advance();
     let groups = ImageGroups::new(&validation.units);
     let verdict =
-        Verdict::new(truth, weights.rule, groups, &float, processor()).map_err(error::data)?;
+        Verdict::new(truth, &weights.rule, groups, &float, processor()).map_err(error::data)?;
     let mut verdict = try_modes(
         &quantizer, verdict, truth, &float, named, max_bytes, counter,
     )?;
@@ -132,7 +132,7 @@ pub fn quantize(
     if has_test_set {
         counter.name_step("testing the file");
         // The test set decides nothing, so the file is complete without its figure.
-        let rule = verdict.drift().rule(weights.rule);
+        let rule = &verdict.drift().rule(&weights.rule);
         match test(run, &quantizer, &trained, &weights, rule, mode) {
             Ok(value) => verdict.set_test(value),
             Err(failure) => print(&format!("no test figure: {}\n", failure.message))?,
@@ -191,7 +191,7 @@ fn test(
     quantizer: &Quantizer,
     trained: &Trained,
     weights: &Weights,
-    rule: DecisionRule,
+    rule: &DecisionRule,
     mode: Int8Mode,
 ) -> Result<f64, Failure> {
     let mut samples = images(run, SplitChoice::Test)?;
@@ -232,6 +232,7 @@ fn sample(run: &Path, set: SplitChoice, most: usize) -> Result<Samples, Failure>
     let samples = images(run, set)?;
     Ok(Samples {
         files: drawn(&samples.files, most),
+        paths: drawn(&samples.paths, most),
         targets: drawn(&samples.targets, most),
         units: drawn(&samples.units, most),
         ..samples

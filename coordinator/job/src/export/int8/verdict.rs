@@ -83,7 +83,7 @@ impl Excess {
         groups: &ImageGroups,
         float: &[f32],
         own: &[f32],
-        rules: [DecisionRule; 2],
+        rules: [&DecisionRule; 2],
     ) -> Self {
         let width = float.len() / truth.labels.len();
         // Rounding must not reject exactly one image in a hundred.
@@ -131,7 +131,7 @@ impl Row {
     fn new(
         mode: Option<Int8Mode>,
         truth: Truth<'_>,
-        rule: DecisionRule,
+        rule: &DecisionRule,
         groups: &ImageGroups,
         float: &Measured,
         own: &Measured,
@@ -141,7 +141,7 @@ impl Row {
         let is_finite = outputs.iter().all(|output| output.is_finite());
         let drift = Drift::new(truth, of_float, outputs);
         let stats = drift.stats(truth.stats);
-        let rules = [rule, drift.rule(rule)];
+        let rules = [rule, &drift.rule(rule)];
         let agreement = Agreement::new(
             truth,
             own.width,
@@ -199,7 +199,7 @@ impl Row {
 impl Verdict {
     pub(super) fn new(
         truth: Truth<'_>,
-        rule: DecisionRule,
+        rule: &DecisionRule,
         groups: ImageGroups,
         float: &Measured,
         processor: String,
@@ -215,7 +215,7 @@ impl Verdict {
         }
         Ok(Self {
             metric,
-            rule,
+            rule: rule.clone(),
             images: truth.labels.len(),
             groups,
             all_images,
@@ -238,7 +238,7 @@ impl Verdict {
         self.tried.push(Row::new(
             Some(mode),
             truth,
-            self.rule,
+            &self.rule,
             &self.groups,
             float,
             own,
@@ -435,7 +435,7 @@ mod tests {
         let groups = ImageGroups::independent(truth.labels.len());
         let mut verdict = Verdict::new(
             truth,
-            DecisionRule::default(),
+            &DecisionRule::default(),
             groups,
             &float,
             "a CPU".to_owned(),

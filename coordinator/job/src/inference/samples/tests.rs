@@ -22,7 +22,14 @@ fn of_data(
         workers: &workers,
         output: &Output::new(coordinator_config::LogFormat::Text),
     };
-    Samples::of_data(&StoredRun::read(run).unwrap(), data, chosen, cells, search)
+    Samples::of_data(
+        &StoredRun::read(run).unwrap(),
+        None,
+        data,
+        chosen,
+        cells,
+        search,
+    )
 }
 
 #[test]

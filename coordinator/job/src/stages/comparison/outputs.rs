@@ -31,7 +31,8 @@ impl BestOutputs {
         let outputs = Self {
             objective,
             stats: breakdown.validation.output_stats(),
-            groups: groups_of(run, &validation)
+            groups: run
+                .groups_of(&validation)
                 .unwrap_or_else(|| ImageGroups::independent(validation.samples.len())),
             validation,
             temperature: best.calibration.map_or(1.0, |fitted| fitted.temperature),
@@ -88,20 +89,6 @@ pub(crate) fn balanced_loss(run: &StoredRun, objective: Objective) -> Option<f64
         stats: &breakdown.validation.output_stats(),
     };
     truth.balanced_loss(&validation.outputs)
-}
-
-/// Joins the named groups of the `validation` images with the run's duplicates. Returns `None` if they are not stored.
-fn groups_of(run: &StoredRun, validation: &ValidationOutputs) -> Option<ImageGroups> {
-    validation.groups.first()?;
-    let files = run.files().ok()?;
-    let images = validation.samples.iter().zip(&validation.groups);
-    let images =
-        images.map(|(sample, group)| Some((files.get(*sample as usize)?.path.as_str(), *group)));
-    Some(
-        run.split()
-            .ok()??
-            .groups(&images.collect::<Option<Vec<_>>>()?),
-    )
 }
 
 /// Returns the ensemble that `coordinator ensemble` would build, if it is clearly better than the study's leader.

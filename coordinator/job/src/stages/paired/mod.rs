@@ -230,7 +230,7 @@ fn compare(
     };
     let images: Vec<Image<'_>> = (0..images.len()).filter_map(image).collect();
     let deciders = models.each_ref().map(|model| Decider {
-        rule: model.weights.rule,
+        rule: model.weights.rule.clone(),
         stats: &model.weights.outputs,
     });
     let settings = effective(after)?;

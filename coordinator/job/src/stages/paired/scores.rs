@@ -16,7 +16,7 @@ pub(super) struct Image<'a> {
 }
 
 /// How a model turns its outputs into decisions.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 pub(super) struct Decider<'a> {
     pub(super) rule: DecisionRule,
     /// The statistics of each label or target.
@@ -242,20 +242,27 @@ mod tests {
 
     #[test]
     fn each_model_decides_with_its_own_threshold_and_is_judged_by_the_metric() {
-        let threshold = Some(scoring::Threshold {
+        let thresholds = vec![scoring::Threshold {
             class: 1,
             probability: 1e-5,
-        });
+        }];
         let eager = Decider {
             rule: DecisionRule {
-                threshold,
+                thresholds,
                 temperature: 1.0,
             },
             stats: &[],
         };
         let common = ["a", "a", "ab", "ab"];
         let kinds = [common, common, common, ["b", "b", "ba", "ba"]];
-        let of = |metric| values(metric, [Decider::default(), eager], ["ab", "ab"], &kinds);
+        let of = |metric| {
+            values(
+                metric,
+                [Decider::default(), eager.clone()],
+                ["ab", "ab"],
+                &kinds,
+            )
+        };
         assert_eq!(of(Metric::Accuracy), Some((40, 1.0, 0.25)));
         assert_eq!(of(Metric::BalancedAccuracy), Some((40, 1.0, 0.5)));
         assert_eq!(of(Metric::Auroc), Some((40, 1.0, 1.0)));

@@ -86,7 +86,7 @@ impl Pool {
             targets: &[],
             stats: &[],
         };
-        let (temperature, _) = truth.calibrate(outputs, None);
+        let (temperature, _) = truth.calibrate(outputs, &[]);
         let rows = outputs.chunks(self.split.classes.len());
         let predictions: Vec<f64> = rows.flat_map(|row| softmax(row, temperature)).collect();
         Scored {

@@ -87,6 +87,34 @@ fn headline(task: Task, predictions: &[(&Value, &Row)]) -> Option<f64> {
     )
 }
 
+/// Returns the metrics that follow from the predicted classes alone, and so from the thresholds.
+fn decided(task: Task, predictions: &[(&Value, &Row)]) -> Vec<(&'static str, f64)> {
+    if task != Task::SingleLabel {
+        return Vec::new();
+    }
+    let counts = Vec::from_iter(["dark", "green", "red"].iter().map(|name| {
+        let pairs = predictions
+            .iter()
+            .map(|(found, row)| (row["label"] == *name, found["classes"][0] == *name));
+        [(true, true), (true, false), (false, true)]
+            .map(|kind| pairs.clone().filter(|pair| *pair == kind).count() as f64)
+    }));
+    let recalls = counts
+        .iter()
+        .map(|[hits, missed, _]| hits / (hits + missed));
+    let f1 = counts
+        .iter()
+        .map(|[hits, missed, alarms]| 2.0 * hits / (2.0 * hits + missed + alarms));
+    let defined = |values: Vec<f64>| mean(values.into_iter().filter(|value| value.is_finite()));
+    let both = [
+        ("balanced_accuracy", defined(recalls.collect())),
+        ("f1", defined(f1.collect())),
+    ];
+    both.into_iter()
+        .filter_map(|(name, value)| Some((name, value?)))
+        .collect()
+}
+
 /// Returns whether `text` has a number that rounds `value`, with at least three digits.
 fn shows(text: &str, value: f64) -> bool {
     let mut numbers = text.split(|character: char| !character.is_ascii_digit() && character != '.');
@@ -102,8 +130,14 @@ fn shows(text: &str, value: f64) -> bool {
     })
 }
 
-/// Checks the figures of the test set and of the validation set. `folder` is the job's working directory.
-pub(super) fn shows_the_figures_of_predict(ended: &Ended, task: Task, folder: &Path) -> Result<()> {
+/// Checks the figures of the test set and of the validation set. `folder` is the job's working directory, and `summary`
+/// what it has printed, unless its model has changed since.
+pub(super) fn shows_the_figures_of_predict(
+    ended: &Ended,
+    task: Task,
+    folder: &Path,
+    mut summary: Option<&str>,
+) -> Result<()> {
     let run = ended.path();
     let (list, metric, scale) = match task {
         Task::SingleLabel => ("classes.csv", "accuracy", 100.0),
@@ -119,7 +153,6 @@ pub(super) fn shows_the_figures_of_predict(ended: &Ended, task: Task, folder: &P
     )?);
     let is_own = |listed: &&Value| listed["run"].as_str() == run.to_str();
     let listed = listed.iter().find(is_own).context("runs lacks the job")?;
-    let mut is_leading = true;
     for set in ["test", "validation"] {
         let images = ended.images(set);
         if images.is_empty() || set == "validation" && has_seen_validation(&run, listed)? {
@@ -148,6 +181,23 @@ pub(super) fn shows_the_figures_of_predict(ended: &Ended, task: Task, folder: &P
             figures.push(("test.json", stored[&key].clone(), expected));
             figures.push(("test.json's count", stored["samples"].clone(), count));
         }
+        let mut by_decisions = decided(task, &predictions);
+        // A comparison with the earlier run has scored some of these images.
+        let compared = std::fs::read(run.join("comparison.json")).unwrap_or_default();
+        let compared: Value = serde_json::from_slice(&compared).unwrap_or_default();
+        if compared["set"] == set && compared["images"] == predictions.len() {
+            by_decisions.push((metric, expected));
+            let own = by_decisions
+                .iter()
+                .find(|(name, _)| compared["metric"] == *name);
+            figures.extend(
+                own.map(|(_, value)| ("comparison.json", compared["after"].clone(), *value)),
+            );
+        }
+        for (name, value) in by_decisions {
+            figures.push((name, listed[format!("{set}_{name}")].clone(), value));
+            figures.push((name, evaluated["metrics"][name]["value"].clone(), value));
+        }
         let interval = &measured["interval"];
         for end in [0, 1] {
             let bound = listed[format!("{key}_interval")][end].clone();
@@ -171,8 +221,8 @@ pub(super) fn shows_the_figures_of_predict(ended: &Ended, task: Task, folder: &P
             ("model-card.md", ended.text("model-card.md")),
         ];
         // A resume that finds the job complete prints no figure.
-        if std::mem::take(&mut is_leading) && ended.output.contains("\n  report ") {
-            texts.push(("the summary", ended.output.clone()));
+        if let Some(summary) = summary.take().filter(|text| text.contains("\n  report ")) {
+            texts.push(("the summary", summary.to_owned()));
         }
         for (place, text) in texts {
             ensure!(

@@ -19,6 +19,8 @@ const PHASES: [&str; 4] = [
     "--image-size-schedule=33:2,36",
     "--lr-schedule=step --lr-step-epochs=2",
 ];
+/// One or two images of a class suffice for these.
+const RECALLS: [&str; 2] = ["--min-recall=red=0.2", "--min-recall=green=0.04,red=0.04"];
 /// No epoch improves by so much, so early stopping ends the run as soon as it may.
 const IMPATIENT: &str = "--patience=1 --min-delta=99";
 const SETTINGS: &[&str] = &[
@@ -154,6 +156,8 @@ pub struct Job {
     pub disturbance: Option<(Disturbance, &'static str)>,
     /// Whether a resume repeats the first command with `--resume-if-exists`, instead of using `--resume`.
     pub repeats_command: bool,
+    /// The flag with which the finished run gets other thresholds.
+    pub(super) later_recalls: Option<&'static str>,
     /// The drawn flags. A later one overrides an earlier one.
     settings: Vec<&'static str>,
     recipe: Option<&'static str>,
@@ -264,6 +268,7 @@ impl Job {
             has_corrupt_image: false,
             disturbance: is_disturbed.then_some((disturbance, moment)),
             repeats_command,
+            later_recalls: None,
             settings,
             recipe,
         };
@@ -284,6 +289,30 @@ impl Job {
             self.settings.push("--ensemble=2");
         }
         self.has_corrupt_image |= one_in(random, 8) && has_own_images;
+        let metrics = match self.task {
+            Task::SingleLabel => [
+                "--metric=balanced_accuracy",
+                "--metric=f1_macro",
+                "--metric=roc_auc",
+            ],
+            Task::MultiLabel => [
+                "--metric=average_precision",
+                "--metric=f1_macro",
+                "--metric=roc_auc",
+            ],
+            Task::Regression => [
+                "--metric=mean_absolute_error",
+                "--metric=r2",
+                "--metric=loss",
+            ],
+        };
+        let metric = pick(random, &metrics);
+        self.settings.extend(one_in(random, 3).then_some(metric));
+        if self.task != Task::Regression && !self.settings.contains(&"--vary=seed=1 --folds=2") {
+            let [first, later] = [(); 2].map(|()| pick(random, &RECALLS));
+            self.settings.extend(one_in(random, 3).then_some(first));
+            self.later_recalls = one_in(random, 3).then_some(later);
+        }
         self
     }
 
@@ -395,6 +424,9 @@ impl fmt::Display for Job {
         }
         if let Some((disturbance, moment)) = self.disturbance {
             write!(f, ", {disturbance:?} after `{moment}`")?;
+        }
+        if let Some(recalls) = self.later_recalls {
+            write!(f, ", later {recalls}")?;
         }
         write!(f, ": {}", self.drawn_flags().join(" "))
     }

@@ -20,6 +20,9 @@ use crate::{caught, events, scratch};
 
 /// The exit code for invalid settings.
 const USAGE: i32 = 2;
+/// The exit code for unusable data, and what it says if a demanded recall is the cause.
+const DATA: i32 = 3;
+const TOO_FEW: &str = "to hold with 95 % confidence";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
@@ -56,7 +59,9 @@ fn judge(job: &Job, cluster: &mut Cluster<'_>, data: &Data) -> Result<Outcome> {
     let has_trained = run_directories(&ended.path())
         .iter()
         .any(|directory| !events(directory, "formed").is_empty());
-    if ended.code == USAGE && !has_trained && !cluster.has_resumed() {
+    let lacks_images =
+        ended.code == DATA && last_line.contains(TOO_FEW) && ended.epochs().is_empty();
+    if ended.code == USAGE && !has_trained && !cluster.has_resumed() || lacks_images {
         return Ok(Outcome::Refused(last_line.to_owned()));
     }
     ensure!(ended.code == 0, "exit code {}: {last_line}", ended.code);
@@ -64,7 +69,12 @@ fn judge(job: &Job, cluster: &mut Cluster<'_>, data: &Data) -> Result<Outcome> {
     let has_stale_copy = job.suffers(|what| what == Disturbance::StaleCopy);
     checks::loses_no_healthy_worker(&ended, cluster.killed_workers(), has_stale_copy)?;
     checks::runs_every_phase(&ended)?;
-    figures::shows_the_figures_of_predict(&ended, job.task, &cluster.images())?;
+    figures::shows_the_figures_of_predict(
+        &ended,
+        job.task,
+        &cluster.images(),
+        Some(&ended.output),
+    )?;
     checks::exports_what_it_reports(&ended, &cluster.images())?;
     if let Some(twin) = job.undisturbed_twin() {
         let Some(mut undisturbed) = Cluster::new(&twin, data) else {
@@ -77,7 +87,31 @@ fn judge(job: &Job, cluster: &mut Cluster<'_>, data: &Data) -> Result<Outcome> {
             "the weights or the losses differ from those of an undisturbed run"
         );
     }
+    if let Some(recalls) = job.later_recalls
+        && saves_thresholds(&ended.path(), recalls, &cluster.images())?
+    {
+        figures::shows_the_figures_of_predict(&ended, job.task, &cluster.images(), None)?;
+    }
     Ok(Outcome::Passed)
+}
+
+/// Gives the `run` thresholds for these `recalls`. Returns `false` if its images cannot promise them.
+fn saves_thresholds(run: &Path, recalls: &str, folder: &Path) -> Result<bool> {
+    let mut command = crate::coordinator();
+    command
+        .arg("evaluate")
+        .arg(run)
+        .args([recalls, "--save", "--device=cpu"]);
+    let output = command.current_dir(folder).output()?;
+    let error = String::from_utf8_lossy(&output.stderr);
+    let is_refused = [TOO_FEW, "take too many images", "cannot promise"]
+        .iter()
+        .any(|cause| error.contains(cause));
+    ensure!(
+        output.status.success() || is_refused,
+        "evaluate {recalls} has failed: {error}"
+    );
+    Ok(!is_refused)
 }
 
 /// Returns the directory of a job, and those of its candidates.

@@ -40,12 +40,12 @@ def main(file: str, loader: str) -> None:
     if {"bands", "intensity_range"} & metadata.keys():
         sys.exit("Pillow cannot read its bands and its intensity range; score its run instead")
     example: dict[str, Any] = {}
-    exec(loader, example)
+    exec(loader, example)  # noqa: S102
     output = "values" if metadata.get("task") == "regression" else "probabilities"
     for image in files():
         try:
             pixels = example["load_image"](image, metadata)
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 (Pillow's decoders raise many kinds.)
             print(json.dumps({"error": f"Pillow cannot read it as the run did ({type(error).__name__})"}))
             continue
         row = raw(session.run([output], {"images": pixels[None]})[0][0], metadata)

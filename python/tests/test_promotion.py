@@ -83,8 +83,9 @@ def test_every_later_command_obeys_saved_thresholds(plain: ft.Run, data: Path) -
     with plain:
         predictions = plain.predict(paths)
     for own in predictions:
-        reached = [name for name, threshold in chosen.items() if own.probabilities[name] >= threshold]
-        assert own.label == max(reached or own.probabilities, key=own.probabilities.__getitem__)
+        factors = {name: own.probabilities[name] / threshold for name, threshold in chosen.items()}
+        scores = factors if max(factors.values()) >= 1 else own.probabilities
+        assert own.label == max(scores, key=scores.__getitem__)
     labels = [own.label for own in predictions]
     assert labels != most_probable
     assert_shows_its_predictions(plain, data)

@@ -328,9 +328,15 @@ impl ExportArgs {
 
 /// Says that a file which ends with the logits leaves the thresholds of `--min-recall` to its user.
 fn note_threshold(trained: &Trained) {
-    for (class, threshold) in trained.class_thresholds() {
+    let thresholds = trained.class_thresholds();
+    for (class, threshold) in &thresholds {
         eprintln!(
             "this export does not apply --min-recall: predict the class with index {class} if its calibrated probability is at least {threshold}"
+        );
+    }
+    if thresholds.len() > 1 {
+        eprintln!(
+            "of several such classes, take the one that exceeds its threshold by the largest factor"
         );
     }
 }

@@ -6,11 +6,18 @@ use std::iter::zip;
 
 use protocol::OutputStats;
 
-/// The probability from which an image gets `class`, even if a class without a threshold is more probable.
+/// The probability from which an image gets `class`, even if another is more probable.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Threshold {
     pub class: u32,
     pub probability: f64,
+}
+
+impl Threshold {
+    /// Returns how many times this threshold a `probability` is.
+    pub(crate) fn factor(self, probability: f64) -> f64 {
+        probability / self.probability.max(f64::MIN_POSITIVE)
+    }
 }
 
 /// How a model decides. By default, it takes the most probable class, and is not calibrated.
@@ -50,14 +57,18 @@ impl DecisionRule {
         weights
     }
 
-    /// Returns the most probable of the classes whose thresholds the image reaches.
+    /// Returns the class whose threshold the image exceeds by the largest factor, if it reaches any.
     pub fn flagged(&self, logits: &[f32]) -> Option<u32> {
         self.thresholds.first()?;
         let probabilities = self.probabilities(logits);
-        let reached = self.thresholds.iter().filter(|own| {
-            (probabilities.get(own.class as usize)).is_some_and(|found| *found >= own.probability)
-        });
-        reached.map(|own| own.class).min_by(descending(logits))
+        let factor = |own: &Threshold| {
+            let probability = *probabilities.get(own.class as usize)?;
+            (probability >= own.probability).then(|| (own.factor(probability), own.class))
+        };
+        let reached = self.thresholds.iter().filter_map(factor);
+        reached
+            .min_by(|one, other| other.0.total_cmp(&one.0))
+            .map(|(_, class)| class)
     }
 
     /// Returns the class of one image.
@@ -81,7 +92,7 @@ impl DecisionRule {
 }
 
 /// Orders classes by their `logits`, the highest first. A tie goes to the lower class, and NaN counts as infinity.
-pub(crate) fn descending(logits: &[f32]) -> impl Fn(&u32, &u32) -> Ordering + Copy {
+fn descending(logits: &[f32]) -> impl Fn(&u32, &u32) -> Ordering + Copy {
     let logit = |class: &u32| match logits[*class as usize] {
         value if value.is_nan() => f32::INFINITY,
         // Adding 0 makes both zeros equal.

@@ -6,7 +6,7 @@ use protocol::{OutputStats, Targets};
 
 use crate::accuracy::interval_in_groups;
 use crate::confusion::Evaluated;
-use crate::decision::{DecisionRule, Threshold, descending};
+use crate::decision::{DecisionRule, Threshold};
 use crate::evaluation::{Estimate, Evaluation, OperatingPoint};
 use crate::groups::ImageGroups;
 use crate::metric::Metric;
@@ -15,8 +15,9 @@ use crate::ranking::{Ranked, Softmax, rank_class};
 
 /// The chance that a threshold misses the demanded recall on new images.
 const RISK: f64 = 0.05;
-/// The score of an image that no threshold is sure to give its class.
-const LOST: f64 = -1.0;
+/// How often the thresholds of classes that compete for images are lowered in turn, before their recalls count as
+/// irreconcilable.
+const ROUNDS: usize = 100;
 
 /// The recall that the user demands for one class or label.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -46,14 +47,14 @@ impl MinRecall {
         (estimate..=estimate + 2).find(|images| self.rank(*images).is_some())
     }
 
-    /// Returns a threshold halfway between the positive image of that rank, or else the last that can be found, and the next image.
+    /// Returns a threshold halfway between the positive image of that rank, or else the last one, and the next image.
     fn threshold(self, images: impl Iterator<Item = Ranked>) -> Option<f64> {
         let images = Vec::from_iter(images.filter(|(probability, _)| probability.is_finite()));
         let mut positives =
             Vec::from_iter(images.iter().filter(|image| image.1).map(|image| image.0));
         positives.sort_unstable_by(|one, other| other.total_cmp(one));
         let rank = self.rank(positives.len()).unwrap_or(positives.len());
-        let last = *positives[..rank].iter().rfind(|score| **score != LOST)?;
+        let last = positives[rank.checked_sub(1)?];
         let lower = images
             .iter()
             .map(|image| image.0)
@@ -102,42 +103,85 @@ impl Evaluation {
 impl DecisionRule {
     /// Chooses the thresholds of the `demands` on rows of `logits` with these `labels`. A class without an image gets none.
     ///
-    /// An image counts as found only if no other demanded class is more probable, so each recall holds whatever the
-    /// other thresholds are.
+    /// A class that loses too many images to the others lowers its threshold, which they may then have to answer. If that
+    /// does not end, each class gets the threshold that it would have alone.
     pub fn meeting(
         demands: &[MinRecall],
         logits: &[f32],
         labels: &[u32],
         temperature: f64,
     ) -> Self {
-        let mut rule = Self::of(&[], temperature);
         let classes = logits.len().checked_div(labels.len());
         let Some(classes) = classes.filter(|classes| *classes > 0 && !demands.is_empty()) else {
-            return rule;
+            return Self::of(&[], temperature);
         };
         let softmax = Softmax::new(logits, classes, temperature);
-        let leader = |row| {
-            demands
-                .iter()
-                .map(|demand| demand.output)
-                .min_by(descending(row))
+        let contender = |demand: &MinRecall| {
+            Contender::new(*demand, softmax.column(demand.output).collect(), labels)
         };
-        let leaders = Vec::from_iter(logits.chunks(classes).map(leader));
-        for demand in demands {
-            let class = demand.output;
-            let ranked = |((probability, label), leader): ((f64, &u32), &Option<u32>)| match *label
-                == class
-            {
-                true if *leader != Some(class) => (LOST, true),
-                has_class => (probability, has_class),
-            };
-            let probability =
-                demand.threshold(zip(softmax.column(class), labels).zip(&leaders).map(ranked));
-            rule.thresholds
-                .extend(probability.map(|probability| Threshold { class, probability }));
+        let mut all = Vec::from_iter(demands.iter().filter_map(contender));
+        all.sort_by_key(|own| own.threshold.class);
+        let thresholds = |all: &[Contender]| Vec::from_iter(all.iter().map(|own| own.threshold));
+        let alone = thresholds(&all);
+        let is_settled = (0..ROUNDS).any(|_| {
+            let mut is_settled = true;
+            for at in 0..all.len() {
+                if let Some(lower) = all[at].answer(&all, labels) {
+                    (all[at].threshold.probability, is_settled) = (lower, false);
+                }
+            }
+            is_settled
+        });
+        Self {
+            temperature,
+            thresholds: if is_settled { thresholds(&all) } else { alone },
         }
-        rule.thresholds.sort_by_key(|threshold| threshold.class);
-        rule
+    }
+}
+
+/// A demanded class while its threshold is chosen.
+struct Contender {
+    demand: MinRecall,
+    /// Its probability for each image.
+    probabilities: Vec<f64>,
+    threshold: Threshold,
+}
+
+impl Contender {
+    fn new(demand: MinRecall, probabilities: Vec<f64>, labels: &[u32]) -> Option<Self> {
+        let class = demand.output;
+        let images =
+            zip(&probabilities, labels).map(|(probability, label)| (*probability, *label == class));
+        let probability = demand.threshold(images)?;
+        Some(Self {
+            demand,
+            probabilities,
+            threshold: Threshold { class, probability },
+        })
+    }
+
+    /// Returns the lower threshold that this class needs beside those of `all` others, if it needs one.
+    fn answer(&self, all: &[Self], labels: &[u32]) -> Option<f64> {
+        let Threshold { class, probability } = self.threshold;
+        // The highest threshold at which the class would get the image.
+        let score = |image: usize| {
+            let others = all.iter().filter(|other| other.threshold.class != class);
+            let factors = others.map(|other| other.threshold.factor(other.probabilities[image]));
+            self.probabilities[image] / factors.fold(1.0, f64::max)
+        };
+        let images = Vec::from_iter(
+            labels
+                .iter()
+                .enumerate()
+                .map(|(image, label)| (score(image), *label == class)),
+        );
+        let positives = images.iter().filter(|image| image.1);
+        let (count, found) = (
+            positives.clone().count(),
+            positives.filter(|image| image.0 >= probability).count(),
+        );
+        let is_short = found < self.demand.rank(count).unwrap_or(count);
+        is_short.then(|| self.demand.threshold(images.into_iter()))?
     }
 }
 

@@ -18,7 +18,9 @@ const TASKS = {
     legend: () => "Class activation map: brighter regions support the predicted class.",
     predict({ classes, outputs, temperature }, logits) {
       const rows = ranked(classes, softmaxInPlace(logits, 1 / temperature));
-      const reached = rows.findIndex(({ output, value }) => value >= (outputs[output]?.threshold ?? Infinity));
+      const factors = rows.map(({ output, value }) => value / Math.max(outputs[output]?.threshold ?? Infinity, 1e-300));
+      const largest = factors.reduce((one, other) => Math.max(one, other), 1);
+      const reached = factors.indexOf(largest);
       if (reached > 0) {
         const [row] = rows.splice(reached, 1);
         rows.unshift({ ...row, note: `reaches its threshold of ${percent(outputs[row.output].threshold)}` });

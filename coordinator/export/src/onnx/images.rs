@@ -150,22 +150,23 @@ fn class(graph: &mut Graph, trained: &Trained, mut logits: String) -> Result<(),
     let (mut scores, mut doc) = (logits, "the name of the most probable class");
     let thresholds = trained.class_thresholds();
     if !thresholds.is_empty() {
-        // A class that reaches its threshold outscores all others. No probability reaches 2.
+        // A class that reaches its threshold scores at least 1, and any other less. No probability reaches 2.
         let mut all = vec![2.0; trained.classes.len()];
         for (class, threshold) in thresholds {
-            all[class] = threshold as f32;
+            all[class] = (threshold as f32).max(f32::MIN_POSITIVE);
         }
         graph.floats("thresholds", &[all.len()], &all);
-        graph.floats("one", &[1], &[1.0]);
         let reached = graph.node(
             "reached",
             "GreaterOrEqual",
             &["probabilities", "thresholds"],
             &[],
         );
-        let below = graph.node("below", "Sub", &["probabilities", "one"], &[]);
-        scores = graph.node("scores", "Where", &[&reached, "probabilities", &below], &[]);
-        doc = "the name of the most probable class that reaches its threshold in `outputs`, or else of all";
+        let factors = graph.node("factors", "Div", &["probabilities", "thresholds"], &[]);
+        graph.floats("half", &[1], &[0.5]);
+        let halved = graph.node("halved", "Mul", &["probabilities", "half"], &[]);
+        scores = graph.node("scores", "Where", &[&reached, &factors, &halved], &[]);
+        doc = "the name of the class that exceeds its threshold in `outputs` by the largest factor, or else of the most probable one";
     }
     let label = graph.node("label", "ArgMax", &[&scores], &best);
     graph.strings("classes", &trained.classes);

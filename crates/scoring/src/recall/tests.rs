@@ -103,36 +103,59 @@ fn a_class_without_images_has_no_threshold() {
     );
 }
 
-/// Both demanded classes are often less probable than the third, and sometimes than each other.
+/// The model prefers the first of two demanded classes, so their separate thresholds would leave the second too few images.
 #[test]
-fn the_recalls_of_two_classes_hold_although_they_compete_for_images() {
+fn the_recall_of_each_class_holds_although_they_compete_for_images() {
+    let demands = [0, 1].map(|output| MinRecall {
+        output,
+        recall: 0.75,
+    });
+    const DRAWS: usize = 200;
+    let mut random = protocol::SplitMix64::new(1);
+    let mut draw = |images: u32| {
+        let labels = Vec::from_iter((0..images).map(|at| at % 3));
+        let cells = labels
+            .iter()
+            .flat_map(|label| (0..3).map(move |class| (*label, class)));
+        let logit = |(label, class): (u32, u32)| {
+            random.below(4000) as f32 / 1000.0
+                + 2.4 * f32::from(label == class)
+                + [1.5, 0.0, 2.0][class as usize]
+        };
+        (Vec::from_iter(cells.map(logit)), labels)
+    };
+    let (new, new_labels) = draw(6000);
+    for images in [90, 300] {
+        let mut held = [0, 0];
+        for _ in 0..DRAWS {
+            let (logits, labels) = draw(images);
+            let rule = DecisionRule::meeting(&demands, &logits, &labels, 1.0);
+            for class in [0, 1] {
+                let rows = zip(new.chunks(3), &new_labels).filter(|(_, label)| **label == class);
+                held[class as usize] +=
+                    usize::from(rows.filter(|(row, _)| rule.class(row) == class).count() >= 1500);
+            }
+        }
+        assert!(
+            held.iter().all(|held| 100 * held >= 93 * DRAWS),
+            "{images}: {held:?}"
+        );
+    }
+}
+
+#[test]
+fn recalls_that_exclude_each_other_leave_each_class_its_own_threshold() {
     let demands = [0, 1].map(|output| MinRecall {
         output,
         recall: 0.8,
     });
-    let holds = crate::groups::simulation::rate(400, |random| {
-        let mut draw = |images: u32| {
-            let labels = Vec::from_iter((0..images).map(|at| at % 3));
-            let cells = labels
-                .iter()
-                .flat_map(|label| (0..3).map(move |class| (*label, class)));
-            let logits = Vec::from_iter(cells.map(|(label, class)| {
-                let noise = random.below(4000) as f32 / 1000.0;
-                noise + 2.5 * f32::from(label == class) + 2.0 * f32::from(class == 2)
-            }));
-            (logits, labels)
-        };
-        let ((logits, labels), new) = (draw(300), draw(1500));
-        let rule = DecisionRule::meeting(&demands, &logits, &labels, 1.0);
-        let found = |class: u32| {
-            let is_found =
-                |(row, label): &(&[f32], &u32)| **label == class && rule.class(row) == class;
-            zip(new.0.chunks(3), &new.1).filter(is_found).count()
-        };
-        found(0) >= 400 && found(1) >= 400
-    });
-    // Each of the two may fail in one of twenty draws, and the new images are a sample too.
-    assert!((0.85..0.999).contains(&holds), "{holds}");
+    let labels = Vec::from_iter((0..80).map(|at| at % 2));
+    let logits = Vec::from_iter((0..80).flat_map(|at| [(at / 2) as f32 / 10.0, 2.0]));
+    let thresholds = |demands| DecisionRule::meeting(demands, &logits, &labels, 1.0).thresholds;
+    assert_eq!(
+        thresholds(&demands),
+        [thresholds(&demands[..1]), thresholds(&demands[1..])].concat()
+    );
 }
 
 #[test]

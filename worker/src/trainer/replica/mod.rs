@@ -6,11 +6,11 @@ pub mod ema;
 mod grad_scaler;
 pub mod optimizer;
 mod overflows;
-
-use std::collections::BTreeMap;
+mod state;
+mod validated;
 
 use models::{Role, TensorSpec};
-use protocol::{Assignment, Objective, Origin, Position, Precision};
+use protocol::{Objective, Position, Precision};
 use settings::training::Head;
 use tch::{Device, Kind, Tensor};
 use worker_control::{State, TrainError};
@@ -20,13 +20,11 @@ use self::optimizer::Optimizer;
 use self::overflows::Overflows;
 use super::failure::{collective, in_mixed_precision, internal, weights_failure};
 use super::machine::device::kind_of;
-use super::recovery::checkpoint::{OUT_OF_FOLD, restore_unused_state};
 use super::recovery::checksum::hash;
 use super::recovery::snapshot::Snapshot;
 use super::setup::Settings;
 use super::step::micro_batch::forward_in_memory;
-use crate::model::state::overwrite;
-use crate::model::{Explained, Network, Statistics, no_grad, weights};
+use crate::model::{Network, Statistics, weights};
 use crate::policy::Policy;
 
 /// One rank's copy of the model, optimizer, EMA and training position.
@@ -215,139 +213,9 @@ impl Replica {
         Ok(())
     }
 
-    /// Resets the EMA, if any, to the current weights.
-    pub(super) fn restart_ema(&self) -> Result<(), TrainError> {
-        let mut ema = self.ema.iter();
-        ema.try_for_each(Ema::restart).map_err(internal)
-    }
-
-    /// Returns the state dict that is validated and saved: the model's, but with the EMA's weights if there is one, and
-    /// with the statistics of precise BN if they are those of the current weights.
-    pub(super) fn validated_state(&self) -> Vec<(String, Tensor)> {
-        match &self.ema {
-            _ if self.is_recomputed() => self.validated_model().state(),
-            None => self.model.state(),
-            Some(ema) => ema.in_place_of_weights(&self.model),
-        }
-    }
-
-    fn is_recomputed(&self) -> bool {
-        self.recomputed_at == Some(self.position)
-    }
-
-    fn validated_model(&self) -> &Network {
-        self.validated.as_ref().unwrap_or(&self.model)
-    }
-
-    /// Returns the state dict that is saved if the current epoch is the best: the validated one, with the refitted
-    /// head if this is the epoch of the linear probe.
-    pub(super) fn saved_state(&self) -> Vec<(String, Tensor)> {
-        let mut state = self.validated_state();
-        if let (Some(head), 1) = (&self.refitted_head, self.position.epoch) {
-            // The classifier's weight and bias come last.
-            for ((_, tensor), refitted) in state.iter_mut().rev().zip(head.iter().rev()) {
-                *tensor = refitted.shallow_clone();
-            }
-        }
-        state
-    }
-
-    /// Returns whether the model is still the linear probe that was validated before its refit.
-    pub(super) fn is_probe_before_refit(&self) -> bool {
-        self.refitted_head.is_some() && self.position <= Position::start_of(2)
-    }
-
-    /// Makes [`evaluate`](Self::evaluate) use the [validated state](Self::validated_state).
-    pub(super) fn begin_validation(&mut self) -> Result<(), TrainError> {
-        if self.is_recomputed() {
-            return Ok(());
-        }
-        if self.ema.is_none() {
-            self.validated = None;
-            return Ok(());
-        }
-        self.copy_for_validation()
-    }
-
-    /// Loads the current weights, or their EMA, and the running statistics into a network of their own.
-    pub(super) fn copy_for_validation(&mut self) -> Result<(), TrainError> {
-        self.recomputed_at = None;
-        self.validates_from_cache = self.frozen_stages() == 0
-            || self.key_of(self.validated_state())? == self.cache_key()?;
-        let state = self.validated_state();
-        let fresh = || self.model.new_like();
-        let validated = self.validated.get_or_insert_with(fresh);
-        validated.load(state).map_err(internal)
-    }
-
-    /// Returns the output of the validated network's frozen stages, without the feature cache.
-    pub(super) fn validated_frozen(&self, images: &Tensor) -> Result<Tensor, TrainError> {
-        self.infer(images, |images| {
-            self.validated_model()
-                .forward_frozen(self.frozen_stages(), images)
-        })
-    }
-
-    /// Sets the statistics of the [copy](Self::copy_for_validation) to their mean over some ghost groups and the `before`
-    /// earlier ones. `inputs` are their output of the frozen stages.
-    pub(super) fn add_to_statistics(
-        &self,
-        inputs: &Tensor,
-        keys: Option<&Tensor>,
-        before: usize,
-    ) -> Result<(), TrainError> {
-        let copy = self.validated.as_ref();
-        let copy = copy.ok_or_else(|| internal("there is no copy of the weights"))?;
-        let mode = Statistics::Precise { before };
-        let forward = || copy.forward_from(self.frozen_stages(), inputs, mode, keys);
-        no_grad(|| self.compute(mode, forward)).map(drop)
-    }
-
-    /// Makes the recomputed statistics part of the validated state. One that has overflowed, as it can in fp16, falls back
-    /// to the running statistic.
-    pub(super) fn keep_recomputed_statistics(&mut self) {
-        let frozen = self.frozen_stages();
-        let recomputed = self.validated_model().batch_norm_statistics(frozen);
-        let running = self.model.batch_norm_statistics(frozen);
-        for (mut recomputed, running) in recomputed.into_iter().zip(running) {
-            let finite = recomputed.where_self(&recomputed.isfinite(), &running);
-            recomputed.copy_(&finite);
-        }
-        self.recomputed_at = Some(self.position);
-    }
-
-    /// Makes the recomputed statistics the running ones, and returns those. They share the model's memory.
-    pub(super) fn adopt_recomputed_statistics(&mut self) -> Vec<Tensor> {
-        let frozen = self.frozen_stages();
-        let running = self.model.batch_norm_statistics(frozen);
-        let recomputed = self.validated_model().batch_norm_statistics(frozen);
-        for (running, recomputed) in running.iter().zip(&recomputed) {
-            running.shallow_clone().copy_(recomputed);
-        }
-        self.recomputed_at = None;
-        running
-    }
-
-    /// Returns the validated network's float32 logits followed by its features, `[B, classes + features]`.
-    /// `inputs` are the output of the first `frozen` stages.
-    pub(super) fn evaluate(&self, frozen: usize, inputs: &Tensor) -> Result<Tensor, TrainError> {
-        let model = self.validated_model();
-        self.infer(inputs, |inputs| model.evaluate(frozen, inputs))
-    }
-
     pub(super) fn classes(&self) -> i64 {
         let [_, bias] = self.model.head();
         bias.numel() as i64
-    }
-
-    /// Returns the validated network's predictions and class activation maps for `images`, in fp32.
-    pub(super) fn explain(
-        &self,
-        images: &Tensor,
-        choose: impl FnOnce(&Tensor) -> Tensor,
-    ) -> Result<Explained, TrainError> {
-        let model = self.validated_model();
-        model.explain_outputs(images, choose).map_err(internal)
     }
 
     /// Returns float32 logits `[B, classes]` for the output of [`forward_frozen`](Self::forward_frozen),
@@ -401,124 +269,6 @@ impl Replica {
             _ if self.precision == Precision::Fp32 => internal(error),
             _ => in_mixed_precision(error, self.precision),
         })
-    }
-
-    /// Returns the complete training state: `model.*` under timm's names, `optimizer.*`, `average.*` for an
-    /// EMA, `refit.*` for a refitted head, `scaler.*` in fp16, `out_of_fold` for a linear probe,
-    /// and `counters`, float64 `[3]`, with the epoch, its
-    /// completed steps and its loss sum.
-    fn entries(&self) -> Vec<(String, Tensor)> {
-        let prefixed = |prefix: &str, entries: Vec<(String, Tensor)>| {
-            let name = |(name, tensor)| (format!("{prefix}.{name}"), tensor);
-            entries.into_iter().map(name).collect::<Vec<_>>()
-        };
-        let counters = [
-            f64::from(self.position.epoch),
-            f64::from(self.position.completed),
-            self.loss_sum,
-        ];
-        let counters = Tensor::from_slice(&counters);
-        let mut entries = prefixed("model", self.model.state());
-        entries.extend(prefixed("optimizer", self.optimizer.state()));
-        entries.extend(prefixed("scaler", self.optimizer.scaler.state()));
-        entries.extend(prefixed("average", self.averages()));
-        let refitted = self.refitted_head.iter().flatten();
-        let names = ["refit.weight", "refit.bias"].map(str::to_owned);
-        entries.extend(names.into_iter().zip(refitted.map(Tensor::shallow_clone)));
-        entries.extend(
-            self.out_of_fold
-                .iter()
-                .map(|table| (OUT_OF_FOLD.to_owned(), table.shallow_clone())),
-        );
-        entries.push(("counters".to_owned(), counters));
-        entries
-    }
-
-    fn averages(&self) -> Vec<(String, Tensor)> {
-        self.ema.as_ref().map_or_else(Vec::new, Ema::state)
-    }
-
-    /// Loads a state in the form of [`entries`](Self::entries) from any device. A mismatch changes nothing.
-    fn load(&mut self, entries: Vec<(String, Tensor)>) -> Result<(), TrainError> {
-        let targets = self.entries();
-        overwrite(&targets, &BTreeMap::from_iter(entries), |_| false).map_err(internal)?;
-        let counters = targets.last().and_then(|(_, last)| last.try_into().ok());
-        let counters: Vec<f64> = counters.unwrap_or_default();
-        let [epoch, completed, loss_sum] = counters[..] else {
-            return Err(internal("a state without counters"));
-        };
-        self.position = Position {
-            epoch: epoch as u32,
-            completed: completed as u32,
-        };
-        self.loss_sum = loss_sum;
-        self.statistics = None;
-        self.recomputed_at = None;
-        Ok(())
-    }
-
-    /// Broadcasts the training state from the source rank to all ranks. If this rank `retains` an earlier
-    /// state, that stays intact until the whole broadcast has succeeded.
-    pub(super) fn broadcast_state(
-        &mut self,
-        group: &c10d::ProcessGroup,
-        assignment: &Assignment,
-        retains: bool,
-    ) -> Result<(), TrainError> {
-        // The state of a new optimizer is zero on every rank, and twice the size of the weights.
-        let is_sent = |(name, _): &(String, Tensor)| {
-            assignment.origin != Origin::Fresh || !name.starts_with("optimizer.")
-        };
-        let (entries, own): (Vec<_>, Vec<_>) = self.entries().into_iter().partition(is_sent);
-        let source = assignment.source;
-        if group.rank() == source {
-            let on_device = |(_, tensor): (_, Tensor)| tensor.to_device(self.device);
-            let tensors: Vec<Tensor> = entries.into_iter().map(on_device).collect();
-            group.broadcast(&tensors, source).map_err(collective)?;
-            return group.confirm().map_err(collective);
-        }
-        let place = |(name, tensor): (String, Tensor)| {
-            let own = tensor.to_device(self.device).detach();
-            (name, if retains { own.empty_like() } else { own })
-        };
-        let (names, staging): (Vec<String>, Vec<Tensor>) = entries.into_iter().map(place).unzip();
-        group.broadcast(&staging, source).map_err(collective)?;
-        group.confirm().map_err(collective)?;
-        self.load(names.into_iter().zip(staging).chain(own).collect())
-    }
-
-    /// Returns a checksum of the training state. It is equal on ranks with bitwise identical state, and any
-    /// single flipped bit changes it. It excludes `num_batches_tracked`.
-    pub(super) fn checksum(&self) -> Result<u64, TrainError> {
-        let model = self.select(self.model.state(), |_| true);
-        let others = self.optimizer.state().into_iter().chain(self.averages());
-        let tensors = model.chain(others).chain(self.optimizer.scaler.state());
-        hash(tensors, self.device)
-    }
-
-    /// Starts copying the complete training state to the host, for a checkpoint. Only the first epoch needs the
-    /// out-of-fold outputs.
-    pub(super) fn snapshot(&self) -> Result<Snapshot, TrainError> {
-        let mut entries = self.entries();
-        entries.retain(|(name, _)| name != OUT_OF_FOLD || self.position.epoch == 1);
-        self.snapshot_of(entries)
-    }
-
-    pub(super) fn snapshot_of(
-        &self,
-        entries: Vec<(String, Tensor)>,
-    ) -> Result<Snapshot, TrainError> {
-        Snapshot::take(entries, self.policy.is_asynchronous.then_some(self.device))
-    }
-
-    pub(super) fn load_checkpoint(&mut self, bytes: &[u8]) -> Result<(), TrainError> {
-        let mut entries = weights::parse(bytes)
-            .map_err(|error| internal(format!("the checkpoint cannot be read: {error}")))?;
-        // The precision of the group, which is set afterwards, may differ from that of the checkpoint.
-        self.optimizer.scaler.is_enabled =
-            entries.iter().any(|(name, _)| name.starts_with("scaler."));
-        restore_unused_state(&mut entries, self.entries());
-        self.load(entries)
     }
 
     /// Saves BatchNorm's running statistics if the step will update them, so that a failed step can be

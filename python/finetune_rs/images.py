@@ -79,7 +79,9 @@ def as_file(image: Any, stem: Path, takes_arrays: bool) -> str:
             f"an image has dtype {image.dtype} and shape {image.shape} with channels last; pass uint8 pixels that are "
             "not normalized, as an array [H, W] or [H, W, 3] or as a tensor [3, H, W]"
         )
-    return _write_ppm(image.tobytes(), image.shape[1], image.shape[0], stem)
+    # A large photo takes as long to copy as to classify.
+    pixels = image.data.cast("B") if image.size and image.flags.c_contiguous else image.tobytes()
+    return _write_ppm(pixels, image.shape[1], image.shape[0], stem)
 
 
 def write_array(array: Any, stem: Path) -> str:
@@ -125,7 +127,7 @@ def _orientation(image: Any) -> int:
     return int(value) if value in range(1, 9) else 1
 
 
-def _write_ppm(pixels: bytes, width: int, height: int, stem: Path, orientation: int = 1) -> str:
+def _write_ppm(pixels: bytes | memoryview, width: int, height: int, stem: Path, orientation: int = 1) -> str:
     magic = b"P5" if len(pixels) == width * height else b"P6"
     path = stem.with_suffix(".ppm")
     with path.open("wb") as file:

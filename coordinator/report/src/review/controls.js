@@ -9,17 +9,24 @@ const KEYS = { c: "change", a: "all", e: "enlarge", f: "look-up", l: "list", x: 
 const IME_KEY = 229;
 /** The milliseconds and the pixels within which a second tap belongs to the first. */
 const DOUBLE_TAP = { time: 400, distance: 30 };
-/** The time of the version that was last saved. */
-let saved;
 
-const isSaved = () => saved !== undefined && saved === session.decisions.version?.time;
+const isSaved = () => session.decisions.isSaved;
+
+/** Names the file and the next command, as long as that file has all decisions. */
+function showSaved() {
+  $("saved").hidden = !isSaved() || !session.decisions.made().length;
+  if ($("saved").hidden) return;
+  const file = fileName(session.decisions.version);
+  $("saved-file").textContent = file;
+  $("command").textContent = `${session.page.command} --corrections ${file}`;
+}
 
 /** Performs an action, and leaves the focus where the next decision is typed. */
 function act(action) {
   const [before] = session.shown;
   action();
   $("search").value = "";
-  $("saved").hidden = !isSaved() || !session.decisions.made().length;
+  showSaved();
   view.draw();
   const field = session.shown.length ? $("values").querySelector("input") : null;
   const isFirst = session.shown.length && !session.names.length;
@@ -34,9 +41,7 @@ function save() {
   const download = fileName(version);
   const href = URL.createObjectURL(new Blob([toCsv(session)], { type: "text/csv" }));
   element("a", { href, download }).click();
-  saved = version.time;
-  $("saved-file").textContent = download;
-  $("command").textContent = `${session.page.command} --corrections ${download}`;
+  session.decisions.markSaved();
   scrollTo(0, 0);
 }
 

@@ -9,6 +9,8 @@ const keyOf = ({ id, previous }) => `${id} ${previous}`;
 
 class Decisions {
   steps = [];
+  /** The time of the version that was last saved. */
+  #saved = null;
   /** The review's random name and the time of its last change, by which `--corrections` finds its last saved state. */
   version = null;
   /** Whether the steps outlast the page. */
@@ -33,6 +35,7 @@ class Decisions {
       if (this.isStored) {
         this.steps = JSON.parse(localStorage.getItem(this.key) ?? "[]");
         this.version = JSON.parse(localStorage.getItem(`version of ${this.key}`));
+        this.#saved = localStorage.getItem(`saved of ${this.key}`);
       }
     } catch {
       this.isStored = false;
@@ -40,10 +43,21 @@ class Decisions {
     this.#latest = new Map(this.steps.flat().map((decision) => [keyOf(decision), decision]));
   }
 
+  /** Whether the present version is in a file. */
+  get isSaved() {
+    return Boolean(this.version) && this.#saved === String(this.version.time);
+  }
+
+  markSaved() {
+    this.#saved = String(this.version.time);
+    this.#store();
+  }
+
   #store() {
     try {
       if (this.isStored) {
         localStorage.setItem(`version of ${this.key}`, JSON.stringify(this.version));
+        localStorage.setItem(`saved of ${this.key}`, this.#saved);
         localStorage.setItem(this.key, JSON.stringify(this.steps));
       }
     } catch {

@@ -78,6 +78,12 @@ impl Survey {
             .map_or(&[], |targets| &targets.wrong_targets)
     }
 
+    /// Returns the number of near-duplicates that a run leaves out of its held-out sets.
+    pub fn left_out(&self) -> usize {
+        let images = self.copies.iter().flat_map(|group| &group.images);
+        images.filter(|image| image.set == "unused").count()
+    }
+
     /// Returns the number of near-duplicate groups that leak.
     pub fn leaking(&self) -> usize {
         self.copies.iter().filter(|group| group.leaks()).count()

@@ -22,6 +22,9 @@ pub(super) fn subset_advice(objective: Objective) -> &'static str {
     }
 }
 
+/// The accuracy of the probe below which its own mistakes outnumber the wrong labels of most data sets many times.
+const RELIABLE: f64 = 0.7;
+
 pub fn of(survey: &Survey) -> String {
     let advice = subset_advice(survey.objective);
     let (headline, wrong) = (
@@ -49,6 +52,15 @@ pub fn of(survey: &Survey) -> String {
     list(&mut text, "unreadable", unreadable);
     if survey.has_features {
         list(&mut text, wrong, wrong_labels(survey));
+        if !survey.wrong_labels.is_empty()
+            && survey.accuracy.is_some_and(|accuracy| accuracy < RELIABLE)
+        {
+            line(
+                &mut text,
+                "",
+                "the probe itself is often wrong, so most of these labels may be right",
+            );
+        }
     }
     let copies = survey.copies.iter().map(|group| {
         let image = |image: &Image| format!("{} ({})", image.path, image.set);
@@ -64,6 +76,16 @@ pub fn of(survey: &Survey) -> String {
             "{leaking} of these in more than one split, one of them training, which can {distort} the validation or test {metric}"
         );
         line(&mut text, "", both);
+    }
+    if let left_out @ 1.. = survey.left_out() {
+        line(
+            &mut text,
+            "",
+            format!(
+                "a run does not score {}, shown as unused",
+                count(left_out, "held-out duplicate")
+            ),
+        );
     }
     if !survey.has_features {
         return text;

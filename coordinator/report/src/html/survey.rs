@@ -154,7 +154,10 @@ pub(super) fn card(title: &str, survey: &Survey) -> Card {
     if !survey.classes.is_empty() {
         card.figure("Wrong labels?", survey.wrong_labels.len().to_string(), "");
     }
-    let leaking = format!("{} in training and held-out sets", survey.leaking());
+    let leaking = match (survey.leaking(), survey.left_out()) {
+        (0, left_out @ 1..) => format!("{left_out} held out, which a run does not score"),
+        (leaking, _) => format!("{leaking} in training and held-out sets"),
+    };
     card.figure("Near-duplicates", survey.copies.len().to_string(), leaking);
     if survey.has_features {
         card.figure("Outliers", survey.unlike_all.len().to_string(), "");

@@ -243,8 +243,26 @@ mod tests {
             );
             assert!(refusal.contains("takes one file"), "{line}: {refusal}");
         }
-        let both = parse("coordinator --min-recall a=0.9 --min-recall b=0.8").unwrap();
-        assert_eq!(both.train.settings.min_recall, "a=0.9,b=0.8".parse().ok());
+        for (values, sum) in [
+            ("a=0.9 b=0.8", "a=0.9,b=0.8"),
+            ("a=0.9 none b=0.8 b=0.7", "b=0.7"),
+            ("a=0.9 none", ""),
+        ] {
+            let flags = format!(" {values}").replace(' ', " --min-recall=");
+            let train = parse(&format!("coordinator{flags}")).unwrap().train;
+            assert_eq!(train.settings.min_recall, sum.parse().ok());
+            let Some(Command::Evaluate(evaluate)) =
+                parse(&format!("coordinator evaluate run{flags}"))
+                    .unwrap()
+                    .command
+            else {
+                panic!("no command evaluate");
+            };
+            assert_eq!(
+                coordinator_config::ClassRecalls::sum(&evaluate.min_recall).to_string(),
+                sum
+            );
+        }
     }
 
     #[test]

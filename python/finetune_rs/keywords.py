@@ -123,9 +123,10 @@ class Settings(TypedDict, total=False):
     `none`."""
     metric: Literal["loss", "accuracy", "balanced_accuracy", "f1_macro", "roc_auc", "average_precision", "mean_absolute_error", "root_mean_squared_error", "r2"] | None
     """What chooses the best epoch and the winner, such as balanced_accuracy, f1_macro or roc_auc. Command-line default:
-    the calibrated loss."""
+    none, so the calibrated loss."""
     min_recall: str | None
-    """Give one class or label a threshold that reaches this recall, such as defect=0.95. Command-line default: none."""
+    """Give classes or labels thresholds that reach these recalls, such as crack=0.95,dent=0.9. Command-line default:
+    none."""
     patience: int | None
     """Early stopping: stop after N epochs without a better --metric. Command-line default: `2`; `3` with random
     weights."""
@@ -338,7 +339,19 @@ class EvaluateOptions(TypedDict, total=False):
 
     part: Literal["train", "validation", "test", "all"] | None
     """Split to evaluate, for the run's own data or data with predefined splits. Command-line default: validation; test
-    for an ensemble of folds; with --data, all images that are new to the model."""
+    for a verdict or an ensemble of folds; with --data, all images that are new to the model."""
+    onnx: StrPath | None
+    """Score this ONNX export of the run in place of its weights."""
+    required_score: str | float | None
+    """End with exit code 13 if the run's --metric is worse than this. Command-line default: with --baseline, the run's
+    own."""
+    baseline: StrPath | None
+    """End with exit code 13 if the run's --metric is worse than that of this run, weight file or ONNX export."""
+    min_recall: str | None
+    """Show what thresholds for these recalls, such as crack=0.95,dent=0.9 or `none`, do on the images that choose
+    them."""
+    save: bool | None
+    """Make the thresholds of --min-recall those of the run, and score its test set with them."""
     report: StrPath | None
     """Also write an HTML report with per-class metrics, the confusion matrix and the worst mistakes."""
     presence_column: str | int | None

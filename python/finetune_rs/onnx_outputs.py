@@ -29,7 +29,8 @@ def raw(outputs: NDArray[np.float32], metadata: Mapping[str, str]) -> NDArray[An
     logits: NDArray[Any] = np.log(probabilities)
     if metadata.get("task") == "multi-label":
         logits -= np.log1p(-probabilities)
-    return logits * float(metadata.get("temperature", 1))
+    logits *= float(metadata.get("temperature", 1))
+    return logits
 
 
 def main(file: str, loader: str) -> None:

@@ -17,7 +17,7 @@ from support import TINY
 import finetune_rs as ft
 
 SETTINGS: dict[str, Any] = TINY | {"epochs": 3, "batch_size": 16, "test_fraction": 0.3, "validation_fraction": 0.3}
-RECALLS = "grey=0.6,rare=0.7"
+RECALLS = "grey=0.3,rare=0.3"
 
 
 @pytest.fixture(autouse=True)
@@ -72,6 +72,7 @@ def test_a_preview_needs_no_images_and_gives_the_thresholds_of_training(plain: f
     assert thresholds(preview) == pytest.approx(thresholds(demanding.results)) and len(thresholds(preview)) == 2
     assert_shows_its_predictions(demanding, data)
     assert "needs 29 validation images" in coordinator("evaluate", plain.path, "--min-recall=rare=0.9", code=3).stderr
+    assert "take too many" in coordinator("evaluate", plain.path, "--min-recall=rare=0.8,grey=0.8", code=3).stderr
 
 
 def test_every_later_command_obeys_saved_thresholds(plain: ft.Run, data: Path) -> None:
@@ -124,6 +125,12 @@ def test_a_probe_chooses_on_its_out_of_fold_predictions(plain: ft.Run) -> None:
 def test_an_ensemble_and_its_winner_each_get_thresholds(data: Path) -> None:
     run = ft.sweep(data, vary={"seed": [1, 2, 3]}, ensemble=3, **SETTINGS | {"lr": 1e-3, "epochs": 2})
     assert run.results["ensemble_size"]
+    undecided = Path(shutil.copytree(run.path, "undecided"))
+    (undecided / "checksums.json").unlink()
+    (undecided / "study.json").write_text(
+        json.dumps(json.loads((run.path / "study.json").read_text()) | {"winner": None})
+    )
+    assert "not finished" in coordinator("evaluate", undecided, "--min-recall=rare=0.75", "--save", code=2).stderr
     evaluate(run, "--min-recall=rare=0.75", "--save")
     for _ in ("ensemble", "winner"):
         assert_shows_its_predictions(run, data)
@@ -175,12 +182,16 @@ def test_a_verdict_compares_the_answers_of_both_models_and_is_stored(plain: ft.R
     assert failed["confusion"] == passed["confusion"] and failed["loss"] == pytest.approx(passed["loss"], rel=1e-4)
     assert [check["passed"] for check in failed["verdict"]["checks"]] == [False, True]
     assert "verdict: failed, for model.onnx" in coordinator("runs").stdout
-    assert "misses --required-score" in (plain.path / "report.html").read_text()
+    assert "failed, for model.onnx" in (plain.path / "report.html").read_text()
     assert "audit" not in (plain.path / "model-card.md").read_text()
     assert "no .onnx export" in coordinator("evaluate", live.path, "--onnx", onnx, code=4).stderr
+
+    assert "test images" in evaluate(plain, "--required-score=0")["verdict"]["images"]
 
     # A verdict belongs to one model.
     evaluate(plain, "--min-recall=rare=0.75", "--save")
     assert plain.results["verdict"] is None
+    assert "no .onnx export" in coordinator("evaluate", plain.path, "--onnx", onnx, code=4).stderr
+    assert "neither model" in coordinator("evaluate", plain.path, "--part=train", "--required-score=0", code=2).stderr
     with pytest.raises(ft.ScoreError, match="misses the .* of model.onnx"):
         plain.evaluate("audit", baseline=onnx)

@@ -84,6 +84,9 @@ def test_a_sweep_ranks_by_the_metric_and_a_missed_score_keeps_it(data: Path) -> 
     assert not results["verdict"]["passed"] and results["verdict"]["checks"][0]["value"] == results["test_auroc"]
     coordinator(*again, f"--required-score={results['test_auroc'] - 1e-9}")
     assert run.results["verdict"]["passed"]
+    coordinator(*again, code=13)
+    assert not run.results["verdict"]["passed"]
+    assert "has other settings" in coordinator(*again, "--metric=none", code=2).stderr
 
     image = data / "rare/0.png"
     before = coordinator("predict", "sweep", image).stdout
@@ -112,7 +115,7 @@ def test_a_label_gets_its_recall_in_an_ensemble_too(data: Path) -> None:
         ({"min_recall": "rare=0.9"}, "needs 29 validation images of rare"),
         ({"min_recall": "rae=0.9"}, "names rae, but the data has only green, grey"),
         ({"required_score": 90}, "cannot be reached"),
-        ({"required_score": "0.5,rae=0.5"}, "--required-score names rae"),
+        ({"required_score": "0.5,rae=0.5"}, "`required_score` names rae"),
         ({"mlflow_uri": "http://me:secret@127.0.0.1:1"}, "without credentials"),
     ],
 )

@@ -308,7 +308,15 @@ impl FromArgMatches for Asked {
             if matches.value_source(id) != Some(ValueSource::CommandLine) {
                 continue;
             }
-            let values = Vec::from_iter(matches.get_raw(id).into_iter().flatten());
+            let mut values = Vec::from_iter(matches.get_raw(id).into_iter().flatten());
+            // Among values that add up, `none` takes back those before it.
+            let undoes = |value: &&OsStr| {
+                (argument.get_long().zip(value.to_str()))
+                    .is_some_and(|(name, text)| undo::is_asked(name, text))
+            };
+            if let Some(at) = values.iter().rposition(undoes) {
+                values.drain(..(at + 1).min(values.len() - 1));
+            }
             let (Some(name), [earlier @ .., _]) = (argument.get_long(), values.as_slice()) else {
                 continue;
             };

@@ -68,7 +68,7 @@ impl Criterion {
     }
 }
 
-/// Parses `NAME=NUMBER,NAME=NUMBER`. A name may contain both separators, and none may occur twice.
+/// Parses `NAME=NUMBER,NAME=NUMBER`. A name may contain both separators, and a repeated one keeps its last number.
 fn named_numbers(text: &str) -> Option<Vec<(String, f64)>> {
     let (mut entries, mut pending) = (Vec::<(String, f64)>::new(), Vec::new());
     for piece in text.split(',') {
@@ -82,9 +82,7 @@ fn named_numbers(text: &str) -> Option<Vec<(String, f64)>> {
             } else {
                 name.trim_start()
             };
-            if entries.iter().any(|(earlier, _)| earlier == name) {
-                return None;
-            }
+            entries.retain(|(earlier, _)| earlier != name);
             entries.push((name.to_owned(), number));
             pending.clear();
         }
@@ -101,6 +99,20 @@ fn entry_texts(entries: &[(String, f64)]) -> impl Iterator<Item = String> {
 /// A value of `--min-recall`: the names of classes or labels, each with its recall.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ClassRecalls(pub Vec<(String, f64)>);
+
+impl ClassRecalls {
+    /// Adds up the values of a repeated flag. An empty one takes back those before it.
+    pub fn sum(values: &[Self]) -> Self {
+        let mut all: Vec<(String, f64)> = Vec::new();
+        for Self(own) in values {
+            all.retain(|(earlier, _)| {
+                !own.is_empty() && own.iter().all(|(name, _)| name != earlier)
+            });
+            all.extend_from_slice(own);
+        }
+        Self(all)
+    }
+}
 
 impl FromStr for ClassRecalls {
     type Err = &'static str;
@@ -205,15 +217,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_may_contain_the_separators_but_not_repeat() {
-        let recalls: ClassRecalls = "tench, Tinca=0.8, a=b=0.9".parse().unwrap();
+    fn a_name_may_contain_the_separators_and_keeps_its_last_number() {
+        let recalls: ClassRecalls = "a=b=0.5,tench, Tinca=0.8, a=b=0.9".parse().unwrap();
         let expected = [("tench, Tinca", 0.8), ("a=b", 0.9)];
         assert_eq!(
             recalls.0,
             expected.map(|(name, recall)| (name.to_owned(), recall))
         );
         assert_eq!(recalls.to_string().parse(), Ok(recalls));
-        for wrong in ["", "a", "a=0.9,b", "a=0.9,a=0.8", "a=95", "a=0", "a=nan"] {
+        for wrong in ["", "a", "a=0.9,b", "a=95", "a=0", "a=nan"] {
             assert!(wrong.parse::<ClassRecalls>().is_err(), "{wrong}");
         }
     }

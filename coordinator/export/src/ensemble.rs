@@ -18,6 +18,9 @@ pub struct Ensemble {
 }
 
 impl Ensemble {
+    /// The key in the metadata that has the `--min-recall` of thresholds which were chosen after training.
+    pub const DEMAND_KEY: &str = "min_recall";
+
     /// Parses the contents of a run's `ensemble.safetensors`, or those of its best weights as the only member.
     pub fn read(file: &[u8]) -> Result<Self, ExportError> {
         let members = ensemble::members(file)
@@ -53,9 +56,14 @@ impl Ensemble {
         &self.members[0].1
     }
 
-    /// Replaces the thresholds or margins of the ensemble's outputs.
-    pub fn set_outputs(&mut self, outputs: &[OutputStats]) -> Result<(), ExportError> {
+    /// Replaces the thresholds of the ensemble's outputs by those for another `demand`.
+    pub fn set_thresholds(
+        &mut self,
+        demand: String,
+        outputs: &[OutputStats],
+    ) -> Result<(), ExportError> {
         let first = &mut self.members[0].1;
+        first.set_metadata(Self::DEMAND_KEY, demand);
         first.set_calibration(first.temperature()?, outputs);
         Ok(())
     }

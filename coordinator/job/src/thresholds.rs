@@ -30,6 +30,7 @@ use crate::inference::workers::WorkerArgs;
 use crate::output::Output;
 use crate::stored::find;
 use crate::stored::run_change::{OwnedRun, update_documents};
+use crate::stored::stages_left::StagesLeft;
 
 /// The thresholds that one model of a run needs for the demanded recalls, and its validation under them.
 pub struct Choice {
@@ -180,7 +181,12 @@ impl Chooser<'_> {
         weights: &Weights,
         set: SplitChoice,
     ) -> Result<(ValidationOutputs, ImageGroups), Failure> {
-        let samples = &Samples::of(&self.run.path, set)?;
+        let flag = if set == SplitChoice::Test {
+            "--save"
+        } else {
+            "--min-recall"
+        };
+        let samples = &Samples::needed_by(flag, &self.run.path, set)?;
         let evaluator = Evaluator {
             weights,
             samples,
@@ -205,6 +211,14 @@ impl Chooser<'_> {
 
     /// Makes the `choice` that of the `owned` run. The winner of an ensemble, which some exports contain, gets its own.
     pub fn save(self, owned: &OwnedRun, choice: &Choice) -> Result<(), Failure> {
+        let is_undecided = self
+            .run
+            .study()?
+            .is_some_and(|study| study.winner.is_none());
+        if is_undecided || StagesLeft::of(self.run).line().is_some() {
+            let line = "the job has not finished, and may yet replace its model: resume it before you --save thresholds";
+            return Err(Failure::usage(line.to_owned()));
+        }
         let single = choice.model.single();
         let winner = (single != choice.model)
             .then(|| self.choose_for(single))
@@ -257,7 +271,7 @@ impl Chooser<'_> {
         Ok(Retuned {
             model: choice.model,
             test: stored.map(test).transpose()?,
-            file: with_thresholds(path, choice.model, stats)?,
+            file: with_thresholds(path, choice.model, self.recalls, stats)?,
             validation: choice.validation.clone(),
             validation_loss: Some(choice.validation_loss),
         })
@@ -314,10 +328,18 @@ fn positives(outputs: &ValidationOutputs, demand: MinRecall) -> usize {
 fn with_thresholds(
     path: &Path,
     model: Delivered,
+    recalls: &ClassRecalls,
     stats: &[OutputStats],
 ) -> Result<Vec<u8>, Failure> {
+    let demand = if recalls.0.is_empty() {
+        "none".to_owned()
+    } else {
+        recalls.to_string()
+    };
     let mut members = Ensemble::read(&read(path.to_owned())?).map_err(unusable(path))?;
-    members.set_outputs(stats).map_err(unusable(path))?;
+    members
+        .set_thresholds(demand, stats)
+        .map_err(unusable(path))?;
     Ok(match model {
         Delivered::Ensemble(_) => members.to_bytes(),
         _ => members.first().to_bytes(),

@@ -99,7 +99,8 @@ pub(crate) fn check(config: &RunConfig) -> Result<(), Failure> {
         limits.check(&set.evaluation),
     );
     // A repeated command must not make this verdict newer than those on other images.
-    if !run.verdicts().contains(&verdict) {
+    let is_alike = |own: &Verdict| (&own.file, &own.images) == (&verdict.file, &verdict.images);
+    if run.verdicts().into_iter().rfind(is_alike).as_ref() != Some(&verdict) {
         store(&run.path, run.model_id(), &verdict);
     }
     let location = bucket::cache::origin(&config.run_dir);

@@ -197,6 +197,20 @@ impl Samples {
         })
     }
 
+    /// Like [`of`](Self::of), for a `flag` beside which no `--data` can name missing images.
+    pub(crate) fn needed_by(flag: &str, run: &Path, set: SplitChoice) -> Result<Self, Failure> {
+        Self::of(run, set).map_err(|error| {
+            let place = match error {
+                SamplesError::Gone { folder, .. } => folder,
+                SamplesError::Unlisted(ManifestError::NotFound { path, .. }) => quoted(&path.to_string_lossy()),
+                other => return other.into(),
+            };
+            error::data(format!(
+                "{flag} reads the run's images, but misses some in `{place}`; restore them, or link to their new place"
+            ))
+        })
+    }
+
     /// Selects the `chosen` split of `data`, by default every image outside its training set. What the model or its `baseline`
     /// has seen in training is left out, unless the training set or all images are chosen.
     pub fn of_data(

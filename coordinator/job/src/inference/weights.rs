@@ -28,8 +28,8 @@ pub struct Weights {
     /// What the classes have in their place, if any has a threshold.
     pub(crate) of_classes: Vec<OutputStats>,
     pub(crate) rule: DecisionRule,
-    /// The validation loss of the weights, which they share only with their exports.
-    pub id: String,
+    /// The validation loss of the weights, and any demand that has changed their thresholds. Only their exports share both.
+    pub id: [Option<String>; 2],
 }
 
 impl Weights {
@@ -78,12 +78,8 @@ impl Weights {
         names: Vec<String>,
         metadata: impl Fn(&str) -> Option<String>,
     ) -> Self {
-        let [task, outputs, id] = [
-            Objective::METADATA_KEY,
-            OutputStats::METADATA_KEY,
-            "validation_loss",
-        ]
-        .map(|key| metadata(key).unwrap_or_default());
+        let [task, outputs] = [Objective::METADATA_KEY, OutputStats::METADATA_KEY]
+            .map(|key| metadata(key).unwrap_or_default());
         let objective = Objective::named(&task).unwrap_or_default();
         let stats: Vec<OutputStats> = serde_json::from_str(&outputs).unwrap_or_default();
         let temperature = metadata("temperature").and_then(|text| text.parse().ok());
@@ -93,7 +89,7 @@ impl Weights {
             outputs: objective.targets(&stats).to_vec(),
             of_classes: objective.classes(&stats).to_vec(),
             rule: DecisionRule::of(objective.classes(&stats), temperature.unwrap_or(1.0)),
-            id,
+            id: ["validation_loss", export::Ensemble::DEMAND_KEY].map(metadata),
             path,
             run,
         }

@@ -197,7 +197,10 @@ impl Contents {
     /// setting that a resume has changed becomes the tag `changed.NAME`.
     pub(super) fn batches(&self, logged: &mut Logged) -> Vec<Value> {
         let (mut params, mut tags) = (Pairs::new(), self.tags.clone());
-        for (key, value) in &self.params {
+        let none = "none".to_owned();
+        let is_gone = |key: &&String| !self.params.is_empty() && !self.params.contains_key(*key);
+        let gone = logged.params.keys().filter(is_gone).map(|key| (key, &none));
+        for (key, value) in self.params.iter().chain(gone) {
             let tag = format!("changed.{key}");
             match logged.params.get(key) {
                 None => params.insert(key.clone(), value.clone()),

@@ -51,8 +51,8 @@ pub(crate) fn reopen(study: &mut StudyRecord, directory: &Path) -> Result<(), Fa
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "the sweep's winner was resumed with other settings ({}), and a further candidate could replace that model; \
-         start a new sweep",
+        "the sweep's winner was resumed with other settings or has got other thresholds ({}), and a further candidate could \
+         replace that model; start a new sweep",
         changed.join(", ")
     )))
 }

@@ -177,6 +177,12 @@ impl Command {
                 causes.extend(now.change_of(setting, saved));
             }
         }
+        causes.extend(
+            self.asked
+                .undone
+                .iter()
+                .filter_map(|setting| now.change_of(setting, saved)),
+        );
         if causes.is_empty() && !self.differences(earlier).is_empty() {
             // The candidates that have ended would keep their settings.
             let warnings = request.warnings.iter();

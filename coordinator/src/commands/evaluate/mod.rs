@@ -9,6 +9,7 @@ mod thresholds;
 use std::path::PathBuf;
 
 use coordinator_config::{ClassRecalls, RequiredScores};
+use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_core::words::count;
 use coordinator_job::exit::Failure;
 use coordinator_job::exit_code::ExitCode;
@@ -43,8 +44,8 @@ pub struct EvaluateArgs {
     #[arg(long, value_name = "DIR|FILE")]
     pub data: Option<PathBuf>,
 
-    /// Split to evaluate, for the run's own data or data with predefined splits [default: validation; test for an
-    /// ensemble of folds; with --data, all images that are new to the model]
+    /// Split to evaluate, for the run's own data or data with predefined splits [default: validation; test for a
+    /// verdict or an ensemble of folds; with --data, all images that are new to the model]
     #[arg(long, value_enum, value_name = "PART")]
     pub part: Option<SplitChoice>,
 
@@ -125,10 +126,14 @@ impl EvaluateArgs {
         let stored = StoredRun::read(&run)?;
         let (model, mut weights) = (stored.model_id(), self.export_of(own)?);
         let promotion = Promotion::of(&self, &stored, &weights)?;
-        self.part = self.part_of(&stored)?;
+        self.part = self.part_of(&stored, promotion.is_some())?;
         let baseline = promotion.as_ref().and_then(Promotion::baseline_run);
         let samples = self.samples(&stored, baseline, output)?;
         samples.notes.iter().for_each(|note| eprintln!("{note}"));
+        if promotion.is_some() && self.has_training_images(&stored, &samples) {
+            let line = "a verdict needs images that have trained neither model: use --part test, or new images as --data";
+            return Err(Failure::usage(line.to_owned()));
+        }
         let kind = self.kind_of(&samples);
         let (mut results, validated) = self.known_results(&stored, &weights, kind)?;
         if let Some(file) = &validated {
@@ -198,7 +203,7 @@ impl EvaluateArgs {
             false => Err(Failure::new(
                 ExitCode::Weights,
                 format!(
-                    "{} is no .onnx export of the run's present weights",
+                    "{} is no .onnx export of the run's present weights and thresholds",
                     printable_path(file)
                 ),
             )),
@@ -276,12 +281,22 @@ impl EvaluateArgs {
         }
     }
 
-    /// Returns the part to evaluate. An ensemble of folds has no validation set among the run's own data.
-    fn part_of(&self, run: &StoredRun) -> Result<Option<SplitChoice>, Failure> {
-        if self.data.is_some() || !run.joins_folds() {
+    /// Returns the part to evaluate. An ensemble of folds has no validation set among the run's own data, and a verdict
+    /// prefers the images that have not chosen the model.
+    fn part_of(
+        &self,
+        run: &StoredRun,
+        is_for_verdict: bool,
+    ) -> Result<Option<SplitChoice>, Failure> {
+        if self.data.is_some() {
             return Ok(self.part);
         }
         let has_test_set = run.split()?.is_some_and(|split| !split.test.is_empty());
+        if !run.joins_folds() {
+            return Ok(self
+                .part
+                .or((is_for_verdict && has_test_set).then_some(SplitChoice::Test)));
+        }
         let remedy = match (self.part, has_test_set) {
             (None, true) => return Ok(Some(SplitChoice::Test)),
             (Some(SplitChoice::Validation), true) => "use --part test",
@@ -296,6 +311,15 @@ impl EvaluateArgs {
         ))
     }
 
+    fn has_training_images(&self, run: &StoredRun, samples: &Samples) -> bool {
+        let is_leak = |warning: &Warning| warning.kind == WarningKind::LeakedImages;
+        match self.part {
+            Some(SplitChoice::Train) => true,
+            Some(SplitChoice::All) => self.data.is_none() || samples.warnings.iter().any(is_leak),
+            _ => samples.is_validation_set && run.model_metadata("refit").is_some(),
+        }
+    }
+
     fn kind_of(&self, samples: &Samples) -> SetKind {
         match (&self.data, self.part) {
             (None, None | Some(SplitChoice::Validation)) => SetKind::Validation,
@@ -307,8 +331,7 @@ impl EvaluateArgs {
 
     /// Says how to evaluate the run's test set, if it has one and the text is about the validation set by default.
     fn test_set_hint(&self, run: &StoredRun) -> Result<Option<String>, Failure> {
-        if self.json || self.data.is_some() || self.part.is_some() || self.required_score.is_some()
-        {
+        if self.json || self.data.is_some() || self.part.is_some() {
             return Ok(None);
         }
         let images = run.split()?.map_or(0, |split| split.test.len());

@@ -25,11 +25,7 @@ pub(super) fn parse(text: &str) -> Result<ClassRecalls, &'static str> {
 }
 
 pub(super) fn choose(arguments: &EvaluateArgs, run: &Path, output: &Output) -> Result<(), Failure> {
-    let mut recalls = ClassRecalls::default();
-    for (name, recall) in arguments.min_recall.iter().flat_map(|own| &own.0) {
-        recalls.0.retain(|(earlier, _)| earlier != name);
-        recalls.0.push((name.clone(), *recall));
-    }
+    let recalls = ClassRecalls::sum(&arguments.min_recall);
     let owned = arguments.save.then(|| OwnedRun::take(run)).transpose()?;
     let stored = StoredRun::read(run)?;
     let chooser = Chooser {

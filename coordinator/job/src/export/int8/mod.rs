@@ -13,9 +13,7 @@ use std::path::Path;
 
 use clap::ValueEnum;
 use dataset::content_id::ContentId;
-use dataset::manifest::ManifestError;
 use export::{Dtype, Interface, Trained};
-use input::text::quoted;
 use quantizer::Quantizer;
 use scoring::{DecisionRule, ImageGroups, Truth};
 use verdict::Measured;
@@ -28,7 +26,7 @@ pub use verdict::Verdict;
 use super::to_onnx;
 use crate::error;
 use crate::inference::candidate::validated_model;
-use crate::inference::samples::{Samples, SamplesError, SplitChoice};
+use crate::inference::samples::{Samples, SplitChoice};
 use crate::inference::weights::Weights;
 use crate::output::{Counter, print};
 
@@ -171,20 +169,6 @@ fn try_modes(
     }
 }
 
-/// Returns the images of a set. An export has no `--data`, so missing images get another remedy.
-fn images(run: &Path, set: SplitChoice) -> Result<Samples, Failure> {
-    Samples::of(run, set).map_err(|error| {
-        let place = match error {
-            SamplesError::Gone { folder, .. } => folder,
-            SamplesError::Unlisted(ManifestError::NotFound { path, .. }) => quoted(&path.to_string_lossy()),
-            other => return other.into(),
-        };
-        error::data(format!(
-            "--int8 reads the run's images, but misses some in `{place}`; restore them, or link to their new place"
-        ))
-    })
-}
-
 /// Returns the headline metric on the test set of the model that is written: `trained`, with the backbone of this `mode`.
 fn test(
     run: &Path,
@@ -194,7 +178,7 @@ fn test(
     rule: &DecisionRule,
     mode: Int8Mode,
 ) -> Result<f64, Failure> {
-    let mut samples = images(run, SplitChoice::Test)?;
+    let mut samples = Samples::needed_by("--int8", run, SplitChoice::Test)?;
     quantizer.insert(
         mode,
         &to_onnx(trained, &weights.path, Interface::Tensors, Dtype::F32)?,
@@ -229,7 +213,7 @@ fn sample(run: &Path, set: SplitChoice, most: usize) -> Result<Samples, Failure>
         order.sort_by_cached_key(|at| ContentId::of(&at.to_le_bytes()));
         order.iter().take(most).map(|at| all[*at].clone()).collect()
     }
-    let samples = images(run, set)?;
+    let samples = Samples::needed_by("--int8", run, set)?;
     Ok(Samples {
         files: drawn(&samples.files, most),
         paths: drawn(&samples.paths, most),

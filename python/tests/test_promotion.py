@@ -153,7 +153,9 @@ def test_a_label_gets_its_threshold_after_training(data: Path) -> None:
     assert check["required"] == pytest.approx(former.results["test_map"])
 
 
-def test_a_verdict_compares_the_answers_of_both_models_and_is_stored(plain: ft.Run, data: Path) -> None:
+def test_a_verdict_compares_the_answers_of_both_models_and_is_stored(
+    plain: ft.Run, trained: ft.Run, data: Path
+) -> None:
     for name, colour in {"green": (99, 150, 100), "grey": (119, 120, 120), "rare": (144, 115, 115)}.items():
         write_class(Path("audit", name), 20, colour)
     paths = sorted(Path("audit").glob("*/*"))
@@ -189,9 +191,17 @@ def test_a_verdict_compares_the_answers_of_both_models_and_is_stored(plain: ft.R
     assert "test images" in evaluate(plain, "--required-score=0")["verdict"]["images"]
 
     # A verdict belongs to one model.
-    evaluate(plain, "--min-recall=rare=0.75", "--save")
+    evaluate(plain, "--min-recall=green=0.89", "--save")
     assert plain.results["verdict"] is None
     assert "no .onnx export" in coordinator("evaluate", plain.path, "--onnx", onnx, code=4).stderr
     assert "neither model" in coordinator("evaluate", plain.path, "--part=train", "--required-score=0", code=2).stderr
-    with pytest.raises(ft.ScoreError, match="misses the .* of model.onnx"):
-        plain.evaluate("audit", baseline=onnx)
+
+    # The export is a baseline with the former decisions.
+    with pytest.raises(ft.ScoreError, match="the accuracy is"):
+        plain.evaluate("audit", baseline=onnx, required_score=1)
+    paths = sorted(Path("audit").glob("*/*"))
+    truth = [path.parent.name for path in paths]
+    now, before = (metrics.accuracy_score(truth, predicted(run, paths)) for run in (plain, trained))
+    check = plain.results["verdict"]["checks"][-1]
+    assert (check["value"], check["required"]) == pytest.approx((now, before))
+    assert check["passed"] == (now >= before)

@@ -192,7 +192,7 @@ impl Asked {
     }
 
     pub(super) fn set(&mut self, key: &str, text: &str) -> Result<(), ConfigError> {
-        if undo::is_asked(key, text) {
+        if flag(key).is_some_and(|flag| undo::is_asked(flag, text)) {
             self.copy(&Self::default(), &mut |name| name == key);
             self.undone.extend(declared(key));
             return Ok(());
@@ -310,10 +310,7 @@ impl FromArgMatches for Asked {
             }
             let mut values = Vec::from_iter(matches.get_raw(id).into_iter().flatten());
             // Among values that add up, `none` takes back those before it.
-            let undoes = |value: &&OsStr| {
-                (argument.get_long().zip(value.to_str()))
-                    .is_some_and(|(name, text)| undo::is_asked(name, text))
-            };
+            let undoes = |value: &&OsStr| undo::is_asked(argument, &value.to_string_lossy());
             if let Some(at) = values.iter().rposition(undoes) {
                 values.drain(..(at + 1).min(values.len() - 1));
             }

@@ -8,7 +8,7 @@ use clap::Arg;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use declaration::Values;
 
-use crate::{Asked, asked, key};
+use crate::{Asked, key};
 
 /// What the help says of such a default, and the word for it.
 const WORDS: [(&str, &str); 3] = [
@@ -30,9 +30,9 @@ fn word(flag: &Arg) -> Option<&'static str> {
     Some(word)
 }
 
-/// Returns whether `text` undoes the setting `key`.
-pub(crate) fn is_asked(key: &str, text: &str) -> bool {
-    WORDS.iter().any(|(_, word)| *word == text) && asked::flag(key).and_then(word) == Some(text)
+/// Returns whether `text` undoes the setting of this `flag`.
+pub(crate) fn is_asked(flag: &Arg, text: &str) -> bool {
+    WORDS.iter().any(|(_, word)| *word == text) && word(flag) == Some(text)
 }
 
 impl Asked {

@@ -4,13 +4,13 @@ use scoring::MinRecall;
 
 use crate::event::DataError;
 
-/// Returns the index in `classes` of the `name` that this `setting` gives.
-pub fn output(setting: &'static str, name: &str, classes: &[String]) -> Result<u32, DataError> {
+/// Returns the index in `classes` of the `name` that this `flag` gives.
+pub fn output(flag: &'static str, name: &str, classes: &[String]) -> Result<u32, DataError> {
     let output = classes.iter().position(|class| class == name);
     output
         .map(|output| output as u32)
         .ok_or_else(|| DataError::UnknownOutput {
-            setting,
+            flag,
             name: name.to_owned(),
             known: classes.to_vec(),
         })
@@ -20,7 +20,7 @@ pub fn output(setting: &'static str, name: &str, classes: &[String]) -> Result<u
 pub fn recalls(named: &[(String, f64)], classes: &[String]) -> Result<Vec<MinRecall>, DataError> {
     let resolve = |(name, recall): &(String, f64)| {
         Ok(MinRecall {
-            output: output("min-recall", name, classes)?,
+            output: output("--min-recall", name, classes)?,
             recall: *recall,
         })
     };

@@ -131,17 +131,7 @@ impl Chooser<'_> {
             stats,
             validation_loss,
         };
-        match demands
-            .iter()
-            .find(|demand| !choice.fullest().1.promises(**demand))
-        {
-            Some(demand) => Err(error::data(format!(
-                "the other classes of --min-recall take too many images of {} for a recall of {}; demand lower recalls, \
-                 or those of fewer classes",
-                choice.weights.names[demand.output as usize], demand.recall
-            ))),
-            None => Ok(choice),
-        }
+        choice.check(&demands).map(|()| choice)
     }
 
     /// Has workers compute the validation outputs of a `model`, with its heads from before any refit.
@@ -279,6 +269,21 @@ impl Chooser<'_> {
 }
 
 impl Choice {
+    /// Fails unless the thresholds meet the `demands` together.
+    fn check(&self, demands: &[MinRecall]) -> Result<(), Failure> {
+        match demands
+            .iter()
+            .find(|demand| !self.fullest().1.promises(**demand))
+        {
+            Some(demand) => Err(error::data(format!(
+                "the other classes of --min-recall take too many images of {} for a recall of {}; demand lower recalls, \
+                 or those of fewer classes",
+                self.weights.names[demand.output as usize], demand.recall
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the evaluation with the most images.
     fn fullest(&self) -> (SetKind, &Evaluation) {
         match &self.validation.cross_validated {

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::Value;
 
 use super::job::Task;
@@ -145,14 +145,7 @@ pub(super) fn shows_the_figures_of_predict(
         Task::Regression => ("numbers.csv", "mae", 1.0),
     };
     let rows = rows(&folder.join(list));
-    let listed = json_lines(&ask(
-        folder,
-        "runs",
-        run.parent().context("no folder")?,
-        &["--json"],
-    )?);
-    let is_own = |listed: &&Value| listed["run"].as_str() == run.to_str();
-    let listed = listed.iter().find(is_own).context("runs lacks the job")?;
+    let listed = &listed(&run, folder)?;
     for set in ["test", "validation"] {
         let images = ended.images(set);
         if images.is_empty() || set == "validation" && has_seen_validation(&run, listed)? {
@@ -171,32 +164,26 @@ pub(super) fn shows_the_figures_of_predict(
         let evaluated = ask(folder, "evaluate", &run, &arguments)?;
         let evaluated: Value = serde_json::from_str(&evaluated)?;
         let (measured, count) = (&evaluated["metrics"][metric], predictions.len() as f64);
-        let mut figures = vec![
-            ("runs --json", listed[&key].clone(), expected),
-            ("evaluate", measured["value"].clone(), expected),
-            ("evaluate's count", evaluated["samples"].clone(), count),
-        ];
+        let mut figures = vec![("evaluate's count", evaluated["samples"].clone(), count)];
         if set == "test" {
             let stored = ended.json("test.json");
             figures.push(("test.json", stored[&key].clone(), expected));
             figures.push(("test.json's count", stored["samples"].clone(), count));
         }
-        let mut by_decisions = decided(task, &predictions);
-        // A comparison with the earlier run has scored some of these images.
-        let compared = std::fs::read(run.join("comparison.json")).unwrap_or_default();
-        let compared: Value = serde_json::from_slice(&compared).unwrap_or_default();
-        if compared["set"] == set && compared["images"] == predictions.len() {
-            by_decisions.push((metric, expected));
-            let own = by_decisions
-                .iter()
-                .find(|(name, _)| compared["metric"] == *name);
-            figures.extend(
-                own.map(|(_, value)| ("comparison.json", compared["after"].clone(), *value)),
-            );
-        }
-        for (name, value) in by_decisions {
-            figures.push((name, listed[format!("{set}_{name}")].clone(), value));
-            figures.push((name, evaluated["metrics"][name]["value"].clone(), value));
+        let mut computed = decided(task, &predictions);
+        computed.push((metric, expected));
+        figures.extend(compared(&run, set, predictions.len(), &computed));
+        for (name, value) in computed {
+            figures.push((
+                "runs --json",
+                listed[format!("{set}_{name}")].clone(),
+                value,
+            ));
+            figures.push((
+                "evaluate",
+                evaluated["metrics"][name]["value"].clone(),
+                value,
+            ));
         }
         let interval = &measured["interval"];
         for end in [0, 1] {
@@ -213,25 +200,57 @@ pub(super) fn shows_the_figures_of_predict(
                 .is_some_and(|shown| (shown - value).abs() <= ROUNDING * value.max(expected));
             ensure!(
                 is_close,
-                "{place} has {shown} for the {set} {metric}, and not {value}"
+                "{place} has {shown} for the {set} set, and not {value}"
             );
         }
-        let mut texts = vec![
-            ("report.html", ended.text("report.html")),
-            ("model-card.md", ended.text("model-card.md")),
-        ];
-        // A resume that finds the job complete prints no figure.
-        if let Some(summary) = summary.take().filter(|text| text.contains("\n  report ")) {
-            texts.push(("the summary", summary.to_owned()));
-        }
-        for (place, text) in texts {
-            ensure!(
-                shows(&text, scale * expected),
-                "{place} lacks the {set} {metric} of {expected}"
-            );
-        }
+        shows_in_its_texts(ended, summary.take(), scale * expected)
+            .map_err(|error| anyhow!("{error}, the {set} {metric}"))?;
     }
     Ok(())
+}
+
+fn shows_in_its_texts(ended: &Ended, summary: Option<&str>, value: f64) -> Result<()> {
+    // A resume that finds the job complete prints no figure.
+    let summary = summary.filter(|text| text.contains("\n  report "));
+    let files = ["report.html", "model-card.md"].map(|name| (name, ended.text(name)));
+    for (place, text) in files
+        .into_iter()
+        .chain(summary.map(|text| ("the summary", text.to_owned())))
+    {
+        ensure!(shows(&text, value), "{place} lacks {value}");
+    }
+    Ok(())
+}
+
+/// Returns what `runs --json` says of the `run`.
+fn listed(run: &Path, folder: &Path) -> Result<Value> {
+    let all = ask(
+        folder,
+        "runs",
+        run.parent().context("no folder")?,
+        &["--json"],
+    )?;
+    let is_own = |listed: &Value| listed["run"].as_str() == run.to_str();
+    json_lines(&all)
+        .into_iter()
+        .find(is_own)
+        .context("runs lacks the job")
+}
+
+/// Returns the figure of the comparison with an earlier run beside the `computed` one, if it is of all `images` of a `set`.
+fn compared(
+    run: &Path,
+    set: &str,
+    images: usize,
+    computed: &[(&str, f64)],
+) -> Option<(&'static str, Value, f64)> {
+    let stored: Value =
+        serde_json::from_slice(&std::fs::read(run.join("comparison.json")).ok()?).ok()?;
+    let (_, value) = computed
+        .iter()
+        .find(|(name, _)| stored["metric"] == *name)?;
+    (stored["set"] == set && stored["images"] == images)
+        .then(|| ("comparison.json", stored["after"].clone(), *value))
 }
 
 /// Returns whether the model that predicts has trained on the validation images, by a refit or as an ensemble of folds.

@@ -171,6 +171,19 @@ fn one_in(random: &mut Rng, cases: u32) -> bool {
     random.u32(..cases) == 0
 }
 
+impl Kind {
+    fn draw(random: &mut Rng) -> Self {
+        match random.u32(..12) {
+            0..3 => Self::Plain,
+            3..5 => Self::AutoWithTrials,
+            5..8 => Self::AutoWithoutTrials,
+            8..10 => Self::Sweep,
+            10 => Self::Student,
+            _ => Self::Continued,
+        }
+    }
+}
+
 impl Placement {
     fn draw(random: &mut Rng) -> Self {
         let spawned = |workers, spares| Self::Spawned { workers, spares };
@@ -200,14 +213,7 @@ impl Job {
 
         let random = &mut Rng::with_seed(seed);
         let task = pick(random, &[SingleLabel, SingleLabel, MultiLabel, Regression]);
-        let kind = match random.u32(..12) {
-            0..3 => Plain,
-            3..5 => AutoWithTrials,
-            5..8 => AutoWithoutTrials,
-            8..10 => Sweep,
-            10 => Student,
-            _ => Continued,
-        };
+        let kind = Kind::draw(random);
         let placement = Placement::draw(random);
         let has_fake_gpus = one_in(random, 7);
         let disturbance = pick(random, &[KillWorker, KillCoordinator, InterruptCoordinator]);

@@ -166,11 +166,11 @@ pub enum DataError {
         part: &'static str,
     },
     #[error(
-        "--{setting} names {name}, but the data has only {}",
+        "{flag} names {name}, but the data has only {}",
         crate::words::few(&likeliest_first(known, name))
     )]
     UnknownOutput {
-        setting: &'static str,
+        flag: &'static str,
         name: String,
         known: Vec<String>,
     },

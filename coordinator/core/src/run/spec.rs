@@ -162,7 +162,7 @@ impl RunSpec {
     /// has an unknown name.
     pub fn min_recall_among(&self, classes: &[String]) -> Result<Vec<MinRecall>, DataError> {
         for name in &self.limited_outputs {
-            demands::output("required-score", name, classes)?;
+            demands::output("--required-score", name, classes)?;
         }
         demands::recalls(&self.min_recall, classes)
     }

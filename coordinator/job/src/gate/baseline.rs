@@ -125,28 +125,11 @@ fn difference(
     images: &[[usize; 2]],
     groups: &ImageGroups,
 ) -> Difference {
-    let ([(baseline, _), (candidate, known)], has_classes) =
-        (models, models[1].0.objective.has_classes());
-    // The candidate's classes come first, so that they keep the numbers of the labels.
-    let mut names = Vec::from_iter(
-        candidate
-            .names
-            .iter()
-            .filter(|name| has_classes || baseline.names.contains(name)),
+    let [(baseline, _), (candidate, known)] = models;
+    let (columns, has_classes) = (
+        columns(baseline, candidate),
+        candidate.objective.has_classes(),
     );
-    names.extend(
-        baseline
-            .names
-            .iter()
-            .filter(|name| has_classes && !candidate.names.contains(name)),
-    );
-    let columns = models.map(|(weights, _)| {
-        Vec::from_iter(
-            names
-                .iter()
-                .map(|name| weights.names.iter().position(|own| own == *name)),
-        )
-    });
     let [before, after] = [0, 1].map(|model| {
         let ((weights, all), mut cells) = (models[model], Vec::new());
         for image in images {
@@ -168,8 +151,9 @@ fn difference(
     );
     if metric == Metric::Accuracy {
         let is_right = |(row, label): (&[f32], &u32)| row[*label as usize] > 0.0;
-        let [before, after] = [before, after]
-            .map(|cells| Vec::from_iter(zip(cells.chunks(names.len()), &labels).map(is_right)));
+        let [before, after] = [before, after].map(|cells| {
+            Vec::from_iter(zip(cells.chunks(columns[0].len()), &labels).map(is_right))
+        });
         return Difference::of_accuracies(&before, &after, groups);
     }
     let shared = |all: &scoring::Targets| {
@@ -202,4 +186,23 @@ fn difference(
         stats: &stats[model],
     };
     Difference::of_metric(metric, [(truth(0), &before), (truth(1), &after)], groups)
+}
+
+/// Returns for each model its output for each compared name, if it has one.
+fn columns(baseline: &Weights, candidate: &Weights) -> [Vec<Option<usize>>; 2] {
+    // The candidate's classes come first, so that they keep the numbers of the labels.
+    let mut names = Vec::from_iter(&candidate.names);
+    match candidate.objective.has_classes() {
+        true => names.extend(
+            baseline
+                .names
+                .iter()
+                .filter(|name| !candidate.names.contains(name)),
+        ),
+        false => names.retain(|name| baseline.names.contains(name)),
+    }
+    [baseline, candidate].map(|model| {
+        let column = |name: &&String| model.names.iter().position(|own| own == *name);
+        names.iter().map(column).collect()
+    })
 }

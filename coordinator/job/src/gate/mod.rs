@@ -47,7 +47,7 @@ impl Limits {
             required,
         }));
         for (name, limit) in &required.outputs {
-            let output = demands::output("required-score", name, names).map_err(error::data)?;
+            let output = demands::output("--required-score", name, names).map_err(error::data)?;
             all.push(Limit {
                 metric: RequiredScores::metric_of_output(task, metric),
                 output: Some((output as usize, name.clone())),

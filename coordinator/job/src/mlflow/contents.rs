@@ -164,20 +164,9 @@ impl Contents {
             at: (run.record.epochs.len() as u64, self.ended.max(written)),
             values,
         });
-        let verdict = run
-            .verdicts()
-            .pop()
-            .map_or("none", |verdict| verdict.word());
-        self.tags
-            .insert("finetune.verdict".to_owned(), verdict.to_owned());
+        self.add_tags(run);
         let name = model.file_name().unwrap_or_default().display();
         self.descriptor = Some(format!("{DESCRIPTOR}    data: {name}\n"));
-        let warnings = run.warnings().unwrap_or_default().unwrap_or_default();
-        let kinds = BTreeSet::from_iter(warnings.iter().map(|warning| warning.kind.to_string()));
-        self.tags.insert(
-            "finetune.warnings".to_owned(),
-            Vec::from_iter(kinds).join(" "),
-        );
         let (folder, config) = match run.delivered() {
             Delivered::BestWeights => (run.path.clone(), Some(HUB_CONFIG)),
             Delivered::Candidate => (run.path.join(DELIVERED), Some(HUB_CONFIG)),
@@ -191,6 +180,21 @@ impl Contents {
                 .map(|name| folder.join(name)),
         );
         self.files.retain(|file| file.is_file());
+    }
+
+    fn add_tags(&mut self, run: &StoredRun) {
+        let verdict = run
+            .verdicts()
+            .pop()
+            .map_or("none", |verdict| verdict.word());
+        self.tags
+            .insert("finetune.verdict".to_owned(), verdict.to_owned());
+        let warnings = run.warnings().unwrap_or_default().unwrap_or_default();
+        let kinds = BTreeSet::from_iter(warnings.iter().map(|warning| warning.kind.to_string()));
+        self.tags.insert(
+            "finetune.warnings".to_owned(),
+            Vec::from_iter(kinds).join(" "),
+        );
     }
 
     /// Returns the bodies of the `log-batch` requests for all that is not `logged` yet, and counts it as logged. A

@@ -360,6 +360,19 @@ class Commands(Scenario):
                 self.assertFalse([path for method, path, _ in answered if method == "PUT" or "checkpoints" in path])
                 self.assertEqual(sum(size for _, path, size in answered if BEST in path) >= weights, needs_weights)
 
+    def test_thresholds_and_verdicts_reach_other_machines(self) -> None:
+        self.key = "judged/run"
+        store().upload(undisturbed(JOB), self.key)
+        images = undisturbed(JOB).parent / "data/demo"
+        name = (undisturbed(JOB) / "labels.txt").read_text().splitlines()[0]
+        self.machine().run("evaluate", self.url, f"--min-recall={name}=0.2", "--save")
+        self.machine().run("evaluate", self.url, "--data", images, "--part=validation", "--required-score=1", code=13)
+        objects = store().objects(self.key)
+        self.assertEqual(column(objects["verdicts.jsonl"], "passed"), [False])
+        self.assertIn(b"threshold", objects[BEST])
+        self.assertNotIn(b"threshold", (undisturbed(JOB) / BEST).read_bytes())
+        self.assertIn("failed", self.machine().run("runs", f"{STORE.URL}/judged"))
+
     @unittest.skipUnless(shutil.which("strace"), "needs strace")
     def test_a_download_is_on_disk_before_it_counts(self) -> None:
         store().upload(undisturbed(JOB), self.key)

@@ -288,6 +288,10 @@ impl<'a> Cluster<'a> {
             }
         });
         ensure!(has_arrived, "the job hangs");
+        // The workers of a refused job may exit before their coordinator. After a success, `await_workers` judges them.
+        if restarted.is_err() && within(EXIT, || run.has_ended()) {
+            return Ok(());
+        }
         restarted
     }
 

@@ -199,7 +199,8 @@ impl Chooser<'_> {
         Ok((outputs, groups))
     }
 
-    /// Makes the `choice` that of the `owned` run. The winner of an ensemble, which some exports contain, gets its own.
+    /// Writes the chosen thresholds into the run's model. For an ensemble, it also tunes thresholds for the best single
+    /// model, because some exports contain only that.
     pub fn save(self, owned: &OwnedRun, choice: &Choice) -> Result<(), Failure> {
         let is_undecided = self
             .run
@@ -292,7 +293,7 @@ impl Choice {
         }
     }
 
-    /// Returns the results on the images of the `run` that show the cost of the thresholds best.
+    /// Returns the metrics under the new thresholds: the cross-validated ones if there are any, or else those of validation.
     pub fn results(&self, run: &StoredRun) -> Result<Assessment, Failure> {
         let ((kind, evaluation), files) = (self.fullest(), run.files()?);
         let examples = evaluation.mistakes.iter().map(|mistake| Example {

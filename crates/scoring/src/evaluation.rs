@@ -87,10 +87,10 @@ pub struct OperatingPoint {
     pub recall: [Option<Estimate>; 2],
     pub precision: [Option<Estimate>; 2],
     pub accuracy: [Option<Estimate>; 2],
-    /// The share of the images of other classes that get this one.
+    /// The false positive rate: the share of the images of other classes that are predicted as this one.
     #[serde(default)]
     pub false_alarm_rate: Option<f64>,
-    /// That rate and the recall at descending thresholds, if no other class had one.
+    /// The ROC curve, as `[false positive rate, recall]` at descending thresholds. It ignores the other classes' thresholds.
     #[serde(default)]
     pub curve: Vec<[f32; 2]>,
 }

@@ -46,7 +46,7 @@ pub struct Breakdown {
     pub cross_validated: Option<Evaluation>,
     /// For the best epoch so far, the outputs by which a study compares it, and from which thresholds are chosen later.
     pub outputs: Option<ValidationOutputs>,
-    /// Likewise, the outputs behind `cross_validated`.
+    /// For the best epoch so far, the out-of-fold outputs from which `cross_validated` was computed.
     pub cross_validated_outputs: Option<ValidationOutputs>,
 }
 

@@ -186,7 +186,7 @@ impl Contender {
 }
 
 impl Threshold {
-    /// Returns the share of the other images that get the class, and its recall, as the threshold falls.
+    /// Returns the ROC curve of the class, as `[false positive rate, recall]` at descending thresholds.
     fn curve(self, plain: &[Evaluated], calibrated: &Softmax<'_>) -> Vec<[f32; 2]> {
         // An image keeps its most probable class under any threshold of that class.
         let ranked = |(image, probability): (&Evaluated, f64)| {

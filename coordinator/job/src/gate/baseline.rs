@@ -17,7 +17,7 @@ use crate::inference::judge::Evaluator;
 use crate::inference::weights::Weights;
 use crate::output::printable_path;
 
-/// The logit of a class that a model lacks.
+/// The logit for a class that only the other model knows, so that its softmax probability is 0.
 const ABSENT: f32 = -1e4;
 
 pub struct Baseline {
@@ -188,7 +188,7 @@ fn difference(
     Difference::of_metric(metric, [(truth(0), &before), (truth(1), &after)], groups)
 }
 
-/// Returns for each model its output for each compared name, if it has one.
+/// Returns for each model the index of each compared class, label or target among its outputs, if it has it.
 fn columns(baseline: &Weights, candidate: &Weights) -> [Vec<Option<usize>>; 2] {
     // The candidate's classes come first, so that they keep the numbers of the labels.
     let mut names = Vec::from_iter(&candidate.names);

@@ -25,10 +25,10 @@ pub struct Weights {
     pub names: Vec<String>,
     /// The statistics of each label or target. Classes have none.
     pub outputs: Vec<OutputStats>,
-    /// What the classes have in their place, if any has a threshold.
+    /// The decision threshold of each class of a single-label model. It is empty if no class has one.
     pub(crate) of_classes: Vec<OutputStats>,
     pub(crate) rule: DecisionRule,
-    /// The validation loss of the weights, and any demand that has changed their thresholds. Only their exports share both.
+    /// The validation loss, and the `--min-recall` saved after training. An export of these weights has the same two.
     pub id: [Option<String>; 2],
 }
 

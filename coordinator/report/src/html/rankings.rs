@@ -44,7 +44,7 @@ pub(super) fn section(results: &Assessment) -> Option<Section> {
     Some(Section::new("rankings", "Precision and recall", body))
 }
 
-/// Shows what other thresholds would give on the largest held-out set, for each class that has one.
+/// Draws the ROC curve on the largest held-out set, for each class that has a decision threshold.
 pub(super) fn thresholds(results: &Assessment) -> Option<Section> {
     let has_curves = |points: &[OperatingPoint]| points.iter().any(|point| !point.curve.is_empty());
     let sets = results
@@ -88,7 +88,7 @@ pub(super) fn thresholds(results: &Assessment) -> Option<Section> {
     Some(Section::new("thresholds", "Thresholds", body))
 }
 
-/// Draws the curve as steps, whose area is the average precision.
+/// Draws the precision-recall curve of one class as a step function, whose area is the average precision.
 fn curve(name: &str, class: &ClassRanking, point: Option<&OperatingPoint>) -> Html {
     let mut path = String::new();
     for [recall, precision] in &class.curve {

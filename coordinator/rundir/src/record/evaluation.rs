@@ -24,7 +24,7 @@ pub(crate) enum StoredEvaluation {
         rankings: Vec<ClassRanking>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         operating_point: Option<Box<OperatingPoint>>,
-        /// Those of the other classes that have a threshold.
+        /// The operating points of the second and later classes that have a threshold.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         further_operating_points: Vec<OperatingPoint>,
     },

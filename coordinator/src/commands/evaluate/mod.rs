@@ -192,7 +192,8 @@ impl EvaluateArgs {
         Ok(problems.unreadable.is_empty())
     }
 
-    /// Returns the file of `--onnx`, which has to be an export of the run's `own` weights, or else those.
+    /// Returns the model to score: the `--onnx` file if one is given, or else the run's `own` weights. Fails if that file
+    /// is no export of them.
     fn export_of(&self, own: Weights) -> Result<Weights, Failure> {
         let Some(file) = &self.onnx else {
             return Ok(own);

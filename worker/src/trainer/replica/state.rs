@@ -1,4 +1,5 @@
-//! The training state as named tensors, which ranks broadcast and compare, and checkpoints store.
+//! The model's and the optimiser's state as named tensors, like a `state_dict`. Ranks broadcast and compare it, and
+//! checkpoints store it.
 
 use std::collections::BTreeMap;
 

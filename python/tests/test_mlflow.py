@@ -148,6 +148,12 @@ def test_the_server_follows_verdicts_and_thresholds_and_its_model_predicts(serve
 
 def test_a_run_of_the_last_release_keeps_its_place_on_the_server(server: Server) -> None:
     shutil.copytree(RELEASED / "threshold", "threshold")
+    # The command checks that the run is for its data, which are images of the demo set.
+    ft.train("demo", **TINY | {"limit_per_class": 2})
+    for line in Path("threshold/files.jsonl").read_text().splitlines():
+        image = Path("shapes", json.loads(line)["path"])
+        image.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(Path("data/demo/101_ObjectCategories", *image.parts[1:]), image)
     server.runs = json.loads((RELEASED / "threshold.mlflow.json").read_text())
     uri = f"--mlflow-uri=http://127.0.0.1:{server.server_port}"
     subprocess.run(["coordinator", "train", "--run-dir=threshold", "--resume-if-exists", uri], check=True)

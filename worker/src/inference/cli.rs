@@ -8,11 +8,12 @@ use settings::preprocessing::Preprocessing;
 use tch::Device;
 
 use super::model::{Trained, pretrained};
-use super::pass::{BatchSize, Pass, Reader};
+use super::pass::{Pass, Reader};
 use super::{InferenceError, Result};
 use crate::model::Network;
-use crate::trainer::choose_device;
+use crate::policy;
 use crate::trainer::setup::DeviceChoice;
+use crate::trainer::{choose_device, free_gpu_memory};
 
 /// Computes the pooled features of images. `coordinator embed` starts this command.
 #[derive(Debug, Parser)]
@@ -74,15 +75,15 @@ impl ComputeArgs {
             .map_err(|error| InferenceError::Device(error.into()))
     }
 
-    pub(super) fn pass<'a>(
-        &self,
-        readers: &'a [Reader<'a>],
-        batch_size: BatchSize,
-        device: Device,
-    ) -> Pass<'a> {
+    /// The models must be loaded, so that the batches get only the memory that they leave.
+    pub(super) fn pass<'a>(&self, readers: &'a [Reader<'a>], device: Device) -> Pass<'a> {
+        let pixels = readers.iter().map(|reader| reader.transform.size().area());
         Pass {
             readers,
-            batch_size,
+            batch_size: policy::batch_of_command(
+                pixels.max().unwrap_or(1),
+                free_gpu_memory(device),
+            ),
             device,
             threads: self.threads,
         }

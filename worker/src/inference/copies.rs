@@ -13,7 +13,6 @@ use worker_data::ImageFile;
 use super::cli::ComputeArgs;
 use super::extract::Extracted;
 use super::model::Trained;
-use super::pass::BatchSize;
 use super::{Result, read_lines, write_line};
 
 /// Finds exact and near duplicates. `coordinator evaluate --data` starts this command.
@@ -34,7 +33,7 @@ pub fn run(arguments: &CopiesArgs) -> Result<()> {
     let (files, labels): (Vec<ImageFile>, Vec<u32>) =
         read_lines::<(ImageFile, u32)>().collect::<Result<_, _>>()?;
     let readers = [trained.reader()];
-    let pass = arguments.compute.pass(&readers, BatchSize::Survey, device);
+    let pass = arguments.compute.pass(&readers, device);
     let progress = |batch: Range<usize>| write_line(&CopiesLine::Done(batch.end));
     let decoded = Extracted::from_files(pass, None, files.iter(), progress)?;
     let found = duplicates::find(&decoded.signatures, &labels).without_chains(&labels);

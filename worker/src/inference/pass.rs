@@ -13,16 +13,6 @@ use worker_data::{DataError, ImageFile, Normaliser, ReadError, Transform};
 
 use super::Result;
 
-/// The number of images in a batch. libtorch rounds differently in batches of other sizes, so a change alters the last
-/// bits of a command's results.
-#[derive(Clone, Copy)]
-pub(super) enum BatchSize {
-    /// The size for `worker review` and `worker teach`, which share their cached features.
-    Review = 16,
-    Predict = 32,
-    Survey = 64,
-}
-
 /// How a model reads images, and what it was trained on.
 #[derive(Clone, Copy)]
 pub(super) struct Reader<'a> {
@@ -55,7 +45,7 @@ pub(super) type Numbered<'a> = (usize, &'a ImageFile);
 pub(super) struct Pass<'a> {
     /// An image is unreadable if any of these cannot read it.
     pub(super) readers: &'a [Reader<'a>],
-    pub(super) batch_size: BatchSize,
+    pub(super) batch_size: usize,
     pub(super) device: Device,
     pub(super) threads: u32,
 }
@@ -85,7 +75,7 @@ impl Pass<'_> {
                 Ok(bytes) => Ok(decode(&bytes, self.readers)),
             },
         };
-        let batches = files.chunks(self.batch_size as usize);
+        let batches = files.chunks(self.batch_size);
         let work = (batches.clone()).map(|files| Ok(files.iter().map(work).collect()));
         pipeline.run(work, |loaded| {
             Ok(batches.zip(loaded).try_for_each(|(files, images)| {

@@ -15,7 +15,7 @@ use tch::{Device, Tensor};
 use super::cli::ComputeArgs;
 use super::extract::{Extracted, Image};
 use super::model::Trained;
-use super::pass::{BatchSize, Pass};
+use super::pass::Pass;
 use super::relations::Relations;
 use super::{InferenceError, Result, read_lines, values, write_line};
 
@@ -40,7 +40,7 @@ pub fn run(arguments: &TeachArgs) -> Result<()> {
     let teacher = Trained::read(&arguments.weights, device)?;
     let images: Vec<Image> = read_lines().collect::<Result<_, _>>()?;
     let readers: Vec<_> = teacher.members().map(Trained::reader).collect();
-    let pass = arguments.compute.pass(&readers, BatchSize::Review, device);
+    let pass = arguments.compute.pass(&readers, device);
     let taught = choose_images(pass, &images)?;
     let files: Vec<_> = taught.iter().map(|index| &images[*index]).collect();
 

@@ -23,7 +23,7 @@ impl<'a> Forward<'a> {
                 None => (self.layer(layer, &x)?, others),
             };
             // A GPU only queues the work, so a layer counts as progress only on a CPU.
-            if self.kernels.is_cpu() {
+            if self.kernels.are_synchronous() {
                 kernels::count_layer(&x)?;
             }
         }

@@ -136,8 +136,8 @@ fn normalise(
     mode: kernels::Statistics,
 ) -> Result<Tensor, Error> {
     let batch = match mode {
-        // On a CPU, only the fused kernel is synchronized, and it has no float16.
-        kernels::Statistics::AllRanks(_) if selected.is_cpu() => {
+        // That kernel has no float16.
+        kernels::Statistics::AllRanks(_) if selected.synchronise_in_fused_batch_norm() => {
             return Ok(norm
                 .forward(&x.to_kind(Kind::Float), None, mode, Identity)?
                 .to_kind(x.kind()));

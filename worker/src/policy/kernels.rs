@@ -19,9 +19,28 @@ impl Kernels {
         }
     }
 
-    /// Returns whether the device is a CPU, whose operations are synchronous.
-    pub fn is_cpu(self) -> bool {
+    pub(super) fn is_cpu(self) -> bool {
         self.device == Device::Cpu
+    }
+
+    /// Returns whether an operation has finished when its call returns. A GPU only queues it.
+    pub fn are_synchronous(self) -> bool {
+        self.is_cpu()
+    }
+
+    /// Returns whether an exported model's attention gets the strides that a GPU's kernels need.
+    pub fn align_attention(self) -> bool {
+        !self.is_cpu()
+    }
+
+    /// Returns whether an exported model's strided 1 × 1 convolutions must avoid a buffer overflow in oneDNN.
+    pub fn guard_pointwise(self) -> bool {
+        self.is_cpu()
+    }
+
+    /// Returns whether SyncBatchNorm is the CPU's fused BatchNorm, because libtorch's operators for it need a GPU.
+    pub fn synchronise_in_fused_batch_norm(self) -> bool {
+        self.is_cpu()
     }
 
     /// Returns whether the CPU's training kernels take `x`. Their speed in bf16 is unmeasured, so `auto` leaves that

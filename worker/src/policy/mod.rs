@@ -17,6 +17,27 @@ const GPU_INFERENCE_BATCH: usize = 256;
 /// are expected to gain more than overlapping the two does. That is estimated from the number of launches.
 const FLATTENED_BATCH: u32 = 128;
 
+/// A generous estimate of the GPU memory that a forward pass in fp32 takes at its peak, for each pixel of its batch.
+const INFERENCE_BYTES_PER_PIXEL: u64 = 512;
+
+/// Returns the batch size of `predict` and the other commands that only read images, each of this many `pixels`.
+/// `free_memory` is that of the GPU, and `None` on a CPU. A batch takes at most half of it, and is a power of two.
+pub(crate) fn batch_of_command(pixels: usize, free_memory: Option<u64>) -> usize {
+    let Some(free) = free_memory else {
+        return 32;
+    };
+    let fit = free / 2 / INFERENCE_BYTES_PER_PIXEL / pixels.max(1) as u64;
+    1 << (fit as usize)
+        .min(gpu_inference_batch(pixels))
+        .max(1)
+        .ilog2()
+}
+
+/// Returns the number of images with this many `pixels` that saturate a GPU in a forward pass.
+fn gpu_inference_batch(pixels: usize) -> usize {
+    (GPU_INFERENCE_BATCH * 224 * 224 / pixels.max(1)).min(GPU_INFERENCE_BATCH)
+}
+
 /// The choices for one model on one device. The ranks of a group have the same kind of device, and so the same policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Policy {
@@ -27,6 +48,8 @@ pub(crate) struct Policy {
     /// Whether the device has memory of its own, which holds the decoded images and the feature cache. Running out of it is
     /// an error that a worker survives, whereas a CPU's free memory must be checked beforehand.
     pub(crate) has_own_memory: bool,
+    /// Whether a step overwrites the last step's gradients instead of zeroing them first, which saves a pass over memory.
+    pub(crate) recycles_gradients: bool,
     /// Whether crops, flips and affine transforms run on the device.
     pub(crate) augments_on_device: bool,
     /// Whether cuDNN times its algorithms for the shapes that recur. Otherwise it takes the first deterministic one that
@@ -55,6 +78,7 @@ impl Policy {
             kernels,
             is_asynchronous: false,
             has_own_memory: false,
+            recycles_gradients: true,
             augments_on_device: training.augment_on == AugmentOn::Device,
             searches_convolutions: false,
             inference_batch: 0,
@@ -67,12 +91,12 @@ impl Policy {
             return cpu;
         }
         let is_fused = kernels.fuse_on_gpu() && training.model.is_resnet();
-        let fit = GPU_INFERENCE_BATCH * 224 * 224 / size.area().max(1);
-        let inference_batch = fit.min(GPU_INFERENCE_BATCH);
+        let inference_batch = gpu_inference_batch(size.area());
         Self {
             kernels,
             is_asynchronous: true,
             has_own_memory: true,
+            recycles_gradients: false,
             augments_on_device: training.augment_on != AugmentOn::Host,
             searches_convolutions: !training.model.is_resnet(),
             inference_batch,
@@ -105,6 +129,24 @@ mod tests {
             [256, 256, 64, 0]
         );
         assert_eq!(batch(Device::Cpu, 224), 0);
+    }
+
+    #[test]
+    fn a_command_fills_a_gpu_as_far_as_its_free_memory_allows() {
+        for (side, gibibytes, batch) in [
+            (224, None, 32),
+            (224, Some(80), 256),
+            (224, Some(4), 64),
+            (448, Some(80), 64),
+            (224, Some(0), 1),
+        ] {
+            let free = gibibytes.map(|count: u64| count << 30);
+            assert_eq!(
+                batch_of_command(side * side, free),
+                batch,
+                "{side} {gibibytes:?}"
+            );
+        }
     }
 
     #[test]

@@ -35,6 +35,7 @@ use failure::{catching, check_gpu, diagnose, internal};
 use head::out_of_fold;
 use link::{Download, LazyFile, Link, Outgoing, SharedInbox, Upload};
 use machine::device;
+pub(crate) use machine::device::free_gpu_memory;
 pub use machine::processors;
 use protocol::{
     Activity, Chunk, EpochPlan, EpochReport, ProbePlan, Report, SaveState, ValidationSum,

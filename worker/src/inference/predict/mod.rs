@@ -20,7 +20,7 @@ use worker_data::{ImageFile, Transform};
 
 use super::cli::{ComputeArgs, EmbedArgs};
 use super::model::Trained;
-use super::pass::{BatchSize, Pass, readable};
+use super::pass::{Pass, readable};
 use super::{InferenceError, Result, values, write_line};
 use crate::features::StoredFeatures;
 use crate::model::{Explained, Statistics};
@@ -84,7 +84,7 @@ enum Line {
 }
 
 /// The most requests that are read before the first is answered. They are whole batches.
-const REQUESTS_AT_ONCE: usize = 256 * BatchSize::Predict as usize;
+const REQUESTS_AT_ONCE: usize = 8192;
 
 type FileRequest = InferenceRequest<ImageFile>;
 /// The result for a readable image, and its thumbnails with and without the heat map.
@@ -95,11 +95,11 @@ pub fn run(arguments: &PredictArgs) -> Result<()> {
     let device = arguments.compute.select_device()?;
     let trained = Trained::read(&arguments.weights, device)?;
     let readers: Vec<_> = trained.members().map(Trained::reader).collect();
-    let pass = arguments.compute.pass(&readers, BatchSize::Predict, device);
-    let stored = arguments
-        .cache_dir
-        .as_ref()
-        .and_then(|folder| StoredFeatures::open(folder, &trained.model));
+    let pass = arguments.compute.pass(&readers, device);
+    // A heat map needs more than the pooled features.
+    let stored = (arguments.raw)
+        .then(|| StoredFeatures::open(&features::folder(), &trained.model, Access::Read))
+        .flatten();
     serve(pass, |requests, batches, options| {
         let options = options.unwrap_or(arguments.options);
         let images = &batches[0];
@@ -150,7 +150,8 @@ pub fn embed(arguments: &EmbedArgs) -> Result<()> {
     let device = arguments.compute.select_device()?;
     arguments.with_model(device, |network, reader, _| {
         let readers = [reader];
-        let pass = arguments.compute.pass(&readers, BatchSize::Predict, device);
+        let pass = arguments.compute.pass(&readers, device);
+        let stored = StoredFeatures::open(&features::folder(), network, Access::Read);
         serve(pass, |_, batches, _| {
             rows(&network.last_layer(&network.features(0, &batches[0], Statistics::Running)?))
         })

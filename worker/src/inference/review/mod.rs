@@ -25,7 +25,7 @@ use tch::Tensor;
 
 use super::extract::{Extracted, Image};
 use super::model::{Trained, pretrained};
-use super::pass::{BatchSize, Pass};
+use super::pass::Pass;
 use super::relations::Relations;
 use super::{Result, read_lines, rows_of, write_line};
 use crate::features::Backbone;
@@ -39,7 +39,7 @@ pub fn run(arguments: &ReviewArgs) -> Result<()> {
         .model
         .with_model(device, |network, reader, trained| {
             let readers = [reader];
-            let pass = compute.pass(&readers, BatchSize::Review, device);
+            let pass = compute.pass(&readers, device);
             review(pass, network, trained, &images, arguments)
         })?;
     Ok(write_line(&ReviewLine::Done(Box::new(queues)))?)

@@ -27,7 +27,7 @@ use worker_data::{Augmentation, ImageFile, Transform};
 use super::cli::{ComputeArgs, parse_model};
 use super::extract::Extracted;
 use super::model::pretrained;
-use super::pass::{BatchSize, Reader};
+use super::pass::Reader;
 use super::{InferenceError, Result, read_lines, rows_of, write_line};
 
 /// One line of standard input: an image, its class index, its published fold, its group and its targets.
@@ -102,7 +102,7 @@ pub fn run(arguments: &SurveyArgs) -> Result<()> {
     let network = arguments.weights.as_deref().map(load).transpose()?;
     let images: Vec<InputImage> = read_lines().collect::<Result<_, _>>()?;
     let readers = [Reader::plain(arguments.preprocessing)];
-    let pass = arguments.compute.pass(&readers, BatchSize::Survey, device);
+    let pass = arguments.compute.pass(&readers, device);
     let files = images.iter().map(|(file, ..)| file);
     let progress = |batch: Range<usize>| write_line(&SurveyLine::Done(batch.end));
     let extracted = Extracted::from_files(pass, network.as_ref(), files.clone(), progress)?;

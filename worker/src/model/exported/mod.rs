@@ -94,7 +94,7 @@ impl Frame<'_> {
             return Ok(Vec::new());
         }
         let args = self.values(&node.args)?;
-        let on_cpu = self.pass.kernels.is_cpu();
+        let kernels = self.pass.kernels;
         let own = match (self.pass.keys, node.batch_dim) {
             (Some(keys), Some(batch_dim)) if node.is_random() => {
                 let draws = Draws::new(keys, [self.stage, self.slots.len()], batch_dim);
@@ -104,12 +104,14 @@ impl Frame<'_> {
                 Some(norm::apply(self.pass, node.fusion, self.batch, &args)?)
             }
             _ if node.fusion == Fusion::Mlp => Some(fast::mlp(self.pass, self.batch, &args)?),
-            _ if node.op == ATTENTION && !on_cpu => Some(strided::attention(&args)?),
-            _ if self.pass.kernels.convolution == Convolution::Direct => None,
+            _ if node.op == ATTENTION && kernels.align_attention() => {
+                Some(strided::attention(&args)?)
+            }
+            _ if kernels.convolution == Convolution::Direct => None,
             _ => fast::apply(self.pass, &node.op, &args)?,
         };
         let pointwise = || {
-            on_cpu
+            (kernels.guard_pointwise())
                 .then(|| strided::pointwise(&node.op, &args))
                 .flatten()
         };
@@ -126,7 +128,7 @@ impl Frame<'_> {
                 .into());
             }
             // A stage can take minutes on a CPU, so its layers count as progress.
-            if on_cpu && matches!(node.op.as_str(), "conv2d.default" | LINEAR) {
+            if kernels.are_synchronous() && matches!(node.op.as_str(), "conv2d.default" | LINEAR) {
                 kernels::count_layer(result)?;
             }
         }

@@ -229,10 +229,9 @@ impl Overlapped {
         mut loss: impl FnMut(&P) -> Result<Tensor, TrainError>,
     ) -> Result<Rc<Tensor>, TrainError> {
         self.begun = false;
-        // A CPU saves passes over memory by not zeroing the buckets. The training kernels overwrite them, and the reducer
-        // copies any other new gradient into its place.
+        // The training kernels overwrite recycled buckets, and the reducer copies any other new gradient into its place.
         // With several micro-batches, the new gradients would all live beside the buckets until the last one.
-        let reset = match (replica.policy.kernels.is_cpu(), micro_batches) {
+        let reset = match (replica.policy.recycles_gradients, micro_batches) {
             (true, [_]) => RecycledGrads::of(replica.optimizer.trained()).map(Some),
             _ => replica.optimizer.zero_grad().map(|()| None),
         };

@@ -22,6 +22,14 @@ pub(crate) struct Compute {
     pub(crate) threads: usize,
 }
 
+/// Returns the free bytes of a GPU, and `None` for a CPU or for a GPU that does not answer.
+pub(crate) fn free_gpu_memory(device: Device) -> Option<u64> {
+    match device {
+        Device::Cuda(index) => cuda::free_memory(index as u32).ok(),
+        _ => None,
+    }
+}
+
 impl Compute {
     pub(crate) fn name(&self) -> String {
         match self.device {

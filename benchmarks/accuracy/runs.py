@@ -3,6 +3,7 @@
 import hashlib
 import json
 import math
+import os
 import shlex
 import shutil
 import tempfile
@@ -44,7 +45,7 @@ class Runner:
     threads: int | None
 
     def measure(self, flags: str, data: DataSet, seed: int | None, log: Path) -> Outcome:
-        """Trains in a working directory of its own, so that no run profits from another, and keeps only the log."""
+        """Trains in a working directory and with a cache of its own, so that no run profits from another, and keeps only the log."""
         parallelism = f"--workers={self.workers}" + (f" --threads-per-worker={self.threads}" if self.threads else "")
         common = [f"--data={data.path(self.state)}", f"--seed={seed}", "--precision=fp32", *parallelism.split()]
         if data.group_pattern:
@@ -56,6 +57,7 @@ class Runner:
             directory = Path(name) / "run"
             (directory.parent / "data").mkdir()
             (directory.parent / "data/weights").symlink_to(self.weights)
+            os.environ["FINETUNE_CACHE_DIR"] = str(directory.parent / "cache")
             stopwatch = Stopwatch()
             command = "sweep" if "--folds" in flags else ""
             with Run(self.programs, directory, *common, *shlex.split(flags), command=command) as started:

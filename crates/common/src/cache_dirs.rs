@@ -9,7 +9,7 @@ pub const CACHE_VARIABLE: &str = "FINETUNE_CACHE_DIR";
 pub const DEFAULT_CACHE: &str = "data";
 /// The folder of the pretrained weights in the user's cache.
 pub const WEIGHTS: &str = "weights";
-/// The folder of cached features in the cache directory, and the extension of its files.
+/// The folder of cached features, and the extension of its files.
 pub const FEATURES: &str = "features";
 
 /// Reads the environment of this process. Without `HOME`, the system knows the home directory.
@@ -37,6 +37,14 @@ pub fn of_user<T: Into<PathBuf>>(variable: impl Fn(&str) -> Option<T>) -> Option
 pub fn weights<T: Into<PathBuf>>(variable: impl Fn(&str) -> Option<T>) -> PathBuf {
     let cache = of_user(variable).unwrap_or_else(|| DEFAULT_CACHE.into());
     cache.join(WEIGHTS)
+}
+
+/// Returns the folder of cached features, which is in the `named` cache directory. The user's cache replaces
+/// [`DEFAULT_CACHE`], which often holds the user's own data.
+pub fn features(named: Option<PathBuf>) -> PathBuf {
+    let named = named.filter(|cache| cache != DEFAULT_CACHE);
+    let cache = named.or_else(|| of_user(own_variable));
+    cache.unwrap_or_else(|| DEFAULT_CACHE.into()).join(FEATURES)
 }
 
 /// Returns the parent of the caches of all programs. They differ in which `folder` they read from a variable.

@@ -51,12 +51,23 @@ impl Project {
 
     /// Trains a linear probe, unless `flags` say otherwise.
     pub(crate) fn train(&self, flags: &str) -> Ended {
+        Run::start_in(&self.0, &Self::probe(flags)).finish()
+    }
+
+    fn probe(flags: &str) -> Vec<&str> {
         let mut all = SMALL.to_vec();
         all.retain(|flag| !flag.starts_with("--limit-per-class"));
         all.extend(words(
             "--model=tiny --pretrained=weights.safetensors --recipe=probe",
         ));
-        Run::start_in(&self.0, &[all, words(flags)].concat()).finish()
+        [all, words(flags)].concat()
+    }
+
+    /// Starts `command` in the project, with a feature cache that no other test fills.
+    fn with_own_cache(&self, command: &mut std::process::Command) {
+        command
+            .current_dir(&self.0)
+            .env("FINETUNE_CACHE_DIR", self.path("cache"));
     }
 
     pub(crate) fn start_again(&self, earlier: &Ended, flags: &[&str]) -> Run {
@@ -264,8 +275,33 @@ fn a_second_round_keeps_the_split_and_is_compared_on_the_same_labels() {
         .wait();
     refused.assert_said(2, &["a resume cannot change the labels"]);
 
-    fs::remove_dir_all(project.path("data/features")).unwrap();
-    assert!(project.start_again(&refused, &[]).finish().weights() == weights);
+    let config = flag("config", refused.path().join("config.toml"));
+    let uncached = Run::start_with(&[&config], |command| project.with_own_cache(command));
+    assert!(uncached.finish().weights() == weights);
+}
+
+#[test]
+#[cfg_attr(not(target_arch = "x86_64"), ignore = "the fused pass needs AVX2")]
+fn a_probe_leaves_its_features_for_the_review_and_for_the_next_run() {
+    let project = Project::new();
+    let train = || {
+        Run::start_with(&Project::probe(CLASSES), |command| {
+            project.with_own_cache(command)
+        })
+        .finish()
+    };
+    let size = || {
+        let files = integration_tests::sorted(&project.path("cache/features"));
+        Vec::from_iter(files.iter().map(|file| file.metadata().unwrap().len()))
+    };
+    let (first, filled) = (train(), size());
+    assert!(train().weights() == first.weights());
+    assert_eq!(size(), filled, "the second run has computed features");
+
+    let mut command = coordinator();
+    project.with_own_cache(command.arg("review").arg(first.path()));
+    let said = printed(command.arg("--device=cpu"), 0).concat();
+    assert_contains(&said, &["80 of 80 images"]);
 }
 
 #[test]

@@ -105,7 +105,7 @@ pub(super) async fn prepare(
         otlp_endpoint: sent.otlp_endpoint.clone(),
         setup: Setup {
             distillation: annotations.and_then(|annotations| annotations.distillation.clone()),
-            review_cache: sent.corrections.is_some().then(|| cli.cache_dir.clone()),
+            feature_folder: common::cache_dirs::features(Some(cli.cache_dir.clone())),
             settings: convert::settings(sent).map_err(AgentError::Refused)?,
             images,
             cache: Arc::clone(cache),

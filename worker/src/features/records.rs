@@ -4,18 +4,21 @@
 //! key of the file (8 bytes) | key of the input (8) | signature | features (float32) | checksum of all that (8)
 //! ```
 //!
-//! A record that a killed process has left incomplete fails its checksum, and counts as missing.
+//! A record that a killed process has left incomplete fails its checksum, and counts as missing. A record of an input
+//! whose file is not known has the input's key twice, and zeros for a signature.
 
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
 use dataset::content_id::ContentId;
 use protocol::signature::Signature;
 
 const KEY: usize = size_of::<u64>();
+/// The size at which a file takes no further records. It holds about 290,000 images of ConvNeXt-T.
+const MOST_BYTES: u64 = 1 << 30;
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct Record {
@@ -38,6 +41,7 @@ impl RecordFile {
         Self::indexed(File::open(path)?, width)
     }
 
+    /// Creates the file if it is missing. Features reveal their images, so only the user can read it.
     pub(crate) fn append(path: &Path, width: usize) -> io::Result<Self> {
         path.parent().map(std::fs::create_dir_all).transpose()?;
         Self::indexed(
@@ -46,6 +50,7 @@ impl RecordFile {
                 .write(true)
                 .create(true)
                 .truncate(false)
+                .mode(0o600)
                 .open(path)?,
             width,
         )
@@ -80,8 +85,8 @@ impl RecordFile {
         self.get(*self.by_file.get(&key)?, key)
     }
 
-    pub(crate) fn of_input(&self, key: u64) -> Option<Record> {
-        self.get(*self.by_input.get(&key)?, key)
+    pub(crate) fn of_input(&self, key: u64) -> Option<Vec<f32>> {
+        Some(self.get(*self.by_input.get(&key)?, key)?.features)
     }
 
     fn get(&self, position: u64, key: u64) -> Option<Record> {
@@ -106,17 +111,35 @@ impl RecordFile {
         })
     }
 
-    pub(crate) fn put(&mut self, file_key: u64, input_key: u64, record: &Record) -> io::Result<()> {
-        let mut bytes = [file_key, input_key].map(u64::to_le_bytes).concat();
-        bytes.extend(record.signature.bytes());
-        bytes.extend(record.features.iter().flat_map(|value| value.to_le_bytes()));
+    pub(crate) fn put(&self, file_key: u64, input_key: u64, record: &Record) -> io::Result<()> {
+        self.write(
+            [file_key, input_key],
+            record.signature.bytes(),
+            &record.features,
+        )
+    }
+
+    pub(crate) fn put_input(&self, key: u64, features: &[f32]) -> io::Result<()> {
+        self.write([key, key], &[0; Signature::BYTES], features)
+    }
+
+    fn write(&self, keys: [u64; 2], signature: &[u8], features: &[f32]) -> io::Result<()> {
+        let end = self.end()?;
+        if end + self.record_bytes > MOST_BYTES {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        let mut bytes = keys.map(u64::to_le_bytes).concat();
+        bytes.extend(signature);
+        bytes.extend(features.iter().flat_map(|value| value.to_le_bytes()));
         bytes.extend(ContentId::of(&bytes).checksum.to_le_bytes());
-        self.file.write_all_at(&bytes, self.end()?)
+        self.file.write_all_at(&bytes, end)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt;
+
     use super::*;
 
     #[test]
@@ -127,7 +150,7 @@ mod tests {
             signature: Signature::from_bytes(&[key; Signature::BYTES]).unwrap(),
             features: vec![key.into(); 3],
         };
-        let mut file = RecordFile::append(&path, 3).unwrap();
+        let file = RecordFile::append(&path, 3).unwrap();
         for key in 0..3 {
             file.put(key, 10 + key, &record(key as u8)).unwrap();
         }
@@ -141,6 +164,17 @@ mod tests {
         let file = RecordFile::read(&path, 3).unwrap();
         let expected = [None, Some(record(1)), None, Some(record(3))];
         assert_eq!([0, 1, 2, 3].map(|key| file.of_file(key)), expected);
-        assert_eq!([10, 11, 12, 13].map(|key| file.of_input(key)), expected);
+        let features = expected.map(|record| Some(record?.features));
+        assert_eq!([10, 11, 12, 13].map(|key| file.of_input(key)), features);
+    }
+
+    #[test]
+    fn the_file_is_private_and_stops_growing_at_its_limit() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = RecordFile::append(&folder.path().join("file"), 1).unwrap();
+        assert_eq!(file.file.metadata().unwrap().mode() & 0o077, 0);
+        file.file.set_len(MOST_BYTES - file.record_bytes).unwrap();
+        assert!(file.put_input(1, &[0.0]).is_ok());
+        assert!(file.put_input(2, &[0.0]).is_err());
     }
 }

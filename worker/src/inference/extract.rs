@@ -2,7 +2,6 @@
 
 use std::io;
 use std::ops::Range;
-use std::path::Path;
 
 use common::inference::Unreadable;
 use common::marks::{Mark, Tally};
@@ -17,7 +16,9 @@ use worker_data::ImageFile;
 
 use super::Result;
 use super::pass::{Input, Numbered, Pass, readable};
-use crate::features::{Backbone, Record, RecordFile, input_key, record_values};
+use crate::features::{
+    self, Access, Backbone, Record, RecordFile, StoredFeatures, input_key, record_values,
+};
 use crate::model::Network;
 
 /// A line of the input of `worker review` and `worker teach`.
@@ -32,7 +33,7 @@ pub(super) struct Extracted {
     records: Tensor,
     /// `None` for an unreadable image.
     pub(super) signatures: Vec<Option<Signature>>,
-    /// How each image differs from those of the training. A cached image has no marks.
+    /// How each image differs from those of the training. An image that was not decoded has no marks.
     pub(super) marks: Vec<Vec<Mark>>,
     pub(super) unreadable: Vec<Unreadable>,
     /// The number of images that the cache had.
@@ -52,23 +53,29 @@ impl Extracted {
         let backbone = network.map(Backbone::of).transpose()?;
         let width = backbone.map_or(0, |backbone| backbone.width);
         let mut extracted = Self::new(files.len(), width, network)?;
-        extracted.compute(pass, network, &files, progress, |_, _, _, _| {})?;
+        extracted.compute(
+            pass,
+            network,
+            Access::Fill,
+            &files,
+            progress,
+            |_, _, _, _| {},
+        )?;
         Ok(extracted)
     }
 
-    /// Like [`Self::from_files`], but reads only the images that the cache lacks, and adds them to it. The last call of
+    /// Like [`Self::from_files`], but does not even decode the files that an earlier call has cached. The last call of
     /// `progress` is that of an empty batch after all images, even if the cache had them all.
     pub(super) fn with_cache(
         pass: Pass<'_>,
         network: &Network,
         images: &[&Image],
-        cache_dir: &Path,
         progress: impl Fn(Range<usize>) -> io::Result<()>,
     ) -> Result<Self> {
         let backbone = Backbone::of(network)?;
         let reading = ContentId::of(format!("{:?}", pass.readers[0].transform).as_bytes()).checksum;
         // The cache only saves time, so a read-only or full disk is no error.
-        let mut cache = RecordFile::append(&backbone.path(cache_dir), backbone.width).ok();
+        let cache = RecordFile::append(&backbone.path(&features::folder()), backbone.width).ok();
         let mut extracted = Self::new(images.len(), backbone.width, Some(network))?;
         let mut missing = Vec::new();
         for (index, image) in images.iter().enumerate() {
@@ -84,13 +91,20 @@ impl Extracted {
         let store = |index: usize, input: &Input, tensor: &Tensor, record: &Record| {
             let image = images[index];
             // An unlabelled image with a warning is decoded again, so that each review repeats the warning.
-            if let Some(cache) = &mut cache
+            if let Some(cache) = &cache
                 && (image.role != Role::Unlabelled || input.marks.is_empty())
             {
                 let _ = cache.put(image.checksum ^ reading, input_key(tensor), record);
             }
         };
-        extracted.compute(pass, Some(network), &missing, &progress, store)?;
+        extracted.compute(
+            pass,
+            Some(network),
+            Access::Read,
+            &missing,
+            &progress,
+            store,
+        )?;
         progress(images.len()..images.len())?;
         Ok(extracted)
     }
@@ -143,17 +157,24 @@ impl Extracted {
         &mut self,
         pass: Pass<'_>,
         network: Option<&Network>,
+        access: Access,
         files: &[Numbered<'_>],
         progress: impl Fn(Range<usize>) -> io::Result<()>,
         mut store: impl FnMut(usize, &Input, &Tensor, &Record),
     ) -> Result<()> {
         let signature = |input: &Input| pass.readers[0].transform.signature(&input.pixels[0]);
         let mut done = self.cached;
+        let stored = network
+            .filter(|_| !files.is_empty())
+            .and_then(|network| StoredFeatures::open(&features::folder(), network, access));
         pass.run(files, |batch| {
             if let Some(network) = network
                 && let Some(images) = pass.tensors(&batch)?.first()
             {
-                let features = record_values(network, images)?;
+                let features = match &stored {
+                    Some(stored) => stored.features(network, images)?,
+                    None => record_values(network, images)?,
+                };
                 let features = features.f_to_device(Device::Cpu)?;
                 for ((index, input), row) in readable(&batch).zip(0..) {
                     let record = Record {
@@ -179,7 +200,9 @@ impl Extracted {
                 }
             }
             Ok(())
-        })
+        })?;
+        self.cached += stored.map_or(0, |stored| stored.hits());
+        Ok(())
     }
 
     fn set(&mut self, index: usize, record: Record) {

@@ -27,10 +27,6 @@ pub struct TeachArgs {
     #[arg(long, value_name = "FILE")]
     weights: PathBuf,
 
-    /// Directory in which features are cached
-    #[arg(long, value_name = "DIR")]
-    cache_dir: PathBuf,
-
     #[command(flatten)]
     compute: ComputeArgs,
 }
@@ -50,8 +46,7 @@ pub fn run(arguments: &TeachArgs) -> Result<()> {
         |batch: Range<usize>| write_line(&TeacherLine::Progress(batch.start, files.len()));
     for (member, readers) in teacher.members().zip(readers.chunks(1)) {
         let pass = Pass { readers, ..pass };
-        let extracted =
-            Extracted::with_cache(pass, &member.model, &files, &arguments.cache_dir, progress)?;
+        let extracted = Extracted::with_cache(pass, &member.model, &files, progress)?;
         if let Some(Unreadable { image, error }) = extracted.unreadable.first() {
             let path = files[*image].file.path();
             let reason = format!("{path} has changed while the teacher read it: {error}");

@@ -19,7 +19,7 @@ use super::machine::threads::side_by_side;
 use super::machine::{locality, processors};
 use super::replica::Replica;
 use super::setup::{Settings, Setup};
-use crate::features::StoredFeatures;
+use crate::features::{Access, StoredFeatures};
 use crate::model::weights::Pretrained;
 use crate::policy::Policy;
 
@@ -145,13 +145,12 @@ impl<'a> Context<'a> {
         })
     }
 
-    /// Opens the features that a review has cached on disk, if `replica` is a linear probe that would compute the same.
+    /// Opens the feature cache on disk, if `replica` is a linear probe whose features other commands would compute alike.
     pub(super) fn stored_features(&self, replica: &Replica) -> Option<StoredFeatures> {
         let is_usable = replica.frozen_stages() == replica.model.stage_count()
-            && replica.precision() == Precision::Fp32
-            && self.policy.kernels.is_cpu();
-        let cache_dir = self.setup.review_cache.as_ref().filter(|_| is_usable)?;
-        StoredFeatures::open(cache_dir, &replica.model)
+            && replica.precision() == Precision::Fp32;
+        is_usable.then_some(())?;
+        StoredFeatures::open(&self.setup.feature_folder, &replica.model, Access::Fill)
     }
 
     /// Downloads the pretrained weights at `path` if the coordinator offers them, because a local file of that name may

@@ -131,8 +131,8 @@ pub struct Setup {
     pub images: Images,
     pub cache: Arc<MachineCache>,
     pub cache_region: CacheRegion,
-    /// For a run with corrections, the cache directory, in which their review has left features.
-    pub review_cache: Option<PathBuf>,
+    /// The folder of the feature cache on disk.
+    pub feature_folder: PathBuf,
     /// The soft targets, if the run is a student.
     pub distillation: Option<Distillation>,
     pub address: AdvertisedAddress,

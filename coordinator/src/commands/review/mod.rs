@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use checks::check_reviewable;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use common::review::{Queues, ReviewLine};
-use coordinator_config::{Device, RunConfig, resolve_path};
+use coordinator_config::{Device, resolve_path};
 use coordinator_job::error;
 use coordinator_job::exit::Failure;
 use coordinator_job::inference::inventory::{Collection, Inventory};
@@ -300,7 +300,6 @@ impl ReviewArgs {
         output: &Output,
     ) -> Result<Queues, Failure> {
         let mut arguments = vec!["review".into(), format!("--count={}", self.count).into()];
-        arguments.extend(["--cache-dir".into(), RunConfig::cache_dir().into()]);
         arguments.extend(model);
         let workers = WorkerArgs {
             workers: NonZeroUsize::MIN,

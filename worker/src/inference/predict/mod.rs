@@ -22,7 +22,7 @@ use super::cli::{ComputeArgs, EmbedArgs};
 use super::model::Trained;
 use super::pass::{Pass, readable};
 use super::{InferenceError, Result, values, write_line};
-use crate::features::StoredFeatures;
+use crate::features::{self, Access, StoredFeatures};
 use crate::model::{Explained, Statistics};
 use crate::objective::activation_maps;
 use crate::trainer::cam_overlay::tile;
@@ -50,10 +50,6 @@ pub struct PredictArgs {
     /// Report the normalised input tensors, channels first, instead of running the model
     #[arg(long, conflicts_with_all = ["raw", "thumbnails"])]
     pub inputs: bool,
-
-    /// Cache directory whose features --raw reuses
-    #[arg(long, value_name = "DIR", requires = "raw")]
-    pub cache_dir: Option<PathBuf>,
 
     #[command(flatten)]
     pub compute: ComputeArgs,
@@ -114,7 +110,7 @@ pub fn run(arguments: &PredictArgs) -> Result<()> {
         if arguments.raw {
             let model = &trained.model;
             return rows(&combined(&match &stored {
-                Some(stored) => model.classify(&stored.forward(model, images)?.flatten(1, -1)),
+                Some(stored) => model.classify(&stored.features(model, images)?),
                 None => model.forward(images, Statistics::Running)?,
             }));
         }
@@ -153,7 +149,12 @@ pub fn embed(arguments: &EmbedArgs) -> Result<()> {
         let pass = arguments.compute.pass(&readers, device);
         let stored = StoredFeatures::open(&features::folder(), network, Access::Read);
         serve(pass, |_, batches, _| {
-            rows(&network.last_layer(&network.features(0, &batches[0], Statistics::Running)?))
+            rows(&match &stored {
+                Some(stored) => stored.features(network, &batches[0])?,
+                None => {
+                    network.last_layer(&network.features(0, &batches[0], Statistics::Running)?)
+                }
+            })
         })
     })
 }

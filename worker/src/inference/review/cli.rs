@@ -1,7 +1,5 @@
 //! The flags of `worker review`.
 
-use std::path::PathBuf;
-
 use clap::Parser;
 
 use crate::inference::cli::EmbedArgs;
@@ -20,8 +18,4 @@ pub struct ReviewArgs {
     /// Most images in a queue
     #[arg(long, value_name = "N")]
     pub count: usize,
-
-    /// Directory in which features are cached
-    #[arg(long, value_name = "DIR")]
-    pub cache_dir: PathBuf,
 }

@@ -45,15 +45,10 @@ pub fn run(arguments: &ReviewArgs) -> Result<()> {
     Ok(write_line(&ReviewLine::Done(Box::new(queues)))?)
 }
 
-fn extract(
-    pass: Pass<'_>,
-    network: &Network,
-    images: &[&Image],
-    arguments: &ReviewArgs,
-) -> Result<Extracted> {
+fn extract(pass: Pass<'_>, network: &Network, images: &[&Image]) -> Result<Extracted> {
     let progress =
         |batch: Range<usize>| write_line(&ReviewLine::Progress(batch.start, images.len()));
-    Extracted::with_cache(pass, network, images, &arguments.cache_dir, progress)
+    Extracted::with_cache(pass, network, images, progress)
 }
 
 fn review(
@@ -70,7 +65,7 @@ fn review(
         |batch: Range<usize>| write_line(&ReviewLine::Progress(batch.start, references.len()));
     let references = Extracted::from_files(pass, None, files, progress)?.signatures;
     let all: Vec<_> = images.iter().collect();
-    let extracted = extract(pass, network, &all, arguments)?;
+    let extracted = extract(pass, network, &all)?;
     let with_roles = |roles: &[Role]| -> Vec<usize> {
         (0..images.len())
             .filter(|at| extracted.is_readable(*at) && roles.contains(&images[*at].role))
@@ -133,7 +128,7 @@ fn pretrained_features(
     if Backbone::of(network)? == Backbone::of(own)? {
         return Ok(PretrainedFeatures::Own);
     }
-    let extracted = extract(pass, network, images, arguments)?;
+    let extracted = extract(pass, network, images)?;
     Ok(PretrainedFeatures::Other(extracted.features))
 }
 

@@ -340,8 +340,7 @@ impl Outputs {
         if let Some(file) = &validated {
             weights.path = file.path().to_owned();
         }
-        let mut arguments = weights.arguments(&["--raw", "--cache-dir"]);
-        arguments.push(RunConfig::cache_dir().into());
+        let arguments = weights.arguments(&["--raw"]);
         let mut rows = Vec::new();
         ask_rows(workers, &arguments, images, |response| {
             counter.advance();

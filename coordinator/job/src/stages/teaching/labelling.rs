@@ -6,7 +6,6 @@ use std::path::Path;
 use common::inference::Unreadable;
 use common::marks::Tally;
 use common::review::{Role, TeacherLine};
-use coordinator_config::RunConfig;
 use coordinator_core::warning::{Warning, one_per_kind};
 use coordinator_core::words::count;
 use dataset::content_id::ContentId;
@@ -235,13 +234,7 @@ fn ask(
     let weights = before_refit
         .as_ref()
         .map_or(&*teacher.weights.path, |file| file.path());
-    let arguments = [
-        "teach".into(),
-        "--weights".into(),
-        weights.into(),
-        "--cache-dir".into(),
-        RunConfig::cache_dir().into(),
-    ];
+    let arguments = ["teach".into(), "--weights".into(), weights.into()];
     let requests = inventory.requests();
     let objective = teacher.weights.objective;
     let mut answers = Answers::default();

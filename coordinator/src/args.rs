@@ -1,10 +1,11 @@
 //! The command line. This module only parses: `help` lays out the help, and `config` supplies the values of missing flags.
 
+use std::env::VarsOs;
 use std::ffi::OsString;
 
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use common::command_line::{self, Refusal};
-use coordinator_config::{Asked, SweepArgs, TrainArgs};
+use coordinator_config::{Asked, ConfigError, SweepArgs, TrainArgs};
 use fetch::FetchArgs;
 
 use crate::commands::cache::CacheArgs;
@@ -159,6 +160,15 @@ impl Command {
             Self::Check(check) => Some(&mut check.settings),
             _ => None,
         }
+    }
+
+    /// Adds the settings in the `environment` to the flags of a command that takes those of a run.
+    pub fn read_variables(&mut self, environment: VarsOs) -> Result<(), ConfigError> {
+        let settings = match self {
+            Self::Settings(arguments) => Some(&mut arguments.settings),
+            other => other.settings_with_data(),
+        };
+        settings.map_or(Ok(()), |settings| settings.read_variables(environment))
     }
 
     /// Returns whether the command may read or write cached files, which must then stay until it ends.

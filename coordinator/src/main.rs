@@ -39,7 +39,8 @@ fn main() -> ProcessExit {
     execute(command, output).unwrap_or_else(|failure| fail(output, &failure).into())
 }
 
-fn execute(command: Command, output: &Output) -> Result<ProcessExit, Failure> {
+fn execute(mut command: Command, output: &Output) -> Result<ProcessExit, Failure> {
+    command.read_variables(std::env::vars_os())?;
     outputs::protect_inputs(&command)?;
     let done = |()| ExitCode::Success;
     let inferred = |all_readable| match all_readable {

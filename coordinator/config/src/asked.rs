@@ -155,12 +155,11 @@ impl Asked {
         Self::default().take_from(self, both.map(|(own, other)| own != other))
     }
 
-    /// Makes these the only settings of a run. A job that has divided the user's settings among its runs must not read the
-    /// variables again, nor take the values that it has derived for the user's.
+    /// Marks these as the settings that a job has derived for one of its runs. Unlike the user's, they may have no effect.
     #[must_use]
-    pub fn without_variables(self) -> Self {
+    pub fn derived(self) -> Self {
         Self {
-            ignores_variables: true,
+            is_derived: true,
             ..self
         }
     }
@@ -198,7 +197,10 @@ impl Asked {
             return Ok(());
         }
         let sentence = match self.parse(key, &value_text(&toml_value(key, text))) {
-            Ok(true) => return Ok(()),
+            Ok(true) => {
+                self.undone.retain(|setting| setting.name != key);
+                return Ok(());
+            }
             Ok(false) => format!("{key} is not a setting"),
             Err(refused) => refused.to_string(),
         };

@@ -1,7 +1,6 @@
 //! `--pretrained auto`: finds the model's default weights. Downloads go to the per-user cache that all runs share. A copy
 //! in `data/weights`, or in the caches of huggingface_hub and torch, saves the download.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use common::weight_caches;
@@ -36,7 +35,9 @@ pub(super) fn choose(
     let shared = sources.shared_weights.as_deref();
     let folders = [Path::new(DEFAULT_WEIGHTS)].into_iter().chain(shared);
     let ours = folders.flat_map(|folder| files.clone().map(|file| folder.join(file)));
-    let theirs = shared.map(|_| in_other_caches(&weights, &sources.environment));
+    let theirs = shared
+        .and(sources.other_caches)
+        .map(|paths| paths(&weights));
     let text = |path: PathBuf| path.into_os_string().into_string().ok();
     let mut all = ours.chain(theirs.unwrap_or_default()).filter_map(text);
     if let Some(file) = all.find(|file| sources.root.join(file).exists()) {
@@ -55,11 +56,10 @@ pub(super) fn choose(
 }
 
 /// Returns the paths at which timm and torchvision may have stored `weights`.
-fn in_other_caches(weights: &Pretrained, environment: &[(OsString, OsString)]) -> Vec<PathBuf> {
-    let variable = |name: &str| {
-        let (_, value) = environment.iter().find(|(variable, _)| variable == name)?;
-        value.to_str().map(str::to_owned)
-    };
+pub(super) fn in_other_caches(
+    weights: &Pretrained,
+    variable: fn(&str) -> Option<String>,
+) -> Vec<PathBuf> {
     let mut paths = weight_caches::of_hub(weights.name, weights.commit, weights.sha256, variable);
     let file = weights.torchvision_file;
     paths.extend(file.and_then(|file| weight_caches::of_torch(file, variable)));
@@ -84,9 +84,11 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let (home, model) = (home.path(), Model::RESNET18);
         let sources = Sources {
-            environment: vec![("HOME".into(), home.into())],
+            other_caches: Some(|weights| {
+                in_other_caches(weights, |name| (name == "HOME").then(|| "home".to_owned()))
+            }),
             root: home.to_owned(),
-            shared_weights: Some(home.join("shared")),
+            shared_weights: Some("home/shared".into()),
             ..Sources::default()
         };
         let chosen = |is_demo| choose(model, &sources, is_demo, &mut Vec::new());
@@ -100,9 +102,9 @@ mod tests {
             &format!("{hub}/snapshots/{commit}/model.safetensors"),
             "shared/resnet18-f37072fd.pth",
         ] {
-            let file = home.join(file);
-            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-            std::fs::write(&file, "").unwrap();
+            let file = Path::new("home").join(file);
+            std::fs::create_dir_all(home.join(&file).parent().unwrap()).unwrap();
+            std::fs::write(home.join(&file), "").unwrap();
             let found = (Some(file), AutoWeights::Settled);
             assert_eq!([chosen(false), chosen(true)], [found.clone(), found]);
         }

@@ -199,13 +199,13 @@ impl RunConfig {
 impl Sources {
     /// Refuses each of the user's settings that has no effect on any of the runs with these `configs`, or on their
     /// candidates. The values of a stored run are exempt: those in its `config.toml`, and those that a resume repeats of
-    /// its `saved` ones. So are the settings that a job has [derived](Asked::without_variables).
+    /// its `saved` ones. So are the settings that a job has [derived](Asked::derived).
     pub fn refuse_idle(
         &self,
         configs: &[&RunConfig],
         saved: Option<&RunConfig>,
     ) -> Result<(), ConfigError> {
-        if self.flags.ignores_variables {
+        if self.flags.is_derived {
             return Ok(());
         }
         let open = configs
@@ -366,7 +366,10 @@ mod tests {
         };
         std::fs::write(&file, stored.to_toml()).unwrap();
         assert_eq!(refusal(&sources, None), "");
-        sources.environment = vec![("FINETUNE_MIXUP".into(), "0.2".into())];
+        sources
+            .flags
+            .read_variables([("FINETUNE_MIXUP".into(), "0.2".into())])
+            .unwrap();
         assert!(refusal(&sources, None).starts_with("FINETUNE_MIXUP has no effect"));
         std::fs::write(&file, format!("{COMMON}momentum = 0.5")).unwrap();
         assert!(refusal(&sources, None).starts_with("momentum in "));

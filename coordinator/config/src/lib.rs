@@ -40,6 +40,7 @@ mod undo;
 mod upgrade;
 mod validate;
 mod values;
+mod variables;
 mod workers;
 
 use std::path::{Path, PathBuf};
@@ -69,13 +70,14 @@ pub use run_file::{asks_for_json_logs, resolve_path};
 pub use selection::Selection;
 use settings::model::AskedModel;
 use settings::training::{BatchNorm, GradientCompression};
-pub use sources::{OTHER_VARIABLES, Sources};
+pub use sources::Sources;
 pub use sweep::{Point, Sweep, Varied};
 pub use train_args::{MAX_ENSEMBLE, SweepArgs, TrainArgs};
 pub use values::{
     Balance, DataParallel, DataSource, Device, Effort, LogFormat, LrInterval, LrSchedule, OrNone,
     Precision, Preset, SplitMethod, Streaming, Weights, Workers,
 };
+pub use variables::OTHER_VARIABLES;
 pub use workers::too_few_gpus;
 
 /// The directory of the default data set, which `coordinator fetch caltech101` downloads.

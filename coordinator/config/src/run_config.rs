@@ -54,8 +54,12 @@ const BEST: OnResume =
 #[asked(
     /// The settings that were given as their default `none` or `all`, and so take no value from another source.
     pub undone: Vec<&'static declaration::Declaration>,
-    /// Whether the environment variables are left out when these values are the flags of a run.
-    pub ignores_variables: bool,
+    /// The name and the value of each environment variable that has given one of these values, by the setting's key.
+    pub variables: std::collections::BTreeMap<String, (String, String)>,
+    /// The notes about variables that look like settings, but are none.
+    pub ignored_variables: Vec<String>,
+    /// Whether a job has [derived](Asked::derived) these flags from the user's.
+    pub is_derived: bool,
     /// Whether these are the flags of one candidate of a sweep, which gets only some of the workers.
     pub is_of_sweep: bool,
     /// The `config.toml` of an earlier run from which these flags inherit the data and the model, but not where it has run.

@@ -1,46 +1,20 @@
-//! Merges the configuration file, the environment and the flags, and records the origin of each value. This
+//! Merges the configuration file and the flags, which include the environment's, and records the origin of each value. This
 //! module handles precedence and aliases; it resolves no defaults.
 
-use std::collections::{BTreeMap, HashMap};
-use std::ffi::OsString;
+use std::collections::BTreeMap;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use common::cache_dirs;
-use config::{Config, Environment, File, FileFormat, Source};
+use config::{Config, File, FileFormat, Source};
 use coordinator_core::search::Choice;
 use dataset::manifest::annotations::{self, Annotations};
 use declaration::Values;
+use models::Pretrained;
 
 use super::asked::{self, FLAGS, table_texts};
-use super::{Asked, BrokenRule, ConfigError, Preset, check_path, key, run_file};
-
-const PREFIX: &str = "FINETUNE_";
-/// The `FINETUNE_` variables that are not run settings: those of the worker, of `fetch` and of the container
-/// images, and those that select which settings to load.
-pub const OTHER_VARIABLES: [&str; 20] = [
-    "FINETUNE_TLS_SERVER_NAME",
-    "FINETUNE_COORDINATOR",
-    super::CACHE_VARIABLE,
-    "FINETUNE_DOWNLOAD_LIMIT",
-    "FINETUNE_ADVERTISE",
-    "FINETUNE_GPU",
-    "FINETUNE_NPROC_PER_NODE",
-    "FINETUNE_HEALTH_FILE",
-    "FINETUNE_PREEMPTION_FILE",
-    "FINETUNE_LOCAL_RANK",
-    dataset::machine_cache::VARIABLE,
-    bucket::data::VARIABLE,
-    "FINETUNE_CONFIG",
-    "FINETUNE_PYTHON",
-    "FINETUNE_RESUME_IF_EXISTS",
-    "FINETUNE_DATA_DIR",
-    "FINETUNE_FETCH_CALTECH101_URL",
-    "FINETUNE_FETCH_CALTECH101_SHA256",
-    "FINETUNE_FETCH_WEIGHTS_URL",
-    "FINETUNE_FETCH_WEIGHTS_SHA256",
-];
+use super::{Asked, BrokenRule, ConfigError, Preset, auto_weights, check_path, key, run_file};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Origin {
@@ -90,13 +64,14 @@ impl Origins {
 pub struct Sources {
     /// The file of `--config`.
     pub file: Option<PathBuf>,
-    /// The environment variables. Those with the prefix `FINETUNE_` are settings.
-    pub environment: Vec<(OsString, OsString)>,
+    /// The flags, with the [variables](Asked::read_variables).
     pub flags: Asked,
     /// The directory in which the default data and weights are looked for. Empty means the working directory.
     pub root: PathBuf,
     /// The per-user cache directory for downloaded weights. It is `None` for stored settings, which name their weights.
     pub shared_weights: Option<PathBuf>,
+    /// Returns the paths at which other programs may have cached these weights.
+    pub other_caches: Option<fn(&Pretrained) -> Vec<PathBuf>>,
     /// What `--recipe auto` has just chosen. It supplies the settings that no other source sets.
     pub choice: Option<Choice>,
     /// What `--corrections` changes in the data of a new run. A stored run has its own beside its `file`.
@@ -106,15 +81,16 @@ pub struct Sources {
 }
 
 impl Sources {
-    pub fn of_process(file: Option<PathBuf>, flags: Asked) -> Self {
+    /// Returns the sources of a run on this machine, with its caches and its GPUs.
+    pub fn new(file: Option<PathBuf>, flags: Asked) -> Self {
         Self {
             file,
-            environment: std::env::vars_os()
-                .filter(|_| !flags.ignores_variables)
-                .collect(),
             flags,
             root: PathBuf::new(),
             shared_weights: Some(cache_dirs::weights(cache_dirs::own_variable)),
+            other_caches: Some(|weights| {
+                auto_weights::in_other_caches(weights, |name| std::env::var(name).ok())
+            }),
             choice: None,
             annotations: None,
             count_gpus: Some(|| processes::gpus::detect().len()),
@@ -165,7 +141,7 @@ impl crate::RunConfig {
 pub(super) struct Merged {
     pub(super) asked: Asked,
     pub(super) origins: Origins,
-    /// The notes about ignored variables.
+    /// The notes about inherited settings and ignored variables.
     pub(super) notes: Vec<String>,
     /// The settings of the file alone, if a run has written it.
     pub(super) of_run: Option<Asked>,
@@ -197,29 +173,12 @@ pub(super) fn merge(sources: &Sources) -> Result<Merged, ConfigError> {
         builder = builder.add_source(File::from_str(&table.to_string(), FileFormat::Toml));
     }
 
-    let mut variables = HashMap::new();
-    for (name, value) in &sources.environment {
-        let Some((name, value)) = readable(name, value)? else {
-            continue;
-        };
-        let meant = name[PREFIX.len()..].to_lowercase().replace('_', "-");
-        let Some(key) = names.get(&meant) else {
-            notes.extend(unknown(name, value, nearest(&meant, &names)));
-            continue;
-        };
-        if variables.insert(key.clone(), value.to_owned()).is_some() {
-            return Err(ConfigError::Source(format!(
-                "two variables set {key}, one of them {name}; unset one"
-            )));
-        }
-        origins.insert(key.clone(), Origin::Variable(name.to_owned()));
-    }
-    builder = builder.add_source(Environment::default().source(Some(variables)));
-
     for (key, value) in sources.flags.texts() {
         builder = builder.set_override(&key, value).map_err(value_error)?;
-        origins.insert(key, Origin::Flag);
+        let variable = sources.flags.variable(&key).map(str::to_owned);
+        origins.insert(key, variable.map_or(Origin::Flag, Origin::Variable));
     }
+    notes.extend_from_slice(&sources.flags.ignored_variables);
     let origins = Origins(origins);
     let mut asked = Asked {
         is_of_sweep: sources.flags.is_of_sweep,
@@ -250,47 +209,9 @@ pub(super) fn merge(sources: &Sources) -> Result<Merged, ConfigError> {
 }
 
 /// Refuses a setting that is meant as a URL, but would be used as a local path.
-fn check_setting(key: &str, text: &str) -> Result<(), ConfigError> {
+pub(super) fn check_setting(key: &str, text: &str) -> Result<(), ConfigError> {
     let checked = asked::flag(key).map_or(Ok(()), |flag| check_path(flag, text.as_ref()));
     checked.map_err(|error| BrokenRule::new(&[key], format!("{key}: {error}")).into())
-}
-
-/// Returns the name and value of a variable that may be a setting. An empty variable counts as unset, because
-/// Compose files pass unset variables on as empty ones.
-fn readable<'a>(
-    name: &'a OsString,
-    value: &'a OsString,
-) -> Result<Option<(&'a str, &'a str)>, ConfigError> {
-    let ours = name.as_encoded_bytes().starts_with(PREFIX.as_bytes());
-    let reserved = OTHER_VARIABLES.iter().any(|reserved| name == *reserved);
-    if !ours || reserved || value.is_empty() {
-        return Ok(None);
-    }
-    match (name.to_str(), value.to_str()) {
-        (Some(name), Some(value)) => Ok(Some((name, value))),
-        _ => Err(ConfigError::Source(format!(
-            "the variable {} is not valid UTF-8; correct or unset it",
-            name.display()
-        ))),
-    }
-}
-
-/// Returns the warning for a variable that matches no setting. Those that Kubernetes creates for each
-/// Service, such as `FINETUNE_UI_PORT_80_TCP`, are ignored silently.
-fn unknown(name: &str, value: &str, nearest: Option<String>) -> Option<String> {
-    let of_service = name.contains("_SERVICE_")
-        || name.contains("_PORT_")
-        || name.ends_with("_PORT") && value.contains("://");
-    match nearest {
-        Some(nearest) => Some(format!(
-            "ignoring the variable {name}; did you mean {PREFIX}{}?",
-            nearest.to_uppercase().replace('-', "_")
-        )),
-        None if of_service => None,
-        None => Some(format!(
-            "ignoring the variable {name}: there is no such setting"
-        )),
-    }
 }
 
 /// Returns the text of a configuration file, and its values with the main key names in place of aliases. An unknown key is an error.
@@ -354,9 +275,9 @@ fn read(path: &Path, names: &Names) -> Result<(String, toml::Table), ConfigError
 }
 
 /// Maps every name and alias of a setting to its main key.
-type Names = BTreeMap<String, String>;
+pub(super) type Names = BTreeMap<String, String>;
 
-fn names() -> Names {
+pub(super) fn names() -> Names {
     let mut names = Names::new();
     for argument in FLAGS.get_arguments() {
         let (long, others) = (argument.get_long(), argument.get_all_aliases());
@@ -384,7 +305,7 @@ pub(super) fn key_of(name: &str) -> Result<String, String> {
         })
 }
 
-fn nearest(key: &str, names: &Names) -> Option<String> {
+pub(super) fn nearest(key: &str, names: &Names) -> Option<String> {
     names
         .keys()
         .map(|candidate| (strsim::jaro_winkler(key, candidate), candidate))

@@ -88,7 +88,8 @@ impl Sweep {
 
     /// Returns the configurations, each as the flags of `sources` with its values. The last setting varies fastest.
     pub fn points(&self, sources: Sources) -> Result<Vec<Point>, ConfigError> {
-        let fixed = sources.flags.clone();
+        // A varied setting overrides a variable, but contradicts a flag.
+        let fixed = sources.flags.without_variables();
         self.grid(&sources.with_all_workers(None)?, &fixed)
     }
 

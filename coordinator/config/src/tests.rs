@@ -46,10 +46,12 @@ impl Case {
         let arguments = std::iter::once("coordinator").chain(flags.split_whitespace());
         let cli = Cli::try_parse_from(arguments);
         let cli = cli.map_err(|error| error.to_string().lines().next().unwrap_or("").to_owned())?;
+        let mut flags = cli.train.settings;
+        let read = flags.read_variables(self.environment.clone());
+        read.map_err(|error| error.to_string())?;
         let loaded = RunConfig::load(&Sources {
             file,
-            environment: self.environment.clone(),
-            flags: cli.train.settings,
+            flags,
             root: self.root.path().to_owned(),
             ..Sources::default()
         });

@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::builder::BoolishValueParser;
 use settings::whole;
 
-use super::Asked;
 use super::sweep::{Sweep, Varied};
 use super::values::seconds;
+use super::{Asked, Sources};
 
 /// The most members of an ensemble.
 pub const MAX_ENSEMBLE: u64 = 16;
@@ -67,6 +67,12 @@ pub struct TrainArgs {
     /// The grid of `coordinator sweep`.
     #[arg(skip)]
     pub sweep: Option<Sweep>,
+}
+
+impl TrainArgs {
+    pub fn sources(&self) -> Sources {
+        Sources::new(self.config.clone(), self.settings.clone())
+    }
 }
 
 #[derive(Debug, Clone, clap::Args)]

@@ -85,9 +85,10 @@ mod tests {
             let merged = |flags: &[String]| {
                 let command = Asked::augment_args(Command::new("train").no_binary_name(true));
                 let name = format!("FINETUNE_{}", key.to_uppercase().replace('-', "_"));
+                let mut flags = Asked::from_arg_matches(&command.get_matches_from(flags)).unwrap();
+                flags.read_variables([(name.into(), value.into())]).unwrap();
                 let sources = Sources {
-                    environment: vec![(name.into(), value.into())],
-                    flags: Asked::from_arg_matches(&command.get_matches_from(flags)).unwrap(),
+                    flags,
                     ..Sources::default()
                 };
                 sources.merged().unwrap().text(key)
@@ -95,5 +96,19 @@ mod tests {
             assert_eq!(merged(&[]).as_deref(), Some(value));
             assert_eq!(merged(&[format!("--{key}={word}")]), None, "{key}");
         }
+    }
+
+    #[test]
+    fn a_varied_value_overrides_a_variable_that_undoes_its_setting() {
+        let mut sources = Sources::default();
+        let variable = ("FINETUNE_MIN_RECALL".into(), "none".into());
+        sources.flags.read_variables([variable]).unwrap();
+        let sweep = crate::Sweep {
+            varied: vec!["min-recall=a=0.8;a=0.9".parse().unwrap()],
+            folds: 1,
+        };
+        sources.flags = sweep.points(sources.clone()).unwrap().remove(0).flags;
+        let found = sources.merged().unwrap().text("min-recall");
+        assert_eq!(found.as_deref(), Some("a=0.8"));
     }
 }

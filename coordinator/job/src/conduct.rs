@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator_config::{RunConfig, Sources, TrainArgs};
+use coordinator_config::{RunConfig, TrainArgs};
 use coordinator_core::event::StopReason;
 use coordinator_core::plan::{Plan, Subject, Task};
 use coordinator_server::observe::stages::Stages;
@@ -159,7 +159,7 @@ impl Conductor {
             self.command.apply_file(&mut run.arguments, &plan.asked);
         }
         if subject == Subject::Teacher || plan.trains_teacher() {
-            teacher_first::halve_time(&mut run.arguments)?;
+            teacher_first::halve_time(&mut run.arguments);
         }
         self.arguments = run.arguments.clone();
         let mut request = JobRequest::of(run.arguments.clone())?;
@@ -241,8 +241,8 @@ impl Conductor {
     /// Makes the run with this `config` the one that the job reports on.
     fn follow(&mut self, config: &RunConfig) -> Result<(), Failure> {
         if let (Some(server), None) = (&config.mlflow_uri, &self.tracker) {
-            let own = Sources::of_process(None, self.arguments.settings.clone()).merged()?;
-            self.tracker = Some(Tracker::start(server, own.mlflow_uri.is_some())?);
+            let is_named = self.arguments.settings.mlflow_uri.is_some();
+            self.tracker = Some(Tracker::start(server, is_named)?);
         }
         if let Some(tracker) = &mut self.tracker {
             tracker.add(config.run_dir.clone());

@@ -25,7 +25,7 @@ pub struct SettingsArgs {
 impl SettingsArgs {
     pub fn run(mut self) -> Result<(), Failure> {
         let file = corrections::config_of(self.config, &mut self.settings, &Asked::default());
-        let given = Sources::of_process(file.clone(), self.settings).merged()?;
+        let given = Sources::new(file.clone(), self.settings).merged()?;
         let mut values = given.texts();
         if let Some(file) = file {
             values.insert("config".to_owned(), file.display().to_string());

@@ -29,7 +29,7 @@ pub fn run(arguments: TrainArgs, output: &Output) -> Result<ExitCode, Failure> {
         .transpose()?;
     refuse_combinations(
         &arguments,
-        &Sources::of_process(file, arguments.settings.clone()).merged()?,
+        &Sources::new(file, arguments.settings.clone()).merged()?,
     )?;
     folds::cross_validate(arguments, count, output)
 }

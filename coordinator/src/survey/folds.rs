@@ -29,7 +29,7 @@ pub fn cross_validate(
     folds: u32,
     output: &Output,
 ) -> Result<ExitCode, Failure> {
-    refuse_unused(&arguments.settings)?;
+    refuse_unused(&arguments.settings.without_variables())?;
     let file = arguments.config.as_deref().map(config_file).transpose()?;
     let config = JobRequest::load(file, None, arguments.settings)?.config;
     let (manifest, mut notes) = images(&config)?;

@@ -28,13 +28,14 @@ fn load(file: &[u8], variable: Option<(&str, String)>) -> Result<RunConfig, Stri
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("run.toml");
     std::fs::write(&path, file).unwrap();
-    let sources = Sources {
+    let mut sources = Sources {
         file: Some(path),
-        environment: Vec::from_iter(variable.map(|(name, value)| (name.into(), value.into()))),
         root: directory.path().to_owned(),
         ..Sources::default()
     };
-    RunConfig::load(&sources)
+    let variables = variable.map(|(name, value)| (name.into(), value.into()));
+    let read = sources.flags.read_variables(variables);
+    read.and_then(|()| RunConfig::load(&sources))
         .map(|loaded| loaded.config)
         .map_err(|error| error.to_string())
 }

@@ -34,7 +34,7 @@ pub(crate) fn start(mut arguments: TrainArgs, output: &Output) -> Result<Start, 
         .transpose()?;
     let varied = arguments.sweep.as_ref().map(Sweep::first_values);
     arguments.config = config_of(named, &mut arguments.settings, &varied.unwrap_or_default());
-    let sources = Sources::of_process(arguments.config.clone(), arguments.settings.clone());
+    let sources = arguments.sources();
     // Invalid settings are reported when they are loaded.
     let asked = sources.merged().unwrap_or_default();
     refuse_combinations(&arguments, &asked)?;
@@ -69,9 +69,10 @@ fn resume(name: &Path, arguments: TrainArgs, output: &Output) -> Result<RunArgum
             check_teacher(&run, &arguments.settings)?;
         }
         Ok(None) => {
-            let asked = Sources::of_process(None, arguments.settings.clone()).merged()?;
             let student = find::run(name, Needs::Nothing).unwrap_or(name.to_owned());
-            if let Some(teacher) = teacher_first::resumed_teacher(&student, &asked, &arguments)? {
+            if let Some(teacher) =
+                teacher_first::resumed_teacher(&student, &arguments.settings, &arguments)?
+            {
                 return Ok(teacher);
             }
         }
@@ -101,7 +102,7 @@ pub fn refuse_combinations(arguments: &TrainArgs, asked: &Asked) -> Result<(), F
             .is_some_and(|varied| varied.has_limits());
     let has_folds = arguments.folds.is_some() || sweep.is_some_and(|sweep| sweep.folds > 1);
     let has_ensemble = arguments.ensemble.is_some();
-    let has_candidates = arguments.settings.candidates.is_some();
+    let has_candidates = arguments.settings.without_variables().candidates.is_some();
     let line = if is_limited
         && (sweep.is_some() || has_folds || has_ensemble || asked.lr_finder == Some(true))
     {
@@ -142,11 +143,7 @@ fn is_repeated(sources: &Sources) -> Result<bool, Failure> {
             .as_ref()
             .is_some_and(|file| file.with_file_name(rundir::SPLIT).exists())
     };
-    let own = Sources {
-        file: None,
-        ..sources.clone()
-    }
-    .merged()?;
+    let own = &sources.flags;
     let has_other_labels =
         own.teacher.is_some() || own.unlabelled.is_some() || own.corrections.is_some();
     let has_other_data = own.data.is_some() && asked.teacher.is_none()

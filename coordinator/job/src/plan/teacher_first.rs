@@ -5,9 +5,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use coordinator_config::{
-    Asked, Declaration, Preset, RunConfig, Sources, Texts, TrainArgs, Weights,
-};
+use coordinator_config::{Asked, Declaration, Preset, RunConfig, Texts, TrainArgs, Weights};
 use coordinator_core::warning::{Warning, WarningKind};
 use coordinator_server::launcher::worker_program;
 use dataset::manifest::Companions;
@@ -73,8 +71,7 @@ pub(super) fn first_run(
         return Ok(teacher);
     }
     let config = JobRequest::new_config(&arguments, &asked)?;
-    Sources::of_process(arguments.config.clone(), arguments.settings.clone())
-        .refuse_idle(&[&config], None)?;
+    arguments.sources().refuse_idle(&[&config], None)?;
     let manifest = config
         .source()
         .map(|source| source.read())
@@ -280,12 +277,10 @@ pub(super) fn resumed_teacher(
 }
 
 /// Gives a run half of the `--max-time` in `arguments`, which limits the teacher and the student together.
-pub(crate) fn halve_time(arguments: &mut TrainArgs) -> Result<(), Failure> {
-    let asked = Sources::of_process(None, arguments.settings.clone()).merged()?;
-    if let Some(Some(time)) = asked.max_time {
-        arguments.settings.max_time = Some(Some(Duration::from_secs((time.as_secs() / 2).max(1))));
+pub(crate) fn halve_time(arguments: &mut TrainArgs) {
+    if let Some(Some(time)) = &mut arguments.settings.max_time {
+        *time = Duration::from_secs((time.as_secs() / 2).max(1));
     }
-    Ok(())
 }
 
 /// Has the trained `teacher`, whose run had these `arguments`, teach its student. Returns the student's run and the
@@ -304,9 +299,7 @@ pub(crate) fn teach(
     let student =
         student_location(&location).ok_or_else(|| Failure::internal("the run is no teacher"))?;
     // A resume may have named other workers, or new places of the images.
-    let of_job = Sources::of_process(None, arguments.settings.clone())
-        .merged()?
-        .of_job();
+    let of_job = arguments.settings.of_job();
     let mut settings = of_job.or(&Asked::from_texts(&stored.settings)?);
     settings.corrections = None;
     if !stored.has_precise_batch_norm {
@@ -343,7 +336,7 @@ fn run_at(location: &Path, mut settings: Asked, job: &TrainArgs) -> TrainArgs {
         config: None,
         resume: None,
         resume_if_exists: true,
-        settings: settings.without_variables(),
+        settings: settings.derived(),
         ..job.clone()
     }
 }

@@ -83,6 +83,7 @@ pub(crate) fn apply(
     };
     if let Some((key, _)) = asked
         .flags
+        .without_variables()
         .texts()
         .into_iter()
         .find(|(key, _)| is_varied(key))

@@ -42,7 +42,7 @@ impl Command {
             .filter(|_| arguments.resume.is_none());
         let file = file.map(remote::config_file).transpose()?;
         // Invalid settings are reported when they are loaded.
-        let given = Sources::of_process(file, arguments.settings.clone()).merged();
+        let given = Sources::new(file, arguments.settings.clone()).merged();
         let asked = given.unwrap_or_default().only(Declaration::decides_model);
         let sum = match (&asked.pretrained, &asked.training.model) {
             (Some(Weights::Named(file)), _) => sha256(file),

@@ -34,8 +34,7 @@ fn refused(line: impl ToString) -> Failure {
 pub fn config_of(file: Option<PathBuf>, flags: &mut Asked, varied: &Asked) -> Option<PathBuf> {
     // Whatever is wrong with the settings or the files is reported when they are loaded.
     let of_reviewed = || {
-        let sources = Sources::of_process(None, flags.clone());
-        let asked = sources.merged().ok()?.or(varied);
+        let asked = flags.clone().or(varied);
         let has_model =
             asked.recipe.is_some() || asked.training.model.is_some() || asked.pretrained.is_some();
         if has_model || asked.has_multilayer_head() || asked.teacher.is_some() || asked.has_limits()
@@ -43,23 +42,14 @@ pub fn config_of(file: Option<PathBuf>, flags: &mut Asked, varied: &Asked) -> Op
             return None;
         }
         let files = read(&asked.corrections?).ok()?;
-        Some(
-            reviewed_runs(&files, &sources)
-                .ok()?
-                .pop()?
-                .path
-                .join(CONFIG),
-        )
+        Some(reviewed_runs(&files, None).ok()?.pop()?.path.join(CONFIG))
     };
     if file.is_none() {
         let reviewed = of_reviewed();
-        let asked = Sources::of_process(None, flags.clone())
-            .merged()
-            .unwrap_or_default();
-        let continued = lineage::settings_to_continue(&asked, varied);
+        let continued = lineage::settings_to_continue(flags, varied);
         flags.continues_run = continued.is_some();
         flags.continues_data =
-            (continued.as_ref()).is_some_and(|file| lineage::continues_data(file, &asked));
+            (continued.as_ref()).is_some_and(|file| lineage::continues_data(file, flags));
         flags.inherits_from = reviewed.or(continued);
     }
     file.or(flags.inherits_from.clone())
@@ -131,7 +121,7 @@ pub(crate) fn other_settings(
         .map(|run| run.join(ANNOTATIONS))
         .filter(|file| file.is_file());
     let stored = stored.map(|file| file.to_string_lossy().into_owned());
-    let files = named_files(sources)?
+    let files = (sources.flags.corrections.clone())
         .or(stored)
         .or(sources.merged()?.corrections);
     repeat::warning(&run, config, sources, &files.unwrap_or_default())
@@ -139,7 +129,7 @@ pub(crate) fn other_settings(
 
 /// Returns the corrections of a run if `names` is its `corrections.json`, or comes from its `config.toml`.
 fn repeated(sources: &Sources, names: &str) -> Result<Option<Arc<Annotations>>, Failure> {
-    let file = match named_files(sources)? {
+    let file = match sources.flags.corrections {
         None => sources.file.clone(),
         Some(_) => Some(PathBuf::from(names)).filter(|path| path.ends_with(ANNOTATIONS)),
     };
@@ -177,7 +167,7 @@ fn resolve(
     files: Vec<DecisionFile>,
     source: &Source,
 ) -> Result<Resolved, Failure> {
-    let runs = reviewed_runs(&files, sources)?;
+    let runs = reviewed_runs(&files, sources.file.as_deref())?;
     let earlier = runs.last().map(earlier_round).transpose()?;
     let origins = files
         .iter()
@@ -240,27 +230,17 @@ fn resolve(
 /// Refuses to resume a run with other decisions than its own, and mounts the images that those add.
 pub(crate) fn check_resume(sources: &Sources) -> Result<(), Failure> {
     let stored = sources.stored_annotations()?.unwrap_or_default();
-    if let Some(names) = named_files(sources)?
-        && !are_those_of(&read(&names)?, &stored)
+    if let Some(names) = &sources.flags.corrections
+        && !are_those_of(&read(names)?, &stored)
     {
         let config = sources.file.clone().unwrap_or_default();
         return Err(Failure::usage(printable(&format!(
             "a resume cannot change the labels; start a new run with `coordinator train --config {} --corrections {}`",
             quoted(&config.to_string_lossy()),
-            quoted(&names)
+            quoted(names)
         ))));
     }
     mount(&sources.merged()?, stored.collections())
-}
-
-/// Returns the value of the setting if a flag or a variable gives it.
-fn named_files(sources: &Sources) -> Result<Option<String>, Failure> {
-    Ok(Sources {
-        file: None,
-        ..sources.clone()
-    }
-    .merged()?
-    .corrections)
 }
 
 fn mount(asked: &Asked, collections: BTreeSet<&Path>) -> Result<(), Failure> {
@@ -331,7 +311,7 @@ fn read(names: &str) -> Result<Vec<DecisionFile>, Failure> {
 }
 
 /// Finds the runs that the decisions are about, the newest last. The older ones may have been deleted.
-fn reviewed_runs(files: &[DecisionFile], sources: &Sources) -> Result<Vec<StoredRun>, Failure> {
+fn reviewed_runs(files: &[DecisionFile], config: Option<&Path>) -> Result<Vec<StoredRun>, Failure> {
     let named = files
         .iter()
         .flat_map(|file| &file.rows)
@@ -340,7 +320,7 @@ fn reviewed_runs(files: &[DecisionFile], sources: &Sources) -> Result<Vec<Stored
     let Some(first) = named.first() else {
         return Ok(Vec::new());
     };
-    let beside_config = sources.file.as_deref().and_then(Path::parent);
+    let beside_config = config.and_then(Path::parent);
     let found = named
         .iter()
         .filter_map(|run| find_reviewed(run, beside_config));

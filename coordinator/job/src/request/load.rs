@@ -189,7 +189,7 @@ fn with_earlier_model(mut sources: Sources, asked: &Asked) -> Result<Loaded, Fai
 /// Loads the settings for a resume. Also returns the original settings, as saved in the run's `file`.
 pub(crate) fn resumed(file: PathBuf, settings: Asked) -> Result<(Loaded, RunConfig), Failure> {
     let run_dir = file.with_file_name("");
-    let mut now = Sources::of_process(Some(file.clone()), settings);
+    let mut now = Sources::new(Some(file.clone()), settings);
     let mut saved = Sources {
         file: Some(file),
         ..Sources::default()
@@ -204,8 +204,7 @@ pub(crate) fn resumed(file: PathBuf, settings: Asked) -> Result<(Loaded, RunConf
         }
         // No model is chosen yet, so the weights of all candidates are still needed.
         saved.shared_weights.clone_from(&now.shared_weights);
-        saved.environment.clone_from(&now.environment);
-        (saved.environment).retain(|(name, _)| !name.as_encoded_bytes().starts_with(b"FINETUNE_"));
+        saved.other_caches = now.other_caches;
         return Ok((load(&now)?, RunConfig::load(&saved)?.config));
     }
     let saved = RunConfig::load(&saved)?.config;

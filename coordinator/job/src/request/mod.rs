@@ -65,7 +65,7 @@ pub(crate) fn directory_to_resume(arguments: &TrainArgs) -> Result<Option<PathBu
     if !arguments.resume_if_exists {
         return Ok(None);
     }
-    let asked = Sources::of_process(arguments.config.clone(), arguments.settings.clone());
+    let asked = arguments.sources();
     // Without a configured run directory, the run gets a new name, so there is nothing to resume.
     let run_dir = asked.merged()?.run_dir;
     Ok(run_dir.filter(|run| run.join(CONFIG).is_file()))
@@ -148,7 +148,7 @@ impl JobRequest {
             .transpose()?
             .flatten();
         let file = cli.config.clone().filter(|_| resume.is_none());
-        let own = Sources::of_process(file, cli.settings);
+        let own = Sources::new(file, cli.settings);
         let mut widens = false;
         match (&cli.sweep, &resume) {
             // The other points are loaded once there is a console.
@@ -159,7 +159,7 @@ impl JobRequest {
         if let Some((study, directory)) = study.as_mut().zip(resume.as_ref()).filter(|_| widens) {
             amend::reopen(study, directory)?;
         }
-        let asked = Sources::of_process(None, settings.clone());
+        let asked = Sources::new(None, settings.clone());
         if let Some(study) = study.as_ref().filter(|study| study.winner.is_none()) {
             // A sweep that gets further values has stored only the workers of its winner.
             let stored = resume.as_ref().filter(|_| !study.is_sweep());
@@ -276,16 +276,13 @@ impl JobRequest {
     ) -> Result<Self, Failure> {
         let saved = resume.as_ref().map(|directory| directory.join(CONFIG));
         // The defaults depend on the data.
-        remote::mount_data_sets(&Sources::of_process(
-            saved.or(file.clone()),
-            settings.clone(),
-        ))?;
+        remote::mount_data_sets(&Sources::new(saved.or(file.clone()), settings.clone()))?;
         let own_file = file.clone().filter(|_| resume.is_none());
-        let mut settings = model_source::resolve(Sources::of_process(own_file, settings))?;
-        let listen_asked = settings.listen.is_some();
+        let mut settings = model_source::resolve(Sources::new(own_file, settings))?;
+        let listen_asked = settings.without_variables().listen.is_some();
         let mut changes = Vec::new();
         let (loaded, resume) = match resume {
-            None => (load::new(Sources::of_process(file, settings))?, None),
+            None => (load::new(Sources::new(file, settings))?, None),
             Some(directory) => {
                 if directory.to_str().is_none() {
                     let line = format!("{}: its name is not valid UTF-8", directory.display());

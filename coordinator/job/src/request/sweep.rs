@@ -1,8 +1,6 @@
 //! Turns the arguments of `coordinator sweep` into a study, or refuses them before anything trains.
 
-use coordinator_config::{
-    Asked, AutoWeights, Point, RunConfig, Sources, Sweep, TrainArgs, fetch_command,
-};
+use coordinator_config::{Asked, AutoWeights, Point, RunConfig, Sweep, TrainArgs, fetch_command};
 use coordinator_core::warning::Warning;
 use coordinator_server::observe::console::Progress;
 use rundir::StoreError;
@@ -20,7 +18,7 @@ pub(crate) fn plan(
     arguments: &TrainArgs,
     progress: &mut Progress,
 ) -> Result<JobRequest, Failure> {
-    let sources = Sources::of_process(arguments.config.clone(), arguments.settings.clone());
+    let sources = arguments.sources();
     let fixed = sources.merged()?.of_training();
     let points = sweep.points(sources.clone())?;
     let load = |point: &Point| {

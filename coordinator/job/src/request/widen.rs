@@ -1,6 +1,6 @@
 //! Adds the further values of `--vary` to a sweep that is resumed. Its candidates keep their numbers and results.
 
-use coordinator_config::{Asked, RunConfig, Sources, Sweep, Texts, TrainArgs};
+use coordinator_config::{Asked, RunConfig, Sweep, Texts, TrainArgs};
 use coordinator_server::observe::console::Progress;
 use rundir::study::{CandidateRecord, StudyRecord};
 
@@ -18,8 +18,7 @@ pub(crate) fn add_candidates(
     let Some(study) = &mut request.study else {
         return Ok(());
     };
-    let asked =
-        Sources::of_process(arguments.config.clone(), arguments.settings.clone()).merged()?;
+    let asked = arguments.sources().merged()?;
     let mut of_job = request.config.saved().of_job();
     if let Some(files) = &mut of_job.corrections {
         *files = request
@@ -35,7 +34,7 @@ pub(crate) fn add_candidates(
     let fixed = fixed.only(|setting| !sweep.varies(setting));
     let anew = TrainArgs {
         config: None,
-        settings: fixed.or(&of_job).without_variables(),
+        settings: fixed.or(&of_job).derived(),
         ..arguments.clone()
     };
     let planned = sweep::plan(sweep, &anew, progress)?;

@@ -133,10 +133,10 @@ fn load(
         None => (config.model_name() == model).then(|| config.pretrained.clone().into()),
     };
     flags.run_dir = Some(directory.clone());
-    let asked = Sources::of_process(None, flags.clone()).merged()?;
+    let asked = flags.clone();
     load::keep_reading(&mut flags, &asked, &config.saved());
     load::load(&Sources {
         choice: choice.cloned(),
-        ..Sources::of_process(Some(directory.join(CONFIG)), flags)
+        ..Sources::new(Some(directory.join(CONFIG)), flags)
     })
 }

@@ -52,7 +52,7 @@ pub(crate) async fn open(
     output: &Output,
 ) -> Result<Option<Session>, Failure> {
     arguments.config = arguments.config.as_deref().map(config_file).transpose()?;
-    let sources = Sources::of_process(arguments.config.clone(), arguments.settings.clone());
+    let sources = arguments.sources();
     let (name, intent) = match &arguments.resume {
         Some(name) => (Some(name.clone()), Intent::Resume),
         None => {

@@ -63,6 +63,7 @@ impl Flags<'_> {
             // An estimated range would make the features of an image depend on the other images.
             (given.preprocessing.intensity_range).get_or_insert(IntensityRange::None);
         }
+        given.read_variables(std::env::vars_os())?;
         let asked = JobRequest::load(None, None, given.clone())?.config;
         reading::complete(&mut given, &asked.preprocessing, images)?;
         let config = JobRequest::load(None, None, given)?.config;

@@ -84,7 +84,7 @@ pub async fn check(arguments: CheckArgs, output: &Output) -> Result<ExitCode, Fa
     let config = arguments.config.as_deref().map(remote::config_file);
     let mut settings = arguments.settings.clone();
     let config = corrections::config_of(config.transpose()?, &mut settings, &Asked::default());
-    let asked = Sources::of_process(
+    let asked = Sources::new(
         config.clone().filter(|_| resume.is_none()),
         settings.clone(),
     );

@@ -63,18 +63,14 @@ pub(super) fn warning(
 
     let mut command = command(reviewed, config.data.to_string().as_ref())?;
     // A variable overrides the file of `--config`, and only a flag overrides a variable.
-    let variables = Sources {
-        environment: sources.environment.clone(),
-        ..Sources::default()
-    };
-    let variables = variables.merged()?;
+    let variables = sources.flags.of_variables();
     let overridden = before
         .unlike(&variables)
         .only(|setting| variables.has(setting) && changed.contains_key(setting.name));
     for (key, stored) in overridden.texts() {
         command += &format!(" --{key}={}", quoted(&stored));
     }
-    if let Some(images) = &sources.flags.unlabelled {
+    if let Some(images) = &sources.flags.without_variables().unlabelled {
         command += &format!(" --unlabelled {}", quoted(&images.to_string_lossy()));
     }
     let warning = Warning::new(

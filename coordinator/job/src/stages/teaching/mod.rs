@@ -40,7 +40,7 @@ fn varied_values(arguments: &TrainArgs) -> Result<Vec<Asked>, Failure> {
     let Some(sweep) = &arguments.sweep else {
         return Ok(vec![Asked::default()]);
     };
-    let points = sweep.points(Sources::of_process(None, arguments.settings.clone()))?;
+    let points = sweep.points(Sources::new(None, arguments.settings.clone()))?;
     let varied = |point: &Point| point.flags.only(|setting| sweep.varies(setting));
     Ok(points.iter().map(varied).collect())
 }
@@ -100,11 +100,12 @@ impl Student {
         let others = points[1..].iter();
         let others = others.map(|point| load(&point.clone().or(&settings)));
         let others = others.collect::<Result<Vec<_>, _>>()?;
-        Sources::of_process(arguments.config.clone(), arguments.settings.clone())
+        arguments
+            .sources()
             .refuse_idle(&Vec::from_iter([&config].into_iter().chain(&others)), None)?;
         backbone::weights(&config, output)?;
         let fixed = settings.only(|setting| !varied.has(setting));
-        arguments.settings = fixed.without_variables();
+        arguments.settings = fixed.derived();
         Ok(Self {
             config,
             arguments,

@@ -148,16 +148,6 @@ bench-host: build-tests $(if $(PYTHON),,$(BENCH_STAMP)) ## Measure the host's wo
 	    --data "$(or $(DATA),data/caltech101)" --weights data/weights/resnet18.tv_in1k.safetensors \
 	    $(STORE_RESULT) $(if $(BASELINE),--baseline "$(BASELINE)") $(ARGS)
 
-.PHONY: bench-large-job
-bench-large-job: build-tests ## Run jobs of 100,000 and a million images on eight fake GPUs, and kill a worker (ARGS=)
-	$(TOOLS) python3 benchmarks/speed/large_job.py --programs $(TARGET)/release $(ARGS)
-
-.PHONY: bench-sweep
-bench-sweep: setup ## Time a sweep on one machine and on two, also across 100 Mbit/s (root; DATA= ARGS=)
-	$(BUILD)
-	$(TARGET)/release/coordinator fetch weights --model mobilenetv3_large_100 --data-dir data
-	$(TOOLS) python3 benchmarks/speed/sweep.py --programs $(TARGET)/release --data "$(DATA)" $(ARGS)
-
 .PHONY: bench-scaling
 bench-scaling: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Time one model on one machine and on two, beside PyTorch DDP (root; DATA= PYTHON= ARGS=)
 	$(BUILD)
@@ -170,18 +160,6 @@ bench-scaling: setup $(if $(PYTHON),,$(BENCH_STAMP)) ## Time one model on one ma
 bench-exported: setup $(if $(PYTHON),,$(PYTHON_STAMP)) ## Compare the training speed of exported models with PyTorch DDP (PYTHON= ARGS=)
 	$(BUILD)
 	$(WITH_PACKAGE) benchmarks/own-models/speed.py --programs $(TARGET)/release $(ARGS)
-
-# DATA= has class folders of photos. ONLY= is some of job, epoch and scale.
-.PHONY: bench-bucket
-bench-bucket: setup seaweedfs ## Compare runs and data in a bucket with local directories (DATA= ONLY= ARGS=)
-	$(BUILD)
-	WEED="$(WEED)" $(TOOLS):"$(CURDIR)/tests/bucket" python3 benchmarks/bucket/measure.py \
-	    --programs $(TARGET)/release $(if $(DATA),--data "$(DATA)") $(ARGS) $(or $(ONLY),job epoch scale)
-
-.PHONY: crowd
-crowd: setup ## Measure one coordinator with many simulated workers (WORKERS=64 SECONDS=20)
-	cargo build $(TESTED)
-	$(TARGET)/release/crowd $(or $(WORKERS),64) $(or $(SECONDS),20)
 
 ##@ The kit for a machine with a GPU
 

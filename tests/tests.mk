@@ -301,14 +301,11 @@ integrations-test: setup $(if $(PYTHON),,$(UV)) ## Test with the real MLflow, We
 
 # Python that is linted and typed. Files that are older than these checks are not.
 LINTED := benchmarks/speed/inference.py benchmarks/speed/input_pipeline.py benchmarks/speed/regression.py \
-    benchmarks/speed/network.py benchmarks/speed/sweep.py benchmarks/speed/scaling.py benchmarks/speed/scaling_ddp.py \
+    benchmarks/speed/network.py benchmarks/speed/scaling.py benchmarks/speed/scaling_ddp.py \
     benchmarks/speed/step.py deploy/wheel/backend.py deploy/dist/package/own_wheel.py benchmarks/accuracy tests/tools \
     tests/deploy/engine tests/deploy/k8s worker/tests/fixtures/record_families.py \
-    benchmarks/speed/host.py benchmarks/speed/host_peers.py benchmarks/speed/large_job.py \
-    worker/data/tests/fixtures/record_warp.py \
+    benchmarks/speed/host.py benchmarks/speed/host_peers.py worker/data/tests/fixtures/record_warp.py \
     tests/export/families.py tests/deploy/slurm deploy/dist/package/libtorch.py tests/aarch64.py benchmarks/gpu
-# Its module `machine` is that of tests/bucket, and not that of tests/deploy/engine, so mypy checks it separately.
-LINTED_WITH_BUCKET := benchmarks/bucket
 # Tests that are linted only.
 LINTED_TESTS := tests/deploy/check/compiler_wrapper.py tests/export/awkward.py tests/export/contract.py \
     tests/export/tasks.py tests/bucket tests/deploy/study.py tests/deploy/fine_tuning.py docs/examples \
@@ -320,9 +317,8 @@ IMPORT_ORDER := --config 'lint.isort.known-third-party=["runs"]'
 deploy-check: setup $(UV) ## Check images, Compose file, manifests, rules and dashboards
 	cargo build $(TESTED)
 	$(call install,$(TARGET)/deploy-check,-r tests/deploy/check/requirements.txt)
-	$(TARGET)/deploy-check/bin/ruff check --no-cache $(IMPORT_ORDER) $(LINTED) $(LINTED_WITH_BUCKET) $(LINTED_TESTS)
+	$(TARGET)/deploy-check/bin/ruff check --no-cache $(IMPORT_ORDER) $(LINTED) $(LINTED_TESTS)
 	MYPYPATH=deploy/dist/package:tests $(TARGET)/deploy-check/bin/mypy --strict --cache-dir=/dev/null $(LINTED)
-	MYPYPATH=tests:tests/bucket $(TARGET)/deploy-check/bin/mypy --strict --cache-dir=/dev/null $(LINTED_WITH_BUCKET)
 	$(CACHING_TOOLS) $(TARGET)/deploy-check/bin/python tests/deploy/check
 
 .PHONY: k8s-test

@@ -151,7 +151,7 @@ services:
 
   grafana:
     <<: *hardened
-    image: grafana/grafana:12.1.0
+    image: grafana/grafana:13.3.2
     pull_policy: missing
     user: "472:0"
     environment:
@@ -163,6 +163,8 @@ services:
       GF_ANALYTICS_REPORTING_ENABLED: "false"
       GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
       GF_ANALYTICS_CHECK_FOR_PLUGIN_UPDATES: "false"
+      # The Prometheus data source is a plugin in the image. Grafana would unload it for an update,
+      # which then fails on the read-only root file system.
       GF_PLUGINS_PREINSTALL_DISABLED: "true"
     restart: unless-stopped
     healthcheck:

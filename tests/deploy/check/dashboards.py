@@ -8,13 +8,13 @@ from pathlib import Path
 
 from common import DEPLOY, TARGET, Skipped, check, complaints, known_flags, output
 
-TYPESCRIPT = "typescript@5.9.3"
+TYPESCRIPT = "typescript@7.1.2"
 DASHBOARDS = sorted((DEPLOY / "grafana" / "dashboards").glob("*.json"))
 
 
 @check
 def dashboards_have_the_types():
-    """Dashboards: follow the types of Grafana's schema, in the version that compose runs."""
+    """Dashboards: follow the types of Grafana's schema, up to the version that compose runs."""
     if not (shutil.which("node") and shutil.which("npm")):
         raise Skipped("node and npm are not installed")
     version = re.search(r"image: grafana/grafana:(\S+)", (DEPLOY / "compose.yaml").read_text())[1]
@@ -22,8 +22,9 @@ def dashboards_have_the_types():
     for old in folder.glob("*.ts"):
         old.unlink()
     shutil.copytree(Path(__file__).with_name("schema"), folder, dirs_exist_ok=True)
+    # The package may not be available for every version of the image, so an earlier one may stand in.
     output("npm", "install", "--silent", "--no-audit", "--no-fund", "--no-save", "--prefix", folder,
-           f"@grafana/schema@{version}", TYPESCRIPT)
+           f"@grafana/schema@<={version}", TYPESCRIPT)
     for path in DASHBOARDS:
         (folder / f"{path.stem}.ts").write_text(
             f'import type {{ Typed }} from "./types";\nexport const dashboard: Typed = {path.read_text()};\n')

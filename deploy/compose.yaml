@@ -131,7 +131,7 @@ services:
 
   prometheus:
     <<: *hardened
-    image: prom/prometheus:v3.5.0
+    image: prom/prometheus:v3.17.0
     pull_policy: missing
     user: "65534:65534"
     command:

@@ -10,9 +10,9 @@
 # digest.
 ARG RUST=rust:1.100.1-slim-bookworm
 ARG DEBIAN=debian:12.15-slim
-# The source of NVIDIA's forward-compatibility package. Its runtime activates the package on every driver that is older
-# than the package's own, and GeForce cards then fail. That of CUDA 13.0 has the oldest driver that libtorch accepts.
-ARG CUDA_COMPAT=nvidia/cuda:13.0.2-base-ubuntu24.04
+# The source of NVIDIA's forward-compatibility package. NVIDIA's runtime activates it on a host with an older driver, even
+# of the same branch, and GeForce cards then fail. So it must have the first driver for CUDA 13: do not upgrade it.
+ARG CUDA_COMPAT=nvidia/cuda:13.0.0-base-ubuntu24.04
 
 # The compilers. The runtime image below has the same Debian, and so the same C library.
 FROM ${RUST} AS toolchain
@@ -55,10 +55,11 @@ COPY deploy/docker/libraries /usr/local/bin/
 RUN libraries .libtorch/.. /out/lib libtorch_cuda.so \
     'libcudnn_*.so.9' 'libnvrtc.so.*' 'libnvrtc-builtins.so.*' libcaffe2_nvrtc.so
 
-# Only the image for x86-64 is required to have the package.
+# Only the image for x86-64 is required to have the package. The build fails if it has another driver.
 FROM ${CUDA_COMPAT} AS cuda-compat
 RUN mkdir /out \
- && { cp -a /usr/local/cuda/compat/. /out/ || [ "$(uname -m)" != x86_64 ]; }
+ && if [ -d /usr/local/cuda/compat ]; then cp -a /usr/local/cuda/compat/. /out/; fi \
+ && { ls /out/libcuda.so.580.65.* || [ "$(uname -m)" != x86_64 ]; }
 
 FROM ${DEBIAN} AS runtime
 # hadolint ignore=DL3008

@@ -116,8 +116,8 @@ def the_driver_is_found():
             yield f"worker-cuda lacks {needed}"
     build = tomllib.loads((ROOT / "worker" / "libtorch.toml").read_text())["build"]
     major = build.partition("+cu")[2][:-1]
-    if f"ARG CUDA_COMPAT=nvidia/cuda:{major}.0." not in DOCKERFILE:
-        yield f"the Dockerfile's CUDA_COMPAT is not an image of CUDA {major}.0"
+    if f"ARG CUDA_COMPAT=nvidia/cuda:{major}.0.0-" not in DOCKERFILE:
+        yield f"the Dockerfile's CUDA_COMPAT is not an image of CUDA {major}.0.0, whose driver is the oldest"
 
 
 @check

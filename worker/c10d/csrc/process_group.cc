@@ -1,5 +1,6 @@
 // Process groups behind the C interface: Gloo here, NCCL through csrc/cuda.cc.
 #include "abortable_gloo.h"
+#include "gloo_peers.h"
 #include "group.h"
 #include <nccl_backend.h>
 #include "store.h"
@@ -83,7 +84,8 @@ Status build(
     auto aborted = std::make_shared<std::atomic<bool>>(false);
     c10::intrusive_ptr<c10d::Backend> backend = connect(view, aborted);
     // Without this barrier, a fast rank could use the group and leave it while a slower rank is still
-    // connecting, and the slower rank would fail to join.
+    // connecting, and the slower rank would fail to join. Nor may a rank send tensors before all ranks have
+    // checked their peers.
     wait_for_all(*view, world_size, "connected");
     auto group = c10::make_intrusive<c10d::ProcessGroup>(view, rank, world_size);
     if (device) {
@@ -141,8 +143,11 @@ Status c10d_group_new_gloo(
   const auto connect = [&](const auto& view, const shim::AbortFlag& aborted) {
     auto options = c10d::ProcessGroupGloo::Options::create(milliseconds(connect_ms));
     options->devices = devices(host);
-    options->threads = static_cast<int>(options->devices.size()) * 2;
+    const int device_count = static_cast<int>(options->devices.size());
+    options->threads = device_count * 2;
+    shim::PeerCheck peers(*view, rank, world_size, device_count);
     auto backend = c10::make_intrusive<shim::AbortableGloo>(aborted, view, rank, world_size, options);
+    peers.run(*backend);
     backend->setTimeout(milliseconds(timeout_ms));
     return backend;
   };

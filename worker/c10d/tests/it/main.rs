@@ -10,6 +10,7 @@ mod ranks;
 
 mod collectives;
 mod failure;
+mod impostor;
 mod nccl;
 mod reducer;
 mod rendezvous;

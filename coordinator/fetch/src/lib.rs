@@ -141,6 +141,31 @@ pub fn verify_cached(model: Model, file: &Path) -> Result<(), Error> {
     Ok(())
 }
 
+/// Downloads the weights of `model` again if `file` is their damaged copy in this program's cache. Returns the new path of
+/// the damaged file, which is kept because it may be the user's own.
+pub fn replace_damaged(model: Model, file: &Path, quiet: bool) -> Result<Option<PathBuf>, Error> {
+    let Ok(source) = Source::resolve(Target::Weights, model, None, None, variable) else {
+        return Ok(None);
+    };
+    let folder = cache_dirs::weights(variable);
+    // The variables may name another file than the one that was fetched to this path.
+    let is_from_source = match std::fs::read_to_string(checksum_file(file)) {
+        Ok(digits) => source.checksum == Checksum::Sha256(digits),
+        Err(_) => !source.is_replacement,
+    };
+    let kept = file.with_added_extension("damaged");
+    let is_replaceable = file == folder.join(&source.file_name) && is_from_source && !kept.exists();
+    if !is_replaceable || verify_cached(model, file).is_ok() {
+        return Ok(None);
+    }
+    std::fs::rename(file, &kept)?;
+    if let Err(error) = obtain_exactly(&source, &folder, &impatient_client(quiet)) {
+        std::fs::rename(&kept, file)?;
+        return Err(error);
+    }
+    Ok(Some(kept))
+}
+
 /// Returns the file with the checksum of `weights` that the user has fetched in place of the published ones.
 fn checksum_file(weights: &Path) -> PathBuf {
     weights.with_added_extension("sha256")

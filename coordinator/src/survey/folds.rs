@@ -213,7 +213,7 @@ fn weights(config: &RunConfig, output: &Output) -> Result<PathBuf, Failure> {
     let Some(file) = backbone::weights(config, output)? else {
         return usage("--folds needs a pretrained model: name its weights with --pretrained");
     };
-    weight_check::check_backbone(config.training.model, &file)?;
+    weight_check::check_backbone(config.training.model, &file, output)?;
     Ok(file)
 }
 

@@ -118,11 +118,16 @@ fn a_run_and_fetch_download_into_one_place_that_serves_local_and_remote_workers(
         .join("finetune/weights/resnet18.tv_in1k.safetensors");
     let mut bytes = std::fs::read(&cached).unwrap();
     bytes[4 << 20..5 << 20].fill(0);
-    std::fs::write(&cached, bytes).unwrap();
+    std::fs::write(&cached, &bytes).unwrap();
     let damaged = Run::start_with(&arguments, |command| {
         command.env("XDG_CACHE_HOME", of_run.path());
     });
     damaged.wait().assert_said(4, &["has the wrong checksum"]);
+    let repaired = Run::start_with(&arguments, |command| {
+        command.env("XDG_CACHE_HOME", of_run.path()).envs(online);
+    });
+    assert!(repaired.finish().weights() == remote.weights());
+    assert!(std::fs::read(cached.with_added_extension("damaged")).unwrap() == bytes);
 
     let mut fetch = coordinator();
     fetch

@@ -72,7 +72,7 @@ impl Flags<'_> {
                 "{command} needs one pretrained model: name it with --model, such as convnext_tiny, or its weights with --pretrained"
             )));
         };
-        weight_check::check_backbone(config.training.model, &weights)?;
+        weight_check::check_backbone(config.training.model, &weights, output)?;
         Ok((config, weights))
     }
 }

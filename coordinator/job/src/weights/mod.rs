@@ -58,7 +58,12 @@ pub(super) fn prepare(
         }
     }
     request.warnings.extend(random_weights(&request.config));
-    Ok(weight_check::look(&request.config, None)?.head)
+    let config = &request.config;
+    let Some(file) = &config.pretrained else {
+        return Ok(None);
+    };
+    let check = || weight_check::look(config, None);
+    Ok(weight_check::with_repair(config.training.model, file, output, check)?.head)
 }
 
 /// Returns a warning if the run starts from random weights although the user has not asked for that.
@@ -110,7 +115,7 @@ fn prepare_candidates(
                 .ok();
         }
         match &candidate.pretrained {
-            Some(file) => weight_check::check_backbone(model, file)?,
+            Some(file) => weight_check::check_backbone(model, file, output)?,
             None => progress.say(&format!(
                 "{option}: {} is left out, as its weights are not here",
                 model.name()

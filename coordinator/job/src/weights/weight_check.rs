@@ -17,6 +17,7 @@ use weight_files::{Archive, FiniteCheck, TensorRef, Unusable, WeightsFile, state
 
 use crate::exit::Failure;
 use crate::exit_code::ExitCode;
+use crate::output::Output;
 
 /// The most bytes of a file that are in memory at a time.
 const BUFFER_BYTES: usize = 1 << 18;
@@ -73,8 +74,30 @@ pub fn look(config: &RunConfig, classes: Option<usize>) -> Result<Weights, Failu
 }
 
 /// Checks that the weights at `path`, a value of `--pretrained`, fit the backbone of `model`.
-pub fn check_backbone(model: Model, path: &Path) -> Result<(), Failure> {
-    read(Objective::default(), model, path, None).map(drop)
+pub fn check_backbone(model: Model, path: &Path, output: &Output) -> Result<(), Failure> {
+    let check = || read(Objective::default(), model, path, None);
+    with_repair(model, path, output, check).map(drop)
+}
+
+/// Repeats a failed `check` of the weights at `path`, if they were damaged in the cache and could be downloaded again.
+pub(super) fn with_repair(
+    model: Model,
+    path: &Path,
+    output: &Output,
+    check: impl Fn() -> Result<Weights, Failure>,
+) -> Result<Weights, Failure> {
+    check().or_else(|failure| {
+        let kept = match fetch::replace_damaged(model, path, output.is_json()) {
+            Ok(Some(kept)) => kept,
+            Ok(None) => return Err(failure),
+            Err(error) => return Err(failure.advising(format!("a new download has failed: {error}"))),
+        };
+        output.note(&format!(
+            "weights: downloaded again, as the cached file had the wrong checksum; that one is now {}",
+            kept.display()
+        ));
+        check()
+    })
 }
 
 fn read(

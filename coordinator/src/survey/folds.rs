@@ -32,7 +32,7 @@ pub fn cross_validate(
     refuse_unused(&arguments.settings.without_variables())?;
     let file = arguments.config.as_deref().map(config_file).transpose()?;
     let config = JobRequest::load(file, None, arguments.settings)?.config;
-    let (manifest, mut notes) = images(&config)?;
+    let (mut manifest, mut notes) = images(&config)?;
     let published = BTreeSet::from_iter(manifest.files.iter().filter_map(|file| file.fold)).len();
     if (1..folds as usize).contains(&published) {
         return Err(error::data(format!(
@@ -40,6 +40,11 @@ pub fn cross_validate(
              --group-column none"
         )));
     }
+    notes.extend(
+        (published == 0)
+            .then(|| keep_validation_whole(&mut manifest))
+            .flatten(),
+    );
     let weights = weights(&config, output)?;
     let pass = Pass {
         weights: Some(&weights),
@@ -104,6 +109,20 @@ fn refuse_unused(flags: &Asked) -> Result<(), Failure> {
              `coordinator sweep --folds`"
         )))
     })
+}
+
+/// Makes the data's own validation set one published fold, because it may be of other subjects than the training set,
+/// without naming them. Returns a note if there is one.
+fn keep_validation_whole(manifest: &mut Manifest) -> Option<String> {
+    let given = manifest
+        .files
+        .iter_mut()
+        .filter(|file| file.part == Part::Validation);
+    let images = given.map(|file| file.fold = Some(0)).count();
+    let images = (images > 0).then(|| count(images, "image"))?;
+    Some(format!(
+        "folds: the data's own validation set of {images} stays in one fold"
+    ))
 }
 
 /// Says whether the cross-validation uses the data's `published` folds.

@@ -113,6 +113,27 @@ fn a_stream_of_copies_is_split_again_and_a_check_finds_them() {
     assert_contains(&said, &[leak, "the 80 images form 20 groups"]);
     assert_contains(&said, &["95 % CI", " 4 images)", "standard deviation"]);
     assert_eq!(sorted(data.path()).len(), 2);
+
+    // Half of the scenes form one fold, and each of the others its own.
+    let part = |scene: usize, _| ["train", "val"][scene / 2 % 2].to_owned();
+    let divided = list(data.path(), |_| 1, "split", part);
+    let mut folds = coordinator();
+    folds.args([
+        "--folds=20",
+        "--model=tiny",
+        "--image-size=32",
+        "--batch-norm=frozen",
+    ]);
+    let weights = crate::training::backbones::write_weights(folder.path(), "tiny");
+    let [said, _] = printed(
+        folds.args([flag("data", divided), flag("pretrained", weights)]),
+        0,
+    );
+    let per_fold = said
+        .lines()
+        .find(|line| line.contains("per fold"))
+        .expect("a line");
+    assert_eq!(per_fold.split(',').count(), 1 + SCENES / 2, "{said}");
     let [_, refusal] = printed(coordinator().args(["--folds=5", "--head=multilayer"]), 2);
     assert_contains(&refusal, &["--head has no effect", "sweep --folds"]);
 }

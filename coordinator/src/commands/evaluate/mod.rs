@@ -112,7 +112,8 @@ Examples:
   coordinator evaluate runs/A --data images --workers 4 --json";
 
 impl EvaluateArgs {
-    /// Evaluates the run and prints the metrics. Returns whether every image was readable.
+    /// Evaluates the run and prints the metrics. Only then does it wait for an MLflow server. Returns whether every image
+    /// was readable.
     pub fn run(mut self, output: &Output) -> Result<bool, Failure> {
         let run = run_to_apply(&self.run)?;
         // Report missing weights before scanning for images.
@@ -174,7 +175,6 @@ impl EvaluateArgs {
         }
         if let Some(verdict) = &results.verdict {
             gate::store(&run, model, verdict);
-            mlflow::send_changes(&bucket::cache::origin(&run), output)?;
         }
         print(&self.formatted(&results, &set, &problems, samples.left_out)?)?;
         print(&self.test_set_hint(&stored)?.unwrap_or_default())?;
@@ -188,7 +188,10 @@ impl EvaluateArgs {
             let report = html::evaluation(&run, &samples.title, &results);
             write_output(file, report.as_bytes(), self.force)?;
         }
-        results.verdict.as_ref().map_or(Ok(()), gate::outcome)?;
+        if let Some(verdict) = &results.verdict {
+            mlflow::send_changes(&bucket::cache::origin(&run), output)?;
+            gate::outcome(verdict)?;
+        }
         Ok(problems.unreadable.is_empty())
     }
 

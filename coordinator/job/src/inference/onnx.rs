@@ -39,6 +39,13 @@ pub(super) fn rows(
         feed,
     )?;
     let outcomes = serde_json::Deserializer::from_slice(&lines).into_iter::<Outcome<Row>>();
+    let outcomes = Vec::from_iter(outcomes);
+    if outcomes.len() != images.len() {
+        let (answers, images) = (outcomes.len(), images.len());
+        return Err(Failure::internal(format!(
+            "{purpose} gave {answers} answers for {images} images"
+        )));
+    }
     let response =
         |((image, error), outcome): ((&&ImageFile, Option<String>), serde_json::Result<_>)| {
             Ok(Response {

@@ -13,7 +13,7 @@ def judge(run: Run, tolerance: float) -> Iterator[Finding]:
     """The best weights are whole, finite, and those of the epoch with the least loss by the rule."""
     end = rule.reigns(run)[-1].end if run.events else None
     complete = end is not None and end["ok"]
-    bests = rule.best_epochs(run.losses, run.config["min-delta"])
+    bests = rule.best_epochs(run.epochs, run.config["min-delta"])
     expected = bests[-1] if bests else 0
     if run.best is None:
         if complete and expected:

@@ -59,9 +59,16 @@ class Reign:
         return next((line for line in self.events if line["event"] == "ended"), None)
 
 
-def best_epochs(losses: list[float], min_delta: float) -> list[int]:
+def compared_loss(epoch: Line) -> float:
+    """The loss after temperature scaling if that chooses the best epoch, and otherwise the plain one."""
+    calibration = epoch.data.get("calibration") or {}
+    return calibration["lowest_loss"] if calibration.get("chooses_epoch") else epoch.number_of("validation_loss")
+
+
+def best_epochs(epochs: list[Line], min_delta: float) -> list[int]:
     """After each epoch the best so far, from 1; 0 while there is none. A loss is better if it lies
     below the best by more than `min_delta`."""
+    losses = [compared_loss(epoch) for epoch in epochs]
     best, found = 0, []
     for epoch, loss in enumerate(losses, start=1):
         if (math.isfinite(loss) if not best else loss < losses[best - 1] - min_delta):
@@ -86,7 +93,7 @@ def expected(epochs: list[Line], limits: Limits) -> int:
 def stop(epochs: list[Line], min_delta: float, limits: Limits) -> tuple[int, str] | None:
     """The epoch after which a run ends, and why; none if it goes on."""
     losses = [line.number_of("validation_loss") for line in epochs]
-    for epoch, best in enumerate(best_epochs(losses, min_delta), start=1):
+    for epoch, best in enumerate(best_epochs(epochs, min_delta), start=1):
         if not math.isfinite(losses[epoch - 1]):
             return epoch, "non_finite_loss"
         if epoch - max(best, limits.counted_from - 1) >= limits.patience:

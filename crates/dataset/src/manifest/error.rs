@@ -311,7 +311,7 @@ pub(super) fn few(names: &[String]) -> String {
 
 /// Adds the path of a list to the error in one of its lines.
 pub(super) fn flawed(list: &Path, (line, what): LineError) -> ManifestError {
-    let file = list.to_owned();
+    let (file, line) = (list.to_owned(), line.into());
     ManifestError::List { file, line, what }
 }
 

@@ -8,10 +8,11 @@ use unicode_normalization::UnicodeNormalization;
 
 use super::ListingRequest;
 use super::error::few;
+use super::table::rows::Name;
 
 /// The one spelling of each name that is not ASCII, by its composed form.
 #[derive(Default)]
-pub(super) struct Spellings(HashMap<String, String>);
+pub(super) struct Spellings(HashMap<String, Name>);
 
 impl Spellings {
     /// A name that occurs in only one form keeps it, so that predictions equal the user's labels. Otherwise it is
@@ -26,20 +27,24 @@ impl Spellings {
             let composed: String = name.nfc().collect();
             let spelling = spellings
                 .entry(composed.clone())
-                .or_insert_with(|| name.clone());
-            if spelling != name {
-                *spelling = composed;
+                .or_insert_with(|| Name::new(name.clone()));
+            if **spelling != *name {
+                *spelling = Name::new(composed);
             }
         }
         Self(spellings)
     }
 
     pub(super) fn apply(&self, name: &mut String) {
-        if !name.is_ascii()
-            && let Some(spelling) = self.0.get(&String::from_iter(name.nfc()))
-        {
+        if let Some(spelling) = self.get(name) {
             name.clone_from(spelling);
         }
+    }
+
+    /// Returns the spelling of a name that is not ASCII.
+    pub(super) fn get(&self, name: &str) -> Option<&Name> {
+        self.0
+            .get(&(!name.is_ascii()).then(|| String::from_iter(name.nfc()))?)
     }
 }
 

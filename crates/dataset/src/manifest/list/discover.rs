@@ -289,7 +289,11 @@ impl Candidates {
             return Vec::new();
         };
         let columns = training.reading.label_columns.clone();
-        let classes: HashSet<String> = training.rows.iter().map(|row| row.label.clone()).collect();
+        let classes: HashSet<String> = training
+            .rows
+            .iter()
+            .map(|row| row.label.to_string())
+            .collect();
         let mut notes = Vec::new();
         self.labelled.retain(|(name, list)| {
             let is_known = |label: &String| !label.is_empty() && classes.contains(label);

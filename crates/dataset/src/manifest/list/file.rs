@@ -19,7 +19,7 @@ use crate::manifest::table::columns::{self, Columns};
 use crate::manifest::table::rows::{self, Format, Row};
 use crate::manifest::table::{Labels, Table, folders, json, labels, parquet, text};
 use crate::manifest::tree::Tree;
-use crate::manifest::{ListReading, ListingRequest, Purpose};
+use crate::manifest::{ListReading, ListingRequest, MAX_FILES, Purpose};
 use crate::storage::File;
 
 pub(super) struct List {
@@ -42,19 +42,26 @@ impl List {
         role: Role,
         request: &ListingRequest,
     ) -> Result<Self> {
-        let mut table = table(finder.tree, file, request, true)?;
-        let mut layout = request.source.layout.clone();
-        per_label::join(finder.tree, file, &mut table, &mut layout)?;
+        let tree = finder.tree;
+        let read = || -> Result<_> {
+            let mut table = table(tree, file, request, true)?;
+            let mut layout = request.source.layout.clone();
+            per_label::join(tree, file, &mut table, &mut layout)?;
+            Ok((table, layout))
+        };
+        let (table, mut layout) = read()?;
         // Only the training list is split, so no other needs groups.
         let may_lack = role == Role::Other && !layout.ignores_groups();
         (layout.group_column).take_if(|name| may_lack && table.find(name.trim()).is_none());
         let layout = &layout;
         let paths =
             columns::paths(&table, layout).map_err(|what| flawed(file, (table.line, what)))?;
-        let mut first = None;
+        let (count, mut unused, mut first) = (table.records.len(), Some(table), None);
         for path in paths {
+            // The rows replace the table in memory, so trying another column reads the file again.
+            let table = (unused.take()).map_or_else(|| read().map(|(table, _)| table), Ok)?;
             let columns = Columns::of(&table, path, layout, request);
-            match Self::with(finder, file, &table, columns, role, request) {
+            match Self::with(finder, file, table, columns, role, request) {
                 Ok(list) if any_found(&list.rows) => return Ok(list),
                 Ok(list) => first = first.or(Some(list)),
                 Err(error) if first.is_none() => return Err(error),
@@ -83,9 +90,8 @@ impl List {
             )
         };
         let (first, column) = first.map(named).unwrap_or_default();
-        let (file, count) = (file.to_owned(), table.records.len());
         Err(ManifestError::ListWithoutFiles {
-            file,
+            file: file.to_owned(),
             first,
             column,
             count,
@@ -95,15 +101,17 @@ impl List {
     fn with(
         finder: &mut Finder,
         file: &Path,
-        table: &Table,
+        table: Table,
         columns: Columns,
         role: Role,
         request: &ListingRequest,
     ) -> Result<Self> {
-        let format = Format::of(table, &columns, &request.source.layout);
-        let mut rows = rows::read(table, &columns, &format).map_err(|flaw| flawed(file, flaw))?;
-        let mut notes = columns.notes(table, &request.source.layout, request);
+        let format = Format::of(&table, &columns, &request.source.layout);
+        let mut notes = columns.notes(&table, &request.source.layout, request);
         notes.extend(format.note());
+        let reading = columns.reading(&table, file, table.records.len());
+        let is_predicted = is_predicted(&table.names);
+        let mut rows = rows::read(table, &columns, format).map_err(|flaw| flawed(file, flaw))?;
         let (root, note) = urls::find(finder, file, &mut rows, request, |finder, rows| {
             find(finder, file, rows, role, request)
         })?;
@@ -112,7 +120,6 @@ impl List {
         if let Labels::Folders = columns.labels {
             folders::label(&mut rows, request.source.layout.classes_from);
         }
-        let reading = columns.reading(table, file, rows.len());
         Ok(Self {
             file: file.to_owned(),
             root,
@@ -120,7 +127,7 @@ impl List {
             columns,
             reading,
             notes,
-            is_predicted: is_predicted(&table.names),
+            is_predicted,
         })
     }
 
@@ -184,7 +191,8 @@ pub(in crate::manifest) fn images_in(
     for column in columns.map_err(|what| flawed(list, (table.line, what)))? {
         let mut columns = Columns::only_paths(column);
         columns.group = group;
-        let mut rows = match rows::read(&table, &columns, &Format::of(&table, &columns, layout)) {
+        let format = Format::of(&table, &columns, layout);
+        let mut rows = match rows::read(table.clone(), &columns, format) {
             Err(_) if first.is_some() => continue,
             rows => rows.map_err(|flaw| flawed(list, flaw))?,
         };
@@ -202,7 +210,12 @@ pub(in crate::manifest) fn images_in(
         })?;
         let kept = rows.iter().filter(|row| !tree.exclusion.matches(&row.path));
         let paths = kept
-            .map(|row| (urls::location(&root, &row.path), row.group.clone()))
+            .map(|row| {
+                (
+                    urls::location(&root, &row.path),
+                    row.group.as_deref().cloned(),
+                )
+            })
             .collect();
         if any_found(&rows) {
             notes.extend(note.filter(|_| has_urls));
@@ -288,7 +301,7 @@ pub(super) fn table(
         _ if text.starts_with(b"PK\x03\x04") => {
             refused("it is a spreadsheet or a zip file: save it as `CSV UTF-8`, or unpack it")
         }
-        "json" | "jsonl" => json::read(&text),
+        "json" | "jsonl" => json::read(&text, if labelled { MAX_FILES } else { usize::MAX }),
         _ => text::read(&text, labelled),
     };
     table.map_err(|flaw| flawed(list, flaw))

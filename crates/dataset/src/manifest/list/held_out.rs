@@ -47,7 +47,7 @@ pub(in crate::manifest) fn images(
 /// as placeholders are.
 fn files(list: &List, place: &SplitDirectory, classes: &[String]) -> Option<Vec<DataFile>> {
     let rows = Vec::from_iter(list.rows.iter().filter(|row| !row.label.is_empty()));
-    let labels = Vec::from_iter(rows.iter().map(|row| row.label.clone()));
+    let labels = Vec::from_iter(rows.iter().map(|row| row.label.to_string()));
     let (mut files, mut seen) = (Vec::new(), HashSet::new());
     for (row, label) in rows
         .into_iter()

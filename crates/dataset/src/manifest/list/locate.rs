@@ -50,7 +50,10 @@ impl<'a> Finder<'a> {
         list: (&str, Role),
         rows: &mut [Row],
     ) -> Result<Located, LineError> {
-        let written = Vec::from_iter(rows.iter().map(|row| row.path.clone()));
+        // Only a search leads to masks, so a list that names its first file exactly needs no copy of its paths.
+        let is_exact = |row: &Row| self.tree.size(&root.join(to_path(&row.path))).is_some();
+        let written = (!rows.first().is_some_and(is_exact))
+            .then(|| String::from_iter(rows.iter().flat_map(|row| [&row.path, "\0"])));
         look_up_unique(self.tree, &root, rows);
         let named = root.file_name().map_or_else(
             || self.tree.canonical(&root).unwrap_or_default(),
@@ -67,9 +70,9 @@ impl<'a> Finder<'a> {
         let name = to_text(name);
         let is_apart = is_for_lists(&name) && !name.starts_with('.');
         if any_found(rows) {
-            let are_masks = self.request.is_current() && may_be_masks(rows, &written, is_apart);
-            if are_masks
-                && self.prefer_images_beside((parent, &name), is_apart, list, rows, written)?
+            if let Some(written) = written.filter(|_| self.request.is_current())
+                && may_be_masks(rows, &written, is_apart)
+                && self.prefer_images_beside((parent, &name), is_apart, list, rows, &written)?
             {
                 let note = format!(
                     "the list names the images beside {name}, and not their namesakes in it"
@@ -104,7 +107,7 @@ impl<'a> Finder<'a> {
     }
 
     /// Replaces the files that were found in the folder `name` by those beside it in `parent`, if most rows have one
-    /// there, and returns whether it has. `written` are the paths in the list. Unless the folder `is_apart` from
+    /// there, and returns whether it has. `written` has the paths in the list, each before a NUL. Unless the folder `is_apart` from
     /// the images, `parent` may hold other data sets, so only a folder such as `images` counts.
     fn prefer_images_beside(
         &mut self,
@@ -112,12 +115,12 @@ impl<'a> Finder<'a> {
         is_apart: bool,
         list: (&str, Role),
         rows: &mut [Row],
-        written: Vec<String>,
+        written: &str,
     ) -> Result<bool, LineError> {
         let mut former = Vec::new();
-        for (row, path) in rows.iter_mut().zip(&written) {
+        for (row, path) in rows.iter_mut().zip(written.split('\0')) {
             former.push((
-                std::mem::replace(&mut row.path, path.clone()),
+                std::mem::replace(&mut row.path, path.to_owned()),
                 row.size.take(),
             ));
         }
@@ -129,11 +132,11 @@ impl<'a> Finder<'a> {
         };
         let found = former.iter().filter(|(_, size)| size.is_some()).count();
         let are_beside = 2 * rows.iter().filter(|row| is_beside(row)).count() > found;
-        for ((row, former), path) in rows.iter_mut().zip(former).zip(written) {
+        for ((row, former), path) in rows.iter_mut().zip(former).zip(written.split('\0')) {
             if !are_beside {
                 (row.path, row.size) = former;
             } else if !is_beside(row) {
-                (row.path, row.size) = (path, None);
+                (row.path, row.size) = (path.to_owned(), None);
             }
         }
         Ok(are_beside)
@@ -182,8 +185,8 @@ impl<'a> Finder<'a> {
         rows: &mut [Row],
     ) -> Result<Option<String>, LineError> {
         let (all, most) = (rows.len(), SEARCHED + 8 * rows.len());
-        let mut missing: Vec<&mut Row> = rows.iter_mut().filter(|row| row.size.is_none()).collect();
-        if missing.is_empty() {
+        let lacking = rows.iter().filter(|row| row.size.is_none()).count();
+        if lacking == 0 {
             return Ok(None);
         }
         let (tree, known) = (self.tree, self.indices.get(root));
@@ -192,14 +195,23 @@ impl<'a> Finder<'a> {
             self.indices.insert(root.to_owned(), (most, index));
         }
         let index = &self.indices[root].1;
-        let mut found = Vec::from_iter(missing.iter().map(|row| namesakes(tree, index, row)));
-        let are_of_elsewhere = missing.len() == all && found.iter().all(Vec::is_empty);
-        if 10 * missing.len() < all {
+        let missing = rows.iter_mut().filter(|row| row.size.is_none());
+        let (mut missing, mut found): (Vec<&mut Row>, Vec<_>) = missing
+            .filter_map(|row| {
+                let found = namesakes(tree, index, row);
+                (!found.is_empty()).then_some((row, found))
+            })
+            .unzip();
+        let are_of_elsewhere = lacking == all && found.is_empty();
+        if 10 * lacking < all {
             // These few files were removed. A namesake in another folder is not the same image.
             found
                 .iter_mut()
                 .for_each(|all| all.retain(|one| one.base.is_empty()));
         } else if are_of_elsewhere {
+            let has_namesake = |path: &String| index.find(path, 1).next().is_some();
+            let may_be_here = |row: &&mut Row| spellings(&row.path).iter().any(has_namesake);
+            missing = rows.iter_mut().filter(may_be_here).collect();
             found = by_their_ends(index, &missing);
         }
         let choice = Choice::new(tree, index, &found, list, self.request);
@@ -220,8 +232,8 @@ impl<'a> Finder<'a> {
                 *used.entry(base).or_default() += 1;
             }
         }
-        if let ([base], true) = (&Vec::from_iter(used.keys())[..], missing.len() == all) {
-            let lost = missing
+        if let ([base], true) = (&Vec::from_iter(used.keys())[..], lacking == all) {
+            let lost = rows
                 .iter_mut()
                 .filter(|row| row.size.is_none() && !is_foreign(&row.path));
             lost.for_each(|row| row.path.insert_str(0, base));
@@ -235,10 +247,10 @@ impl<'a> Finder<'a> {
 
 /// Whether all files that were found for the `written` paths may be masks. They may if the search has led into a
 /// folder of masks, or to lossless files in a folder that `is_apart` from the images.
-fn may_be_masks(rows: &[Row], written: &[String], is_apart: bool) -> bool {
+fn may_be_masks(rows: &[Row], written: &str, is_apart: bool) -> bool {
     let mut found = rows
         .iter()
-        .zip(written)
+        .zip(written.split('\0'))
         .filter(|(row, _)| row.size.is_some());
     found.all(|(row, written)| {
         let added = depth(&row.path).saturating_sub(depth(written));

@@ -12,7 +12,7 @@ mod per_label;
 pub(super) mod splits;
 mod urls;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use choice::Role;
@@ -27,7 +27,7 @@ use super::error::{ManifestError, Result, counted, flawed};
 use super::exclusion::Exclusion;
 use super::names::{folder_and_name, split_of_list};
 use super::table::labels::ONE_LABEL;
-use super::table::rows::{Row, group_names, to_file};
+use super::table::rows::{Row, group_names, remove_repeated, repeated, to_file};
 use super::table::{LineError, columns, folders, labels};
 use super::tree::Tree;
 use super::{ListReading, ListingRequest, Manifest, Part, Purpose, Reading, targets};
@@ -162,7 +162,9 @@ fn manifest(
     let classes =
         (request.task().list_outputs)(&file, &mut rows, request, &tree.exclusion, &mut notes)?;
     let group_names = group_names(&rows);
-    let files = rows.into_iter().map(to_file(&classes)).collect();
+    let mut files = Vec::from_iter(rows.into_iter().map(to_file(&classes)));
+    // The files take over the allocation of the rows, which are larger.
+    files.shrink_to_fit();
     let mut manifest = Manifest::new("list", places, classes, files, notes);
     manifest.group_names = group_names;
     manifest.reading = Reading::of_tables("list", merged.readings);
@@ -214,7 +216,7 @@ pub(super) fn classes(
     _: &Exclusion,
     notes: &mut Notes,
 ) -> Result<Vec<String>> {
-    let labels: BTreeSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
+    let labels = labels::distinct(rows);
     if labels.len() < request.purpose.classes() {
         let (file, found) = (file.to_owned(), labels.len());
         return Err(ManifestError::TooFewLabels { file, found });
@@ -257,13 +259,17 @@ impl Merged {
             for row in &mut list.rows {
                 let is_object = urls::object(&row.path).is_some() && !request.accepts_namesakes();
                 if !row.path.starts_with('/') && !is_object {
-                    row.path.insert_str(0, &place);
+                    row.path = [place.as_str(), &row.path].concat();
                 }
                 if row.part == Part::Any {
                     row.part = if own == Part::Any { part } else { own };
                 }
             }
-            rows.append(&mut list.rows);
+            // Appending copies the rows, so the first list, which is usually the longest, is moved.
+            match rows.is_empty() {
+                true => *rows = list.rows,
+                false => rows.extend(list.rows),
+            }
             // The lists of a data set that is already split need no advice on a split column.
             let advice = list.notes.remarks_mut().filter(|_| own != Part::Any);
             advice.for_each(columns::drop_split_hint);
@@ -306,14 +312,11 @@ fn missing_files(rows: &[Row], purpose: Purpose) -> Result<Option<String>, LineE
 /// Removes duplicate rows and returns a note about them. A repeated path with another label or split is an
 /// error.
 fn leave_out_repeated(rows: &mut Vec<Row>) -> Result<Option<String>, LineError> {
-    let mut repeated = Vec::new();
-    let mut former: HashMap<&str, &Row> = HashMap::new();
-    for (place, row) in rows.iter().enumerate() {
-        let path = row.path.trim_start_matches('/');
-        let first = *former.entry(path).or_insert(row);
-        if std::ptr::eq(first, row) {
-            continue;
-        }
+    let repeated = repeated(rows);
+    for (row, first) in repeated
+        .iter()
+        .map(|(at, first)| (&rows[*at], &rows[*first]))
+    {
         if (&first.label, first.part) != (&row.label, row.part) {
             let (path, line) = (excerpt(&row.path), first.line);
             let what = format!(
@@ -321,14 +324,12 @@ fn leave_out_repeated(rows: &mut Vec<Row>) -> Result<Option<String>, LineError> 
             );
             return Err((row.line, what));
         }
-        repeated.push(place);
     }
-    let note = repeated.first().map(|first| {
+    let note = repeated.first().map(|(first, _)| {
         let (count, line) = (repeated.len(), rows[*first].line);
         let rows = counted(&count, "duplicate row");
         format!("skipped {rows} of the list, the first in line {line}")
     });
-    let mut places = 0..;
-    rows.retain(|_| (places.next()).is_some_and(|place| repeated.binary_search(&place).is_err()));
+    remove_repeated(rows, &repeated);
     Ok(note)
 }

@@ -55,12 +55,16 @@ pub(super) fn join(tree: &Tree, list: &Path, table: &mut Table, layout: &mut Lay
         return Err(flawed(list, (0, what)));
     }
     (table.names, table.has_header) = (vec!["path".to_owned()], true);
-    for (label, marks) in columns {
-        table.names.push(label);
-        for (_, record) in &mut table.records {
-            record.push_field(marks.get(&record[0]).unwrap_or(&UNKNOWN));
-        }
-    }
+    let (labels, marks): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
+    table.names.extend(labels);
+    let records = table.records.iter().map(|record| {
+        let id = record.cell(0);
+        let cells = marks
+            .iter()
+            .map(move |marks| *marks.get(id).unwrap_or(&UNKNOWN));
+        (record.line, [id].into_iter().chain(cells))
+    });
+    table.records = records.collect();
     layout
         .label_column
         .get_or_insert_with(|| table.names[1..].join(","));

@@ -328,6 +328,6 @@ fn paths_by_number(table: &Table) -> HashMap<&str, &str> {
     let pairs = table
         .records
         .iter()
-        .filter_map(|(_, record)| record.get(0).zip(record.get(1)));
+        .filter_map(|record| record.cells().zip(record.cells().skip(1)).next());
     pairs.filter(|(number, _)| !is_image(number)).collect()
 }

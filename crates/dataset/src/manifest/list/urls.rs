@@ -66,7 +66,7 @@ pub(super) fn find(
     request: &ListingRequest,
     find_others: impl FnOnce(&mut Finder, &mut [Row]) -> Result<Located>,
 ) -> Result<Located> {
-    if request.accepts_namesakes() {
+    if request.accepts_namesakes() || !rows.iter().any(|row| row.path.contains(":/")) {
         return find_others(finder, rows);
     }
     let failed = |error| {

@@ -11,7 +11,8 @@ use crate::extension::is_image;
 use crate::manifest::error::{Result, flawed};
 use crate::manifest::notes::Notes;
 use crate::manifest::table::columns::{Columns, drop_split_hint, part};
-use crate::manifest::table::rows::{self, Row};
+use crate::manifest::table::records::Records;
+use crate::manifest::table::rows::{self, Name, Row};
 use crate::manifest::table::{Labels, Table, folders, labels};
 use crate::manifest::{ListingRequest, Part};
 
@@ -31,7 +32,7 @@ pub(super) fn add(
         .iter()
         .map(|shard| shard.shard.table.records.len())
         .collect();
-    let mut table = joined(&mut used);
+    let table = joined(&mut used);
     let layout = layout(request, &table, is_validation, &mut found.notes);
     let mut columns = Columns::of(&table, images, &layout, request);
     let is_alone = used.len() == 1 && request.reads_containers_alike();
@@ -45,12 +46,12 @@ pub(super) fn add(
     let named = named.flat_map(|(shard, count)| std::iter::repeat_n(shard.part, *count));
     found.notes.extend(check_split(&table, &mut columns, named));
     let reading = columns.reading(&table, data, table.records.len());
-    let format = rows::Format::of(&table, &columns, &layout);
+    let mut format = rows::Format::of(&table, &columns, &layout);
     found.notes.extend(format.note());
     let start = found.rows.len();
-    let mut records = std::mem::take(&mut table.records).into_iter();
+    let mut records = table.records.iter();
     for (used, count) in used.into_iter().zip(counts) {
-        let row = |record| rows::of(&table, &columns, &format, &record);
+        let row = |record| rows::of(&table, &columns, &mut format, record);
         let rows: Result<_, _> = records.by_ref().take(count).map(row).collect();
         let rows = rows.map_err(|flaw| flawed(&used.file, flaw))?;
         let column = match columns.labels {
@@ -109,10 +110,11 @@ pub(in crate::manifest) fn clear_negative(
     if request.reads_containers_alike() && labels == HashSet::from(["-1", "1"]) {
         return;
     }
+    let none = Name::default();
     for row in rows {
-        if row.label.parse().is_ok_and(|number: i64| number < 0) && !names.contains_key(&row.label)
+        if row.label.parse().is_ok_and(|number: i64| number < 0) && !names.contains_key(&*row.label)
         {
-            row.label.clear();
+            row.label = none.clone();
         }
     }
 }
@@ -125,7 +127,7 @@ fn add_shard(found: &mut Found, used: Used, column: &str, rows: Vec<Row>) -> Res
             found.numbers.entry(name.clone()).or_insert(number);
         }
         let is_unnamed = |row: &&Row| {
-            row.label.parse::<u64>().is_ok() && !found.numbers.contains_key(&row.label)
+            row.label.parse::<u64>().is_ok() && !found.numbers.contains_key(&*row.label)
         };
         if let Some(row) = rows.iter().find(is_unnamed) {
             let (label, count) = (&row.label, names.len());
@@ -145,7 +147,7 @@ fn add_shard(found: &mut Found, used: Used, column: &str, rows: Vec<Row>) -> Res
     let (archive, length) = (found.archives.len() as u32, prefix.len() as u32);
     for (row, entry) in rows.into_iter().zip(images) {
         found.rows.push(Row {
-            line: found.extents.len() as u64,
+            line: found.extents.len() as u32,
             path: [prefix.as_str(), &entry.name].concat(),
             part: match row.part {
                 Part::Any => used.part,
@@ -177,14 +179,13 @@ fn joined(used: &mut [Used]) -> Table {
         }
         places.push(own);
     }
-    let mut records = Vec::new();
+    let mut records = Records::default();
     for (Used { shard, .. }, own) in used.iter_mut().zip(places) {
         let sources =
             Vec::from_iter((0..names.len()).map(|at| own.iter().position(|other| *other == at)));
-        let fits = own.iter().copied().eq(0..names.len());
-        for (line, record) in std::mem::take(&mut shard.table.records) {
+        for record in std::mem::take(&mut shard.table.records).iter() {
             let cells = sources.iter().map(|at| at.map_or("", |at| &record[at]));
-            records.push((line, if fits { record } else { cells.collect() }));
+            records.push(record.line, cells);
         }
     }
     let lists = used.iter().flat_map(|used| &used.shard.table.lists);

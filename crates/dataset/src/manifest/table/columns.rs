@@ -444,7 +444,8 @@ fn flawed_one_hot(table: &Table, free: &[usize], binary: &[usize]) -> Option<Str
     {
         return None;
     }
-    table.records.iter().find_map(|(line, record)| {
+    table.records.iter().find_map(|record| {
+        let line = record.line;
         let at = *free.iter().find(|at| is_flawed(&record[**at]))?;
         Some(format!(
             "the columns look one-hot, but {} is `{}` in line {line}: write 0 or 1, or choose one column with \
@@ -459,7 +460,7 @@ fn flawed_one_hot(table: &Table, free: &[usize], binary: &[usize]) -> Option<Str
 /// several, which is reported later, and a few rows may have none. Many rows without one are a class of their own.
 fn is_one_hot(table: &Table, columns: &[usize], alone: bool) -> bool {
     let (mut none, mut several) = (0, 0);
-    for (_, record) in &table.records {
+    for record in table.records.iter() {
         let values = columns.iter().filter_map(|at| truth(&record[*at]));
         match values.clone().filter(|value| *value).count() {
             0 => none += usize::from(values.count() > 0),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use settings::layout::ClassesFrom;
 
-use super::rows::Row;
+use super::rows::{Names, Row};
 use crate::manifest::Part;
 use crate::manifest::names::{folder_and_name, is_storage, split_in};
 
@@ -13,6 +13,7 @@ pub(crate) fn label(rows: &mut [Row], from: Option<ClassesFrom>) {
     let found = rows.iter().filter(|row| row.size.is_some());
     let top =
         (from == Some(ClassesFrom::Folders)).then(|| top_level(found.map(|row| row.path.as_str())));
+    let mut names = Names::default();
     for row in rows {
         let folder = folder_and_name(&row.path).0;
         let name = match top {
@@ -20,7 +21,7 @@ pub(crate) fn label(rows: &mut [Row], from: Option<ClassesFrom>) {
             None if from == Some(ClassesFrom::LeafPaths) => folder,
             None => folder_and_name(folder).1,
         };
-        row.label = name.to_owned();
+        row.label = names.shared(name.to_owned());
     }
 }
 
@@ -56,7 +57,9 @@ pub(crate) fn parts(rows: &[Row]) -> Option<Vec<Part>> {
     let is_used = |row: &Row| row.size.is_some() && row.is_labelled();
     let part = |row: &Row| {
         let folders = folder_and_name(&row.path).0.split('/');
-        let named = folders.filter(|name| *name != row.label).find_map(split_in);
+        let named = folders
+            .filter(|name| *name != *row.label)
+            .find_map(split_in);
         named.or((!is_used(row)).then_some(Part::Train))
     };
     let parts: Vec<Part> = rows.iter().map(part).collect::<Option<_>>()?;

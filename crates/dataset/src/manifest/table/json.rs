@@ -2,72 +2,104 @@
 //! to the columns of its CSV export.
 
 use std::collections::{BTreeMap, HashSet};
+use std::{fmt, iter};
 
-use csv::StringRecord;
+use serde::Deserializer;
+use serde::de::{SeqAccess, Visitor};
 use serde_json::{Map, Value, json};
 
+use super::records::{Record, Records};
+use super::text::too_many_rows;
 use super::{LineError, Table};
 
 const EXPECTED: &str =
     "expected one JSON object per image, such as {\"file_name\": \"1.jpg\", \"label\": \"cat\"}";
 
-pub(crate) fn read(text: &[u8]) -> Result<Table, LineError> {
-    let mut objects = Vec::new();
-    for (line, value) in values(text)? {
+/// Reads at most `most_rows` objects, of which only one at a time is in memory.
+pub(crate) fn read(text: &[u8], most_rows: usize) -> Result<Table, LineError> {
+    let mut table = Table::new(Vec::new(), None, Records::default());
+    let (mut seen, mut most_keys, mut refusal) = (HashSet::new(), usize::MAX, None);
+    let mut add = |line, value| {
         let Value::Object(object) = value else {
             return Err((line, EXPECTED.to_owned()));
         };
-        objects.push((line, task(&object).unwrap_or(object)));
-    }
-    let (mut names, mut seen) = (Vec::<String>::new(), HashSet::new());
-    let most = MAX_KEYS + objects.get(1).map_or(0, |(_, second)| second.len());
-    for name in objects.iter().flat_map(|(_, object)| object.keys()) {
-        if names.len() > most {
+        let object = task(&object).unwrap_or(object);
+        for (name, value) in &object {
+            if !seen.contains(name) {
+                seen.insert(name.clone());
+                table.names.push(name.clone());
+            }
+            table.lists.extend(value.is_array().then(|| name.clone()));
+        }
+        if table.records.len() == 1 {
+            most_keys = MAX_KEYS + object.len();
+        }
+        if table.names.len() > most_keys {
             return Err((1, EXPECTED.to_owned()));
         }
-        if seen.insert(name) {
-            names.push(name.clone());
+        if table.records.len() == most_rows {
+            return Err(too_many_rows());
         }
-    }
-    let fields = objects.iter().flat_map(|(_, object)| object);
-    let arrays = fields.filter(|(_, value)| value.is_array());
-    let lists = arrays.map(|(name, _)| name.clone()).collect();
-    let record = |(line, object): (u64, Map<String, Value>)| {
-        let cells = names
-            .iter()
-            .map(|name| object.get(name).map_or_else(String::new, cell));
-        (line, cells.collect::<StringRecord>())
+        let cell = |name| object.get(name).map_or_else(String::new, cell);
+        table.records.push(line, table.names.iter().map(cell));
+        Ok(())
     };
-    let records = objects.into_iter().map(record).collect();
-    let table = Table::new(names, None, records);
-    Ok(Table {
-        line: 1,
-        lists,
-        ..table
-    })
+    // Text that is not JSON at all may start with a value, so its error comes first.
+    let each = |line, value| refusal = refusal.take().or_else(|| add(line, value).err());
+    for_each_value(text, each).map_err(|error| (0, format!("it is not valid JSON: {error}")))?;
+    refusal.map_or(Ok(()), Err)?;
+    let width = table.names.len();
+    if table.records.len() == 1 && width > MAX_KEYS {
+        return Err((1, EXPECTED.to_owned()));
+    }
+    if table.records.iter().any(|record| record.len() < width) {
+        let padded = |record| Record::cells(record).chain(iter::repeat("")).take(width);
+        let records = table.records.iter();
+        table.records = records
+            .map(|record| (record.line, padded(record)))
+            .collect();
+    }
+    Ok(Table { line: 1, ..table })
 }
 
 /// More keys than this, beyond those of a typical row, are not columns, but the entries of a dictionary.
 const MAX_KEYS: usize = 1000;
 
-/// Returns the items of an array with their positions, or the values of JSON Lines with their line numbers.
-fn values(text: &[u8]) -> Result<Vec<(u64, Value)>, LineError> {
-    let invalid = |error: serde_json::Error| format!("it is not valid JSON: {error}");
+/// Passes on the items of an array with their positions, or the values of JSON Lines with their line numbers.
+fn for_each_value(text: &[u8], mut each: impl FnMut(u32, Value)) -> serde_json::Result<()> {
+    let mut parser = serde_json::Deserializer::from_slice(text);
     if text.trim_ascii_start().starts_with(b"[") {
-        let items: Vec<Value> =
-            serde_json::from_slice(text).map_err(|error| (0, invalid(error)))?;
-        return Ok((1..).zip(items).collect());
+        parser.deserialize_seq(Items(each))?;
+        return parser.end();
     }
-    let (mut values, mut line, mut start) = (Vec::new(), 1, 0);
-    let mut stream = serde_json::Deserializer::from_slice(text).into_iter();
-    while let Some(value) = stream.next() {
-        let value = value.map_err(|error| (0, invalid(error)))?;
+    let (mut stream, mut line, mut start) = (parser.into_iter(), 1, 0);
+    while let Some(value) = stream.next().transpose()? {
         let read = &text[start..stream.byte_offset()];
-        line += read.iter().filter(|byte| **byte == b'\n').count() as u64;
+        line += read.iter().filter(|byte| **byte == b'\n').count() as u32;
         start += read.len();
-        values.push((line, value));
+        each(line, value);
     }
-    Ok(values)
+    Ok(())
+}
+
+/// Calls a function with the position and the value of each item of an array.
+struct Items<F>(F);
+
+impl<'de, F: FnMut(u32, Value)> Visitor<'de> for Items<F> {
+    type Value = ();
+
+    fn expecting(&self, formatter: &mut fmt::Formatter) -> fmt::Result {
+        formatter.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<(), A::Error> {
+        let mut position = 0;
+        while let Some(item) = items.next_element()? {
+            position += 1;
+            self.0(position, item);
+        }
+        Ok(())
+    }
 }
 
 /// Returns the data of a Label Studio task, and the choices of its annotations by the name of their control.
@@ -108,4 +140,20 @@ pub(crate) fn cell(value: &Value) -> String {
 pub(crate) fn choices(text: &str) -> Option<Vec<String>> {
     let object: Value = serde_json::from_str(text.starts_with('{').then_some(text)?).ok()?;
     Some(object["choices"].as_array()?.iter().map(cell).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn objects_may_lack_keys_but_not_exceed_the_limit() {
+        for text in [r#"{"b":1} {"a":2}"#, r#"[{"b":1}, {"a":2}]"#] {
+            let table = read(text.as_bytes(), 2).unwrap();
+            assert_eq!(table.names, ["b", "a"]);
+            let cells = table.records.iter().flat_map(Record::cells);
+            assert_eq!(Vec::from_iter(cells), ["1", "", "", "2"]);
+            assert_eq!(read(text.as_bytes(), 1).err(), Some(too_many_rows()));
+        }
+    }
 }

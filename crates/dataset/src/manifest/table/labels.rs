@@ -8,7 +8,7 @@ use protocol::warning::{Warning, WarningKind};
 
 use super::columns::Columns;
 use super::numbers::number;
-use super::rows::Row;
+use super::rows::{Name, Names, Row};
 use super::{Labels, LineError};
 use crate::manifest::error::{counted, few};
 use crate::manifest::names::{folder_and_name, means_no_label};
@@ -33,13 +33,21 @@ pub(crate) fn single_labels(rows: &[Row]) -> Result<(), LineError> {
     Err((first.line, what))
 }
 
+pub(crate) fn distinct(rows: &[Row]) -> BTreeSet<&str> {
+    // Collecting would first copy and sort the labels of all rows.
+    let mut labels = BTreeSet::new();
+    labels.extend(rows.iter().map(|row| row.label.as_str()));
+    labels
+}
+
 /// Gives the Unicode forms of each label and of each group one spelling.
 pub(crate) fn unify_forms(rows: &mut [Row], request: &ListingRequest) {
-    let labels = Spellings::of(rows.iter().map(|row| &row.label), request);
-    let groups = Spellings::of(rows.iter().flat_map(|row| &row.group), request);
+    let labels = Spellings::of(rows.iter().map(|row| &*row.label), request);
+    let groups = Spellings::of(rows.iter().filter_map(|row| row.group.as_deref()), request);
     for row in rows {
-        labels.apply(&mut row.label);
-        row.group.iter_mut().for_each(|group| groups.apply(group));
+        let spelled = |all: &Spellings, name: &Name| all.get(name).unwrap_or(name).clone();
+        row.label = spelled(&labels, &row.label);
+        row.group = row.group.as_ref().map(|group| spelled(&groups, group));
     }
 }
 
@@ -54,7 +62,7 @@ pub(crate) fn leave_out_unlabelled(rows: &mut Vec<Row>, are_verbatim: bool) -> O
     let mut missing: HashSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
     missing.retain(|label| label.is_empty() || !trained.contains(label) && means_no_label(label));
     let missing: HashSet<String> = missing.into_iter().map(str::to_owned).collect();
-    let first = rows.iter().find(|row| missing.contains(&row.label))?;
+    let first = rows.iter().find(|row| missing.contains(&*row.label))?;
     let example = match first.label.as_str() {
         "" => excerpt(&first.path),
         label => format!("{}, which is labelled {label}", excerpt(&first.path)),
@@ -62,7 +70,7 @@ pub(crate) fn leave_out_unlabelled(rows: &mut Vec<Row>, are_verbatim: bool) -> O
     let before = rows.len();
     let training_rows = |rows: &[Row]| rows.iter().filter(|row| trains(row.part)).count();
     let training = training_rows(rows);
-    rows.retain(|row| !missing.contains(&row.label));
+    rows.retain(|row| !missing.contains(&*row.label));
     let skipped = counted(&(before - rows.len()), "row");
     let cause = printable(&format!(
         "skipped {skipped} without a label, such as {example}"
@@ -85,7 +93,7 @@ pub(crate) fn merge_numbers(
     had_gaps: bool,
     are_verbatim: bool,
 ) -> Option<String> {
-    let labels: BTreeSet<&str> = rows.iter().map(|row| row.label.as_str()).collect();
+    let labels = distinct(rows);
     let is_integer = |label: &&str| {
         whole_number(label).is_some() || label.parse::<i64>().is_ok() || means_no_label(label)
     };
@@ -93,15 +101,16 @@ pub(crate) fn merge_numbers(
     let renames_all = !are_verbatim && !are_floats && labels.iter().all(is_integer);
     let whole = |label: &&str| {
         let whole = whole_number(label)?;
-        (renames_all || labels.contains(whole.as_str())).then(|| ((*label).to_owned(), whole))
+        (renames_all || labels.contains(whole.as_str()))
+            .then(|| ((*label).to_owned(), whole.into()))
     };
-    let pairs: BTreeMap<String, String> = labels.iter().filter_map(whole).collect();
+    let pairs: BTreeMap<String, Name> = labels.iter().filter_map(whole).collect();
     let merged = pairs
         .iter()
         .filter(|(_, short)| labels.contains(short.as_str()));
     let merged = Vec::from_iter(merged.map(|(long, short)| format!("{short} and {long}")));
     for row in rows {
-        if let Some(whole) = pairs.get(&row.label) {
+        if let Some(whole) = pairs.get(&*row.label) {
             row.label.clone_from(whole);
         }
     }
@@ -200,16 +209,16 @@ pub(crate) fn class_notes(names: &[String], rows: usize, purpose: Purpose) -> Ve
 
 /// Takes a group such as `NA` as no group, and `1.0` as `1`. Returns a note about the former.
 pub(crate) fn clean_groups(rows: &mut [Row]) -> Option<String> {
-    let (mut marks, mut count) = (BTreeSet::new(), 0);
+    let (mut marks, mut count, mut names) = (BTreeSet::new(), 0, Names::default());
     for row in rows {
         if let Some(mark) = row.group.take_if(|group| means_no_label(group)) {
-            marks.insert(mark);
+            marks.insert(Name::unwrap_or_clone(mark));
             count += 1;
         }
         if let Some(group) = &mut row.group
             && let Some(whole) = whole_number(group)
         {
-            *group = whole;
+            *group = names.shared(whole);
         }
     }
     (count > 0).then(|| {

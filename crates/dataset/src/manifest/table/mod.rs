@@ -11,6 +11,7 @@ pub(super) mod numbers;
 pub(super) mod parquet;
 mod presence;
 pub(super) mod printed;
+pub(super) mod records;
 pub(super) mod rows;
 pub(super) mod sidecars;
 pub(super) mod target_columns;
@@ -18,21 +19,20 @@ pub(super) mod text;
 
 use std::collections::HashSet;
 
-use csv::StringRecord;
 use headings::{INDICES, names_groups};
 use input::text::{excerpt, printable, quoted};
+use records::Records;
 
 use crate::extension::{is_image, is_photograph};
 use crate::manifest::names::plain;
 
 /// A line number, or 0 for the whole file, and the error there.
-pub(crate) type LineError = (u64, String);
-/// A record with its line number.
-type Record = (u64, StringRecord);
+pub(crate) type LineError = (u32, String);
 
+#[derive(Clone)]
 pub(crate) struct Table {
     /// The line of the header, or of the first record.
-    pub(crate) line: u64,
+    pub(crate) line: u32,
     /// The name of each column. They are empty without a header.
     pub(crate) names: Vec<String>,
     pub(crate) has_header: bool,
@@ -43,11 +43,11 @@ pub(crate) struct Table {
     /// The columns that hold lists in a format that has them. The cell of a list with one item is that item.
     pub(crate) lists: HashSet<String>,
     /// The records, each with one cell per column.
-    pub(crate) records: Vec<Record>,
+    pub(crate) records: Records,
 }
 
 impl Table {
-    pub(crate) fn new(names: Vec<String>, labels: Option<usize>, records: Vec<Record>) -> Self {
+    pub(crate) fn new(names: Vec<String>, labels: Option<usize>, records: Records) -> Self {
         Self {
             line: 0,
             names,
@@ -60,7 +60,7 @@ impl Table {
     }
 
     pub(crate) fn cells(&self, column: usize) -> impl Iterator<Item = &str> + Clone {
-        self.records.iter().map(move |(_, record)| &record[column])
+        self.records.iter().map(move |record| record.cell(column))
     }
 
     /// Returns the name of a column, or its number from 1 if it has none.

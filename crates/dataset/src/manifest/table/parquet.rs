@@ -1,6 +1,5 @@
 //! Turns a parquet file into a table.
 
-use csv::StringRecord;
 use serde_json::Value;
 
 use super::headings::{is_known, matters};
@@ -43,8 +42,8 @@ pub(crate) fn read(
     let record = |row: usize| {
         let cells = columns
             .iter()
-            .map(|column| column.get(row).map_or("", String::as_str));
-        (row as u64 + 1, cells.collect::<StringRecord>())
+            .map(move |column| column.get(row).map_or("", String::as_str));
+        (row as u32 + 1, cells)
     };
     let rows = columns.iter().map(Vec::len).max().unwrap_or(0);
     let names = file

@@ -188,15 +188,15 @@ fn differs_within_labels(table: &Table, label: usize, column: usize) -> bool {
 fn differs_within_images(table: &Table, [path, label, column]: [usize; 3]) -> bool {
     let mut images: HashMap<&str, [HashSet<&str>; 2]> = HashMap::new();
     let mut seen = HashSet::new();
-    for (_, record) in &table.records {
-        if !seen.insert(&record[path]) {
-            images.entry(&record[path]).or_default();
+    for record in table.records.iter() {
+        if !seen.insert(record.cell(path)) {
+            images.entry(record.cell(path)).or_default();
         }
     }
-    for (_, record) in &table.records {
-        if let Some([labels, values]) = images.get_mut(&record[path]) {
-            labels.insert(&record[label]);
-            values.insert(&record[column]);
+    for record in table.records.iter() {
+        if let Some([labels, values]) = images.get_mut(record.cell(path)) {
+            labels.insert(record.cell(label));
+            values.insert(record.cell(column));
         }
     }
     (images.values()).any(|[labels, values]| labels.len() > 1 && values.len() > 1)

@@ -1,9 +1,9 @@
 //! Reads the path, label, split and group of each record of a table.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 
-use csv::StringRecord;
 use input::class_name;
 use input::text::excerpt;
 use protocol::Targets;
@@ -15,17 +15,35 @@ use super::json::choices;
 use super::marks::{Marks, Notation, is_missing, is_padding};
 use super::numbers::{Decimal, is_unknown, truth};
 use super::printed::{self, Printed};
+use super::records::Record;
 use super::text::{NOT_CLOSED, NOT_UTF8};
-use super::{Labels, LineError, Record, Table, grouping};
+use super::{Labels, LineError, Table, grouping};
 use crate::manifest::groups::{FIRST_DETECTED, Numbers};
 use crate::manifest::{DataFile, Part};
 
+/// A label or a group, which its rows share. Unlike `Rc<str>`, it takes only one word of a row.
+pub(crate) type Name = Rc<String>;
+
+#[derive(Default)]
+pub(crate) struct Names(HashSet<Name>);
+
+impl Names {
+    pub(crate) fn shared(&mut self, name: String) -> Name {
+        self.0.get(&name).cloned().unwrap_or_else(|| {
+            let name = Name::new(name);
+            self.0.insert(name.clone());
+            name
+        })
+    }
+}
+
+/// A record of a list. The rows are most of the memory that reading a list takes.
 pub(crate) struct Row {
-    pub(crate) line: u64,
+    pub(crate) line: u32,
     /// The normalised path, with `/` as its separator and `..` only at the start.
     pub(crate) path: String,
     /// The label, which is empty if the row has none. Several labels are separated by commas.
-    pub(crate) label: String,
+    pub(crate) label: Name,
     pub(crate) has_several_labels: bool,
     /// This is 1 if the row confirms its `label`, 0 if it denies it, and NaN if it leaves that open.
     pub(crate) presence: f32,
@@ -33,10 +51,10 @@ pub(crate) struct Row {
     pub(crate) is_empty: bool,
     pub(crate) origin: Origin,
     /// The names to which `targets` refers, until the tables are merged. The rows of a table share them.
-    pub(crate) outputs: Rc<[String]>,
+    pub(crate) outputs: Rc<Vec<String>>,
     pub(crate) targets: Targets,
     pub(crate) part: Part,
-    pub(crate) group: Option<String>,
+    pub(crate) group: Option<Name>,
     /// Whether the group is from a column that was detected.
     pub(crate) is_group_detected: bool,
     pub(crate) fold: Option<u8>,
@@ -88,6 +106,34 @@ impl Row {
     }
 }
 
+/// Returns the position of each row whose path an earlier row has, in order, and the position of the first such row.
+pub(crate) fn repeated(rows: &[Row]) -> Vec<(usize, usize)> {
+    let path = |at: u32| rows[at as usize].path.trim_start_matches('/');
+    // Sorted hashes take a sixth of the memory of a map of the paths.
+    let hasher = RandomState::new();
+    let hashed = |at| (hasher.hash_one(path(at)) as u32, at);
+    let mut hashes = Vec::from_iter((0..rows.len() as u32).map(hashed));
+    hashes.sort_unstable();
+    let mut repeated = Vec::new();
+    for alike in hashes.chunk_by(|one, other| one.0 == other.0) {
+        for (count, (_, at)) in alike.iter().enumerate() {
+            let first = (alike[..count].iter()).find(|(_, other)| path(*other) == path(*at));
+            repeated.extend(first.map(|(_, first)| (*at as usize, *first as usize)));
+        }
+    }
+    repeated.sort_unstable();
+    repeated
+}
+
+/// Removes the rows that [`repeated`] has found.
+pub(crate) fn remove_repeated(rows: &mut Vec<Row>, repeated: &[(usize, usize)]) {
+    let (mut places, mut repeated) = (0.., repeated.iter().peekable());
+    rows.retain(|_| {
+        let place = places.next();
+        repeated.next_if(|(at, _)| Some(*at) == place).is_none()
+    });
+}
+
 /// Returns a function that turns rows into the files of a manifest with these `classes`, and numbers their groups.
 pub(crate) fn to_file(classes: &[String]) -> impl FnMut(Row) -> DataFile {
     let numbers: HashMap<&str, u32> = classes.iter().map(String::as_str).zip(0..).collect();
@@ -106,7 +152,7 @@ pub(crate) fn to_file(classes: &[String]) -> impl FnMut(Row) -> DataFile {
 /// Returns the name of each group of the `rows`, by the number that [`to_file`] gives it.
 pub(crate) fn group_names(rows: &[Row]) -> HashMap<u32, String> {
     let mut group_of = group_numbers();
-    let named = |row: &Row| group_of(row).zip(row.group.clone());
+    let named = |row: &Row| group_of(row).zip(row.group.as_deref().cloned());
     rows.iter().filter_map(named).collect()
 }
 
@@ -126,23 +172,25 @@ fn group_numbers() -> impl FnMut(&Row) -> Option<u32> {
 /// What the rows of a table have in common.
 pub(crate) struct Format {
     origin: Origin,
-    outputs: Rc<[String]>,
+    outputs: Rc<Vec<String>>,
     /// The decimal separator of each column of numbers.
     decimals: Vec<Decimal>,
     /// The notation of each column of 0 and 1.
     notations: Vec<Notation>,
     /// Whether each class is a printed value, such as `tensor(3)` or `['cat']`.
     has_printed_classes: bool,
+    names: Names,
 }
 
 impl Format {
     pub(crate) fn of(table: &Table, columns: &Columns, layout: &Layout) -> Self {
         let mut format = Self {
             origin: Origin::Name,
-            outputs: Rc::new([]),
+            outputs: Rc::default(),
             decimals: Vec::new(),
             notations: Vec::new(),
             has_printed_classes: false,
+            names: Names::default(),
         };
         match &columns.labels {
             Labels::Numbers(all) => {
@@ -167,7 +215,7 @@ impl Format {
         }
         if let Labels::Numbers(all) | Labels::Indicators(all) = &columns.labels {
             format.origin = Origin::Columns;
-            format.outputs = all.iter().map(|at| table.name(*at)).collect();
+            format.outputs = Rc::new(all.iter().map(|at| table.name(*at)).collect());
         }
         format
     }
@@ -178,7 +226,7 @@ impl Format {
         note.map(str::to_owned)
     }
 
-    fn targets(&self, columns: &Columns, record: &StringRecord) -> Result<Targets, String> {
+    fn targets(&self, columns: &Columns, record: Record) -> Result<Targets, String> {
         let read = |(output, (name, at)): (usize, (&String, &usize))| {
             let cell = &record[*at];
             let value = match self.decimals.get(output) {
@@ -194,7 +242,7 @@ impl Format {
         named.enumerate().map(read).collect()
     }
 
-    fn labels(&self, table: &Table, columns: &Columns, record: &StringRecord) -> Vec<String> {
+    fn labels(&self, table: &Table, columns: &Columns, record: Record) -> Vec<String> {
         let cell = |at: &usize| match columns.is_verbatim {
             true => &record[*at],
             false => unguarded(&record[*at]),
@@ -266,9 +314,9 @@ fn listed<'a>(mut cells: impl Iterator<Item = &'a str> + Clone) -> String {
 }
 
 pub(crate) fn read(
-    table: &Table,
+    mut table: Table,
     columns: &Columns,
-    format: &Format,
+    mut format: Format,
 ) -> Result<Vec<Row>, LineError> {
     let has_names_in_header =
         format.origin == Origin::Columns || matches!(columns.labels, Labels::OneHot(_));
@@ -276,13 +324,14 @@ pub(crate) fn read(
     if has_names_in_header && headings.any(|name| is_garbled(name)) {
         return Err((table.line, NOT_UTF8.to_owned()));
     }
-    let row =
-        |record| check_text(columns, record).and_then(|()| of(table, columns, format, record));
-    table.records.iter().map(row).collect()
+    std::mem::take(&mut table.records).convert(|record| {
+        check_text(columns, record)?;
+        of(&table, columns, &mut format, record)
+    })
 }
 
 /// Refuses a row of a list whose path or label shows an unclosed quote or a wrong encoding.
-fn check_text(columns: &Columns, (line, record): &Record) -> Result<(), LineError> {
+fn check_text(columns: &Columns, record: Record) -> Result<(), LineError> {
     let names = match &columns.labels {
         labels @ (Labels::Column(_) | Labels::Delimited(_) | Labels::Names(_)) => labels.columns(),
         _ => &[],
@@ -293,10 +342,10 @@ fn check_text(columns: &Columns, (line, record): &Record) -> Result<(), LineErro
         cell.contains('\n') && cell.contains([',', ';', '\t']) && printed::parse(cell).is_none()
     };
     if cells.clone().any(holds_rows) {
-        return Err((*line, NOT_CLOSED.to_owned()));
+        return Err((record.line, NOT_CLOSED.to_owned()));
     }
     if cells.any(is_garbled) {
-        return Err((*line, NOT_UTF8.to_owned()));
+        return Err((record.line, NOT_UTF8.to_owned()));
     }
     Ok(())
 }
@@ -308,10 +357,10 @@ fn is_garbled(cell: &str) -> bool {
 pub(crate) fn of(
     table: &Table,
     columns: &Columns,
-    format: &Format,
-    (line, record): &Record,
+    format: &mut Format,
+    record: Record,
 ) -> Result<Row, LineError> {
-    let in_line = |what| (*line, what);
+    let in_line = |what| (record.line, what);
     let presence = columns.presence.map_or(Ok(1.0), |presence| {
         let (name, cell) = (&table.names[presence.column], &record[presence.column]);
         (presence.read(cell)).map_err(|why| in_line(flawed_cell(name, cell, why)))
@@ -325,9 +374,9 @@ pub(crate) fn of(
     let group = columns.group.map(|at| &record[at]);
     let mut cells = columns.labels.columns().iter().map(|at| &record[*at]);
     let mut row = Row {
-        line: *line,
+        line: record.line,
         path: plain_path(path).map_err(in_line)?,
-        label,
+        label: format.names.shared(label),
         has_several_labels: labels.len() > 1,
         presence,
         is_empty: format.origin == Origin::Columns && cells.all(str::is_empty),
@@ -335,7 +384,9 @@ pub(crate) fn of(
         outputs: format.outputs.clone(),
         targets: format.targets(columns, record).map_err(in_line)?,
         part: Part::Any,
-        group: group.filter(|cell| !cell.is_empty()).map(str::to_owned),
+        group: group
+            .filter(|cell| !cell.is_empty())
+            .map(|cell| format.names.shared(cell.to_owned())),
         is_group_detected: columns.is_group_detected,
         fold: columns.fold.and_then(|at| grouping::fold(&record[at])),
         size: None,
@@ -346,7 +397,7 @@ pub(crate) fn of(
             row.part = part;
         } else if row.is_labelled() {
             let what = format!("the split `{}` is not train, val or test", excerpt(cell));
-            return Err((*line, what));
+            return Err((record.line, what));
         }
     }
     Ok(row)
@@ -372,5 +423,26 @@ fn plain_path(path: &str) -> Result<String, String> {
         return Err(format!("the path `{}` names no file", excerpt(path)));
     }
     let root = if slashes.starts_with('/') { "/" } else { "" };
-    Ok(format!("{root}{}", parts.join("/")))
+    Ok([root, &parts.join("/")].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::manifest::table::text;
+
+    #[test]
+    fn a_row_takes_96_bytes_and_its_path() {
+        let table = text::read(b"a/1.jpg,cat,p1\na/2.jpg,cat,p1\n", true).unwrap();
+        let mut columns = Columns::only_paths(0);
+        (columns.labels, columns.group) = (Labels::Column(1), Some(2));
+        let format = Format::of(&table, &columns, &Layout::default());
+        let rows = read(table, &columns, format).unwrap();
+        assert!(size_of::<Row>() <= 96);
+        for row in &rows {
+            let names = [&row.label, row.group.as_ref().unwrap()];
+            assert_eq!(names.map(Rc::strong_count), [2, 2]);
+            assert_eq!(row.path.capacity(), row.path.len());
+        }
+    }
 }

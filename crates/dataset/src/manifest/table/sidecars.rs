@@ -3,7 +3,6 @@
 use std::collections::{HashMap, HashSet};
 use std::io;
 
-use csv::StringRecord;
 use input::text::excerpt;
 use serde_json::Value;
 
@@ -86,7 +85,7 @@ pub(crate) fn read(
         if reads_all && texts[at].is_none() && document.is_null() {
             cells.truncate(1);
         }
-        rows.push(StringRecord::from(cells));
+        rows.push(cells);
     }
     if !is_labelled {
         // An empty column must not hide another that has the labels.
@@ -96,7 +95,7 @@ pub(crate) fn read(
         let is_absent = row.len() == 1;
         for name in &names[row.len()..] {
             let is_marked = is_absent && !name.is_empty();
-            row.push_field(if is_marked { ABSENT } else { "" });
+            row.push(if is_marked { ABSENT } else { "" }.to_owned());
         }
     }
     let records = (1..).zip(rows).collect();

@@ -69,7 +69,7 @@ fn hold_names(
     };
     let has_marks =
         |at: &usize| is_indicator(table, *at, request) || is_marked(table, *at, request);
-    let repeating = table.records.iter().filter(|(_, record)| {
+    let repeating = table.records.iter().filter(|record| {
         let cells = columns.iter().map(|at| &record[*at]);
         let names = cells.filter(|cell| !is_padding(cell));
         names.clone().collect::<HashSet<_>>().len() < names.count()

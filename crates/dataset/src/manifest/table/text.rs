@@ -7,7 +7,8 @@ use std::collections::HashSet;
 use csv::{ReaderBuilder, StringRecord};
 
 use super::headings::is_known;
-use super::{LineError, Record, Table};
+use super::records::{Record, Records};
+use super::{LineError, Table};
 use crate::extension::IMAGES;
 use crate::manifest::MAX_FILES;
 use crate::manifest::error::counted;
@@ -39,7 +40,7 @@ pub(crate) fn read(text: &[u8], labelled: bool) -> Result<Table, LineError> {
             .nth(MAX_FILES + 1)
             .is_some()
         {
-            return Err((0, format!("too many rows; a run can have {MAX_FILES}")));
+            return Err(too_many_rows());
         }
     }
     let (mut records, delimiter) = match separator(text, labelled) {
@@ -47,22 +48,20 @@ pub(crate) fn read(text: &[u8], labelled: bool) -> Result<Table, LineError> {
         separator => (spaced(text, separator), None),
     };
     let (start, has_header) = start(&records);
-    records.drain(..start);
-    let (line, first) = records.first().cloned().unwrap_or((1, StringRecord::new()));
-    if has_header {
-        records.remove(0);
-    }
-    let values = first.len();
-    if let Some((at, record)) = records.iter().find(|(_, record)| record.len() != values) {
+    let first = records.iter().nth(start);
+    let line = first.map_or(1, |first| first.line);
+    let name = |cell: &str| if has_header { cell } else { "" }.to_owned();
+    let names = Vec::from_iter(first.into_iter().flat_map(Record::cells).map(name));
+    records.remove_first(start + usize::from(has_header));
+    let values = names.len();
+    if let Some(record) = records.iter().find(|record| record.len() != values) {
         let found = counted(&record.len(), "value");
         let what = match has_header {
             true => format!("{found} instead of the {values} that the header names"),
             false => format!("{found} instead of the {values} in line {line}"),
         };
-        return Err((*at, what));
+        return Err((record.line, what));
     }
-    let name = |cell: &str| if has_header { cell } else { "" }.to_owned();
-    let names = first.iter().map(name).collect();
     Ok(Table {
         line,
         names,
@@ -74,10 +73,14 @@ pub(crate) fn read(text: &[u8], labelled: bool) -> Result<Table, LineError> {
     })
 }
 
+pub(super) fn too_many_rows() -> LineError {
+    (0, format!("too many rows; a run can have {MAX_FILES}"))
+}
+
 /// Returns the position of the header and `true`, or that of the first image and `false`. Exported files may have
 /// titles and comments above either.
-fn start(records: &[Record]) -> (usize, bool) {
-    let cells = |at: usize| records[at].1.iter();
+fn start(records: &Records) -> (usize, bool) {
+    let cells = |at: usize| records.at(at).cells();
     let is_comment = |at: &usize| cells(*at).next().is_some_and(|cell| cell.starts_with('#'));
     let first = (0..records.len()).find(|at| !is_comment(at)).unwrap_or(0);
     let end = records.len().min(first + TOP);
@@ -99,7 +102,7 @@ fn start(records: &[Record]) -> (usize, bool) {
         // An image's id has a digit or a folder, and the name of a column usually has neither.
         None => (
             first,
-            !records[first].1[0]
+            !records.at(first)[0]
                 .contains(|character: char| character.is_ascii_digit() || character == '/'),
         ),
     }
@@ -158,11 +161,15 @@ fn separator(text: &[u8], labelled: bool) -> Separator {
     }
 }
 
-fn delimited(text: &[u8], delimiter: u8) -> Result<Vec<Record>, LineError> {
+fn delimited(text: &[u8], delimiter: u8) -> Result<Records, LineError> {
     if let Some(line) = open_quote(text, delimiter) {
         return Err((line, NOT_CLOSED.to_owned()));
     }
-    Ok(csv_records(text, delimiter).collect())
+    let mut records = Records::for_text(text.len());
+    for (line, record) in csv_records(text, delimiter) {
+        records.push(line as u32, &record);
+    }
+    Ok(records)
 }
 
 /// Returns the trimmed records that are not empty, each with its line.
@@ -186,7 +193,7 @@ pub fn csv_records(text: &[u8], delimiter: u8) -> impl Iterator<Item = (u64, Str
 
 /// Splits each line into a first cell and the rest. The rest is one label, which may contain spaces, unless all
 /// lines have equally many words there, and either a header names them or they start with a number.
-fn spaced(text: &[u8], separator: Separator) -> Vec<Record> {
+fn spaced(text: &[u8], separator: Separator) -> Records {
     let text = String::from_utf8_lossy(text);
     let newline = if text.contains('\n') { '\n' } else { '\r' };
     let lines = (1..).zip(text.split(newline).map(str::trim));
@@ -203,44 +210,41 @@ fn spaced(text: &[u8], separator: Separator) -> Vec<Record> {
         let rest = rest.trim_matches(['"', ' ', '\t']);
         (number, first.trim_matches('"'), rest)
     };
-    let lines: Vec<(u64, &str, &str)> = lines.map(cut).collect();
+    let lines: Vec<(u32, &str, &str)> = lines.map(cut).collect();
     let start = lines
         .iter()
         .position(|(_, first, _)| image_end(first).is_some());
     let (above, rows) = lines.split_at(start.unwrap_or(0));
-    let width = |(.., rest): &(u64, &str, &str)| rest.split_whitespace().count();
-    let is_numbered = |(.., rest): &(u64, &str, &str)| {
+    let width = |(.., rest): &(u32, &str, &str)| rest.split_whitespace().count();
+    let is_numbered = |(.., rest): &(u32, &str, &str)| {
         (rest.split_whitespace().next()).is_some_and(|word| word.parse::<f64>().is_ok())
     };
     let columns = rows.first().map(width);
     let are_columns = separator == Separator::SpaceAfterPath
         && rows.iter().all(|row| Some(width(row)) == columns)
         && (above.last().map(width) == columns || rows.iter().all(is_numbered));
-    let record = |(number, first, rest): &(u64, &str, &str)| {
-        let mut record = StringRecord::from(vec![*first]);
-        if are_columns {
-            record.extend(rest.split_whitespace());
-        } else if separator != Separator::None {
-            record.push_field(rest);
-        }
-        (*number, record)
-    };
-    let mut records = Vec::from_iter(lines.iter().map(record));
     // The header of CelebA's list of -1 and 1 names only the columns after the path.
-    let is_signed = |(.., rest): &(u64, &str, &str)| {
+    let is_signed = |(.., rest): &(u32, &str, &str)| {
         rest.split_whitespace()
             .all(|word| ["-1", "1"].contains(&word))
     };
-    if let Some(header) = above.last()
-        && are_columns
-        && columns == Some(width(header) + 1)
-        && width(header) > 0
-        && rows.iter().all(is_signed)
-    {
-        let (_, names) = &mut records[above.len() - 1];
-        *names = ["path"].into_iter().chain(&*names).collect();
-    }
-    records
+    let short_header = above.last().filter(|header| {
+        are_columns
+            && columns == Some(width(header) + 1)
+            && width(header) > 0
+            && rows.iter().all(is_signed)
+    });
+    let record = |line @ &(number, first, rest)| {
+        let mut cells = Vec::from_iter((short_header == Some(line)).then_some("path"));
+        cells.push(first);
+        if are_columns {
+            cells.extend(rest.split_whitespace());
+        } else if separator != Separator::None {
+            cells.push(rest);
+        }
+        (number, cells)
+    };
+    lines.iter().map(record).collect()
 }
 
 pub(crate) const NOT_UTF8: &str = "it is not valid UTF-8: save the list as `CSV UTF-8`";
@@ -249,7 +253,7 @@ pub(crate) const NOT_CLOSED: &str =
 
 /// Returns the line of a quote that opens a cell but is never properly closed, and so would swallow later
 /// rows.
-fn open_quote(text: &[u8], delimiter: u8) -> Option<u64> {
+fn open_quote(text: &[u8], delimiter: u8) -> Option<u32> {
     let (mut line, mut open, mut before) = (1, None, b'\n');
     let mut bytes = text.iter().copied().peekable();
     while let Some(byte) = bytes.next() {
@@ -268,7 +272,7 @@ fn open_quote(text: &[u8], delimiter: u8) -> Option<u64> {
             }
             _ => {}
         }
-        line += u64::from(byte == b'\n');
+        line += u32::from(byte == b'\n');
         before = byte;
     }
     open

@@ -14,7 +14,7 @@ use crate::manifest::exclusion::Exclusion;
 use crate::manifest::groups::Numbers;
 use crate::manifest::notes::Notes;
 use crate::manifest::spelling::{Spellings, alike};
-use crate::manifest::table::rows::{Origin, Row};
+use crate::manifest::table::rows::{Name, Origin, Row, remove_repeated, repeated};
 use crate::manifest::table::sidecars::ABSENT;
 use crate::manifest::table::{LineError, labels};
 use crate::manifest::{ListingRequest, Part};
@@ -56,6 +56,7 @@ pub(in crate::manifest) fn rows(
     let (mut names, mut seen) = ([request.known, &found].concat(), HashSet::new());
     names.retain(|name| seen.insert(name.clone()));
     let numbers: HashMap<&String, u32> = names.iter().zip(0..).collect();
+    let none = Name::default();
     for table in rows.chunk_by_mut(same_table) {
         let own = Vec::from_iter(
             spelled(&table[0].outputs)
@@ -71,7 +72,7 @@ pub(in crate::manifest) fn rows(
         for row in table {
             let given = row.targets.iter().filter_map(renumbered);
             row.targets = given.chain(unknown.iter().copied()).collect();
-            row.label.clear();
+            row.label = none.clone();
         }
     }
     notes.extend(merge_repeated(rows, &names)?);
@@ -169,11 +170,11 @@ fn read_names(
     }
     let mut outputs = Vec::from_iter(numbers.into_values().into_iter().map(str::to_owned));
     class_name::spell_like(request.known, &mut outputs);
-    let outputs = Rc::<[_]>::from(outputs);
+    let (outputs, absent) = (Rc::new(outputs), Name::new(ABSENT.to_owned()));
     let with_names = rows.iter_mut().filter(|row| row.origin != Origin::Columns);
     for (row, targets) in with_names.zip(all) {
         if targets.is_none() {
-            ABSENT.clone_into(&mut row.label);
+            row.label = absent.clone();
         }
         (row.outputs, row.targets) = (outputs.clone(), targets.unwrap_or_default());
     }
@@ -182,13 +183,9 @@ fn read_names(
 
 /// Merges the rows of each image into its first, and returns a note about them. Columns must not disagree.
 fn merge_repeated(rows: &mut Vec<Row>, names: &[String]) -> Result<Option<String>, LineError> {
-    let (mut places, before) = (Numbers::default(), rows.len());
-    for row in std::mem::take(rows) {
-        let place = places.of(row.path.trim_start_matches('/').to_owned());
-        let Some(first) = rows.get_mut(place as usize) else {
-            rows.push(row);
-            continue;
-        };
+    let repeated = repeated(rows);
+    for (at, place) in &repeated {
+        let (first, row) = (&rows[*place], &rows[*at]);
         let (old, new) = (&first.targets, &row.targets);
         let outputs = || old.iter().chain(new.iter()).map(|(at, _)| at);
         let differing = outputs().find(|at| (old.get(*at) - new.get(*at)).abs() > 0.0);
@@ -210,9 +207,10 @@ fn merge_repeated(rows: &mut Vec<Row>, names: &[String]) -> Result<Option<String
             // The maximum of a number and NaN is the number.
             (one, other) => one.max(other),
         };
-        first.targets = Targets::from_iter(outputs().map(|at| (at, merged(at))));
+        rows[*place].targets = Targets::from_iter(outputs().map(|at| (at, merged(at))));
     }
-    let merged = counted(&(before - rows.len()), "row");
-    Ok((before > rows.len())
+    remove_repeated(rows, &repeated);
+    let merged = counted(&repeated.len(), "row");
+    Ok((!repeated.is_empty())
         .then(|| format!("merged {merged} into an earlier row of the same image")))
 }

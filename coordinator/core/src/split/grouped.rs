@@ -47,9 +47,9 @@ pub(super) fn validation_set(
     groups: &[u32],
     seed: u64,
 ) -> Option<Vec<u32>> {
-    if HashSet::<u32>::from_iter(samples.iter().map(|(at, _)| groups[*at as usize])).len()
-        == samples.len()
-    {
+    let mut used = Vec::from_iter(samples.iter().map(|(at, _)| groups[*at as usize]));
+    used.sort_unstable();
+    if used.is_sorted_by(|one, other| one < other) {
         return Some(plain.to_vec());
     }
     let mut training = Training::new(samples, groups);

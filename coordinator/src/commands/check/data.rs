@@ -8,6 +8,7 @@ use coordinator_core::RunSpec;
 use coordinator_core::event::{DataError, DataFile, DataFolder, Difference, ListedFile, Part};
 use coordinator_core::run::Files;
 use coordinator_core::search::Outputs;
+use coordinator_core::split::Split;
 use coordinator_job::error;
 use coordinator_job::exit::Failure;
 use coordinator_job::request::lineage;
@@ -18,6 +19,9 @@ use input::content::{SNIFF_BYTES, not_an_image};
 use rundir::StoredRun;
 use scoring::{Objective, moments};
 use serde::Serialize;
+
+/// The number of files whose results are in memory at once.
+const SNIFFED_AT_ONCE: usize = 1 << 16;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Data {
@@ -40,6 +44,9 @@ pub(super) struct Found {
     /// The number of files, including the skipped ones.
     pub(super) files: usize,
     pub(super) bytes: u64,
+    #[serde(skip)]
+    pub(super) sets: Split,
+    /// A new split has no paths before [`list_paths`](Self::list_paths), because they take much memory.
     pub(super) split: rundir::Split,
     pub(super) method: String,
     /// The files that a run would skip, as far as their first bytes show.
@@ -54,6 +61,13 @@ pub(super) struct Found {
 impl Found {
     pub(super) fn outputs(&self) -> Outputs {
         Outputs::of(&self.manifest.classes, &self.manifest.files)
+    }
+
+    pub(super) fn list_paths(&mut self) {
+        let path = |sample: &u32| self.manifest.files[*sample as usize].path.clone();
+        self.split.train = self.sets.train.iter().map(path).collect();
+        self.split.validation = self.sets.validation.iter().map(path).collect();
+        self.split.test = self.sets.test.iter().map(path).collect();
     }
 }
 
@@ -188,11 +202,14 @@ fn divide(
 ) -> Result<Found, DataError> {
     let (all, objective) = (&manifest.files, spec.objective);
     let reason = |sample: &u32| Some((*sample, reason(&manifest.image(*sample)?)?));
-    let reasons = storage::read_each(&Vec::from_iter(0..all.len() as u32), reason);
+    let bad: BTreeMap<u32, String> = Vec::from_iter(0..all.len() as u32)
+        .chunks(SNIFFED_AT_ONCE)
+        .flat_map(|samples| storage::read_each(samples, reason))
+        .flatten()
+        .collect();
     manifest
         .check()
         .map_err(|error| DataError::Reported(error.to_string()))?;
-    let bad: BTreeMap<u32, String> = reasons.into_iter().flatten().collect();
     let path = |sample: &u32| all[*sample as usize].path.clone();
     if let Some((sample, error)) = bad.first_key_value()
         && spec.strict_data
@@ -203,23 +220,26 @@ fn divide(
             files: bad.len(),
         });
     }
-    let (method, split, untrained) = match resumed {
-        Some(split) => ("as the run has it".to_owned(), split, Vec::new()),
+    let (method, sets, split, untrained) = match resumed {
+        Some(split) => {
+            let sets = samples_of(&split, all);
+            ("as the run has it".to_owned(), sets, split, Vec::new())
+        }
         None => {
+            let checksums = match spec.inherited.is_empty() {
+                true => Vec::new(),
+                false => lineage::checksums(&spec.inherited, &manifest),
+            };
             let files = Files {
                 all,
-                checksums: &lineage::checksums(&spec.inherited, &manifest),
+                checksums: &checksums,
                 classes: manifest.class_names(),
                 bad: &bad,
             };
             let sets = files.divide(spec, None)?;
-            let paths = |set: &[u32]| set.iter().map(path).collect();
             let mut split = rundir::Split {
                 fingerprint: manifest.fingerprint(),
                 classes: manifest.classes.clone(),
-                train: paths(&sets.split.train),
-                validation: paths(&sets.split.validation),
-                test: paths(&sets.split.test),
                 ..rundir::Split::default()
             };
             if objective.targets(&manifest.classes).is_empty() {
@@ -228,7 +248,7 @@ fn divide(
                 split.targets = all.iter().map(|file| file.targets.clone()).collect();
             }
             let untrained = sets.untrained.iter().map(ToString::to_string).collect();
-            (method(all, spec), split, untrained)
+            (method(all, spec), sets.split, split, untrained)
         }
     };
     let groups: HashSet<u32> = all.iter().filter_map(|file| file.group).collect();
@@ -242,7 +262,8 @@ fn divide(
         groups: groups.len(),
         files: all.len(),
         bytes: all.iter().map(|file| file.size).sum(),
-        classes: classes(&manifest, objective, &split),
+        classes: classes(&manifest, objective, &sets),
+        sets,
         split,
         method,
         skipped: skipped.collect(),
@@ -253,15 +274,24 @@ fn divide(
     })
 }
 
-fn classes(manifest: &Manifest, objective: Objective, split: &rundir::Split) -> Vec<Class> {
-    let files = manifest.files.iter();
-    let files: HashMap<&str, &DataFile> = files.map(|file| (file.path.as_str(), file)).collect();
+fn samples_of(split: &rundir::Split, all: &[DataFile]) -> Split {
+    let samples: HashMap<&String, u32> = all.iter().map(|file| &file.path).zip(0..).collect();
+    let of =
+        |set: &[String]| Vec::from_iter(set.iter().filter_map(|path| samples.get(path).copied()));
+    Split {
+        train: of(&split.train),
+        validation: of(&split.validation),
+        test: of(&split.test),
+    }
+}
+
+fn classes(manifest: &Manifest, objective: Objective, split: &Split) -> Vec<Class> {
     let outputs = manifest.classes.len() as u32;
     let mut counts = vec![[0; 3]; manifest.classes.len()];
     let sets = [&split.train, &split.validation, &split.test];
     for (at, set) in sets.into_iter().enumerate() {
         let mut count = |output: u32| counts[output as usize][at] += 1;
-        for file in set.iter().filter_map(|path| files.get(path.as_str())) {
+        for file in set.iter().map(|sample| &manifest.files[*sample as usize]) {
             let positives = file.targets.iter().filter(|(_, value)| *value > 0.0);
             let is_known = |at: &u32| !file.targets.get(*at).is_nan();
             match objective {
@@ -383,7 +413,7 @@ pub(super) mod tests {
         let skipped = Vec::from_iter(found.skipped.iter().map(line));
         assert!(skipped[0].starts_with("ant/text.jpg: is not an image but text"));
         assert_eq!(skipped[1..], ["bee/empty.png: is empty"]);
-        assert_eq!((found.files, found.split.train.len()), (17, 9));
+        assert_eq!((found.files, found.sets.train.len()), (17, 9));
         assert_eq!(found.notes.len(), 1, "{:?}", found.notes);
         assert_eq!(found.method, "stratified, seed 42");
         let config = config(&root.path().join("none"), "no-spawn = true");

@@ -124,6 +124,11 @@ pub async fn check(arguments: CheckArgs, output: &Output) -> Result<ExitCode, Fa
     let mut data = data::look(config, &run_spec, resumed.as_ref())?;
     let room = room::of(config, data.found.as_ref())?;
     let weights = weight_check::look(config, data.found.as_ref().map(|found| found.classes.len()))?;
+    if let Some(found) = &mut data.found
+        && (arguments.json || arguments.images)
+    {
+        found.list_paths();
+    }
     let images = match arguments.images {
         true => Some(images(config, &mut data, &arguments, output)?),
         false => None,
@@ -154,11 +159,7 @@ fn job_time(config: &RunConfig, spec: &RunSpec, data: &data::Data) -> Option<for
     let space = spec.search.as_ref();
     let space = space.filter(|space| !space.constraints.chooses_only_model)?;
     let images = data.found.as_ref().map(|found| {
-        let sets = [
-            &found.split.train,
-            &found.split.validation,
-            &found.split.test,
-        ];
+        let sets = [&found.sets.train, &found.sets.validation, &found.sets.test];
         (sets.map(Vec::len), found.outputs())
     });
     let hardware = forecast::Hardware::of(config);

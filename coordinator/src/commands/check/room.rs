@@ -75,11 +75,11 @@ pub(super) fn of(config: &RunConfig, found: Option<&Found>) -> Result<Resources,
 fn head_fit(config: &RunConfig, found: &Found) -> Option<u64> {
     let candidates = config.selection.iter().flat_map(|open| &open.candidates);
     let constraints = config.selection.as_ref().and_then(|open| open.constraints);
-    let images = found.split.train.len() + found.split.validation.len();
+    let images = found.sets.train.len() + found.sets.validation.len();
     let is_tried =
         constraints.is_some_and(|open| open.multilayer.is_tried_on(images, found.outputs()));
     let bytes = |config: &RunConfig| {
-        let (mut training, split) = (config.training.clone(), &found.split);
+        let (mut training, split) = (config.training.clone(), &found.sets);
         if is_tried {
             training.head = Head::Multilayer;
         }

@@ -104,7 +104,7 @@ fn images(text: &mut String, found: &Found) {
     let (bytes, files) = (words::bytes(found.bytes), count(found.files, "file"));
     let files = format!("{bytes} in {files}, of which only the first bytes were read");
     line(text, "images", files);
-    let split = &found.split;
+    let split = &found.sets;
     line(text, "training", split.train.len());
     line(text, "validation", split.validation.len());
     match split.test.len() {

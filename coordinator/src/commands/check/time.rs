@@ -48,8 +48,8 @@ fn measured(run: &StoredRun, config: &RunConfig, found: &Found) -> Option<Epoch>
             && epoch.seconds > 0.0
     };
     let scale = |now: usize, then: usize| now as f64 / then.max(1) as f64;
-    let train = scale(found.split.train.len(), split.train.len());
-    let validation = scale(found.split.validation.len(), split.validation.len());
+    let train = scale(found.sets.train.len(), split.train.len());
+    let validation = scale(found.sets.validation.len(), split.validation.len());
     let mut seconds: Vec<f64> = (run.record.epochs.iter().filter(whole))
         .map(|epoch| {
             let validated = epoch.phases.validation.min(epoch.seconds);

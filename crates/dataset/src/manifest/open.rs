@@ -50,6 +50,7 @@ pub(super) fn read(request: &ListingRequest) -> Result<Manifest> {
         }
         list::read(&tree, request).map(|mut manifest| {
             list::splits::of_list(&tree, request, &mut manifest);
+            list::unused::name(&tree, request, &source.data, &mut manifest);
             manifest.add_notes(masks::warning(&manifest, &tree.exclusion));
             manifest
         })
@@ -186,6 +187,7 @@ fn of_folders(tree: &Tree, request: &ListingRequest, inner: &Source) -> Result<M
     if manifest.reading.lists.is_empty() {
         list::splits::of_folders(tree, request, &inner.data, &mut manifest);
     }
+    list::unused::name(tree, request, &inner.data, &mut manifest);
     manifest.add_notes(masks::warning(&manifest, &tree.exclusion));
     Ok(manifest)
 }

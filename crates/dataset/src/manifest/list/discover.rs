@@ -1,6 +1,6 @@
 //! Decides whether a data folder is read through the lists that it holds, and through which.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use input::file_name::{to_path, to_text};
@@ -10,6 +10,7 @@ use settings::layout::ClassesFrom;
 use super::choice::Role;
 use super::file::{List, has_decisions};
 use super::locate::Finder;
+use super::purity::purities;
 use super::{Lists, per_label};
 use crate::extension::{LISTS, extension};
 use crate::manifest::error::{ManifestError, Result, few, flawed};
@@ -413,28 +414,11 @@ fn overrules(list: &List, classes: &[String]) -> bool {
     let found = list.rows.iter().filter(|row| row.size.is_some());
     let rows = found.filter(|row| !row.label.is_empty());
     let pairs = Vec::from_iter(rows.map(|row| (folder_and_name(&row.path).0, row.label.as_str())));
-    let swapped = Vec::from_iter(pairs.iter().map(|(folder, label)| (*label, *folder)));
-    let purities = [purity(&pairs), purity(&swapped)];
+    let purities = purities(&pairs);
     if are_storage(classes) {
         let has_several_folders = pairs.iter().any(|(folder, _)| *folder != pairs[0].0);
         return !has_several_folders || purities.iter().any(|purity| *purity < 0.95);
     }
     // Labels that neither divide nor unite the folders contradict them, unless they are some other attribute.
     !list.columns.is_guessed && purities.iter().all(|purity| *purity < 0.75)
-}
-
-/// Returns the fraction of the pairs whose second value is the most common one for their first.
-fn purity(pairs: &[(&str, &str)]) -> f64 {
-    let mut counts: HashMap<(&str, &str), usize> = HashMap::new();
-    let mut largest: HashMap<&str, usize> = HashMap::new();
-    for pair in pairs {
-        let count = counts.entry(*pair).or_default();
-        *count += 1;
-        let most = largest.entry(pair.0).or_default();
-        *most = (*most).max(*count);
-    }
-    match pairs.len() {
-        0 => 1.0,
-        all => largest.values().sum::<usize>() as f64 / all as f64,
-    }
 }

@@ -4,23 +4,31 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use input::file_name::{to_path, to_text};
-use input::text::utf8;
+use input::text::{excerpt, printable, quoted, utf8};
+use protocol::warning::{Warning, WarningKind};
 
 use super::choice::Role;
 use super::locate::{self, Finder, Located, any_found};
+use super::purity::purities;
 use super::{per_label, urls};
 use crate::archive::ArchiveError;
 use crate::archive::parquet::Parquet;
 use crate::extension::extension;
 use crate::image_file::{ImageFile, ReadError};
 use crate::manifest::error::{ManifestError, Result, failed, flawed, in_archive};
+use crate::manifest::names::{folder_and_name, is_storage};
 use crate::manifest::notes::Notes;
 use crate::manifest::table::columns::{self, Columns};
+use crate::manifest::table::records::Record;
 use crate::manifest::table::rows::{self, Format, Row};
+use crate::manifest::table::text::Separator;
 use crate::manifest::table::{Labels, Table, folders, json, labels, parquet, text};
 use crate::manifest::tree::Tree;
 use crate::manifest::{ListReading, ListingRequest, MAX_FILES, Purpose};
 use crate::storage::File;
+
+/// The number of rows whose labels are compared with their folders.
+const COMPARED: usize = 10_000;
 
 pub(super) struct List {
     pub(super) file: PathBuf,
@@ -35,6 +43,38 @@ pub(super) struct List {
 }
 
 impl List {
+    /// Like [`read`](Self::read), for a list that the user has named. If none of its files exists, it is read with
+    /// another separator that gives the path of one.
+    pub(super) fn read_named(
+        finder: &mut Finder,
+        file: &Path,
+        role: Role,
+        request: &ListingRequest,
+    ) -> Result<Self> {
+        let detected = Self::read(finder, file, role, request);
+        let is_text = !["json", "jsonl", "parquet"].contains(&extension(file).as_str());
+        if !is_text || !matches!(detected, Err(ManifestError::ListWithoutFiles { .. })) {
+            return detected;
+        }
+        let start = utf8(finder.tree.file(file).start(4096).unwrap_or_default());
+        let end = start.iter().rposition(|byte| b"\r\n".contains(byte));
+        let start = &start[..end.unwrap_or(start.len())];
+        for (separator, effect) in Separator::OTHERS {
+            let is_file = |cell: &str| !cell.is_empty() && finder.knows(folder_of(file), cell);
+            let has_files =
+                |table: Table| table.records.iter().flat_map(Record::cells).any(is_file);
+            if text::read_with(start, separator).is_ok_and(has_files)
+                && let Ok(mut list) = Self::read_by(finder, file, Some(separator), role, request)
+            {
+                list.notes.push(format!(
+                    "the lines of the list are {effect}, as only that gives paths of files"
+                ));
+                return Ok(list);
+            }
+        }
+        detected
+    }
+
     /// Reads a list, taking the paths from the first plausible column whose files exist.
     pub(super) fn read(
         finder: &mut Finder,
@@ -42,9 +82,23 @@ impl List {
         role: Role,
         request: &ListingRequest,
     ) -> Result<Self> {
+        Self::read_by(finder, file, None, role, request)
+    }
+
+    fn read_by(
+        finder: &mut Finder,
+        file: &Path,
+        separator: Option<Separator>,
+        role: Role,
+        request: &ListingRequest,
+    ) -> Result<Self> {
         let tree = finder.tree;
         let read = || -> Result<_> {
-            let mut table = table(tree, file, request, true)?;
+            let mut table = match separator {
+                Some(separator) => text::read_with(&text_of(tree, file)?, separator)
+                    .map_err(|flaw| flawed(file, flaw))?,
+                None => table(tree, file, request, true)?,
+            };
             let mut layout = request.source.layout.clone();
             per_label::join(tree, file, &mut table, &mut layout)?;
             Ok((table, layout))
@@ -138,6 +192,34 @@ impl List {
             Labels::Unclear(_) => false,
             _ => self.rows.iter().all(Row::is_blank) || labels::are_ids(&self.columns, &self.rows),
         }
+    }
+
+    /// Returns a warning if the labels are in a column only because there is no other, and do not agree with the folders
+    /// of the files, which may be the classes.
+    pub(super) fn doubt_labels(&self) -> Option<Warning> {
+        let is_guessed = self.columns.is_guessed
+            && self.reading.has_header
+            && matches!(self.columns.labels, Labels::Column(_));
+        let rows = self.rows.iter().step_by(self.rows.len() / COMPARED + 1);
+        let rows = rows.filter(|row| is_guessed && row.size.is_some() && row.is_labelled());
+        let folder = |path| folder_and_name(folder_and_name(path).0).1;
+        let pairs = Vec::from_iter(rows.map(|row| (folder(&row.path), row.label.as_str())));
+        let may_be_class =
+            |(name, _): &(&str, &str)| name.contains(char::is_alphabetic) && !is_storage(name);
+        let disagree =
+            pairs.iter().all(may_be_class) && purities(&pairs).iter().all(|purity| *purity < 0.75);
+        let (folder, _) = pairs.first().filter(|_| disagree)?;
+        let column = printable(&quoted(&excerpt(&self.reading.label_columns.concat())));
+        let folder = printable(&excerpt(folder));
+        Some(Warning::new(
+            WarningKind::SuspectLabels,
+            format!(
+                "the classes are the values of {column}, as the list has no other column, but they do not agree with the folders of the files, such as {folder}"
+            ),
+            format!(
+                "confirm them with --label-column {column}, or give --classes-from leaf-folders"
+            ),
+        ))
     }
 
     /// Refuses a list whose labels are missing or ambiguous.
@@ -275,6 +357,17 @@ fn parquet_table(
     parquet::read(&file, Some(request), None)
 }
 
+fn text_of(tree: &Tree, list: &Path) -> Result<Vec<u8>> {
+    tree.read(list).map(utf8).map_err(|error| match error {
+        ReadError::Io(error) if error.kind() == ErrorKind::NotFound => ManifestError::NotFound {
+            flag: "--data",
+            path: list.to_owned(),
+        },
+        ReadError::Io(error) => failed("read the list", list)(error),
+        error => flawed(list, (0, format!("it {error}"))),
+    })
+}
+
 pub(super) fn table(
     tree: &Tree,
     list: &Path,
@@ -284,15 +377,7 @@ pub(super) fn table(
     if extension(list) == "parquet" {
         return parquet_table(tree, list, request).map_err(in_archive(list));
     }
-    let text = tree.read(list).map_err(|error| match error {
-        ReadError::Io(error) if error.kind() == ErrorKind::NotFound => ManifestError::NotFound {
-            flag: "--data",
-            path: list.to_owned(),
-        },
-        ReadError::Io(error) => failed("read the list", list)(error),
-        error => flawed(list, (0, format!("it {error}"))),
-    })?;
-    let text = utf8(text);
+    let text = text_of(tree, list)?;
     let refused = |what: &str| Err((0, what.to_owned()));
     let table = match extension(list).as_str() {
         _ if text.starts_with(b"version https://git-lfs") => {

@@ -165,6 +165,12 @@ impl<'a> Finder<'a> {
         drop(mount_below(parent, rows, &self.request.source.cache_dir));
     }
 
+    /// Whether `path` names a file in `root`, or one that a search below `root` has found.
+    pub(super) fn knows(&self, root: &Path, path: &str) -> bool {
+        let is_in = |(_, index): &(usize, Index)| index.find(path, depth(path)).next().is_some();
+        file(self.tree, root, path).is_some() || self.indices.get(root).is_some_and(is_in)
+    }
+
     /// Returns a file of a format that is not read, if the search below `root` has found one that `path` names.
     pub(super) fn other_format(&self, root: &Path, path: &str) -> Option<PathBuf> {
         let (_, index) = self.indices.get(root)?;

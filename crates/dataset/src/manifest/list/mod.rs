@@ -9,7 +9,9 @@ pub(super) mod held_out;
 mod index;
 mod locate;
 mod per_label;
+mod purity;
 pub(super) mod splits;
+pub(super) mod unused;
 mod urls;
 
 use std::collections::HashSet;
@@ -87,7 +89,7 @@ struct Merged {
 pub(super) fn read(tree: &Tree, request: &ListingRequest) -> Result<Manifest> {
     let mut finder = Finder::new(tree, request);
     let mut named = |file: &Path, role| -> Result<Lists> {
-        let list = List::read(&mut finder, file, role, request)?;
+        let list = List::read_named(&mut finder, file, role, request)?;
         Ok(Lists {
             folder: list.root.clone(),
             lists: vec![(Part::Any, list)],
@@ -243,6 +245,10 @@ impl Merged {
         let has_one_root = pairs.all(|pair| pair[0].1.root == pair[1].1.root);
         for (own, mut list) in lists.lists {
             list.check_labels(request.purpose)?;
+            notes.extend(
+                list.doubt_labels()
+                    .filter(|_| request.purpose == Purpose::Training),
+            );
             let below = match list.root.strip_prefix(&lists.folder) {
                 Ok(below) if below.as_os_str().is_empty() => String::new(),
                 Ok(below) => to_text(below.as_os_str()) + "/",

@@ -113,7 +113,7 @@ fn is_open(request: &ListingRequest, manifest: &Manifest) -> bool {
 }
 
 /// Returns the first folder above `root` that holds anything else. That of a bucket is not mounted.
-fn above(tree: &Tree, root: &Path) -> Option<PathBuf> {
+pub(super) fn above(tree: &Tree, root: &Path) -> Option<PathBuf> {
     let root = match root.file_name() {
         Some(_) if bucket::is_url(root) && !root.ancestors().any(storage::is_file) => return None,
         Some(_) => root.to_owned(),
@@ -152,8 +152,23 @@ pub(super) fn tables_in(
     folder: &Path,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Vec<PathBuf> {
+    files_in(
+        tree,
+        folder,
+        &["csv", "tsv", "txt", "lst", "jsonl"],
+        is_wanted,
+    )
+}
+
+/// Like [`tables_in`], for files with these `extensions`.
+pub(super) fn files_in(
+    tree: &Tree,
+    folder: &Path,
+    extensions: &[&str],
+    is_wanted: impl Fn(&str) -> bool,
+) -> Vec<PathBuf> {
     let is_table = |name: &String| {
-        ["csv", "tsv", "txt", "lst", "jsonl"].contains(&extension(name).as_str())
+        extensions.contains(&extension(name).as_str())
             && !plain(name).contains("submission")
             && is_wanted(name)
             && !tree.exclusion.drops_entry(folder, name)
@@ -173,7 +188,7 @@ pub(super) fn tables_in(
 }
 
 /// Returns the set after which a list is named.
-fn part_of(name: &str) -> Option<Part> {
+pub(super) fn part_of(name: &str) -> Option<Part> {
     is_trainval(name)
         .then_some(Part::Any)
         .or_else(|| split_in(name))
@@ -195,7 +210,8 @@ fn divide(tree: &Tree, request: &ListingRequest, tables: &[PathBuf], manifest: &
     if tables.is_empty() {
         return;
     }
-    let images = images_named(manifest, tables.iter().flat_map(|(_, lines)| lines));
+    let all = tables.iter().flat_map(|(_, lines)| lines);
+    let images = images_named(manifest, all.map(|(name, _)| name.as_str()));
     let (mut parts, mut used, mut disagree) = (vec![None; manifest.files.len()], Vec::new(), false);
     for (table, lines) in &tables {
         let found = lines
@@ -257,13 +273,12 @@ fn divide(tree: &Tree, request: &ListingRequest, tables: &[PathBuf], manifest: &
     }
 }
 
-/// Returns for each name in the `lines` the only image whose path ends with it, if there is one.
-fn images_named<'a>(
+/// Returns for each of the `names` the only image whose path ends with it, if there is one.
+pub(super) fn images_named<'a>(
     manifest: &Manifest,
-    lines: impl Iterator<Item = &'a (String, Part)>,
+    names: impl Iterator<Item = &'a str>,
 ) -> HashMap<&'a str, Option<usize>> {
-    let mut found: HashMap<&str, (usize, usize)> =
-        lines.map(|(name, _)| (name.as_str(), (0, 0))).collect();
+    let mut found: HashMap<&str, (usize, usize)> = names.map(|name| (name, (0, 0))).collect();
     let here = std::env::current_dir().unwrap_or_default();
     for at in 0..manifest.files.len() {
         let location = manifest.location(at as u32).unwrap_or_default();
@@ -280,7 +295,7 @@ fn images_named<'a>(
 }
 
 /// Returns what the spellings of a path share. Lists often omit the extension, or have that of another edition.
-fn key(path: &str) -> String {
+pub(super) fn key(path: &str) -> String {
     let path = if is_image(path) { stem(path) } else { path };
     let names = path
         .split(['/', '\\'])

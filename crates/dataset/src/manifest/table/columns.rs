@@ -339,6 +339,12 @@ pub(in crate::manifest) fn usual_classes(table: &Table) -> Option<Labels> {
     table.labels.or_else(named).map(Labels::Column)
 }
 
+/// Returns a column with any of the names of classes.
+pub(in crate::manifest) fn named_classes(table: &Table) -> Option<usize> {
+    let usual = LABELS.iter().find_map(|name| table.named(name));
+    usual.or_else(|| table.all().find(|at| has_other_name(table, *at)))
+}
+
 pub(in crate::manifest) fn asked_classes(
     table: &Table,
     columns: Vec<usize>,

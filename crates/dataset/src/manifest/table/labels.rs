@@ -188,6 +188,14 @@ pub(crate) fn are_ids(columns: &Columns, rows: &[Row]) -> bool {
             .all(|row| !row.label.is_empty() && seen.insert(&row.label))
 }
 
+/// Returns the word without letters and digits with which all names start, as in `| cat` and `| dog`.
+fn leading_mark(names: &[String]) -> Option<&str> {
+    let mut firsts = names.iter().map(|name| Some(name.split_once(' ')?.0));
+    let mark = firsts.next()??;
+    (!mark.contains(char::is_alphanumeric) && firsts.all(|first| first == Some(mark)))
+        .then_some(mark)
+}
+
 /// Returns notes about classes that look alike, combine others, or have so few images that they may be ids.
 pub(crate) fn class_notes(names: &[String], rows: usize, purpose: Purpose) -> Vec<Warning> {
     let (mut notes, classes) = (Vec::from_iter(alike(names)), names.len());
@@ -196,6 +204,16 @@ pub(crate) fn class_notes(names: &[String], rows: usize, purpose: Purpose) -> Ve
             WarningKind::SuspectLabels,
             format!("labels that combine several classes: {found}"),
             "without --task multi-label, each combination is a class of its own",
+        )
+    }));
+    notes.extend(leading_mark(names).map(|mark| {
+        Warning::new(
+            WarningKind::SuspectLabels,
+            printable(&format!(
+                "all classes start with `{}`, which seems to separate the cells",
+                excerpt(mark)
+            )),
+            "separate them by commas or tabs",
         )
     }));
     if purpose == Purpose::Training && classes >= MANY && rows <= 3 * classes {

@@ -20,14 +20,26 @@ const TOP: usize = 10;
 pub const DELIMITERS: [u8; 3] = *b",;\t";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Separator {
+pub(crate) enum Separator {
     Byte(u8),
     /// `path label`, where both may contain spaces.
     SpaceAfterPath,
-    /// `3 path`.
-    SpaceAfterNumber,
+    /// `3 path` or `cat path`.
+    SpaceAfterWord,
     /// One path per line.
     None,
+}
+
+impl Separator {
+    /// Those that are tried if the detected one gives no path of a file, each with its effect on a line.
+    pub(crate) const OTHERS: [(Self, &str); 6] = [
+        (Self::Byte(b'\t'), "split at tabs"),
+        (Self::Byte(b';'), "split at semicolons"),
+        (Self::Byte(b','), "split at commas"),
+        (Self::Byte(b'|'), "split at `|`"),
+        (Self::None, "not split"),
+        (Self::SpaceAfterWord, "split at the first space"),
+    ];
 }
 
 /// Parses a delimited list. Unless it is `labelled`, a line such as `01 beach.jpg` is one path.
@@ -43,7 +55,11 @@ pub(crate) fn read(text: &[u8], labelled: bool) -> Result<Table, LineError> {
             return Err(too_many_rows());
         }
     }
-    let (mut records, delimiter) = match separator(text, labelled) {
+    read_with(text, separator(text, labelled))
+}
+
+pub(crate) fn read_with(text: &[u8], separator: Separator) -> Result<Table, LineError> {
+    let (mut records, delimiter) = match separator {
         Separator::Byte(delimiter) => (delimited(text, delimiter)?, Some(delimiter)),
         separator => (spaced(text, separator), None),
     };
@@ -122,7 +138,7 @@ fn image_end(text: &str) -> Option<usize> {
 }
 
 /// Detects the separator from the header, or else from what follows the first image's name.
-fn separator(text: &[u8], labelled: bool) -> Separator {
+pub(crate) fn separator(text: &[u8], labelled: bool) -> Separator {
     let lines = text.split(|byte| matches!(byte, b'\n' | b'\r'));
     let lines = lines
         .filter(|line| !line.trim_ascii().is_empty())
@@ -156,7 +172,7 @@ fn separator(text: &[u8], labelled: bool) -> Separator {
         _ if headers.next().is_some() => Separator::Byte(b','),
         (None, Some(byte)) => Separator::Byte(byte),
         _ if image.is_none() && in_all(&b' ') => Separator::SpaceAfterPath,
-        _ if labelled && rows.clone().all(numbered) => Separator::SpaceAfterNumber,
+        _ if labelled && rows.clone().all(numbered) => Separator::SpaceAfterWord,
         _ => Separator::None,
     }
 }
@@ -203,7 +219,7 @@ fn spaced(text: &[u8], separator: Separator) -> Records {
         let space = str::find(line, char::is_whitespace);
         let end = match separator {
             Separator::SpaceAfterPath => image_end(line).or(space),
-            Separator::SpaceAfterNumber => space,
+            Separator::SpaceAfterWord => space,
             _ => None,
         };
         let (first, rest) = line.split_at(end.unwrap_or(line.len()));

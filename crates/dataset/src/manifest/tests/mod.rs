@@ -5,6 +5,7 @@ mod cells;
 mod containers;
 mod fixture;
 mod grouping;
+mod guesses;
 mod intent;
 mod layout;
 mod list;

@@ -1,0 +1,180 @@
+//! Names the files beside the data that give its images a split or other labels, but that the listing has not used.
+//! Only their beginnings are read, because they may be large and about something else.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+
+use input::file_name::{to_path, to_text};
+use input::text::{printable, quoted, utf8};
+
+use super::file::{folder_of, has_decisions, is_predicted};
+use super::purity::purities;
+use super::splits::{above, files_in, images_named, key, part_of};
+use crate::extension::{LISTS, extension};
+use crate::manifest::names::is_only_for_lists;
+use crate::manifest::outputs::Folders;
+use crate::manifest::table::{Table, columns, json, text};
+use crate::manifest::tree::Tree;
+use crate::manifest::{Layout, ListingRequest, Manifest, Part, Purpose, trains};
+
+/// The number of bytes that are read of each file.
+const START: usize = 64 << 10;
+/// What may lie between the names in a table or a JSON file.
+const BETWEEN: &str = ",;|:\"'[]{} \t\r\n";
+
+/// What the beginning of a file says about images, whose names are [keys](key).
+#[derive(Default)]
+struct Claims {
+    /// Each name, with the set that the file has last mentioned before it or in its line.
+    sets: Vec<(String, Part)>,
+    labels: Vec<(String, String)>,
+    /// Whether the file goes on.
+    is_cut: bool,
+}
+
+/// Adds a note on each such file near `data`, which is a list or a folder, unless another note names it.
+pub(in crate::manifest) fn name(
+    tree: &Tree,
+    request: &ListingRequest,
+    data: &Path,
+    manifest: &mut Manifest,
+) {
+    let own = to_text(data.file_name().unwrap_or_default());
+    // The files beside one set name the images of the others too, often by the same names.
+    let may_divide =
+        part_of(&own).is_none() && manifest.files.iter().all(|file| file.part == Part::Any);
+    let may_label = manifest.reading.lists.is_empty()
+        && request.source.layout.classes_from.is_none()
+        && !manifest.class_names().is_empty();
+    if !request.is_current() || request.purpose != Purpose::Training || !may_divide && !may_label {
+        return;
+    }
+    let is_new = |name: &str| {
+        let mut used = manifest.reading.lists.iter().map(|list| &list.file);
+        !used.any(|list| Path::new(list).ends_with(name))
+            && !manifest.notes.iter().any(|note| note.contains(name))
+    };
+    let folders = folders_near(tree, data);
+    let files = (folders.iter()).flat_map(|folder| files_in(tree, folder, &LISTS, is_new));
+    let files = Vec::from_iter(files.filter_map(|file| {
+        let mut claims = Claims::of(tree, &file)?;
+        claims.sets.retain(|_| may_divide);
+        claims.labels.retain(|_| may_label);
+        (claims.names().count() > 0).then_some((file, claims))
+    }));
+    if files.is_empty() {
+        return;
+    }
+    let images = images_named(
+        manifest,
+        files.iter().flat_map(|(_, claims)| claims.names()),
+    );
+    for (file, claims) in &files {
+        // A file about other data has a few of the names by chance, and a list of corrections has only a few.
+        let are_many =
+            |found: usize| 2 * found > manifest.files.len() || claims.is_cut && found > 100;
+        let sets = claims
+            .sets
+            .iter()
+            .filter_map(|(name, part)| Some((images[name.as_str()]?, *part)));
+        let (held_out, all) = (
+            sets.clone().filter(|(_, part)| !trains(*part)).count(),
+            sets.count(),
+        );
+        let class = |at: usize| manifest.classes[manifest.files[at].label as usize].as_str();
+        let labels = claims
+            .labels
+            .iter()
+            .filter_map(|(name, label)| Some((class(images[name.as_str()]?), label.as_str())));
+        let labels = Vec::from_iter(labels);
+        let file = quoted(&to_text(file.as_os_str()));
+        let note = if are_many(labels.len())
+            && purities(&labels).iter().any(|purity| *purity < 0.95)
+        {
+            format!(
+                "the classes are the folders, and the other labels in {file} are not used; --data {file} reads that list"
+            )
+        } else if claims.is_cut && are_many(all) || held_out > 0 && 20 * all >= manifest.files.len()
+        {
+            format!(
+                "{file} seems to hold a split, which is not used: to keep it, list the images in train.txt and test.txt beside the data"
+            )
+        } else {
+            continue;
+        };
+        manifest.notes.push(printable(&note));
+    }
+}
+
+/// Returns the folders that hold `data` or that it is, and their subfolders for lists.
+fn folders_near(tree: &Tree, data: &Path) -> Vec<PathBuf> {
+    let mut folders = match super::is_list(data) {
+        true => vec![folder_of(data).to_owned()],
+        false => Vec::from_iter([data.to_owned()].into_iter().chain(above(tree, data))),
+    };
+    for folder in folders.clone() {
+        let names = tree.names(&folder.join("."));
+        let names = names.filter(|(name, is_folder)| *is_folder && is_only_for_lists(name));
+        folders.extend(names.map(|(name, _)| folder.join(to_path(&name))));
+    }
+    folders.sort();
+    folders.dedup();
+    folders
+}
+
+impl Claims {
+    fn of(tree: &Tree, file: &Path) -> Option<Self> {
+        let start = tree.file(file).start(START).ok()?;
+        let is_cut = start.len() == START;
+        let start = utf8(start);
+        let start = String::from_utf8_lossy(&start);
+        let lines = start.rsplit_once('\n').filter(|_| is_cut);
+        let start = lines.map_or(&*start, |(lines, _)| lines);
+        let table = match extension(file).as_str() {
+            "json" | "jsonl" => json::read(start.as_bytes(), usize::MAX).ok(),
+            _ => text::read(start.as_bytes(), true).ok(),
+        };
+        let is_output = table
+            .as_ref()
+            .is_some_and(|table| is_predicted(&table.names));
+        (!is_output && !has_decisions(tree, file)).then_some(Self {
+            sets: sets(start, part_of(&to_text(file.file_name()?))),
+            labels: table.as_ref().and_then(labels).unwrap_or_default(),
+            is_cut,
+        })
+    }
+
+    fn names(&self) -> impl Iterator<Item = &str> {
+        let labelled = self.labels.iter().map(|(name, _)| name.as_str());
+        labelled.chain(self.sets.iter().map(|(name, _)| name.as_str()))
+    }
+}
+
+/// Returns the words of `text` that follow the name of a set or share a line with it, or else belong to `part`.
+fn sets(text: &str, mut part: Option<Part>) -> Vec<(String, Part)> {
+    let mut sets = Vec::new();
+    for line in text.lines() {
+        let words = line.split(|character| BETWEEN.contains(character));
+        part = words.clone().find_map(Part::named).or(part);
+        // Bare numbers may well be labels or the ids of other data.
+        for word in
+            words.filter(|word| word.contains(|character: char| !character.is_ascii_digit()))
+        {
+            part = Part::named(word).or(part);
+            sets.extend(part.map(|part| (key(word), part)));
+        }
+    }
+    sets
+}
+
+/// Returns the images and labels of a table with a column that is named like labels, or of one with two unnamed columns.
+fn labels(table: &Table) -> Option<Vec<(String, String)>> {
+    let path = *columns::paths(table, &Layout::default()).ok()?.first()?;
+    let label = match table.names.len() {
+        2 if !table.has_header => 1 - path,
+        _ => columns::named_classes(table)?,
+    };
+    let repeat = 2 * HashSet::<&str>::from_iter(table.cells(label)).len() <= table.records.len();
+    let labels = table.cells(label).map(str::to_owned);
+    repeat.then(|| table.cells(path).map(key).zip(labels).collect())
+}

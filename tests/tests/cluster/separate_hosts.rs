@@ -65,9 +65,9 @@ fn two_launchers_stream_from_shards_through_the_loss_of_each_kind_of_process() {
     let shards = tempfile::tempdir().unwrap();
     crate::data::archives::pack(copied(&[60, 60]).path(), shards.path());
     let data = format!("--data={}/{{0..1}}.tar", shards.path().display());
-    let own = words("--workers=4 --limit-per-class=60 --image-size=64 --epochs=8");
-    let flags = [SMALL, STEADY, LONGER, &own, &[&data]].concat();
-    let undisturbed = Run::start(&flags).finish();
+    // The checker of run directories expects the plain validation loss to choose the best epoch.
+    let own = words("--workers=4 --limit-per-class=60 --image-size=64 --metric=loss");
+    let flags = [SMALL, STEADY, LONGER, ENDLESS, &own, &[&data]].concat();
 
     let streaming = ["--streaming=on", "--min-workers=4"];
     let on_first = |command: &mut Command| *command = network.on(0, command);
@@ -89,10 +89,13 @@ fn two_launchers_stream_from_shards_through_the_loss_of_each_kind_of_process() {
     killed.wait().unwrap();
     let replacement = launch(&mut run, 2);
     run.until("another recovery", |run| run.events("recovered").len() > 1);
-    let ended = run.kill().resume_with(&[], on_first).finish();
+    let stopped = run.kill();
+    let epochs = stopped.two_more_epochs();
+    let ended = stopped.resume_with(&[&epochs], on_first).finish();
     assert_succeeded([staying, replacement]);
     let ended = ended.left_no_process();
     ended.lost_workers().assert_are(&[Cause::Disconnected; 3]);
+    let undisturbed = Run::start(&[&flags[..], &[&epochs]].concat()).finish();
     assert!(ended.weights() == undisturbed.weights());
     Baseline::from(&undisturbed).assert_same(&ended);
 

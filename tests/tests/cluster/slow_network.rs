@@ -7,8 +7,8 @@ use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::network::Network;
 use integration_tests::{
-    Cause, LONGER, NO_TIMEOUTS, Run, SMALL, STEADY, assert_contains, assert_succeeded, kill, skip,
-    terminate, words,
+    Cause, ENDLESS, Ended, LONGER, NO_TIMEOUTS, Run, SMALL, STEADY, assert_contains,
+    assert_succeeded, kill, skip, terminate, words,
 };
 
 use crate::cluster::separate_hosts::EXTERNAL;
@@ -16,6 +16,8 @@ use crate::training::backbones::{EXACT, pretrained};
 use crate::training::sweep;
 
 const COMPRESSED: &[&str] = &["--gradient-compression=bf16"];
+/// Two steps in an epoch, or one with a batch of 32.
+const FEW_IMAGES: &[&str] = &["--limit-per-class=4"];
 
 /// Starts a coordinator on the first host, which waits for two workers.
 fn start(network: &Network, arguments: &[&str]) -> Run {
@@ -27,6 +29,12 @@ fn join(run: &mut Run, network: &Network, host: usize) -> Child {
     run.join_with(|command| *command = network.on(host, command))
 }
 
+/// Returns the `--epochs` flag for the rest of a `stopped` run, which has at least two more epochs. The lower limit lets
+/// tests share a baseline, unless their faults come late.
+fn last_epoch(stopped: &Ended) -> String {
+    format!("--epochs={}", (stopped.epochs().len() + 2).max(6))
+}
+
 #[test]
 fn compressed_gradients_survive_a_slower_link_a_kill_and_a_resume_bit_for_bit() {
     let Some(network) = Network::with_hosts(2) else {
@@ -35,10 +43,17 @@ fn compressed_gradients_survive_a_slower_link_a_kill_and_a_resume_bit_for_bit() 
     if !network.slow_down(1, 200) {
         return skip("`tc` cannot limit the bandwidth of a link");
     }
-    let settings = [STEADY, LONGER, COMPRESSED].concat();
+    let settings = [STEADY, LONGER, ENDLESS, FEW_IMAGES].concat();
     let mut run = start(
         &network,
-        &[SMALL, &settings, NO_TIMEOUTS, &["--min-workers=2"]].concat(),
+        &[
+            SMALL,
+            &settings,
+            COMPRESSED,
+            NO_TIMEOUTS,
+            &["--min-workers=2"],
+        ]
+        .concat(),
     );
     let [first, mut killed] = [0, 1].map(|host| join(&mut run, &network, host));
     run.until("an epoch", |run| run.epochs() > 0);
@@ -57,14 +72,16 @@ fn compressed_gradients_survive_a_slower_link_a_kill_and_a_resume_bit_for_bit() 
         &["network: the all-reduce over 2 machines"],
     );
     network.speed_up(1);
+    let epochs = last_epoch(&stopped);
     let ended = stopped
-        .resume_with(&[], |command| *command = network.on(0, command))
+        .resume_with(&[&epochs], |command| *command = network.on(0, command))
         .finish();
     assert_succeeded([first, replacement]);
     ended.lost_workers().assert_are(&[Cause::Disconnected]);
     ended.assert_said(0, &["speed-up", "times as fast as one"]);
-    Baseline::of(&settings).assert_within(&ended, EXACT);
-    let uncompressed = Baseline::of(&[STEADY, LONGER].concat());
+    let settings = [&settings[..], &[&epochs]].concat();
+    Baseline::of(&[&settings, COMPRESSED].concat()).assert_within(&ended, EXACT);
+    let uncompressed = Baseline::of(&settings);
     assert!(uncompressed.compare(&ended.path()).unwrap().weights > 0.0);
 }
 
@@ -77,7 +94,8 @@ fn with_compressed_gradients_workers_join_and_leave() {
         &network,
         &[
             SMALL,
-            integration_tests::ENDLESS,
+            ENDLESS,
+            FEW_IMAGES,
             COMPRESSED,
             &["--workers=1", "--max-workers=2"],
         ]
@@ -115,7 +133,7 @@ fn over_a_very_slow_link_the_auto_recipe_trains_on_one_machine_and_stores_that()
     let auto = words(
         "--recipe=auto --candidates=1 --head=random --epochs=2 --global-batch=32 --augment=none",
     );
-    let mut run = start(&network, &[SMALL, &auto, &[&weights]].concat());
+    let mut run = start(&network, &[SMALL, FEW_IMAGES, &auto, &[&weights]].concat());
     let workers = [1, 0].map(|host| join(&mut run, &network, host));
     let ended = run.finish().left_no_process();
     assert_succeeded(workers);
@@ -132,6 +150,7 @@ fn over_a_very_slow_link_the_auto_recipe_trains_on_one_machine_and_stores_that()
     );
     assert_eq!(ended.column("world_size"), [1.0, 1.0]);
     assert_eq!(ended.events("timed").len(), 1);
+    assert!(!ended.events("trial").is_empty());
 }
 
 #[test]
@@ -232,7 +251,7 @@ fn a_model_on_one_machine_survives_a_kill_and_a_resume_bit_for_bit() {
     let Some(network) = Network::with_hosts(2) else {
         return;
     };
-    let settings = [STEADY, LONGER].concat();
+    let settings = [STEADY, LONGER, ENDLESS, FEW_IMAGES].concat();
     let flags = ["--workers=3", "--data-parallel=one-machine"];
     let mut run = start(&network, &[SMALL, &settings, NO_TIMEOUTS, &flags].concat());
     let [first, mut killed, remote] = [0, 0, 1].map(|host| join(&mut run, &network, host));
@@ -241,9 +260,10 @@ fn a_model_on_one_machine_survives_a_kill_and_a_resume_bit_for_bit() {
     killed.wait().unwrap();
     let replacement = join(&mut run, &network, 0);
     run.until("a recovery", |run| !run.events("recovered").is_empty());
-    let ended = run
-        .kill()
-        .resume_with(&[], |command| *command = network.on(0, command))
+    let stopped = run.kill();
+    let epochs = last_epoch(&stopped);
+    let ended = stopped
+        .resume_with(&[&epochs], |command| *command = network.on(0, command))
         .finish();
     assert_succeeded([first, replacement, remote]);
     ended.lost_workers().assert_are(&[Cause::Disconnected]);
@@ -252,7 +272,7 @@ fn a_model_on_one_machine_survives_a_kill_and_a_resume_bit_for_bit() {
         "{}",
         ended.output
     );
-    Baseline::of(&settings).assert_within(&ended, EXACT);
+    Baseline::of(&[&settings[..], &[&epochs]].concat()).assert_within(&ended, EXACT);
 }
 
 /// Up to 128 images per GPU, one all-reduce lies between two CUDA graphs.

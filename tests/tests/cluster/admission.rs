@@ -12,8 +12,8 @@ use std::process::{Child, Stdio};
 use certificates::Authority;
 use integration_tests::baseline::Baseline;
 use integration_tests::{
-    ENDLESS, Ended, Run, STEADY, assert_contains, assert_exited, assert_succeeded, journal, read,
-    resident_kib, worker,
+    ENDLESS, Ended, Run, STEADY, assert_contains, assert_exited, journal, read, resident_kib,
+    worker,
 };
 use rogue_client::{BUILD, RogueClient, until_closed};
 use serde_json::Value;
@@ -117,23 +117,7 @@ fn a_run_that_starts_its_own_workers_takes_no_others() {
 }
 
 #[test]
-fn a_worker_of_another_build_is_refused_with_both_names() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let token = token_file(folder.path(), SECRET);
-    let (mut run, url) = waiting(&["--epochs=1", &token]);
-    let first = run.join(&[&token]);
-    run.until("the first worker", |run| !run.events("joined").is_empty());
-    let refused =
-        RogueClient::at(&url, Some(SECRET)).register(|message| message.build = "0.0.1+0".into());
-    assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
-    assert_contains(refused.message(), &["0.0.1+0", &BUILD]);
-    let second = run.join(&[&token]);
-    undisturbed(run.wait());
-    assert_succeeded([first, second]);
-}
-
-#[test]
-fn only_workers_with_the_token_join_and_invalid_input_changes_nothing() {
+fn only_workers_with_the_token_and_the_same_build_join_and_invalid_input_changes_nothing() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let token = token_file(folder.path(), SECRET);
     let (mut run, url) = waiting(&["--epochs=1", &token]);
@@ -165,9 +149,15 @@ fn only_workers_with_the_token_join_and_invalid_input_changes_nothing() {
     assert_eq!(known.upload(0).code(), Code::NotFound);
     assert_eq!(known.download(0).code(), Code::NotFound);
 
-    // These exceed the limit on pending connections. They are closed within seconds, and the workers retry.
+    let first = start(&url, std::slice::from_ref(&token));
+    run.until("the first worker", |run| !run.events("joined").is_empty());
+    let foreign = known.register(|message| message.build = "0.0.1+0".into());
+    assert_eq!(foreign.code(), Code::FailedPrecondition, "{foreign}");
+    assert_contains(foreign.message(), &["0.0.1+0", &BUILD]);
+
+    // These exceed the limit on pending connections. They are closed within seconds, and the worker retries.
     let crowd: Vec<_> = (0..100).map(|_| TcpStream::connect(&host)).collect();
-    let workers = [0, 1].map(|_| start(&url, std::slice::from_ref(&token)));
+    let workers = [first, start(&url, &[token])];
     let end = run.wait();
     for name in ["config.toml", "events.jsonl"] {
         let text = read(end.path().join(name));

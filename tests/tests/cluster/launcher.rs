@@ -6,8 +6,8 @@ use std::process::{Child, Command};
 
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{
-    Cause, ENDLESS, NO_TIMEOUTS, PATIENT, Run, STEADY, STEADY_EPOCHS, assert_exited,
-    assert_succeeded, json_lines, kill, pause, printed, read, terminate, worker,
+    Cause, ENDLESS, NO_TIMEOUTS, PATIENT, Run, assert_exited, assert_succeeded, json_lines, kill,
+    pause, printed, read, terminate, worker,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -37,7 +37,7 @@ fn a_killed_worker_is_restarted_and_the_launcher_ends_with_the_run() {
     // The run waits for a third worker, so it cannot end before the restart.
     let mut run = Run::small(
         3,
-        &[STEADY, PATIENT, NO_TIMEOUTS, &["--min-workers=3"]].concat(),
+        &[PATIENT, NO_TIMEOUTS, &["--min-workers=3", "--epochs=1"]].concat(),
     );
     let launcher = launch(&mut run, &log, |command| {
         command
@@ -59,7 +59,7 @@ fn a_killed_worker_is_restarted_and_the_launcher_ends_with_the_run() {
     let ended = run.finish();
     assert_succeeded([launcher, alone]);
     ended.lost_workers().assert_are(&[Cause::Disconnected]);
-    assert_eq!(ended.left_no_process().epochs().len(), STEADY_EPOCHS);
+    assert_eq!(ended.left_no_process().epochs().len(), 1);
 
     let text = read(&log);
     let lines = json_lines(&text);

@@ -5,13 +5,15 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
 use integration_tests::{
-    ENDLESS, PATIENT, Run, SMALL, assert_succeeded, demo_set, events, flag, printed, sorted, worker,
+    ENDLESS, PATIENT, Run, SMALL, assert_succeeded, events, flag, printed, sorted, two_classes,
+    worker,
 };
 use tonic::Code;
 
 use super::certificates::Authority;
 use super::rogue_client::RogueClient;
 use super::{SECRET, ended, start, token_file};
+use crate::training::own_models::MODEL;
 
 /// Forwards connections to a coordinator, and keeps the bytes of each direction of each connection.
 struct Relay {
@@ -68,9 +70,21 @@ fn forward(mut from: TcpStream, mut to: TcpStream, streams: &Mutex<Vec<Vec<u8>>>
 fn a_relay_sees_images_and_weights_only_in_an_insecure_run_and_never_the_token() {
     let folder = tempfile::tempdir().unwrap();
     let token = token_file(folder.path(), SECRET);
-    let data = flag("data", demo_set());
+    let images = two_classes();
+    let data = flag("data", images.path());
     for (protection, own) in [("--insecure", None), (token.as_str(), Some(&token))] {
-        let mut run = Run::small(1, &["--no-spawn", "--epochs=1", &data, protection]);
+        // The relay's bytes are searched several times, so the model has few weights.
+        let mut run = Run::small(
+            1,
+            &[
+                MODEL,
+                "--image-size=36",
+                "--no-spawn",
+                "--epochs=1",
+                &data,
+                protection,
+            ],
+        );
         let relay = Relay::to(&run.url());
         let cache = tempfile::tempdir().unwrap();
         let mut flags = vec![

@@ -41,7 +41,7 @@ fn assert_named(ended: &Ended, path: &str) {
 fn a_resume_finds_them_before_it_trains() {
     let root = two_classes();
     let data = flag("data", root.path());
-    let ended = Run::small(2, &["--epochs=1", &data]).finish();
+    let ended = Run::small(1, &["--epochs=1", &data]).finish();
     let first = list(&ended);
     assert_eq!(first.len(), 16);
     assert!(first.iter().all(|file| file["xxh3"].is_string()));
@@ -50,7 +50,9 @@ fn a_resume_finds_them_before_it_trains() {
     assert_eq!(list(&ended), first);
 
     let path = change(root.path());
-    let refused = ended.resume(&["--epochs=3"]).wait().left_no_process();
+    // Both workers find the change, and it is reported once.
+    let refused = ended.resume(&["--epochs=3", "--workers=2"]);
+    let refused = refused.wait().left_no_process();
     assert_named(&refused, &path);
     assert_eq!(refused.epochs().len(), 2);
 
@@ -60,7 +62,7 @@ fn a_resume_finds_them_before_it_trains() {
         .map(|file| serde_json::json!({"path": file["path"], "bytes": file["bytes"]}));
     let former = String::from_iter(former.map(|line| format!("{line}\n")));
     std::fs::write(refused.path().join("files.jsonl"), former).unwrap();
-    let ended = refused.resume(&["--epochs=3"]).finish();
+    let ended = refused.resume(&["--epochs=3", "--workers=1"]).finish();
     assert_eq!(ended.epochs().len(), 3);
     let differs = list(&ended).into_iter().zip(&first);
     let differs: Vec<_> = differs.filter(|(now, then)| now != *then).collect();

@@ -70,9 +70,10 @@ fn images_keep_their_set_although_they_are_renamed_and_the_first_run_is_deleted(
 
 #[test]
 fn images_that_have_trained_the_weights_do_not_validate_if_they_can_be_traced() {
-    let data = copied(&[6; 2]);
+    let data = copied(&[8; 2]);
     let first = train(data.path(), None, &[]);
-    let copies = renamed(6);
+    the_auto_recipe_says_that_it_cannot_leave_out_the_images_of_the_backbone(data.path(), &first);
+    let copies = renamed(8);
     let validation = flag("validation", copies.path());
     let defined = train(data.path(), Some(&first.path()), &[&validation]);
     defined.assert_said(0, &["so the run draws another"]);
@@ -83,6 +84,20 @@ fn images_that_have_trained_the_weights_do_not_validate_if_they_can_be_traced() 
     std::fs::copy(first.path().join("best.safetensors"), &copy).unwrap();
     let untraced = train(data.path(), Some(&copy), &[]);
     untraced.assert_said(0, &["an earlier run may have trained the initial weights"]);
+}
+
+fn the_auto_recipe_says_that_it_cannot_leave_out_the_images_of_the_backbone(
+    data: &Path,
+    first: &Ended,
+) {
+    let auto = train(
+        data,
+        Some(&first.path()),
+        &["--recipe=auto", "--head=probe"],
+    );
+    assert_contains(&auto.text("warnings.json"), &["the trials have only"]);
+    let epoch = auto.json("epochs/001.json");
+    assert!(epoch.get("cross_validated").is_none());
 }
 
 /// Trains for one epoch on one of the [`LISTS`] in `folder`.
@@ -102,45 +117,33 @@ fn train_on_list(
     Run::start(&Vec::from_iter(all)).finish()
 }
 
-#[test]
-fn images_that_have_fine_tuned_the_backbone_give_no_threshold_or_interval() {
-    for list in LISTS {
-        let folder = coloured(IMAGES);
-        let file = folder.path().join(list.1);
-        let whole = read(&file);
-        let half = Vec::from_iter(whole.lines().take(1 + IMAGES / 2));
-        std::fs::write(&file, half.join("\n")).unwrap();
-        let first = train_on_list(&folder, list, None, "");
-        std::fs::write(&file, whole).unwrap();
-        let unseen = IMAGES - first.images("train").len();
-        let pooled =
-            |run: &Ended| run.json("epochs/001.json")["cross_validated"]["samples"].clone();
-        let second = train_on_list(&folder, list, Some(&first), "--head=probe");
-        assert_eq!(pooled(&second), unseen);
-        assert_lacks(&second.said(), &["trained the initial weights on some"]);
-        if list.0 == "regression" {
-            // The second run has left the backbone as it was.
-            let third = train_on_list(&folder, list, Some(&second), "--head=probe");
-            assert_eq!(pooled(&third), unseen);
-        }
-    }
+/// Returns the number of images from which a run has cross-validated its thresholds or intervals.
+fn pooled(run: &Ended) -> serde_json::Value {
+    run.json("epochs/001.json")["cross_validated"]["samples"].clone()
+}
+
+/// Fine-tunes a model on half of a `list`, and fits a probe to its backbone on the whole list.
+/// Checks that the probe leaves out the images that have fine-tuned the backbone, and returns its run.
+fn probe_after_fine_tuning(folder: &tempfile::TempDir, list: (&str, &str)) -> Ended {
+    let file = folder.path().join(list.1);
+    let whole = read(&file);
+    let half = Vec::from_iter(whole.lines().take(1 + IMAGES / 2));
+    std::fs::write(&file, half.join("\n")).unwrap();
+    let first = train_on_list(folder, list, None, "");
+    std::fs::write(&file, whole).unwrap();
+    let second = train_on_list(folder, list, Some(&first), "--head=probe");
+    assert_eq!(pooled(&second), IMAGES - first.images("train").len());
+    assert_lacks(&second.said(), &["trained the initial weights on some"]);
+    second
 }
 
 #[test]
-fn the_auto_recipe_leaves_out_the_images_of_the_backbone_or_says_that_it_cannot() {
-    let data = copied(&[8; 2]);
-    let first = train(data.path(), None, &[]);
-    let auto = train(
-        data.path(),
-        Some(&first.path()),
-        &["--recipe=auto", "--head=probe"],
-    );
-    assert_contains(&auto.text("warnings.json"), &["the trials have only"]);
-    assert!(
-        auto.json("epochs/001.json")
-            .get("cross_validated")
-            .is_none()
-    );
+fn images_that_have_fine_tuned_the_backbone_give_no_interval() {
+    let folder = coloured(IMAGES);
+    let second = probe_after_fine_tuning(&folder, LISTS[1]);
+    // The second run has left the backbone as it was.
+    let third = train_on_list(&folder, LISTS[1], Some(&second), "--head=probe");
+    assert_eq!(pooled(&third), pooled(&second));
 }
 
 /// Settings that read the images differently than the earlier run, and make them all look alike.
@@ -184,9 +187,10 @@ fn a_classifier_that_is_worse_than_the_earlier_one_is_reported_as_such() {
 }
 
 #[test]
-fn the_earlier_model_is_scored_on_the_labels_or_targets_that_it_has() {
+fn images_of_the_backbone_give_no_threshold_and_an_earlier_model_is_scored_on_the_outputs_that_it_has()
+ {
     let folder = coloured(IMAGES);
-    let labels = train_on_list(&folder, LISTS[0], None, "--head=probe");
+    let labels = probe_after_fine_tuning(&folder, LISTS[0]);
     let ruined = train_on_list(&folder, LISTS[0], Some(&labels), RUINOUS);
     assert_scored(&ruined, labels.column("validation_map")[0]);
     ruined.assert_said(0, &[WORSE]);

@@ -122,17 +122,6 @@ fn the_command_that_started_a_run_resumes_it_bit_for_bit() {
 }
 
 #[test]
-fn empty_files_are_no_files_of_another_depth() {
-    let data = arrays();
-    for number in 0..4 {
-        std::fs::write(data.path().join(format!("train/0/0-{number}.npy")), "").unwrap();
-    }
-    let ended = Run::on_data(data.path(), &["--epochs=1"]);
-    assert_contains(&ended.output, &["skipped 4 of its images"]);
-    assert_lacks(&ended.output, &["per-image"]);
-}
-
-#[test]
 fn a_file_with_other_bands_is_named_before_a_worker_starts() {
     let data = arrays();
     write_array(&data.path().join("train/1/odd.npy"), 4, |_| 0.0);
@@ -322,9 +311,15 @@ fn images_that_differ_only_in_further_bands_are_no_duplicates() {
 }
 
 #[test]
-fn a_run_that_is_older_than_declarations_keeps_its_reading() {
+fn empty_files_have_no_depth_and_a_run_that_is_older_than_declarations_keeps_its_reading() {
     let data = arrays();
+    for number in 0..4 {
+        std::fs::write(data.path().join(format!("train/0/0-{number}.npy")), "").unwrap();
+    }
     let first = Run::on_data(data.path(), &["--epochs=1"]);
+    assert_contains(&first.output, &["skipped 4 of its images"]);
+    assert_lacks(&first.output, &["per-image"]);
+
     let (file, setting) = (
         first.path().join("config.toml"),
         "declarations = \"units\"\n",

@@ -115,19 +115,15 @@ fn a_new_run_sees_awkward_images_as_their_plain_twins() {
 }
 
 #[test]
-fn the_notebook_recipe_reads_images_as_torchvision_does() {
-    let folder = twins();
-    let ended = trained(&folder.path().join("awkward"), &["--recipe=notebook"]);
-    assert_eq!(predicted_alike(&ended, folder.path()), [false; 6]);
-    assert_evaluate_repeats_the_validation(&ended);
-}
-
-#[test]
-fn a_run_that_predates_the_settings_resumes_as_it_began() {
+fn the_notebook_recipe_reads_images_as_torchvision_does_and_so_does_a_run_that_predates_the_settings()
+ {
     let folder = twins();
     let data = folder.path().join("awkward");
     let flags = ["--recipe=notebook", "--lr-schedule=constant", "--epochs=2"];
     let (whole, half) = (trained(&data, &flags), trained(&data, &flags[..2]));
+    assert_eq!(predicted_alike(&half, folder.path()), [false; 6]);
+    assert_evaluate_repeats_the_validation(&half);
+
     let added = ["transparency", "bit-depth", "recipe"];
     let text = half.text("config.toml");
     let mut lines = Vec::from_iter(text.lines());

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use integration_tests::{
-    PATIENT, Run, assert_contains, assert_lacks, assert_succeeded, coordinator, flag, printed,
-    read, words,
+    Ended, PATIENT, Run, assert_contains, assert_lacks, assert_succeeded, coordinator, flag,
+    printed, read, words,
 };
 use serde_json::{Value, json};
 
@@ -144,11 +144,15 @@ fn every_command_marks_the_images_that_are_unlike_those_of_training() {
         0,
     );
     assert_eq!(kinds(&rows), kinds_of_other());
+    a_picture_hides_no_array_in_an_archive_and_a_model_of_pictures_says_what_it_skips(
+        &scans, &ended,
+    );
 }
 
-#[test]
-fn a_picture_hides_no_array_in_an_archive_and_a_model_of_pictures_says_what_it_skips() {
-    let scans = Scans::new(1);
+fn a_picture_hides_no_array_in_an_archive_and_a_model_of_pictures_says_what_it_skips(
+    scans: &Scans,
+    ended: &Ended,
+) {
     let mut tar = tar::Builder::new(std::fs::File::create(scans.path("other.tar")).unwrap());
     for class in ["a", "b"] {
         for file in ["like.npy", "offset.npy", "preview.pgm"] {
@@ -158,7 +162,6 @@ fn a_picture_hides_no_array_in_an_archive_and_a_model_of_pictures_says_what_it_s
     }
     tar.finish().unwrap();
     let archive = scans.text("other.tar");
-    let ended = Run::on_data(&scans.path("data"), &[]);
     assert_eq!(
         kinds(&ended.ask("predict", &[&archive, "--json"], 0)[0]),
         kinds_of_other()
@@ -166,7 +169,7 @@ fn a_picture_hides_no_array_in_an_archive_and_a_model_of_pictures_says_what_it_s
     let [results, _] = ended.ask("evaluate", &["--data", &archive, "--json"], 0);
     assert_contains(&results, &["\"samples\":6"]);
 
-    let of_pictures = Run::small(1, &["--epochs=1"]).finish();
+    let of_pictures = Run::small(1, &["--epochs=1", "--limit-per-class=3"]).finish();
     for source in [archive, scans.text("other")] {
         let [rows, notes] = of_pictures.ask("predict", &[&source], 0);
         assert_eq!(rows.lines().count(), 2);

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use integration_tests::{
-    Ended, Run, assert_contains, coordinator, demo_set, flag, json_lines, printed,
+    Ended, Run, assert_contains, coordinator, copied, demo_set, flag, json_lines, printed,
 };
 use serde_json::Value;
 
@@ -32,10 +32,23 @@ fn best_epoch(ended: &Ended) -> Value {
 }
 
 #[test]
-fn the_classes_of_images_are_those_of_the_run_that_was_validated() {
-    let arguments = &["--epochs=2", "--resize=letterbox"];
-    let ended = Run::small(2, arguments).finish();
-    let files = validation(&ended);
+fn predict_and_evaluate_repeat_the_validation_of_a_run() {
+    let ended = Run::small(2, &["--epochs=2", "--resize=letterbox"]).finish();
+    the_classes_of_images_are_those_of_the_run_that_was_validated(&ended);
+    an_evaluation_gives_the_figures_that_the_run_reported(&ended);
+}
+
+#[test]
+fn a_run_ends_with_a_whole_report_and_its_commands_explain_what_they_cannot_do() {
+    let ended = Run::small(2, &["--epochs=1"]).finish();
+    the_report_of_a_run_is_whole_when_it_ends(&ended);
+    an_image_that_cannot_be_read_has_a_line_and_the_weights_of_another_program_none(&ended);
+    an_export_never_replaces_the_weights_of_its_run(&ended);
+    an_evaluation_says_how_to_restore_a_missing_demo_set(&ended);
+}
+
+fn the_classes_of_images_are_those_of_the_run_that_was_validated(ended: &Ended) {
+    let files = validation(ended);
     let ask = |flags: &[&str]| json_lines(&predict(&ended.path(), &files, flags, 0)[0]);
     let answers = ask(&["--json", "--top=2"]);
     assert_eq!(answers.len(), files.len());
@@ -50,7 +63,7 @@ fn the_classes_of_images_are_those_of_the_run_that_was_validated() {
         right += usize::from(file.parent().unwrap().ends_with(class));
     }
     let accuracy = right as f64 / files.len() as f64;
-    assert_eq!(best_epoch(&ended)["validation_accuracy"], accuracy);
+    assert_eq!(best_epoch(ended)["validation_accuracy"], accuracy);
     assert!(unknown <= files.len() / 4, "{unknown}");
     for answer in ask(&["--json", "--uncalibrated"]) {
         assert!(answer["unknown"].is_null(), "{answer}");
@@ -73,10 +86,8 @@ fn numbers(list: &Value) -> impl Iterator<Item = f64> {
     list.map(|number| number.as_f64().expect("a number"))
 }
 
-#[test]
-fn an_image_that_cannot_be_read_has_a_line_and_the_weights_of_another_program_none() {
-    let ended = Run::small(1, &["--epochs=1"]).finish();
-    let files = validation(&ended);
+fn an_image_that_cannot_be_read_has_a_line_and_the_weights_of_another_program_none(ended: &Ended) {
+    let files = validation(ended);
     let missing = PathBuf::from("no such image.jpg");
     let paths = [missing, files[0].clone()];
     let [text, _] = predict(&ended.path(), &paths, &[], 3);
@@ -100,12 +111,10 @@ fn an_image_that_cannot_be_read_has_a_line_and_the_weights_of_another_program_no
     let [_, error] = predict(&foreign, &paths, &[], 4);
     assert_eq!(error.lines().count(), 1, "{error}");
     predict(Path::new("no/such/run"), &paths, &[], 6);
-    the_grid_has_the_images_that_can_be_read(&ended, &files);
+    the_grid_has_the_images_that_can_be_read(ended, &files);
 }
 
-#[test]
-fn an_export_never_replaces_the_weights_of_its_run() {
-    let ended = Run::small(1, &["--epochs=1"]).finish();
+fn an_export_never_replaces_the_weights_of_its_run(ended: &Ended) {
     let export = |file: &str, code| {
         let output = format!("--output={}", ended.path().join(file).display());
         ended.ask("export", &[&output, "--half", "--force"], code)
@@ -125,9 +134,7 @@ fn an_export_never_replaces_the_weights_of_its_run() {
     assert!(ended.weights() == weights);
 }
 
-#[test]
-fn an_evaluation_says_how_to_restore_a_missing_demo_set() {
-    let ended = Run::small(1, &["--epochs=1"]).finish();
+fn an_evaluation_says_how_to_restore_a_missing_demo_set(ended: &Ended) {
     let mut command = coordinator();
     command.arg("evaluate").arg(ended.path());
     command.env("FINETUNE_CACHE_DIR", ended.path().join("empty"));
@@ -135,16 +142,14 @@ fn an_evaluation_says_how_to_restore_a_missing_demo_set() {
     assert_contains(&error, &["training with --data demo generates it again"]);
 }
 
-#[test]
-fn an_evaluation_gives_the_figures_that_the_run_reported() {
-    let ended = Run::small(2, &["--epochs=2"]).finish();
+fn an_evaluation_gives_the_figures_that_the_run_reported(ended: &Ended) {
     let evaluate = |further: &[&str]| {
         let flags = [&["--device=cpu", "--json"], further].concat();
         let [text, _] = ended.ask("evaluate", &flags, 0);
         (serde_json::from_str::<Value>(&text).expect("JSON"), text)
     };
     let (figures, text) = evaluate(&["--workers=2"]);
-    let best = best_epoch(&ended);
+    let best = best_epoch(ended);
     let number = |value: &Value| value.as_f64().expect("a number");
     let apart = number(&figures["loss"]) - number(&best["validation_loss"]);
     assert!(apart.abs() < 1e-6, "{text} {best}");
@@ -161,7 +166,7 @@ fn an_evaluation_gives_the_figures_that_the_run_reported() {
     let recorded = ended.confusion(number(&best["epoch"]) as usize);
     assert_eq!(recorded["confusion"], Value::from(sparse));
 
-    let files = validation(&ended);
+    let files = validation(ended);
     let mistakes = figures["mistakes"].as_array().expect("a list");
     let wrong = mistakes.len() as f64 / files.len() as f64;
     assert!((wrong + accuracy - 1.0).abs() < 1e-9, "{text}");
@@ -172,7 +177,8 @@ fn an_evaluation_gives_the_figures_that_the_run_reported() {
     assert!(mistakes.iter().all(of_set), "{text}");
 
     // `--data` accepts any directory with the run's classes, and leaves out the training images.
-    let (all, page) = (demo_set(), ended.path().join("evaluation.html"));
+    let more = copied(&[24; 10]);
+    let (all, page) = (more.path().to_owned(), ended.path().join("evaluation.html"));
     let [all, page] = [&all, &page].map(|path| path.to_str().expect("a path"));
     let (figures, text) = evaluate(&["--data", all, "--report", page]);
     assert!(figures["samples"].as_u64() > Some(100), "{text}");
@@ -184,9 +190,7 @@ fn an_evaluation_gives_the_figures_that_the_run_reported() {
     assert!(images > 0, "no mistake is shown");
 }
 
-#[test]
-fn the_report_of_a_run_is_whole_when_it_ends() {
-    let ended = Run::small(2, &["--epochs=1"]).finish();
+fn the_report_of_a_run_is_whole_when_it_ends(ended: &Ended) {
     assert!(ended.output.contains("report.html"), "{}", ended.output);
     let file = ended.path().join("report.html");
     let document = || std::fs::read_to_string(&file).expect("the report");
@@ -198,7 +202,7 @@ fn the_report_of_a_run_is_whole_when_it_ends() {
     let images = written.matches("src=\"data:image/jpeg;base64,/9j/");
     assert!(written.contains("id=\"inputs\""));
     assert_eq!(images.count(), wrong + 1, "the mistakes, and the inputs");
-    let files = validation(&ended);
+    let files = validation(ended);
     for path in written.split("class=\"file\">").skip(1) {
         let path = demo_set().join(path.split('<').next().expect("a path"));
         assert!(files.contains(&path), "{path:?}");

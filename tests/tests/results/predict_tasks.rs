@@ -52,52 +52,73 @@ fn output<'a>(evaluation: &'a Value, name: &str) -> &'a Value {
 }
 
 #[test]
-fn an_evaluation_repeats_the_run_and_matches_other_columns_by_name() {
-    let metrics = [["loss", "map", "f1"], ["loss", "mae", "r2"]];
-    for (list, keys) in LISTS.into_iter().zip(metrics) {
-        let (data, ended) = trained(list);
-        let recorded = ended.json("test.json");
-        let validation = json(&data, "evaluate run");
-        let test = json(&data, "evaluate run --part=test --report=test.html");
-        for key in keys {
-            let validated = ended.column(&format!("validation_{key}"))[0];
-            assert_close(&validation[key], validated);
-            let tested = recorded[format!("test_{key}")].as_f64().unwrap();
-            assert_close(&test[key], tested);
-        }
-        assert_eq!(validation["coverage"], Value::Null);
-        let named = format!("evaluate run --part=validation --data={}", list.1);
-        assert_eq!(json(&data, &named)["coverage"], Value::Null);
-        assert_eq!(test["coverage"], recorded["test_coverage"]);
-        let page = read(data.path().join("test.html"));
-        let pictures = page.matches("data:image/jpeg").count();
-        assert_eq!(pictures, test["mistakes"].as_array().unwrap().len());
-
-        // The other list has the run's second column, but not its first.
-        let mut rows = csv(&data, list.1);
-        let absent = std::mem::replace(&mut rows[0][1], "other".to_owned());
-        let kept = &rows[0][2];
-        let lines = rows.iter().map(|row| match list.0 {
-            "regression" => format!("{},{}\n", row[0], row[2]),
-            _ => format!("{},{},{}\n", row[0], row[2], row[1]),
-        });
-        fs::write(data.path().join("other.csv"), String::from_iter(lines)).unwrap();
-        let own = json(&data, "evaluate run --part=all --workers=2");
-        let other = json(&data, "evaluate run --part=all --data=other.csv");
-        let [own, found] =
-            [&own, &other].map(|evaluation| &output(evaluation, kept)["metrics"][keys[2]]["value"]);
-        assert_close(found, own.as_f64().unwrap());
-        assert_eq!(output(&other, &absent)["known"], 0);
-    }
+fn a_multi_label_run_is_evaluated() {
+    let (data, ended) = trained(LISTS[0]);
+    an_evaluation_repeats_the_run_and_matches_other_columns_by_name(
+        &data,
+        &ended,
+        LISTS[0],
+        ["loss", "map", "f1"],
+    );
 }
 
 #[test]
-fn the_table_and_the_features_agree_with_the_predictions() {
+fn a_regression_run_is_evaluated_and_predicts_and_embeds() {
     let (data, ended) = trained(LISTS[1]);
-    let one = json(&data, "predict run 70.ppm --grid=grid.png");
+    an_evaluation_repeats_the_run_and_matches_other_columns_by_name(
+        &data,
+        &ended,
+        LISTS[1],
+        ["loss", "mae", "r2"],
+    );
+    the_table_and_the_features_agree_with_the_predictions(&data, &ended);
+}
+
+fn an_evaluation_repeats_the_run_and_matches_other_columns_by_name(
+    data: &TempDir,
+    ended: &Ended,
+    list: (&str, &str),
+    keys: [&str; 3],
+) {
+    let recorded = ended.json("test.json");
+    let validation = json(data, "evaluate run");
+    let test = json(data, "evaluate run --part=test --report=test.html");
+    for key in keys {
+        let validated = ended.column(&format!("validation_{key}"))[0];
+        assert_close(&validation[key], validated);
+        let tested = recorded[format!("test_{key}")].as_f64().unwrap();
+        assert_close(&test[key], tested);
+    }
+    assert_eq!(validation["coverage"], Value::Null);
+    let named = format!("evaluate run --part=validation --data={}", list.1);
+    assert_eq!(json(data, &named)["coverage"], Value::Null);
+    assert_eq!(test["coverage"], recorded["test_coverage"]);
+    let page = read(data.path().join("test.html"));
+    let pictures = page.matches("data:image/jpeg").count();
+    assert_eq!(pictures, test["mistakes"].as_array().unwrap().len());
+
+    // The other list has the run's second column, but not its first.
+    let mut rows = csv(data, list.1);
+    let absent = std::mem::replace(&mut rows[0][1], "other".to_owned());
+    let kept = &rows[0][2];
+    let lines = rows.iter().map(|row| match list.0 {
+        "regression" => format!("{},{}\n", row[0], row[2]),
+        _ => format!("{},{},{}\n", row[0], row[2], row[1]),
+    });
+    fs::write(data.path().join("other.csv"), String::from_iter(lines)).unwrap();
+    let own = json(data, "evaluate run --part=all --workers=2");
+    let other = json(data, "evaluate run --part=all --data=other.csv");
+    let [own, found] =
+        [&own, &other].map(|evaluation| &output(evaluation, kept)["metrics"][keys[2]]["value"]);
+    assert_close(found, own.as_f64().unwrap());
+    assert_eq!(output(&other, &absent)["known"], 0);
+}
+
+fn the_table_and_the_features_agree_with_the_predictions(data: &TempDir, ended: &Ended) {
+    let one = json(data, "predict run 70.ppm --grid=grid.png");
     let line = "predict run absent.png numbers.csv --output=out.csv --workers=2";
-    run(&data, line, 3);
-    let rows = csv(&data, "out.csv");
+    run(data, line, 3);
+    let rows = csv(data, "out.csv");
     let header = "path,mass,mass_low,mass_high,offset,offset_low,offset_high,error,warning";
     assert_eq!(rows[0].join(","), header);
     let absent = rows[1].join(",");
@@ -108,8 +129,8 @@ fn the_table_and_the_features_agree_with_the_predictions() {
     assert_close(&one["intervals"]["offset"][0], rows[72][5].parse().unwrap());
 
     let line = "embed run absent.png numbers.csv --output=features.npy --workers=2";
-    run(&data, line, 3);
-    assert_eq!(csv(&data, "features.csv")[1..].concat(), paths);
+    run(data, line, 3);
+    assert_eq!(csv(data, "features.csv")[1..].concat(), paths);
     let at = |name: &str| data.path().join(name);
     let array = fs::read(at("features.npy")).unwrap();
     let [weight, bias] = ["fc.weight", "fc.bias"].map(|name| ended.tensor(name));
@@ -121,7 +142,7 @@ fn the_table_and_the_features_agree_with_the_predictions() {
     assert_close(&one["values"]["mass"], product + f64::from(bias[0]));
 
     fs::hard_link(at("numbers.csv"), at("link.csv")).unwrap();
-    let refused = |line, code, reason| assert_one_line(&run(&data, line, code)[1], reason);
+    let refused = |line, code, reason| assert_one_line(&run(data, line, code)[1], reason);
     let (input, overwrite) = ("is an input", "would overwrite labels.csv");
     refused("predict run 0.ppm --top=1", 2, "only to single-label");
     refused("predict run 0.ppm -o out.csv", 12, "already exists");

@@ -84,13 +84,12 @@ fn a_terminal_shows_the_stages_of_the_auto_recipe_advance() {
 }
 
 #[test]
-fn a_terminal_shows_the_stages_of_a_student_advance() {
+fn a_terminal_shows_the_commands_that_apply_a_model_and_the_stages_of_its_student_advance() {
     let project = Project::new();
-    let teacher = project.train("--data=classes.csv --test-fraction=0.2");
-    let flags = format!(
-        "--teacher={} --unlabelled=inbox --max-model-size=3",
-        teacher.path().display()
-    );
+    let trained = project.train("--data=classes.csv --test-fraction=0.2");
+    let teacher = trained.path().display().to_string();
+    assert_commands_advance(&project, &teacher);
+    let flags = format!("--teacher={teacher} --unlabelled=inbox --max-model-size=3");
     let bars = [
         ("teaching", ": images "),
         ("training", ": epoch "),
@@ -99,11 +98,8 @@ fn a_terminal_shows_the_stages_of_a_student_advance() {
     assert_stages_advance(&project, &flags, &bars);
 }
 
-#[test]
-fn a_terminal_shows_the_commands_that_apply_a_model_advance() {
-    let project = Project::new();
-    let run = project.train("--data=classes.csv --test-fraction=0.2");
-    let run = run.path().display().to_string();
+/// Checks the bar of each command that applies the model of the run directory `run`.
+fn assert_commands_advance(project: &Project, run: &str) {
     for command in [
         format!("evaluate {run}"),
         format!("predict {run} inbox --output=predictions.csv"),
@@ -112,9 +108,9 @@ fn a_terminal_shows_the_commands_that_apply_a_model_advance() {
         "check --images --data=classes.csv --model=tiny --pretrained=weights.safetensors --image-size=33"
             .to_owned(),
     ] {
-        assert_advances(&in_terminal(&project, &command), "images ");
+        assert_advances(&in_terminal(project, &command), "images ");
     }
-    let screen = in_terminal(&project, &format!("review {run} --unlabelled=inbox"));
+    let screen = in_terminal(project, &format!("review {run} --unlabelled=inbox"));
     assert_advances(&screen, "images ");
     assert_contains(&screen.join("\n"), &["choosing the images to review"]);
 }

@@ -173,10 +173,11 @@ fn all_intervals_allow_for_groups_and_other_test_sets_are_pointed_out() {
 #[test]
 fn an_ensemble_is_scored_as_a_whole_without_an_image_that_has_become_unreadable() {
     let project = Project::new();
-    let single = project
-        .train("--data=numbers.csv --task=regression --label-column=mass --test-fraction=0.3");
-    let config = flag("config", single.path().join("config.toml"));
-    let sweep = ["sweep", &config, "--vary=seed=1", "--folds=2"];
+    let mut sweep = crate::training::sweep::arguments(
+        "--data=numbers.csv --task=regression --label-column=mass --test-fraction=0.3 \
+         --pretrained=weights.safetensors --recipe=probe --vary=seed=1 --folds=2",
+    );
+    sweep.retain(|flag| !flag.starts_with("--limit-per-class"));
     let sweep = Run::start_in(&project.0, &sweep).finish();
     let damaged = project.path(&sweep.images("validation")[0]);
     let size = damaged.metadata().unwrap().len() as usize;

@@ -27,10 +27,10 @@ fn is_in(file: &File, folders: &[&str]) -> bool {
     folders.iter().any(|folder| file.path.starts_with(folder))
 }
 
-/// Returns the paths of the files that `break_rule`.
-fn files_that(break_rule: impl Fn(&File) -> bool) -> BTreeSet<String> {
-    let files = source::files().into_iter().filter(break_rule);
-    files.map(|file| file.path).collect()
+/// Returns the paths of those `files` that `break_rule`.
+fn those_that(files: &[File], break_rule: impl Fn(&File) -> bool) -> BTreeSet<String> {
+    let files = files.iter().filter(|file| break_rule(file));
+    files.map(|file| file.path.clone()).collect()
 }
 
 fn is_test(file: &File) -> bool {
@@ -53,8 +53,10 @@ fn compare_with_the_docs(sources: &map::Graph, title: &str) {
 }
 
 #[test]
-fn the_map_in_the_docs_is_the_map_of_the_imports() {
-    compare_with_the_docs(&map::in_sources().0, map::COMPONENTS);
+fn the_map_in_the_docs_is_the_map_of_the_imports_and_no_file_imports_one_that_imports_it() {
+    let (components, files) = map::in_sources();
+    compare_with_the_docs(&components, map::COMPONENTS);
+    judge("a circle of files", map::in_cycles(&files));
 }
 
 #[test]
@@ -75,11 +77,6 @@ fn the_image_loader_does_not_depend_on_the_network() {
 }
 
 #[test]
-fn no_file_imports_one_that_imports_it() {
-    judge("a circle of files", map::in_cycles(&map::in_sources().1));
-}
-
-#[test]
 fn no_command_imports_another() {
     judge("commands", map::between_commands());
 }
@@ -94,8 +91,10 @@ fn the_coordinator_never_starts_itself() {
         let runs_own_program = has_word(&tokens, "current_exe") && has_word(&tokens, "Command");
         replaces_process || runs_own_program && !KNOW_OWN_PROGRAM.contains(&file.path.as_str())
     };
-    let found =
-        files_that(|file| is_in(file, &["coordinator/"]) && !is_test(file) && starts_itself(file));
+    let files = source::files_with(&["exec", "current_exe"]);
+    let found = those_that(&files, |file| {
+        is_in(file, &["coordinator/"]) && !is_test(file) && starts_itself(file)
+    });
     judge("exec", found);
 }
 
@@ -155,7 +154,10 @@ fn messages_of_the_wire_stay_at_its_edge() {
         "tests/",
     ];
     let names_wire = |file: &File| names(&file.tokens).concat().contains(&"v1".to_owned());
-    let found = files_that(|file| !is_test(file) && !is_in(file, &edge) && names_wire(file));
+    let files = source::files_with(&["v1"]);
+    let found = those_that(&files, |file| {
+        !is_test(file) && !is_in(file, &edge) && names_wire(file)
+    });
     judge("wire", found);
 }
 
@@ -178,9 +180,9 @@ fn the_state_machines_do_no_io_and_read_no_clock() {
         "coordinator/mirror/src/protocol/",
     ];
     let simulation = ["coordinator/mirror/src/protocol/simulation.rs"];
-    let core = |file: &File| is_in(file, &pure) && !is_in(file, &simulation) && !is_test(file);
+    let core = |file: &File| !is_in(file, &simulation) && !is_test(file);
     let mut found = BTreeSet::new();
-    for file in source::files().into_iter().filter(core) {
+    for file in source::files_in(&pure).into_iter().filter(core) {
         for name in names(&without_tests(file.tokens)) {
             let mut pairs = name.windows(2);
             let foreign = name
@@ -203,7 +205,10 @@ fn unsafe_code_is_in_the_crates_that_wrap_libtorch() {
         "worker/kernels/",
         "worker/shim/",
     ];
-    let found = files_that(|file| !is_in(file, &wrappers) && has_word(&file.tokens, "unsafe"));
+    let files = source::files_with(&["unsafe"]);
+    let found = those_that(&files, |file| {
+        !is_in(file, &wrappers) && has_word(&file.tokens, "unsafe")
+    });
     judge("unsafe", found);
 }
 
@@ -227,13 +232,13 @@ fn only_the_policy_tests_the_device() {
             .replace(' ', "");
         tests.iter().any(|test| text.contains(test))
     };
-    let is_bound =
-        |file: &File| is_in(file, &["worker/src/"]) && !is_in(file, &homes) && !is_test(file);
+    let files = source::files_in(&["worker/src/"]);
+    let is_bound = |file: &File| !is_in(file, &homes) && !is_test(file);
     judge(
         "tests of the device",
-        files_that(|file| is_bound(file) && tests_device(file)),
+        those_that(&files, |file| is_bound(file) && tests_device(file)),
     );
-    assert!(!files_that(|file| is_in(file, &homes) && tests_device(file)).is_empty());
+    assert!(!those_that(&files, |file| is_in(file, &homes) && tests_device(file)).is_empty());
 }
 
 /// A class that users see comes from `scoring::DecisionRule`, which knows the model's threshold.
@@ -249,22 +254,25 @@ fn only_the_decision_rule_picks_a_class() {
         // These files use the arg max to rank images and to suggest labels, not to report a prediction.
         "worker/src/inference/review/",
     ];
+    let words = [
+        "argmax",
+        "f_argmax",
+        "max_dim",
+        "f_max_dim",
+        "topk",
+        "f_topk",
+    ];
+    let files = source::files_with(&words);
     let picks = |file: &File| {
         let tokens = without_tests(file.tokens.clone());
-        let words = [
-            "argmax",
-            "f_argmax",
-            "max_dim",
-            "f_max_dim",
-            "topk",
-            "f_topk",
-        ];
         words.iter().any(|word| has_word(&tokens, word))
     };
     let is_bound = |file: &File| is_in(file, &["worker/src/", "coordinator/"]) && !is_test(file);
-    let found = files_that(|file| is_bound(file) && !is_in(file, &exempt) && picks(file));
+    let found = those_that(&files, |file| {
+        is_bound(file) && !is_in(file, &exempt) && picks(file)
+    });
     judge("an arg max", found);
-    assert!(!files_that(|file| is_in(file, &exempt) && picks(file)).is_empty());
+    assert!(!those_that(&files, |file| is_in(file, &exempt) && picks(file)).is_empty());
 }
 
 /// Tests the source parser and the cycle detection on small examples.

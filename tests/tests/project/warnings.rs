@@ -41,13 +41,13 @@ const JUDGING: [&str; 8] = [
     "worker/data/src/decode/",
 ];
 
-/// Returns the code of each source file of the programs, without its tests and comments.
-fn product_code() -> impl Iterator<Item = (String, String)> {
+/// Returns the code of each source file of the programs that mentions `word`, without its tests and comments.
+fn product_code(word: &str) -> impl Iterator<Item = (String, String)> + use<> {
     let is_product = |path: &str| {
         let mut parts = path.split('/');
         !parts.any(|part| matches!(part, "tests" | "tests.rs" | "examples" | "build.rs"))
     };
-    let files = source::files().into_iter();
+    let files = source::files_with(&[word]).into_iter();
     let files = files.filter(move |file| is_product(&file.path));
     files.map(|file| (file.path, without_tests(file.tokens).to_string()))
 }
@@ -55,7 +55,7 @@ fn product_code() -> impl Iterator<Item = (String, String)> {
 #[test]
 fn only_the_warning_type_words_a_warning_about_results() {
     let count = |(path, code): (String, String)| (path, code.matches("\"warning: ").count());
-    let mut found = BTreeMap::from_iter(product_code().map(count));
+    let mut found = BTreeMap::from_iter(product_code("warning: ").map(count));
     found.retain(|path, count| *count > 0 && path != OWNER);
     let allowed = BTreeMap::from(CONSOLE_ONLY.map(|(path, count)| (path.to_owned(), count)));
     assert_eq!(
@@ -69,7 +69,7 @@ fn the_libraries_that_judge_data_log_no_warnings() {
     let logs = |(path, code): &(String, String)| {
         JUDGING.iter().any(|folder| path.starts_with(folder)) && code.contains("warn !")
     };
-    let found = Vec::from_iter(product_code().filter(logs).map(|(path, _)| path));
+    let found = Vec::from_iter(product_code("warn").filter(logs).map(|(path, _)| path));
     assert_eq!(found, [""; 0], "return a `Warning` instead; see {OWNER}");
 }
 

@@ -83,7 +83,7 @@ pub(crate) fn between_commands() -> BTreeSet<String> {
         }
         _ => None,
     };
-    let modules = source::modules();
+    let modules = source::modules_of("coordinator");
     assert!(
         modules
             .iter()
@@ -109,8 +109,7 @@ pub(crate) fn between_commands() -> BTreeSet<String> {
 /// Returns the imports between the top-level modules of `coordinator/core`. A name that the root of the crate re-exports
 /// counts as an import of the module that it comes from.
 pub(crate) fn of_the_core() -> Graph {
-    let mut modules = source::modules();
-    modules.retain(|module| module.name[0] == CORE);
+    let modules = source::modules_of(CORE);
     let root = modules.iter().find(|module| module.name.len() == 1);
     let root = root.expect("the core has a root");
     let mut owners = BTreeMap::from_iter(root.children.iter().map(|name| (name, name)));

@@ -37,8 +37,29 @@ pub(crate) fn root() -> PathBuf {
 
 /// Every Rust file of the workspace.
 pub(crate) fn files() -> Vec<File> {
-    let paths = files_ending_in("rs");
+    files_with(&[""])
+}
+
+/// The Rust files whose text contains one of the `words`, even in a comment or in a longer word. Searching a text is
+/// much faster than parsing it.
+pub(crate) fn files_with(words: &[&str]) -> Vec<File> {
+    let mut paths = files_ending_in("rs");
+    paths.retain(|path| {
+        let text = std::fs::read_to_string(path).expect("a readable file");
+        words.iter().any(|word| text.contains(word))
+    });
     paths.iter().map(|path| read(&root(), path)).collect()
+}
+
+/// The Rust files in these `folders`, which are relative to the repository root.
+pub(crate) fn files_in(folders: &[&str]) -> Vec<File> {
+    let (root, mut paths) = (root(), files_ending_in("rs"));
+    paths.retain(|path| {
+        folders
+            .iter()
+            .any(|folder| path.starts_with(root.join(folder)))
+    });
+    paths.iter().map(|path| read(&root, path)).collect()
 }
 
 /// Returns the files with this extension in the folders that hold sources. The other folders at the top level hold
@@ -96,9 +117,20 @@ fn crate_roots() -> Vec<(Name, PathBuf)> {
 
 /// Returns the modules of the product, following the `mod` declarations from the root files.
 pub(crate) fn modules() -> Vec<Module> {
+    modules_below(crate_roots())
+}
+
+/// Like [`modules`], for the crate with this `name`.
+pub(crate) fn modules_of(name: &str) -> Vec<Module> {
+    let mut roots = crate_roots();
+    roots.retain(|(path, _)| path[0] == name);
+    modules_below(roots)
+}
+
+fn modules_below(roots: Vec<(Name, PathBuf)>) -> Vec<Module> {
     let (root, mut found) = (root(), Vec::new());
     let with_folder = |(name, path): (Name, PathBuf)| (name, path.clone(), path.with_file_name(""));
-    let mut pending = Vec::from_iter(crate_roots().into_iter().map(with_folder));
+    let mut pending = Vec::from_iter(roots.into_iter().map(with_folder));
     while let Some((name, path, folder)) = pending.pop() {
         let file = read(&root, &path);
         let tokens = without_tests(file.tokens);

@@ -129,16 +129,10 @@ fn the_best_weights_of_each_task_predict_the_same() {
 }
 
 #[test]
-fn the_checkpoint_of_each_task_resumes_with_the_same_losses() {
+fn the_checkpoints_of_classifiers_resume_with_the_same_losses() {
     let project = Project::new();
-    for run in RUNS {
-        let flags = if run == "single-label" {
-            "--augment-on=device"
-        } else {
-            ""
-        };
-        project.assert_resumes_the_same(run, flags, 2);
-    }
+    project.assert_resumes_the_same("single-label", "--augment-on=device", 2);
+    project.assert_resumes_the_same("multi-label", "", 2);
 }
 
 #[test]
@@ -165,11 +159,12 @@ fn a_run_with_affine_transforms_resumes_on_the_host_as_on_the_device() {
 }
 
 #[test]
-fn a_resume_records_its_format_and_a_newer_one_is_refused() {
+fn a_regression_run_resumes_with_the_same_losses_and_records_its_format_and_a_newer_one_is_refused()
+{
     let project = Project::new();
     let journal = project.path("regression/events.jsonl");
     let stored = project.text("regression/events.jsonl");
-    project.run("--resume regression");
+    project.assert_resumes_the_same("regression", "", 2);
     let resumed = project.text("regression/events.jsonl");
     assert!(resumed.starts_with(&stored) && resumed.contains(r#""format":1"#));
 

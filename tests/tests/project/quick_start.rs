@@ -112,6 +112,10 @@ fn run_the_commands(models: &[&str], variables: &[(&str, &str)]) {
             ("FINETUNE_THREADS_PER_WORKER", "1"),
             ("FINETUNE_GRACE", "300"),
         ]);
+        if arguments.contains("--recipe notebook") {
+            // No later command uses this run's model, so it need not train until it stops by itself.
+            command.env("FINETUNE_EPOCHS", "2");
+        }
         let output = printed(command.envs(variables.iter().copied()), 0).concat();
         if arguments.starts_with("review") {
             correct_the_planted_errors(here);

@@ -9,7 +9,7 @@ use integration_tests::{
 };
 use serde_json::Value;
 
-use crate::training::sweep::{arguments, start};
+use crate::training::sweep::{arguments, assert_same_study, start};
 
 const JOINED: &str = "--workers=2 --folds=3 --ensemble=3 --epochs=6 --patience=9 --test-fraction=0.2 --limit-per-class=8";
 const RESULTS: [&str; 2] = ["out-of-fold.csv", "cross-validation.json"];
@@ -180,10 +180,31 @@ fn without_a_test_set_the_ensemble_has_no_figures() {
     );
 }
 
+fn assert_each_image_validates_one_of_three_folds(ended: &Ended) {
+    ended.assert_said(0, &["1 to 3", "means over 3 folds"]);
+    let set = |number: usize, name: &str| -> BTreeSet<String> {
+        serde_json::from_value(ended.json(&format!("candidates/{number}/split.json"))[name].take())
+            .unwrap()
+    };
+    let mut validated = Vec::from_iter((1..=3).flat_map(|fold| set(fold, "validation")));
+    validated.sort();
+    for fold in 1..=3 {
+        assert_eq!(
+            Vec::from_iter(&set(fold, "train") | &set(fold, "validation")),
+            validated
+        );
+        assert_eq!(set(fold, "test"), BTreeSet::from_iter(ended.images("test")));
+    }
+}
+
+/// The remote workers move between the candidates, and outlast a peer and the coordinator.
 #[test]
-fn remote_workers_and_kills_change_no_bit_of_the_predictions_or_the_ensemble() {
-    let undisturbed = start(JOINED).finish();
-    let mut run = Run::start(&[&arguments(JOINED), PATIENT, &["--quarantine=off"]].concat());
+fn each_image_validates_one_fold_and_remote_workers_and_kills_change_no_bit() {
+    let flags = format!("{JOINED} --batch-norm=per-rank --image-size=33");
+    let undisturbed = start(&flags).finish();
+    assert_each_image_validates_one_of_three_folds(&undisturbed);
+
+    let mut run = Run::start(&[&arguments(&flags), PATIENT, &["--quarantine=off"]].concat());
     let [mut lost, survivor] = [(); 2].map(|()| run.join(&[]));
     run.until_written("candidates/2/metrics.jsonl");
     kill(lost.id());
@@ -192,6 +213,7 @@ fn remote_workers_and_kills_change_no_bit_of_the_predictions_or_the_ensemble() {
     run.until_candidate(3, "started");
     let resumed = run.kill().resume(&[]).finish();
     assert_succeeded([survivor, replacement]);
+    assert_same_study(&undisturbed, &resumed);
     for name in [RESULTS[0], RESULTS[1], "test.json"] {
         assert_eq!(resumed.text(name), undisturbed.text(name), "{name}");
     }
@@ -231,7 +253,9 @@ fn two_folds_train_data_parallel_on_four_fake_gpus_and_are_pooled() {
     })
     .finish();
     let ranks = [1, 2].map(|number| ended.events_of(number, "formed")[0]["workers"].clone());
-    let ranks = ranks.iter().flat_map(|group| group.as_array().unwrap());
+    let groups = ranks.each_ref().map(|group| group.as_array().unwrap());
+    assert_eq!(groups.map(Vec::len), [2, 2], "{ranks:?}");
+    let ranks = groups.into_iter().flatten();
     assert_eq!(
         BTreeSet::from_iter(ranks.map(|rank| rank[1].to_string())).len(),
         4

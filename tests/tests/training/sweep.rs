@@ -1,14 +1,13 @@
 //! Tests `coordinator sweep`, and through it what every study does: placement, recovery, and the winner's files.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
 use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{
-    Ended, PATIENT, Run, SMALL, assert_contains, assert_succeeded, coordinator, demo_set, events,
-    flag, kill, printed, read, sorted, two_classes, words,
+    Ended, Run, SMALL, assert_contains, assert_succeeded, coordinator, demo_set, events, flag,
+    kill, printed, read, sorted, two_classes, words,
 };
 use serde_json::Value;
 
@@ -27,7 +26,7 @@ pub(crate) fn start(flags: &str) -> Run {
     Run::start(&arguments(flags))
 }
 
-fn assert_same_study(undisturbed: &Ended, other: &Ended) {
+pub(super) fn assert_same_study(undisturbed: &Ended, other: &Ended) {
     assert_eq!(
         other.candidate_losses(),
         undisturbed.candidate_losses(),
@@ -120,22 +119,6 @@ fn kills_in_every_phase_change_no_bit_of_any_candidate() {
 }
 
 #[test]
-fn remote_workers_move_between_candidates_and_outlast_a_peer_and_the_coordinator() {
-    let flags = format!("{THREE} --epochs=8 --patience=9");
-    let undisturbed = start(&flags).finish();
-    let mut run = Run::start(&[&arguments(&flags), PATIENT, &["--quarantine=off"]].concat());
-    let [mut lost, survivor] = [(); 2].map(|()| run.join(&[]));
-    run.until_written("candidates/2/metrics.jsonl");
-    kill(lost.id());
-    lost.wait().unwrap();
-    let replacement = run.join(&[]);
-    run.until_candidate(3, "started");
-    let resumed = run.kill().resume(&[]).finish();
-    assert_succeeded([survivor, replacement]);
-    assert_same_study(&undisturbed, &resumed);
-}
-
-#[test]
 fn an_interrupted_study_has_the_best_finished_model_and_a_resume_may_change_all_candidates() {
     let mut run = start(
         "--workers=2 --vary=patience=9000,1 --epochs=9000 --min-delta=100 --lr-schedule=constant",
@@ -198,7 +181,7 @@ fn an_interrupted_study_has_the_best_finished_model_and_a_resume_may_change_all_
 #[test]
 fn if_every_candidate_fails_the_job_does_and_other_settings_can_mend_it() {
     let failed = start(
-        "--workers=2 --vary=seed=1,2 --lr=1e30 --epochs=2 --micro-batch=4 --batch-norm=frozen",
+        "--workers=2 --vary=seed=1,2 --lr=1e30 --epochs=2 --micro-batch=4 --batch-norm=frozen --limit-per-class=3",
     )
     .wait()
     .left_no_process();
@@ -228,25 +211,6 @@ fn images_that_are_gone_stop_a_resumed_study_and_fail_no_candidate() {
         ],
         [&Value::Null; 2]
     );
-}
-
-#[test]
-fn each_image_validates_exactly_one_fold() {
-    let ended = start("--workers=2 --folds=3 --epochs=1 --test-fraction=0.2").finish();
-    ended.assert_said(0, &["1 to 3", "means over 3 folds"]);
-    let set = |number: usize, name: &str| -> BTreeSet<String> {
-        serde_json::from_value(ended.json(&format!("candidates/{number}/split.json"))[name].take())
-            .unwrap()
-    };
-    let mut validated = Vec::from_iter((1..=3).flat_map(|fold| set(fold, "validation")));
-    validated.sort();
-    for fold in 1..=3 {
-        assert_eq!(
-            Vec::from_iter(&set(fold, "train") | &set(fold, "validation")),
-            validated
-        );
-        assert_eq!(set(fold, "test"), BTreeSet::from_iter(ended.images("test")));
-    }
 }
 
 #[test]
@@ -331,7 +295,7 @@ fn a_misspelt_or_oversized_sweep_is_refused_before_anything_is_written() {
 fn a_candidate_that_does_not_fit_into_a_gpu_is_skipped_and_its_worker_goes_on() {
     let Some(gpu) = FakeGpu::new() else { return };
     let mut flags = arguments(
-        "--vary=model=resnet18,tiny --pretrained=none --epochs=1 --device=cuda --no-spawn",
+        "--vary=model=resnet18,tiny --pretrained=none --epochs=1 --device=cuda --no-spawn --limit-per-class=3",
     );
     flags.retain(|flag| *flag != "--model=tiny");
     let mut run = Run::start(&flags);
@@ -342,24 +306,4 @@ fn a_candidate_that_does_not_fit_into_a_gpu_is_skipped_and_its_worker_goes_on() 
     assert_succeeded([worker]);
     ended.assert_said(0, &["candidate 1 failed", "out of memory"]);
     assert_eq!(ended.json("study.json")["winner"], 2);
-}
-
-#[test]
-fn two_candidates_train_data_parallel_on_four_fake_gpus() {
-    let Some(gpu) = FakeGpu::new() else { return };
-    let flags =
-        arguments("--workers=auto --vary=seed=1,2 --global-batch=64 --epochs=1 --device=cuda");
-    let ended = Run::start_with(&flags, |command| gpu.prepare(command, "0,1,2,3")).finish();
-    let ranks = [1, 2].map(|number| {
-        ended.events_of(number, "formed")[0]["workers"]
-            .as_array()
-            .unwrap()
-            .clone()
-    });
-    let devices = BTreeSet::from_iter(ranks.iter().flatten().map(|rank| rank[1].to_string()));
-    assert_eq!(
-        (ranks.each_ref().map(Vec::len), devices.len()),
-        ([2, 2], 4),
-        "{ranks:?}"
-    );
 }

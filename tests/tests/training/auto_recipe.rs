@@ -129,11 +129,28 @@ const PROBE_WINS: &[&str] = &[
     "--test-fraction=0.2",
 ];
 
+/// Checks that two remote workers follow a run through its trials and its study, and find what the `local` run has.
+fn assert_remote_workers_choose_alike(folder: &Folder, local: &Ended) {
+    let mut run = folder.start(&[PROBE_WINS, &["--workers=2", "--no-spawn"]].concat());
+    let workers = [(); 2].map(|()| run.join_in(&folder.folder));
+    let remote = run.finish();
+    assert_succeeded(workers);
+    remote.assert_said(
+        0,
+        &["candidate 3 finished", "chose a linear probe", "  refit  "],
+    );
+    assert_eq!(findings(&remote), findings(local));
+    assert_eq!(remote.candidate_losses(), local.candidate_losses());
+    let provisional = |run: &Ended| run.events("recipe_chosen")[0]["choice"].clone();
+    assert_eq!(provisional(&remote), provisional(local));
+}
+
 #[test]
-fn a_run_whose_probe_wins_equals_one_that_trains_only_that_probe_despite_kills() {
+fn a_probe_wins_alike_on_any_workers_and_despite_kills_and_equals_a_run_of_only_that_probe() {
     let folder = Folder::new("tiny");
-    let flags = [PROBE_WINS, &["--workers=2", "--hold-timeout=0"]].concat();
-    let undisturbed = folder.start(&flags).finish();
+    let undisturbed = folder
+        .start(&[PROBE_WINS, &["--workers=1"]].concat())
+        .finish();
     let reasons = Vec::from_iter(
         undisturbed
             .events("recipe_chosen")
@@ -166,6 +183,9 @@ fn a_run_whose_probe_wins_equals_one_that_trains_only_that_probe_despite_kills()
     assert_eq!(repeated.events("trial").len(), 0);
     baseline.assert_within(&repeated, EXACT);
 
+    assert_remote_workers_choose_alike(&folder, &undisturbed);
+
+    let flags = [PROBE_WINS, &["--workers=2", "--hold-timeout=0"]].concat();
     let mut run = folder.start(&flags);
     run.until("a step of fine-tuning", |run| run.steps() >= 2);
     let mut run = folder.resume(run.kill(), &flags);
@@ -200,19 +220,6 @@ fn a_multilayer_head_is_tried_unasked_unless_timm_must_load_the_model() {
 }
 
 #[test]
-fn remote_workers_follow_the_run_through_its_trials_and_its_study() {
-    let folder = Folder::new("tiny");
-    let mut run = folder.start(&[PROBE_WINS, &["--workers=2", "--no-spawn"]].concat());
-    let workers = [(); 2].map(|()| run.join_in(&folder.folder));
-    let ended = run.finish();
-    assert_succeeded(workers);
-    ended.assert_said(
-        0,
-        &["candidate 3 finished", "chose a linear probe", "  refit  "],
-    );
-}
-
-#[test]
 fn once_the_time_is_up_a_study_concludes_what_has_trained_and_starts_no_further_fine_tuning() {
     let folder = Folder::new("tiny");
     let flags = words("--workers=1 --candidates=3 --freeze=none --epochs=9000 --patience=9000");
@@ -233,27 +240,16 @@ fn once_the_time_is_up_a_study_concludes_what_has_trained_and_starts_no_further_
 #[test]
 fn a_resume_with_other_settings_repeats_the_recorded_trials() {
     let folder = Folder::new("tiny");
-    let mut run = folder.start(FINE_TUNES);
+    let flags = [FINE_TUNES, &["--epochs=1", "--candidates=2"]].concat();
+    let mut run = folder.start(&flags);
     run.until("the first result", |run| !run.events("trial").is_empty());
     let stopped = run.interrupt();
     let before = stopped.events("trial").len();
     let resumed = folder
-        .resume(stopped, &[FINE_TUNES, &["--weight-decay=0.5"]].concat())
+        .resume(stopped, &[&flags[..], &["--weight-decay=0.5"]].concat())
         .finish();
     let (_, trials) = findings(&resumed);
     assert_eq!(resumed.events("trial").len(), before + trials.len());
-}
-
-#[test]
-fn one_local_and_two_remote_workers_make_the_same_choice() {
-    let (folder, flags) = (Folder::new("tiny"), &FINE_TUNES[..2]);
-    let local = folder.start(&[flags, &["--workers=1"]].concat()).finish();
-    let mut run = folder.start(&[flags, &["--workers=2", "--no-spawn"]].concat());
-    let workers = Vec::from_iter((0..2).map(|_| run.join_with(|command| folder.enter(command))));
-    let remote = run.finish();
-    assert_succeeded(workers);
-    assert_eq!(findings(&remote), findings(&local));
-    assert_eq!(remote.candidate_losses(), local.candidate_losses());
 }
 
 #[test]

@@ -160,11 +160,18 @@ fn choice(ended: &Ended) -> (String, Vec<Value>) {
 }
 
 #[test]
-fn auto_chooses_alike_with_remote_workers_and_the_same_command_resumes_the_winner() {
+fn auto_chooses_alike_after_a_kill_and_with_remote_workers_and_the_same_command_resumes_the_winner()
+{
     let folder = two_candidates();
-    let local = start_auto(folder.path(), &["--workers=1"]).finish();
-    local.assert_said(0, &["convnext_tiny is left out", "  selected"]);
+    let mut run = start_auto(folder.path(), &["--workers=1", "--hold-timeout=0"]);
+    run.until_said("probing ");
+    let killed = run.kill();
+    assert_contains(&killed.output, &["convnext_tiny is left out"]);
+    assert_contains(&killed.text("config.toml"), &["model = \"auto\""]);
+    let local = killed.resume_in(&folder, &[]).finish().left_no_process();
+    local.assert_said(0, &["  selected"]);
     let (winner, losses) = choice(&local);
+    assert_eq!((losses.len(), local.epochs().len()), (2, 2));
     let lowest = usize::from(losses[1].as_f64() < losses[0].as_f64());
     assert_eq!(winner, [MOBILENET, "efficientnet_b0"][lowest]);
     let config = local.text("config.toml");
@@ -184,18 +191,6 @@ fn auto_chooses_alike_with_remote_workers_and_the_same_command_resumes_the_winne
     let resumed = resumed.finish();
     assert_eq!(choice(&resumed), (winner, losses));
     assert_eq!(resumed.epochs().len(), 3);
-}
-
-#[test]
-fn a_run_that_is_killed_while_it_selects_chooses_when_it_is_resumed() {
-    let folder = two_candidates();
-    let flags = ["--workers=2", "--limit-per-class=12", "--hold-timeout=0"];
-    let mut run = start_auto(folder.path(), &flags);
-    run.until_said("probing ");
-    let killed = run.kill();
-    assert!(killed.text("config.toml").contains("model = \"auto\""));
-    let resumed = killed.resume_in(&folder, &[]).finish().left_no_process();
-    assert_eq!((choice(&resumed).1.len(), resumed.epochs().len()), (2, 2));
 }
 
 mod slow {

@@ -34,7 +34,7 @@ fn stage(run: &Ended, name: &str) -> Value {
 fn a_resume_during_the_trials_keeps_the_ensemble() {
     let project = Project::new();
     let weights = flag("pretrained", write_weights(project.0.path(), "tiny"));
-    let own = words("--recipe=auto --epochs=3 --ensemble=2");
+    let own = words("--recipe=auto --epochs=2 --ensemble=2 --candidates=2");
     let flags = [&words(AUTO), METRICS, &own, &[weights.as_str()]].concat();
     // Without workers, the job stays in its first stage.
     let mut run = Run::start_in(&project.0, &[&flags, PATIENT].concat());

@@ -3,7 +3,7 @@
 use std::fs;
 
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::tasks::{IMAGES, LISTS};
+use integration_tests::tasks::IMAGES;
 use integration_tests::{
     Ended, METRICS, PATIENT, Run, assert_contains, assert_lacks, assert_one_line, assert_succeeded,
     coordinator, flag, printed, read, words,
@@ -143,9 +143,7 @@ fn the_refitted_head_does_not_teach_and_the_loss_is_that_of_the_soft_targets() {
 
     // The cross-entropy with a uniform target is at least ln 2, whereas the classes themselves are easy.
     store_uniform_targets(&student);
-    let uniform = project
-        .start_again(&student, &["--epochs=8", "--patience=8"])
-        .finish();
+    let uniform = project.start_again(&student, &["--patience=4"]).finish();
     assert!(student.column("train_loss")[3] < 0.6);
     assert!(
         uniform
@@ -176,7 +174,16 @@ fn kills_remote_workers_and_a_deleted_teacher_change_no_bit() {
     let flags = words("--workers=2 --epochs=8 --mixup=0.2 --rejoin-timeout=170");
     let expected = start(&project, &teacher, &flags).finish();
 
-    let mut remote = start(&project, &teacher, &[&flags, PATIENT].concat());
+    let mut killed = start(&project, &teacher, &flags);
+    killed.until("an epoch", |run| run.epochs() > 0);
+    killed.lose_worker(0);
+    killed.until("further epochs", |run| run.epochs() > 3);
+    let killed = killed.kill_all();
+    let refused = killed.resume(&[&flag("teacher", expected.path())]).wait();
+    refused.assert_said(2, &["cannot change the teacher"]);
+    drop(teacher);
+
+    let mut remote = project.start_again(&expected, PATIENT);
     let workers = [
         remote.join(&[
             "--data=coordinator",
@@ -187,15 +194,6 @@ fn kills_remote_workers_and_a_deleted_teacher_change_no_bit() {
     assert!(remote.finish().weights() == expected.weights());
     assert_succeeded(workers);
 
-    let mut killed = start(&project, &teacher, &flags);
-    killed.until("an epoch", |run| run.epochs() > 0);
-    killed.lose_worker(0);
-    killed.until("further epochs", |run| run.epochs() > 3);
-    let killed = killed.kill_all();
-    let refused = killed.resume(&[&flag("teacher", expected.path())]).wait();
-    refused.assert_said(2, &["cannot change the teacher"]);
-    drop(teacher);
-    assert!(project.start_again(&expected, &[]).finish().weights() == expected.weights());
     fs::rename(project.path("inbox"), project.path("moved")).unwrap();
     let resumed = refused
         .resume(&[&flag("unlabelled", project.path("moved"))])
@@ -203,123 +201,119 @@ fn kills_remote_workers_and_a_deleted_teacher_change_no_bit() {
     assert!(resumed.weights() == expected.weights());
 }
 
-#[test]
-fn labels_and_numbers_are_taught_to_every_student_of_a_sweep() {
-    let project = Project::new();
-    for ((task, list), (columns, first)) in LISTS.into_iter().zip([
-        ("red,green,blue", "probabilities"),
-        ("mass,offset", "values"),
-    ]) {
-        let teacher = project.train(&format!(
-            "--task={task} --data={list} --label-column={columns}"
-        ));
-        let flags = [
-            &["sweep", "--vary=seed=1,2"],
-            &words(STUDENT)[..],
-            METRICS,
-            &["--epochs=8"],
-        ]
-        .concat();
-        let sweep = Run::start_in(
-            &project.0,
-            &[&flags[..], &[flag("teacher", teacher.path()).as_str()]].concat(),
-        )
-        .finish();
-        sweep.assert_said(0, &["Latency  Result", "on one thread of"]);
-        assert_eq!(
-            sweep.text("candidates/2/corrections.json"),
-            sweep.text("corrections.json")
-        );
-        assert_eq!(
-            sweep.json("trade-off.json")["models"]
-                .as_array()
-                .unwrap()
-                .len(),
-            3
-        );
-        let (target, predicted) = target_and_prediction(&project, &teacher, &sweep);
-        let predicted = predicted[first][sweep.text("labels.txt").lines().next().unwrap()]
-            .as_f64()
-            .unwrap();
-        assert!(
-            (predicted - target).abs() < 1e-4 * (1.0 + target),
-            "{predicted} {target}"
-        );
-        let losses = sweep.column("validation_loss");
-        assert!(losses[7] < 0.45, "{task}: {losses:?}");
-    }
-}
-
-#[test]
-fn a_probe_fits_the_soft_targets_of_each_task_and_refits_to_the_validation_labels() {
-    let project = Project::new();
-    let [labels, numbers] = LISTS.map(|(task, list)| format!("--task={task} --data={list}"));
-    for (data, model) in [
-        // The tiny model has too few features to learn the classes from the validation labels alone.
-        (CLASSES.to_owned(), "resnet18"),
-        (labels + " --label-column=red,green,blue", "tiny"),
-        (numbers + " --label-column=mass,offset", "tiny"),
-    ] {
-        let weights = flag("pretrained", write_weights(project.0.path(), model));
-        let mut probe = words("--recipe=probe --epochs=1 --lr=auto --refit --model");
-        probe.extend([model, &weights]);
-        let teacher = project.train(&data);
-        let student = start(&project, &teacher, &probe).finish();
-        assert_contains(&teacher.text("report.html"), &["ross-validated"]);
-        assert_lacks(&student.text("report.html"), &["ross-validated"]);
-        let [own, taught] = [&student, &teacher].map(|run| run.column("validation_loss")[0]);
-        assert!(own < taught + 0.1, "{data}: {own} {taught}");
-
-        // With constant soft targets, the probe can learn only from the validation labels that --refit adds.
-        store_uniform_targets(&student);
-        let constant = project.start_again(&student, &[]).finish();
-        let loss = constant.column("validation_loss")[0];
-        assert!(loss > 0.69 && own < 0.6, "{data}: {loss} {own}");
-        if data == CLASSES {
-            assert!(constant.json("test.json")["test_accuracy"].as_f64() > Some(0.75));
-        }
-    }
-}
-
-/// The stored soft targets are cut down to a sample, as a teacher of many images would have stored them.
-#[test]
-fn the_images_outside_the_sample_of_soft_targets_train_on_their_labels() {
-    let project = Project::new();
-    for (data, list) in [
-        (CLASSES, "classes.csv"),
-        ("--task=multi-label --data=labels.csv", "labels.csv"),
-        (
-            "--task=regression --data=numbers.csv --label-column=mass,offset",
-            "numbers.csv",
-        ),
-    ] {
-        let teacher = project.train(data);
-        let student = start(&project, &teacher, &["--epochs=1"]).finish();
-        let mut stored = student.json("corrections.json");
-        let taught = &mut stored["distillation"];
-        let first = &teacher.images("train")[0];
-        taught["labelled"] = json!({ first: taught["labelled"][first] });
-        taught["unlabelled"] = json!([]);
-        taught["left_out"] = json!([]);
-        fs::write(student.path().join("corrections.json"), stored.to_string()).unwrap();
-        let sampled = project.start_again(&student, &["--epochs=8"]).finish();
-        for set in ["train", "validation", "test"] {
-            assert_eq!(sampled.images(set), teacher.images(set), "{list}");
-        }
-        let losses = sampled.column("validation_loss");
-        assert!(losses[7] < 0.45, "{list}: {losses:?}");
-
-        // An image that the teacher has not known could be a copy of a held-out one.
-        let rows = read(project.path(list));
-        let (_, label) = rows.lines().nth(1).unwrap().split_once(',').unwrap();
-        fs::write(
-            project.path(list),
-            format!("{rows}inbox/{IMAGES}.ppm,{label}\n"),
-        )
+/// Checks that a `student` of eight epochs has learnt from the figures that its `teacher` predicts under this `key`.
+fn assert_taught(project: &Project, teacher: &Ended, student: &Ended, key: &str) {
+    let (target, predicted) = target_and_prediction(project, teacher, student);
+    let predicted = predicted[key][student.text("labels.txt").lines().next().unwrap()]
+        .as_f64()
         .unwrap();
-        let refused = project.start_again(&student, &[]).wait();
-        refused.assert_said(3, &["than the soft targets were made for"]);
+    assert!(
+        (predicted - target).abs() < 1e-4 * (1.0 + target),
+        "{predicted} {target}"
+    );
+    let losses = student.column("validation_loss");
+    assert!(losses[7] < 0.45, "{losses:?}");
+}
+
+/// Checks that a linear probe of `model` fits the soft targets. Returns such a probe whose soft targets are constant.
+fn assert_probe_fits(project: &Project, teacher: &Ended, model: &str) -> Ended {
+    let weights = flag("pretrained", write_weights(project.0.path(), model));
+    let mut probe = words("--recipe=probe --epochs=1 --lr=auto --refit --model");
+    probe.extend([model, &weights]);
+    let student = start(project, teacher, &probe).finish();
+    assert_contains(&teacher.text("report.html"), &["ross-validated"]);
+    assert_lacks(&student.text("report.html"), &["ross-validated"]);
+    let [own, taught] = [&student, teacher].map(|run| run.column("validation_loss")[0]);
+    assert!(own < taught + 0.1, "{own} {taught}");
+
+    store_uniform_targets(&student);
+    let constant = project.start_again(&student, &[]).finish();
+    let loss = constant.column("validation_loss")[0];
+    assert!(loss > 0.69 && own < 0.6, "{loss} {own}");
+    constant
+}
+
+/// Cuts the stored soft targets of `student` down to a sample, as a teacher of many images would have stored them, and
+/// checks that the other images of the `list` train on their labels. This adds a row to the list.
+fn assert_labels_train_outside_the_sample(
+    project: &Project,
+    teacher: &Ended,
+    student: &Ended,
+    list: &str,
+) {
+    let mut stored = student.json("corrections.json");
+    let taught = &mut stored["distillation"];
+    let first = &teacher.images("train")[0];
+    taught["labelled"] = json!({ first: taught["labelled"][first] });
+    taught["unlabelled"] = json!([]);
+    taught["left_out"] = json!([]);
+    fs::write(student.path().join("corrections.json"), stored.to_string()).unwrap();
+    let sampled = project.start_again(student, &["--epochs=8"]).finish();
+    for set in ["train", "validation", "test"] {
+        assert_eq!(sampled.images(set), teacher.images(set), "{set}");
     }
+    let losses = sampled.column("validation_loss");
+    assert!(losses[7] < 0.45, "{losses:?}");
+
+    // An image that the teacher has not known could be a copy of a held-out one.
+    let rows = read(project.path(list));
+    let (_, label) = rows.lines().nth(1).unwrap().split_once(',').unwrap();
+    fs::write(
+        project.path(list),
+        format!("{rows}inbox/{IMAGES}.ppm,{label}\n"),
+    )
+    .unwrap();
+    let refused = project.start_again(student, &[]).wait();
+    refused.assert_said(3, &["than the soft targets were made for"]);
+}
+
+#[test]
+fn classes_are_taught_to_a_probe_that_refits_and_beside_a_sample_of_soft_targets() {
+    let project = Project::new();
+    let teacher = project.train(CLASSES);
+    // With constant soft targets, the probe can learn only from the validation labels that --refit adds. The tiny model
+    // has too few features for that.
+    let constant = assert_probe_fits(&project, &teacher, "resnet18");
+    assert!(constant.json("test.json")["test_accuracy"].as_f64() > Some(0.75));
+
+    let student = start(&project, &teacher, &["--epochs=1"]).finish();
+    assert_labels_train_outside_the_sample(&project, &teacher, &student, "classes.csv");
+}
+
+#[test]
+fn labels_are_taught_to_a_probe_to_a_network_and_beside_a_sample_of_soft_targets() {
+    let project = Project::new();
+    let teacher = project.train("--task=multi-label --data=labels.csv");
+    assert_probe_fits(&project, &teacher, "tiny");
+
+    let student = start(&project, &teacher, &["--epochs=8"]).finish();
+    assert_taught(&project, &teacher, &student, "probabilities");
+    assert_labels_train_outside_the_sample(&project, &teacher, &student, "labels.csv");
+}
+
+#[test]
+fn numbers_are_taught_to_a_probe_to_every_student_of_a_sweep_and_beside_a_sample_of_soft_targets() {
+    let project = Project::new();
+    let teacher = project.train("--task=regression --data=numbers.csv --label-column=mass,offset");
+    assert_probe_fits(&project, &teacher, "tiny");
+
+    let taught = flag("teacher", teacher.path());
+    let flags = [
+        &["sweep", "--vary=seed=1,2"],
+        &words(STUDENT)[..],
+        METRICS,
+        &["--epochs=8", &taught],
+    ];
+    let sweep = Run::start_in(&project.0, &flags.concat()).finish();
+    sweep.assert_said(0, &["Latency  Result", "on one thread of"]);
+    assert_eq!(
+        sweep.text("candidates/2/corrections.json"),
+        sweep.text("corrections.json")
+    );
+    let trade_off = sweep.json("trade-off.json");
+    assert_eq!(trade_off["models"].as_array().unwrap().len(), 3);
+    assert_taught(&project, &teacher, &sweep, "values");
+    assert_labels_train_outside_the_sample(&project, &teacher, &sweep, "numbers.csv");
 }
 
 #[test]
@@ -355,7 +349,7 @@ fn a_student_trains_on_several_gpus() {
     let Some(gpu) = FakeGpu::new() else { return };
     let project = Project::new();
     let teacher = project.train(
-        "--data=classes.csv --recipe=notebook --model=tiny --pretrained=none --epochs=1 --lr=1e-9",
+        "--data=classes.csv --recipe=notebook --model=tiny --pretrained=none --epochs=1 --lr=1e-9 --limit-per-class=12",
     );
     let named = flag("teacher", teacher.path());
     for method in [

@@ -46,15 +46,7 @@ fn compare_recipe_with_one_worker(workers: usize) {
 }
 
 #[test]
-fn micro_batches_give_the_same_result() {
-    let whole = Run::small(1, COMMON).finish();
-    let arguments = [COMMON, &["--micro-batch=3"]].concat();
-    let pieces = Run::small(2, &arguments).finish();
-    assert_same(&whole, &pieces, "micro-batches");
-}
-
-#[test]
-fn stochastic_depth_changes_training_alike_in_any_micro_batches_and_is_off_in_validation() {
+fn micro_batches_give_the_same_result_with_stochastic_depth_which_is_off_in_validation() {
     let arguments = [COMMON, &["--drop-path=0.5"]].concat();
     let whole = Run::small(1, &arguments).finish();
     let pieces = Run::small(2, &[&arguments[..], &["--micro-batch=3"]].concat()).finish();

@@ -4,14 +4,15 @@ use integration_tests::baseline::Baseline;
 use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::tasks::{IMAGES, LISTS, coloured};
 use integration_tests::{
-    Ended, METRICS, Run, assert_contains, assert_lacks, flag, read, sorted, words,
+    Ended, METRICS, Run, assert_contains, assert_lacks, flag, floats, read, sorted, words,
 };
 use models::Model;
+use safetensors::SafeTensors;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::results::review::Project;
-use crate::training::backbones::{EXACT, pretrained};
+use crate::training::backbones::{EXACT, pretrained, write_weights};
 use crate::training::trials::patients;
 
 const COMMON: &str =
@@ -40,14 +41,16 @@ fn evaluated(ended: &Ended, part: &str) -> Value {
 #[test]
 fn neither_the_number_of_workers_nor_a_kill_changes_a_bit_of_the_head() {
     let folder = tempfile::tempdir().unwrap();
-    let alone = start(&folder, DEMO).finish();
-    alone.assert_said(0, &["multilayer head"]);
     let mut run = start(&folder, &format!("{DEMO} --workers=3 --global-batch=23"));
     run.until("a process group", |run| !run.events("formed").is_empty());
     let resumed = run.kill_all().resume_in(&folder, &[]).finish();
     let whole = start(&folder, &format!("{DEMO} --global-batch=23")).finish();
     assert_eq!(resumed.weights(), whole.weights());
-    assert_eq!(alone.tensor("conv1.weight"), whole.tensor("conv1.weight"));
+    whole.assert_said(0, &["multilayer head"]);
+    let initial = std::fs::read(write_weights(folder.path(), "tiny")).unwrap();
+    let initial = SafeTensors::deserialize(&initial).unwrap();
+    let first_layer = floats(initial.tensor("conv1.weight").unwrap().data());
+    assert_eq!(whole.tensor("conv1.weight"), first_layer);
 }
 
 #[test]

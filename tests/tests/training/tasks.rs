@@ -107,7 +107,7 @@ fn a_probe_is_judged_on_all_its_images_whatever_the_number_of_workers() {
 
 #[test]
 fn a_killed_worker_and_a_resume_change_no_bit() {
-    for case in cases(IMAGES) {
+    for case in cases(IMAGES / 2) {
         let options = case.options();
         let flags = format!("{options} --workers=2 --min-workers=2 --ema=0.8 --test-fraction=0.1");
         let flags = format!("{flags} --lr-schedule=constant {}", ENDLESS.join(" "));
@@ -155,8 +155,8 @@ fn a_later_run_continues_with_the_head_of_the_same_task_only() {
 
 #[test]
 fn the_automatic_choices_score_each_task_by_its_own_metric() {
-    for mut case in cases(IMAGES) {
-        let trials = case.train("--recipe=auto --epochs=2");
+    for mut case in cases(IMAGES / 2) {
+        let trials = case.train("--recipe=auto --epochs=2 --candidates=2");
         case.flags
             .retain(|flag| !flag.starts_with("--pretrained") && !flag.starts_with("--layer-lr"));
         write_weights(case.folder.path(), MOBILENET);

@@ -111,7 +111,7 @@ services:
     build: { context: .., dockerfile: deploy/docker/Dockerfile, target: worker-cpu }
     volumes:
       - token:/token:ro
-      # An anonymous volume for the downloaded images.
+      # An anonymous volume for the downloaded images and cached features.
       - /cache
 
   worker-gpu:

@@ -49,7 +49,7 @@ pub struct Cli {
     #[arg(long, value_name = "DIR|FILE", env = "FINETUNE_VALIDATION")]
     pub validation: Option<PathBuf>,
 
-    /// Directory for downloaded images, converted parquet files and the demo data set
+    /// Directory for downloaded images, converted parquet files and the demo data set. Any other than the default also holds cached features
     #[arg(
         long,
         value_name = "DIR",

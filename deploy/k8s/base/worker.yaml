@@ -95,9 +95,9 @@ spec:
       volumes:
         - name: token
           secret: { secretName: join-token, defaultMode: 0440 }
-        # The downloaded images and up to 4 GiB of cached features, as long as the pod stays on its node.
+        # The downloaded images and up to 5 GiB of cached features, as long as the pod stays on its node.
         - name: cache
-          emptyDir: { sizeLimit: 15Gi }
+          emptyDir: { sizeLimit: 16Gi }
         # NCCL and Gloo have shared buffers there; the default of 64 MB is too small. It counts as
         # memory of the container.
         - name: shm

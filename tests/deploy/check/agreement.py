@@ -59,7 +59,7 @@ def value(arguments, flag):
 @check
 def images_fit():
     """Storage: a worker mounts the coordinator's images, or limits its downloads to what its volume holds."""
-    feature_cache = 4  # GiB, as MAX_DISK_BYTES in worker/data/src/records.rs
+    feature_cache = 4 + 1  # GiB, as in worker/data/src/records.rs and worker/src/features/records.rs
     specs = {(overlay, name): template["spec"] for overlay, name, template in pods()}
     for overlay in OVERLAYS:
         worker, coordinator = (specs[overlay, name]["containers"][0] for name in ("worker", "coordinator"))

@@ -12,13 +12,18 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
+use std::time::Duration;
 
+use common::cache_dirs::FEATURES;
 use dataset::content_id::ContentId;
 use protocol::signature::Signature;
 
 const KEY: usize = size_of::<u64>();
-/// The size at which a file takes no further records. It holds about 290,000 images of ConvNeXt-T.
-const MOST_BYTES: u64 = 1 << 30;
+/// The size at which a file takes no further records, which is that of about 145,000 images of ConvNeXt-T. The other files
+/// in its folder may have as much together.
+const MOST_BYTES: u64 = 512 << 20;
+/// The time after which a full file starts anew, because its images are then probably no longer those in use.
+const FULL_FOR: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct Record {
@@ -30,6 +35,8 @@ pub(crate) struct Record {
 pub(crate) struct RecordFile {
     file: File,
     record_bytes: u64,
+    /// The size up to which the file may grow.
+    limit: u64,
     /// The position of each record that the file had when it was opened.
     by_file: HashMap<u64, u64>,
     by_input: HashMap<u64, u64>,
@@ -43,17 +50,16 @@ impl RecordFile {
 
     /// Creates the file if it is missing. Features reveal their images, so only the user can read it.
     pub(crate) fn append(path: &Path, width: usize) -> io::Result<Self> {
-        path.parent().map(std::fs::create_dir_all).transpose()?;
-        Self::indexed(
-            File::options()
-                .read(true)
-                .write(true)
-                .create(true)
-                .truncate(false)
-                .mode(0o600)
-                .open(path)?,
-            width,
-        )
+        let folder = path.parent().unwrap_or(path);
+        std::fs::create_dir_all(folder)?;
+        make_room(folder, path)?;
+        let mut options = File::options();
+        options.read(true).write(true).create(true).mode(0o600);
+        let opened = Self::indexed(options.truncate(false).open(path)?, width)?;
+        // The disk may also hold the checkpoints.
+        let disk = rustix::fs::fstatvfs(&opened.file)?;
+        let limit = MOST_BYTES.min(opened.end()? + disk.f_bavail * disk.f_frsize / 16);
+        Ok(Self { limit, ..opened })
     }
 
     fn indexed(file: File, width: usize) -> io::Result<Self> {
@@ -61,6 +67,7 @@ impl RecordFile {
         let mut opened = Self {
             file,
             record_bytes,
+            limit: 0,
             by_file: HashMap::new(),
             by_input: HashMap::new(),
         };
@@ -125,7 +132,7 @@ impl RecordFile {
 
     fn write(&self, keys: [u64; 2], signature: &[u8], features: &[f32]) -> io::Result<()> {
         let end = self.end()?;
-        if end + self.record_bytes > MOST_BYTES {
+        if end + self.record_bytes > self.limit {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
         let mut bytes = keys.map(u64::to_le_bytes).concat();
@@ -134,6 +141,32 @@ impl RecordFile {
         bytes.extend(ContentId::of(&bytes).checksum.to_le_bytes());
         self.file.write_all_at(&bytes, end)
     }
+}
+
+/// Removes the files in `folder` that were written longest ago, until those beside `own` are within [`MOST_BYTES`]. A process
+/// that has one open keeps its records.
+fn make_room(folder: &Path, own: &Path) -> io::Result<()> {
+    let described = |entry: std::fs::DirEntry| {
+        let (path, about) = (entry.path(), entry.metadata().ok()?);
+        let age = about.modified().ok()?.elapsed().unwrap_or_default();
+        (path.extension()? == FEATURES).then_some((age, about.len(), path))
+    };
+    let mut files = Vec::from_iter(std::fs::read_dir(folder)?.flatten().filter_map(described));
+    files.sort();
+    let mut others = 0;
+    for (age, bytes, path) in files {
+        let is_surplus = if path == own {
+            bytes > MOST_BYTES / 10 * 9 && age > FULL_FOR
+        } else {
+            others += bytes;
+            others > MOST_BYTES
+        };
+        if is_surplus {
+            // Another worker may have been faster.
+            let _ = std::fs::remove_file(path);
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -173,8 +206,32 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = RecordFile::append(&folder.path().join("file"), 1).unwrap();
         assert_eq!(file.file.metadata().unwrap().mode() & 0o077, 0);
-        file.file.set_len(MOST_BYTES - file.record_bytes).unwrap();
+        assert!(file.limit <= MOST_BYTES);
+        file.file.set_len(file.limit - file.record_bytes).unwrap();
         assert!(file.put_input(1, &[0.0]).is_ok());
         assert!(file.put_input(2, &[0.0]).is_err());
+    }
+
+    #[test]
+    fn the_oldest_files_and_one_that_has_long_been_full_are_removed() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = [
+            ("new.features", MOST_BYTES / 2, 1, true),
+            ("older.features", MOST_BYTES / 2, 2, true),
+            ("oldest.features", 1, 3, false),
+            ("own.features", MOST_BYTES, 8, false),
+            ("users.csv", MOST_BYTES, 9, true),
+        ];
+        for (name, bytes, days, _) in files {
+            let file = File::create(folder.path().join(name)).unwrap();
+            file.set_len(bytes).unwrap();
+            let age = Duration::from_hours(24 * days);
+            file.set_modified(std::time::SystemTime::now() - age)
+                .unwrap();
+        }
+        make_room(folder.path(), &folder.path().join("own.features")).unwrap();
+        for (name, .., stays) in files {
+            assert_eq!(folder.path().join(name).exists(), stays, "{name}");
+        }
     }
 }

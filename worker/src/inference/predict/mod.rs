@@ -5,6 +5,7 @@
 
 mod outputs;
 
+use std::cell::LazyCell;
 use std::io::{self, BufRead};
 use std::path::PathBuf;
 
@@ -82,6 +83,9 @@ enum Line {
 /// The most requests that are read before the first is answered. They are whole batches.
 const REQUESTS_AT_ONCE: usize = 8192;
 
+/// Fewer images are computed sooner than a large feature cache is opened.
+const IMAGES_TO_OPEN_CACHE: usize = 16;
+
 type FileRequest = InferenceRequest<ImageFile>;
 /// The result for a readable image, and its thumbnails with and without the heat map.
 type Answer = (Outcome<Value>, Option<(Bytes, Bytes)>);
@@ -147,9 +151,11 @@ pub fn embed(arguments: &EmbedArgs) -> Result<()> {
     arguments.with_model(device, |network, reader, _| {
         let readers = [reader];
         let pass = arguments.compute.pass(&readers, device);
-        let stored = StoredFeatures::open(&features::folder(), network, Access::Read);
-        serve(pass, |_, batches, _| {
-            rows(&match &stored {
+        let open = || StoredFeatures::open(&features::folder(), network, Access::Read);
+        let stored = LazyCell::new(open);
+        serve(pass, |requests, batches, _| {
+            let repays = requests.len() >= IMAGES_TO_OPEN_CACHE;
+            rows(&match repays.then(|| stored.as_ref()).flatten() {
                 Some(stored) => stored.features(network, &batches[0])?,
                 None => {
                     network.last_layer(&network.features(0, &batches[0], Statistics::Running)?)

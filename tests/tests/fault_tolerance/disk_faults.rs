@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use integration_tests::baseline::Baseline;
 use integration_tests::disk::Disk;
 use integration_tests::{
-    Ended, LONGER, Run, SMALL, STEADY, STEADY_STEPS, assert_contains, coordinator, pause, printed,
+    ENDLESS, Ended, Run, SMALL, STEADY, STEADY_STEPS, assert_contains, coordinator, pause, printed,
     sorted, unpause,
 };
+
+use super::recovery::steady_baseline;
 
 fn arguments() -> Vec<&'static str> {
     [&["--workers=2"], SMALL, STEADY].concat()
@@ -104,7 +106,7 @@ fn a_full_disk_ends_the_run_and_loses_nothing() {
     let Some(disk) = Disk::of_mebibytes(60) else {
         return;
     };
-    let arguments = [&arguments()[..], LONGER, &["--checkpoint-every=2"]].concat();
+    let arguments = [&arguments()[..], ENDLESS, &["--checkpoint-every=2"]].concat();
     let mut run = Run::start_on(Some(disk.clone()), &arguments, |_| {});
     run.until("a second epoch", |run| {
         let is_there = |name: &str| run.path().join(name).exists();
@@ -135,9 +137,10 @@ fn a_full_disk_ends_the_run_and_loses_nothing() {
     let still_full = stopped.resume(&[]).wait().left_no_process();
     still_full.assert_said(6, &["No space left"]);
     std::fs::remove_file(filler).expect("the filler");
-    let run = still_full.resume(&["--checkpoint-every=epoch"]);
+    let end = still_full.two_more_epochs();
+    let run = still_full.resume(&["--checkpoint-every=epoch", &end]);
     let ended = run.finish().left_no_process();
-    Baseline::of(&[STEADY, LONGER].concat()).assert_same(&ended);
+    steady_baseline(&end).assert_same(&ended);
 }
 
 #[test]

@@ -1,7 +1,16 @@
 //! Tests that a run's result matches a fault-free run, whichever process is killed.
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{Cause, LONGER, NO_TIMEOUTS, RECIPE, Run, STEADY, kill};
+use integration_tests::{Cause, ENDLESS, NO_TIMEOUTS, RECIPE, Run, STEADY, kill};
+
+/// Returns the baseline of a run with [`STEADY`] and this `--epochs` flag.
+pub(super) fn steady_baseline(epochs: &str) -> Baseline {
+    // A repeated flag would miss the cached baseline that most tests share.
+    match STEADY.contains(&epochs) {
+        true => Baseline::of(STEADY),
+        false => Baseline::of(&[STEADY, &[epochs]].concat()),
+    }
+}
 
 /// The EMA, the optimizer's moments, the frozen layers and the synchronized BatchNorm statistics all survive
 /// a killed worker and a resume.
@@ -58,10 +67,8 @@ fn without_a_replacement_the_other_worker_continues() {
 
 #[test]
 fn a_run_is_resumed_from_the_checkpoint_when_all_processes_were_killed() {
-    // Use more epochs, because on a slow disk a checkpoint takes longer than an epoch.
-    let settings = [STEADY, &["--epochs=8"]].concat();
-    let baseline = Baseline::of(&settings);
-    let arguments = [&settings[..], &["--checkpoint-every=2"]].concat();
+    // The run has no end, because on a slow disk a checkpoint takes longer than an epoch.
+    let arguments = [STEADY, ENDLESS, &["--checkpoint-every=2"]].concat();
     let mut run = Run::small(2, &arguments);
     run.until("a checkpoint within a later epoch", |run| {
         let folder = std::fs::read_dir(run.path().join("checkpoints"));
@@ -76,37 +83,38 @@ fn a_run_is_resumed_from_the_checkpoint_when_all_processes_were_killed() {
     let refused = killed.resume(&["--global-batch=8"]).wait();
     refused.assert_said(2, &["global-batch is 16"]);
     // A different number of workers is allowed.
-    let run = refused.resume(&["--workers=3", "--checkpoint-every=epoch"]);
+    let end = refused.two_more_epochs();
+    let run = refused.resume(&["--workers=3", "--checkpoint-every=epoch", &end]);
     // Three ranks sum in a different order, in single precision.
-    baseline.assert_within(&run.finish(), 1e-4);
+    let ended = run.finish();
+    steady_baseline(&end).assert_within(&ended, 1e-4);
 }
 
 /// Dividing by two or four does not round, which would hide a first step that computes differently from the others.
 fn assert_equal_bits_after_a_kill_and_a_resume(workers: usize, flags: &[&str]) {
-    let arguments = [STEADY, LONGER, NO_TIMEOUTS, flags].concat();
-    let undisturbed = Run::small(workers, &arguments).finish();
+    // An epoch has four steps.
+    let own = ["--limit-per-class=8", "--layer-lr=uniform=1e-3"];
+    let arguments = [STEADY, ENDLESS, NO_TIMEOUTS, &own, flags].concat();
     let mut run = Run::small(workers, &arguments);
     run.until("the middle of the first epoch", |run| run.steps() >= 2);
     run.lose_worker(1);
-    let ended = run.interrupt().resume(&[]).finish();
+    let stopped = run.interrupt();
+    let end = stopped.two_more_epochs();
+    let ended = stopped.resume(&[&end]).finish();
+    let undisturbed = Run::small(workers, &[&arguments[..], &[&end]].concat()).finish();
     for key in ["train_loss", "validation_loss"] {
         assert_eq!(ended.column(key), undisturbed.column(key), "{key}");
     }
     assert!(ended.weights() == undisturbed.weights());
+    assert_eq!(ended.state_distance(&undisturbed), 0.0);
 }
 
 #[test]
-fn three_workers_keep_every_bit_through_a_kill_and_a_resume() {
-    assert_equal_bits_after_a_kill_and_a_resume(3, &["--layer-lr=uniform=1e-3"]);
-}
-
-#[test]
-fn the_running_statistics_of_each_rank_survive_a_kill_and_a_resume() {
+fn three_workers_keep_every_bit_and_their_running_statistics_through_a_kill_and_a_resume() {
     assert_equal_bits_after_a_kill_and_a_resume(3, &["--batch-norm=per-rank", "--image-size=36"]);
 }
 
 #[test]
 fn five_workers_keep_every_bit_through_a_kill_and_a_resume() {
-    let flags = ["--layer-lr=uniform=1e-3", "--micro-batch=2"];
-    assert_equal_bits_after_a_kill_and_a_resume(5, &flags);
+    assert_equal_bits_after_a_kill_and_a_resume(5, &["--micro-batch=2"]);
 }

@@ -2,7 +2,9 @@
 //! durable record are trained again after a crash, with the same result.
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{Preload, Run, SMALL, STEADY, STEADY_EPOCHS, STEADY_STEPS, assert_exited};
+use integration_tests::{
+    ENDLESS, Preload, Run, SMALL, STEADY, STEADY_EPOCHS, STEADY_STEPS, assert_exited,
+};
 
 /// Starts a run whose disk stalls after the record of the first epoch, and waits until it is in the third.
 fn ahead_of_the_records(disk: &Preload) -> Run {
@@ -51,21 +53,22 @@ fn the_sixth_epoch_has_a_checkpoint_of_the_fourth_although_the_disk_is_slow() {
     let Some(disk) = Preload::slow_disk() else {
         return;
     };
-    let settings = [STEADY, &["--epochs=8"]].concat();
+    // The shorter an epoch is, the further training could get ahead of the disk.
+    let (settings, steps) = ([STEADY, ENDLESS, &["--limit-per-class=4"]].concat(), 2);
     let arguments = [&["--workers=2"], SMALL, &settings].concat();
     let mut run = Run::start_with(&arguments, |command| disk.prepare(command));
     run.until("the first step", |run| run.steps() > 0);
     disk.set(100);
-    run.until("the sixth epoch", |run| {
-        run.steps() > 5 * STEADY_STEPS as u64
-    });
+    run.until("the sixth epoch", |run| run.steps() > 5 * steps);
     let killed = run.kill_all();
     disk.set(0);
     // A checkpoint after the last step of the third epoch is as good.
     let (latest, oldest) = (
         killed.text("checkpoints/latest"),
-        format!("epoch-0003-step-{STEADY_STEPS:05}"),
+        format!("epoch-0003-step-{steps:05}"),
     );
     assert!(latest >= oldest, "{latest}");
-    Baseline::of(&settings).assert_same(&killed.resume(&[]).finish());
+    let end = killed.two_more_epochs();
+    let ended = killed.resume(&[&end]).finish();
+    Baseline::of(&[&settings[..], &[&end]].concat()).assert_same(&ended);
 }

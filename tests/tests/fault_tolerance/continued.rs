@@ -205,8 +205,19 @@ fn a_run_does_not_answer_for_other_settings() {
 }
 
 #[test]
-fn a_lost_or_damaged_essential_file_is_named_and_nothing_changes() {
-    let mut ended = Run::small(1, &["--epochs=1"]).finish();
+fn a_closed_terminal_ends_a_run_in_order() {
+    let mut run = Run::small(1, ENDLESS);
+    run.until("a step", |run| run.steps() > 0);
+    run.signal(Signal::HUP);
+    let ended = run.wait().left_no_process();
+    ended.assert_said(130, &["interrupted"]);
+    let end = last_end(&ended);
+    assert_eq!(end["reason"], "interrupted");
+    assert_eq!(end["retryable"], true);
+}
+
+/// Checks that a resume names each essential file that is lost or damaged, and changes nothing. Restores the files.
+fn refuses_without_essential_files(mut ended: Ended) -> Ended {
     for name in ["best.safetensors", "metrics.jsonl", "config.toml"] {
         let path = ended.path().join(name);
         let sound = std::fs::read(&path).unwrap();
@@ -225,23 +236,14 @@ fn a_lost_or_damaged_essential_file_is_named_and_nothing_changes() {
         }
         std::fs::write(&path, sound).unwrap();
     }
+    ended
 }
 
 #[test]
-fn a_closed_terminal_ends_a_run_in_order() {
-    let mut run = Run::small(1, ENDLESS);
-    run.until("a step", |run| run.steps() > 0);
-    run.signal(Signal::HUP);
-    let ended = run.wait().left_no_process();
-    ended.assert_said(130, &["interrupted"]);
-    let end = last_end(&ended);
-    assert_eq!(end["reason"], "interrupted");
-    assert_eq!(end["retryable"], true);
-}
-
-#[test]
-fn a_run_that_starts_over_with_other_settings_keeps_its_best_weights() {
-    let ended = Run::small(1, &["--epochs=1"]).finish();
+fn a_run_needs_its_essential_files_but_starts_over_without_checkpoints_and_keeps_its_best_weights()
+{
+    let ended = Run::small(1, &["--epochs=1", "--limit-per-class=4"]).finish();
+    let ended = refuses_without_essential_files(ended);
     let best = std::fs::read(ended.path().join("best.safetensors")).unwrap();
     std::fs::remove_dir_all(ended.path().join("checkpoints")).unwrap();
     let resumed = ended.resume(&["--epochs=2", "--lr=0.01"]).finish();

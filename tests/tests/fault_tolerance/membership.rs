@@ -1,10 +1,8 @@
 //! Tests that workers can join and leave during a run without changing its result.
 
-use std::process::Child;
-
 use integration_tests::baseline::Baseline;
 use integration_tests::{
-    Ended, LONGER, Run, STEADY, STEADY_STEPS, Throttled, assert_succeeded, terminate,
+    Ended, LONGER, Run, STEADY, STEADY_STEPS, Throttled, assert_succeeded, flag, terminate,
 };
 use serde_json::Value;
 
@@ -55,41 +53,33 @@ fn a_worker_that_joins_late_makes_the_world_larger() {
     assert_eq!(parts.last(), Some(&whole), "{parts:?}\n{}", ended.output);
 }
 
+/// Each drains without a lost step. The first worker is rank 0, which serves the rendezvous store.
 #[test]
-fn a_worker_that_gets_sigterm_leaves_at_a_step_boundary() {
-    leaves_at_a_step_boundary(&[], |worker| terminate(worker.id()));
-}
-
-#[test]
-fn a_worker_leaves_when_its_machine_is_to_go() {
+fn workers_leave_at_a_step_boundary_after_sigterm_and_when_their_machine_is_to_go() {
     let folder = tempfile::tempdir().expect("a folder for temporary files");
     let notice = folder.path().join("preempted");
-    let flag = format!("--preemption-file={}", notice.display());
-    leaves_at_a_step_boundary(&[&flag], |_| {
-        std::fs::write(&notice, "").expect("the folder is writable");
-    });
-}
-
-/// Starts the first worker with `flags`, asks it to leave through `ask`, and checks that it drains without a
-/// lost step. It is rank 0, which serves the rendezvous store.
-fn leaves_at_a_step_boundary(flags: &[&str], ask: impl FnOnce(&Child)) {
-    let mut run = run_of(2, &[]);
-    let (first, second) = (run.join(flags), run.join(&[]));
-    run.until("the second epoch", |run| {
-        run.steps() >= STEADY_STEPS as u64 + 3
-    });
-    // The run must not end before the first worker notices the request, which it may poll for.
-    let throttled = Throttled::new(second.id());
-    ask(&first);
-    assert_succeeded([first]);
+    let mut run = run_of(3, &[]);
+    let first = run.join(&[]);
+    let second = run.join(&[&flag("preemption-file", &notice)]);
+    let third = run.join(&[]);
+    run.until("a first step", |run| run.steps() >= 3);
+    // The run must not end before the workers notice their requests, which they may poll for.
+    let throttled = Throttled::new(third.id());
+    terminate(first.id());
+    run.until("a second group", |run| run.events("formed").len() == 2);
+    let steps = run.steps();
+    run.until("a step of that group", |run| run.steps() > steps);
+    std::fs::write(&notice, "").expect("the folder is writable");
+    assert_succeeded([first, second]);
     assert!(!run.has_ended(), "{}", run.output());
     drop(throttled);
     let ended = run.finish().left_no_process();
-    assert_succeeded([second]);
+    assert_succeeded([third]);
     Baseline::of(&[STEADY, LONGER].concat()).assert_same(&ended);
     nothing_was_lost(&ended);
-    let parts = parts(&ended);
-    assert_eq!(parts.first().map(|part| part.0), Some(2), "{parts:?}");
-    assert_eq!(parts.last().map(|part| part.0), Some(1), "{parts:?}");
-    assert!(ended.output.contains(", after draining"));
+    let mut world_sizes = Vec::from_iter(parts(&ended).iter().map(|part| part.0));
+    world_sizes.dedup();
+    assert_eq!(world_sizes, [3, 2, 1], "{}", ended.output);
+    let drained = ended.output.matches(", after draining").count();
+    assert_eq!(drained, 2, "{}", ended.output);
 }

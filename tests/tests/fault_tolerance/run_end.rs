@@ -52,7 +52,7 @@ fn workers_exit_after_the_hold_timeout_when_the_coordinator_was_killed() {
 }
 
 #[test]
-fn a_run_writes_all_documented_files() {
+fn a_run_writes_all_documented_files_and_a_repeated_command_a_missing_report() {
     let ended = Run::small(2, &["--epochs=3"]).finish();
     for name in [
         "config.toml",
@@ -79,18 +79,15 @@ fn a_run_writes_all_documented_files() {
         assert!(epoch[key].is_object(), "{key} in {epoch}");
     }
     ended.assert_said(0, &["finished after 3 epochs"]);
-}
 
-#[test]
-fn a_repeated_command_writes_the_report_that_a_kill_has_prevented() {
-    let ended = Run::small(1, &["--epochs=1"]).finish();
+    // A kill at the end of the run would have prevented these files.
     let documents = ["report.html", "warnings.json"].map(|name| ended.path().join(name));
     for file in &documents {
         std::fs::remove_file(file).unwrap();
     }
     let own = [
-        "--workers=1",
-        "--epochs=1",
+        "--workers=2",
+        "--epochs=3",
         "--resume-if-exists",
         "--run-dir",
     ];

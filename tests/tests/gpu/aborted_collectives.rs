@@ -19,6 +19,10 @@ use crate::training::own_models::MODEL;
 const FLAGS: &str = "--device=cuda --image-size=33 --limit-per-class=54 --validation-fraction=0.04 \
     --layer-lr=uniform=1e-4 --collective-timeout=2 --rejoin-timeout=170 --max-restarts=999";
 
+/// Flags for short epochs on two ranks, with five full batches and a partial one. So an epoch replays its graphs even if
+/// it has to capture them first.
+const SHORT_EPOCHS: &str = "--global-batch=8 --limit-per-class=6 --validation-fraction=0.25";
+
 /// What a worker logs when a task fails.
 const BROKEN: &str = "the process group broke";
 
@@ -84,9 +88,9 @@ const EAGER: Step = Step {
     ],
 };
 
-/// The project's own kernels make the batch, and are replayed in both graphs.
+/// The project's own kernels make the batch, and are replayed in both graphs. An epoch has five steps on two ranks.
 const FUSED: Step = Step {
-    flags: "--batch-norm=ghost --limit-per-class=30",
+    flags: "--batch-norm=ghost --limit-per-class=17 --validation-fraction=0.06",
     has_graphs: true,
     is_fused: true,
     points: &["launch gather_images", "start of all-reduce of floats"],
@@ -97,12 +101,25 @@ struct Job {
     gpu: FakeGpu,
     ranks: u32,
     step: Step,
+    /// The step's flags, followed by those of the test.
+    flags: String,
 }
 
 impl Job {
     fn new(ranks: u32, step: Step) -> Option<Self> {
         let gpu = FakeGpu::new()?;
-        Some(Self { gpu, ranks, step })
+        let flags = step.flags.to_owned();
+        Some(Self {
+            gpu,
+            ranks,
+            step,
+            flags,
+        })
+    }
+
+    fn with(mut self, flags: &str) -> Self {
+        self.flags = format!("{} {flags}", self.flags);
+        self
     }
 
     fn prepare(&self, command: &mut std::process::Command) {
@@ -121,7 +138,7 @@ impl Job {
         let ours = format!(
             "{FLAGS} --workers={ranks} --min-workers={ranks} --global-batch={} {}",
             16 * ranks,
-            self.step.flags
+            self.flags
         );
         let flags = [SMALL, STEADY, NO_TIMEOUTS, ENDLESS, &words(&ours), epochs].concat();
         Run::start_with(&flags, |command| self.prepare(command))
@@ -144,7 +161,7 @@ impl Job {
     /// Ends the run at an epoch's end, and compares it with an undisturbed one. Only the `killed` workers may be lost.
     fn assert_as_undisturbed(&self, run: Run, killed: usize) {
         let stopped = run.interrupt().left_no_process();
-        let epochs = format!("--epochs={}", stopped.epochs().len() + 2);
+        let epochs = stopped.two_more_epochs();
         let disturbed = stopped
             .resume_with(&[&epochs], |command| self.prepare(command))
             .finish();
@@ -215,7 +232,8 @@ fn a_rank_that_wakes_after_its_peer_has_aborted_commits_nothing() {
     let Some(job) = Job::new(2, REPLAYED) else {
         return;
     };
-    job.assert_unharmed_by(&[(Fault::Pause, 1), (Fault::Abort, 4)]);
+    job.with(SHORT_EPOCHS)
+        .assert_unharmed_by(&[(Fault::Pause, 1), (Fault::Abort, 4)]);
 }
 
 /// The survivors abort one after the other, and the first ends the collectives of the others.
@@ -224,7 +242,9 @@ fn the_survivors_of_a_killed_rank_do_not_mislead_each_other() {
     let Some(job) = Job::new(4, EAGER) else {
         return;
     };
-    job.assert_unharmed_by(&[(Fault::Kill, 7)]);
+    // An epoch has three steps.
+    job.with("--limit-per-class=20")
+        .assert_unharmed_by(&[(Fault::Kill, 7)]);
 }
 
 #[test]
@@ -239,11 +259,10 @@ fn a_kill_changes_no_bit_with_the_fused_kernels() {
 /// of its three types.
 #[test]
 fn a_newcomer_keeps_no_state_whose_broadcast_was_aborted() {
-    let step = Step {
-        flags: MODEL,
-        ..REPLAYED
+    let Some(job) = Job::new(2, REPLAYED) else {
+        return;
     };
-    let Some(job) = Job::new(2, step) else { return };
+    let job = job.with(MODEL).with(SHORT_EPOCHS);
     let mut run = job.start(&[]);
     run.until("a step", |run| run.steps() > 0);
     let workers = run.workers();

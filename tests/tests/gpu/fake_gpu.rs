@@ -138,7 +138,7 @@ fn a_rank_that_dies_while_nccl_sets_up_leaves_the_other_its_state() {
 
 /// The test above needs NCCL to connect the ranks during its set-up, but a user's own choice stands.
 #[test]
-fn nccl_connects_in_its_set_up_unless_the_user_says_otherwise() {
+fn nccl_connects_in_its_set_up_unless_the_user_says_otherwise_and_its_kernel_runs_first() {
     for (chosen, when) in [("", "in the set-up"), ("1", "in a collective")] {
         let Some(gpu) = FakeGpu::new() else { return };
         let mut run = start_with(&gpu, 2, ENDLESS, |command| {
@@ -152,17 +152,14 @@ fn nccl_connects_in_its_set_up_unless_the_user_says_otherwise() {
             .peekable();
         assert!(connections.peek().is_some(), "{traces}");
         assert_eq!(connections.find(|call| !call.ends_with(when)), None);
+        if chosen.is_empty() {
+            assert_a_collective_completes_before_any_other_kernel(&gpu, &run);
+        }
     }
 }
 
 /// If NCCL's transfers hang, the first launch of another kernel could block the watchdog too.
-#[test]
-fn a_new_group_completes_one_collective_before_it_launches_any_other_kernel() {
-    let Some(gpu) = FakeGpu::new() else { return };
-    let mut run = start_with(&gpu, 2, ENDLESS, |command| {
-        command.env("FAKEGPU_TRACE", "1");
-    });
-    run.until("a step", |run| run.steps() > 0);
+fn assert_a_collective_completes_before_any_other_kernel(gpu: &FakeGpu, run: &Run) {
     for worker in run.workers() {
         let trace = gpu.trace(worker);
         let (_, after) = trace.rsplit_once(": connect ").expect(&trace);

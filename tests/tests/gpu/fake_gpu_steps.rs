@@ -6,6 +6,7 @@ use integration_tests::fake_gpu::FakeGpu;
 use integration_tests::{KEPT, METRICS, Run, SMALL, STEADY, demo_set, flag, words};
 
 use crate::training::backbones::{FEW, pretrained};
+use crate::training::own_models::MODEL;
 
 /// The numbers of CUDA calls in one training step.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -104,19 +105,13 @@ fn small_steps_of_two_ranks_are_replayed_around_their_all_reduce() {
     assert_steady(2, &[], 6, 3);
 }
 
-/// The crops, flips and affine transforms of a batch take seven launches, and nothing is copied from the host.
+/// The crops, flips and affine transforms of a batch take seven launches, and nothing is copied from the host. The one
+/// further copy on the device brings the keys of the step's dropout masks to the graph's input.
 #[test]
-fn augmentation_on_the_device_needs_no_host() {
-    let flags = words("--augment=standard --affine-degrees=15");
-    assert_steady(1, &flags, 4 + 7, 3);
-    assert_steady(2, &flags, 6 + 7, 3);
-}
-
-/// The one further copy brings the keys of the step's dropout masks to the graph's input.
-#[test]
-fn steps_of_an_exported_model_with_dropout_are_replayed() {
-    assert_steady(1, &[crate::training::own_models::MODEL], 4, 4);
-    assert_steady(2, &[crate::training::own_models::MODEL], 6, 4);
+fn augmentation_on_the_device_and_an_exported_model_with_dropout_need_no_host() {
+    let flags = [MODEL, "--augment=standard", "--affine-degrees=15"];
+    assert_steady(1, &flags, 4 + 7, 3 + 1);
+    assert_steady(2, &flags, 6 + 7, 3 + 1);
 }
 
 /// Large steps run eagerly, without CUDA graphs, so that the all-reduce overlaps the backward pass.

@@ -39,14 +39,6 @@ fn story(ended: &Ended) -> Vec<String> {
     story
 }
 
-fn assert_retried(ended: &Ended) {
-    ended.assert_said(0, &[RESTART, OVER_NCCL]);
-    let expected = ["joined", "without_p2p", "left", "joined", "formed"];
-    assert_eq!(story(ended), expected, "{}", ended.output);
-    assert_eq!(ended.events("without_p2p")[0]["cause"], "hang");
-    assert_eq!(ended.epochs().len(), STEADY_EPOCHS);
-}
-
 #[test]
 fn the_gpu_warms_up_while_the_images_are_decoded() {
     let (Some(gpu), Some(hang)) = (FakeGpu::new(), Preload::hang_of(0)) else {
@@ -62,23 +54,18 @@ fn the_gpu_warms_up_while_the_images_are_decoded() {
 }
 
 #[test]
-fn local_workers_whose_transfers_hang_restart_without_them_and_need_no_spare_restart() {
-    let Some(gpu) = FakeGpu::new() else { return };
-    gpu.break_p2p();
-    let flags = [TIMEOUT, "--max-restarts=0", "--min-workers=2"];
-    let ended = start_with(&gpu, 2, &flags, |_| {}).finish();
-    assert_retried(&ended.left_no_process());
-}
-
-#[test]
-fn so_do_the_workers_of_a_launcher() {
+fn the_workers_of_a_launcher_whose_transfers_hang_restart_without_them() {
     let Some(gpu) = FakeGpu::new() else { return };
     gpu.break_p2p();
     let mut run = start_with(&gpu, 2, &[PATIENT, &[TIMEOUT]].concat(), |_| {});
     let launcher = run.join_with(|command| gpu.prepare(command.arg("--nproc-per-node=gpu"), "0,1"));
     let ended = run.finish();
     assert_succeeded([launcher]);
-    assert_retried(&ended);
+    ended.assert_said(0, &[RESTART, OVER_NCCL]);
+    let expected = ["joined", "without_p2p", "left", "joined", "formed"];
+    assert_eq!(story(&ended), expected, "{}", ended.output);
+    assert_eq!(ended.events("without_p2p")[0]["cause"], "hang");
+    assert_eq!(ended.epochs().len(), STEADY_EPOCHS);
 }
 
 /// Starts a sweep of two candidates with two GPUs each, whose transfers hang.
@@ -119,6 +106,7 @@ fn workers_that_cannot_share_host_memory_restart_with_the_other_allocator() {
     assert_eq!(ended.epochs().len(), STEADY_EPOCHS);
 }
 
+/// The coordinator starts these workers itself, and their restarts do not count towards `--max-restarts`.
 #[test]
 fn a_machine_gives_up_both_features_in_turn_and_its_next_stage_starts_without_them() {
     let Some(gpu) = FakeGpu::new() else { return };
@@ -127,10 +115,14 @@ fn a_machine_gives_up_both_features_in_turn_and_its_next_stage_starts_without_th
     let folder = tempfile::tempdir().unwrap();
     let weights = pretrained(folder.path(), "tiny");
     let flags = format!(
-        "{weights} {TIMEOUT} --max-restarts=0 --recipe=auto --freeze=none --candidates=1 --epochs=1"
+        "{weights} {TIMEOUT} --max-restarts=0 --min-workers=2 --recipe=auto --freeze=none --candidates=1 --epochs=1"
     );
     let computing = |command: &mut Command| gpu.prepare_to_compute(command, "0,1");
-    let ended = start_with(&gpu, 2, &words(&flags), computing).finish();
+    let ended = start_with(&gpu, 2, &words(&flags), computing)
+        .finish()
+        .left_no_process();
+    ended.assert_said(0, &[RESTART, OVER_NCCL]);
+    assert_eq!(ended.events("without_p2p")[0]["cause"], "hang");
     let expected =
         "joined without_cumem_host left joined without_p2p left joined formed joined formed";
     assert_eq!(story(&ended), words(expected), "{}", ended.output);

@@ -168,14 +168,26 @@ fn assert_destroyed_after_a_wait(trace: &str) {
 fn a_regroup_captures_anew() {
     let Some(gpu) = FakeGpu::new() else { return };
     let flags = demo(
-        "--workers=2 --min-workers=2 --clip-grad-norm=0.5 --epochs=7 --augment=standard --augment-on=device",
+        "--workers=2 --min-workers=2 --clip-grad-norm=0.5 --epochs=3 --augment=standard --augment-on=device",
     );
-    let mut run = start_with(&gpu, &flags, true, &[("FAKEGPU_TRACE", "1")]);
-    run.until("replayed steps", |run| run.steps() > 5);
+    let variables = [("FAKEGPU_TRACE", "1"), ("FAKEGPU_INJECTION_POINTS", "1")];
+    gpu.hold_set_up(true);
+    let mut run = start_with(&gpu, &flags, true, &variables);
+    run.until("the set-up", |run| {
+        run.worker(1).is_some_and(|pid| gpu.is_held(pid))
+    });
+    // A step launches two graphs. So rank 1 completes the captured step and one replay, and is held in the next.
     let workers = run.workers();
+    gpu.hold_at(workers[1], &["launch graph"; 5]);
+    gpu.hold_set_up(false);
+    let count = |pid, call: &str| gpu.trace(pid).matches(call).count();
+    run.until("a replayed step", |_| {
+        count(workers[1], "launch graph") >= 4
+    });
     kill(workers[1]);
     let replayed = run.finish();
     assert_destroyed_after_a_wait(&gpu.trace(workers[0]));
+    assert_eq!(count(workers[0], "instantiate graph"), 4);
     assert_eq!(replayed.events("recovered").len(), 1);
     replayed.lost_workers().assert_are(&[Cause::Disconnected]);
     assert_equal(&replayed, &start(&gpu, &flags, false).finish());
@@ -184,29 +196,32 @@ fn a_regroup_captures_anew() {
 #[test]
 fn an_invalidated_capture_changes_no_bit() {
     let Some(gpu) = FakeGpu::new() else { return };
-    let flags = demo("--workers=2 --augment=standard --augment-on=host --batch-norm=per-rank");
+    let flags = demo(
+        "--workers=2 --augment=standard --affine-degrees=15 --augment-on=host --batch-norm=per-rank",
+    );
     let invalidated =
         start_with(&gpu, &flags, true, &[("FAKEGPU_INVALIDATES_CAPTURES", "1")]).finish();
     assert_eq!(invalidated.events("lost").len(), 0);
-    assert_equal(&start(&gpu, &flags, true).finish(), &invalidated);
+    assert_equal(&finish_with_replays(&gpu, &flags), &invalidated);
+    // With `--augment-on=host`, the device resamples no image.
+    assert_lacks(&gpu.traces(), &["grid_sampler"]);
 }
 
 /// cuDNN keeps its first plan for a shape, and fitting the head runs the shapes of the training steps.
 #[test]
 fn cudnn_benchmarks_the_first_convolution_of_a_batch_except_for_a_resnet() {
-    let Some(gpu) = FakeGpu::new() else { return };
     let folder = tempfile::tempdir().unwrap();
     for (model, plan) in [
         ("mobilenetv3_large_100", "benchmark"),
         ("tiny", "heuristic"),
     ] {
+        let Some(gpu) = FakeGpu::new() else { return };
         let weights = pretrained(folder.path(), model);
         let flags = format!("--workers=1 --epochs=1 --head=fitted --model={model} {weights}");
         let mut run = start_with(&gpu, &demo(&flags), true, &[("FAKEGPU_TRACE", "1")]);
-        run.until("rank 0", |run| run.worker(0).is_some());
-        let worker = run.workers()[0];
-        run.finish();
-        let trace = gpu.trace(worker);
+        run.until("a plan", |_| gpu.traces().contains("train: plan "));
+        drop(run);
+        let trace = gpu.traces();
         let first = trace
             .lines()
             .find_map(|call| call.strip_prefix("train: plan "));

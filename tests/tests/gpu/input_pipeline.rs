@@ -64,12 +64,6 @@ fn the_device_augments_uploaded_batches_like_images_in_its_memory() {
         .finish()
     };
     let launches = |operator| gpu.traces().matches(operator).count();
-    run("--augment-on=host --epochs=1");
-    assert_eq!(
-        launches("grid_sampler"),
-        0,
-        "only the setting selects the device"
-    );
     let resident = run("--augment-on=device");
     let resamplings = launches("grid_sampler");
     assert!(resamplings > 0);

@@ -153,12 +153,12 @@ nemesis: setup ## Judge runs under random faults of every kind, on hosts that ar
 	done
 	cargo build $(TESTED)
 	MINUTES="$(MINUTES)" SEED="$(SEED)" ONLY="$(ONLY)" FLAGS="$(FLAGS)" TOLERANCE="$(TOLERANCE)" \
-	    $(TARGET)/release/nemesis
+	    $(TARGET)/release/chaos nemesis
 
 .PHONY: random-jobs
 random-jobs: setup ## Run whole jobs that are drawn at random (root; JOBS=40 SEED= PARALLEL= BINARIES=)
 	cargo build $(TESTED)
-	JOBS="$(JOBS)" SEED="$(SEED)" PARALLEL="$(PARALLEL)" BINARIES="$(BINARIES)" $(TARGET)/release/random-jobs
+	JOBS="$(JOBS)" SEED="$(SEED)" PARALLEL="$(PARALLEL)" BINARIES="$(BINARIES)" $(TARGET)/release/chaos random-jobs
 
 .PHONY: judge-test
 judge-test: setup ## Plant faults in the files of a real run, and in a running system: the judge has to find them

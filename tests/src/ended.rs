@@ -59,10 +59,10 @@ impl Ended {
     /// Returns the coordinator's output and the workers' logs, including those of each candidate run of a sweep or
     /// of the auto recipe.
     pub fn said_with_candidates(&self) -> String {
-        let candidates = std::fs::read_dir(self.path().join("candidates"));
-        let candidates = candidates.into_iter().flatten().flatten();
-        let logs = String::from_iter(candidates.map(|candidate| logs_of(&candidate.path())));
-        format!("{}{logs}", self.said())
+        let logs = run_directories(&self.path())
+            .into_iter()
+            .map(|run| logs_of(&run));
+        format!("{}{}", self.output, String::from_iter(logs))
     }
 
     /// Checks that the run succeeded.
@@ -195,6 +195,14 @@ impl Ended {
             serde_json::from_value(self.json("split.json")[set].take()).expect(set);
         paths.unwrap_or_default()
     }
+}
+
+/// Returns the directory of a job, and those of its candidates.
+pub(crate) fn run_directories(job: &Path) -> Vec<PathBuf> {
+    let candidates = std::fs::read_dir(job.join("candidates"));
+    let candidates = candidates.into_iter().flatten().flatten();
+    let candidates = candidates.map(|entry| entry.path());
+    std::iter::once(job.to_owned()).chain(candidates).collect()
 }
 
 /// Returns the records of a run directory's `metrics.jsonl`, one per epoch.

@@ -28,10 +28,12 @@ pub enum InjectionPoint {
     BetweenEpochs,
     /// The last epoch has just been recorded.
     Finishing,
+    /// Any step of the first two epochs. It needs no log of a worker.
+    Training,
 }
 
 impl InjectionPoint {
-    /// All injection points, in the order in which a run reaches them.
+    /// The injection points of a worker that the coordinator has started, in the order in which a run reaches them.
     pub const ALL: [Self; 11] = [
         Self::Joining,
         Self::In(Activity::Preparing),
@@ -53,6 +55,7 @@ impl InjectionPoint {
             Self::Checkpoint => "checkpoint upload",
             Self::BetweenEpochs => "between epochs",
             Self::Finishing => "finishing",
+            Self::Training => "training",
         };
         name.to_owned()
     }
@@ -102,6 +105,9 @@ impl InjectionPoint {
                 }
             }
             Self::BetweenEpochs => poll(run, |run| run.epochs() >= epoch),
+            Self::Training => run.until("a step", |run| {
+                run.steps() > draw % (2 * STEADY_STEPS as u64)
+            }),
             Self::Finishing => {
                 poll(run, |run| run.epochs() >= STEADY_EPOCHS);
                 std::thread::sleep(Duration::from_millis(draw % 80));

@@ -1,8 +1,9 @@
 //! Simulates several hosts on one machine, as network namespaces connected by a bridge.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use crate::programs::inheriting;
 use crate::skip;
 
 /// A set of simulated hosts, removed on drop. Host `n` has the address 10.213.0.(n + 1).
@@ -120,17 +121,7 @@ impl Network {
         let mut inside = Command::new("ip");
         inside.args(["netns", "exec", &self.hosts[host]]);
         inside.arg(command.get_program()).args(command.get_args());
-        for (name, value) in command.get_envs() {
-            match value {
-                Some(value) => inside.env(name, value),
-                None => inside.env_remove(name),
-            };
-        }
-        if let Some(folder) = command.get_current_dir() {
-            inside.current_dir(folder);
-        }
-        inside.stdin(Stdio::null());
-        inside
+        inheriting(inside, command)
     }
 }
 

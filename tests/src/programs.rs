@@ -105,6 +105,21 @@ pub(crate) fn clean(mut command: Command) -> Command {
     command
 }
 
+/// Gives a command the environment and the working directory of an `original`, and no input.
+pub(crate) fn inheriting(mut command: Command, original: &Command) -> Command {
+    for (name, value) in original.get_envs() {
+        match value {
+            Some(value) => command.env(name, value),
+            None => command.env_remove(name),
+        };
+    }
+    if let Some(folder) = original.get_current_dir() {
+        command.current_dir(folder);
+    }
+    command.stdin(Stdio::null());
+    command
+}
+
 /// Whether an environment variable configures a run, malloc, downloads, or the caches of pretrained weights.
 fn is_users_setting(name: &str) -> bool {
     let prefixes = ["FINETUNE_", "HF_", "HUGGINGFACE_", "TORCH_HOME", "MALLOC_"];

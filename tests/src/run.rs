@@ -85,6 +85,16 @@ impl Location {
         }
     }
 
+    /// Returns the command that starts a run here.
+    pub(crate) fn start(&self, arguments: &[&str]) -> Command {
+        let mut command = self.command();
+        command
+            .args(without_idle_rate(arguments))
+            .arg("--run-dir")
+            .arg(self.inside());
+        command
+    }
+
     pub(crate) fn resume(&self) -> Command {
         let mut command = self.command();
         command.arg("--resume").arg(self.inside());
@@ -143,11 +153,7 @@ impl Run {
         prepare: impl FnOnce(&mut Command),
     ) -> Self {
         let location = Location::new(disk);
-        let mut command = location.command();
-        command
-            .args(without_idle_rate(arguments))
-            .arg("--run-dir")
-            .arg(location.inside());
+        let mut command = location.start(arguments);
         prepare(&mut command);
         location.spawn(command)
     }
@@ -382,6 +388,10 @@ impl Run {
 
     /// Waits until the coordinator has exited.
     pub fn wait(mut self) -> Ended {
+        self.ended()
+    }
+
+    pub(crate) fn ended(&mut self) -> Ended {
         let exited = within(self.timeout, || self.has_ended());
         let output = self.output();
         assert!(

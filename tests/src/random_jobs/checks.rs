@@ -6,30 +6,17 @@ use anyhow::{Context, Result, anyhow, ensure};
 use safetensors::SafeTensors;
 use serde_json::Value;
 
-use super::run_directories;
-use crate::ended::epochs;
-use crate::{Cause, Ended, LostWorkers, coordinator, events, flag, read};
+use crate::ended::{epochs, run_directories};
+use crate::{Ended, coordinator, events, flag, read};
 
 /// The relative difference between two computations of a loss that rounding explains.
 const ROUNDING: f64 = 2e-3;
 
-/// Checks that the job has lost no more workers than were `killed`, and has refused none but one with a stale copy.
-pub(super) fn loses_no_healthy_worker(
-    ended: &Ended,
-    killed: usize,
-    has_stale_copy: bool,
-) -> Result<()> {
-    for directory in run_directories(&ended.path()) {
-        LostWorkers::of(&directory)
-            .at_most(killed, Cause::Disconnected)
-            .map_err(anyhow::Error::msg)?;
-    }
+/// Checks that the job has refused no worker.
+pub(super) fn refuses_no_worker(ended: &Ended) -> Result<()> {
     let said = ended.said_with_candidates();
-    let is_alarming =
-        |line: &&str| line.starts_with("refused ") && !has_stale_copy || line.contains("panicked");
-    said.lines()
-        .find(is_alarming)
-        .map_or(Ok(()), |line| Err(anyhow!("{line}")))
+    let refusal = said.lines().find(|line| line.starts_with("refused "));
+    refusal.map_or(Ok(()), |line| Err(anyhow!("{line}")))
 }
 
 /// Checks that the job and each of its candidates has run every phase of its settings. Only the time limit may

@@ -4,6 +4,8 @@ use std::fmt;
 
 use fastrand::Rng;
 
+use crate::fault::{Fault, Target};
+
 /// What every job has, unless it draws something else. The timeouts are so long that no busy machine triggers them.
 const COMMON: &str = "--model=tiny --image-size=36 --global-batch=16 --precision=fp32 --threads-per-worker=1 \
     --metrics-listen=127.0.0.1:0 --metrics-linger=0 --rejoin-timeout=170 --hold-timeout=170";
@@ -113,31 +115,30 @@ pub struct External {
     pub downloads: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Disturbance {
-    KillWorker,
-    KillCoordinator,
-    InterruptCoordinator,
-    /// A worker runs only an eighth of the time.
-    SlowWorker,
-    /// The last two hosts no longer reach each other.
-    BrokenLink,
-    /// A further worker joins, which reaches only the coordinator.
-    FirewalledNewcomer,
-    /// A further worker is the first to join, with other pixels in files of the same sizes.
-    StaleCopy,
+const SIGNALS: [(Target, Fault); 3] = [
+    (Target::Worker(0), Fault::Kill),
+    (Target::Coordinator, Fault::Kill),
+    (Target::Coordinator, Fault::Interrupt),
+];
+const HALF_BROKEN: [(Target, Fault); 3] = [
+    (Target::LastHost, Fault::BrokenLink),
+    (Target::Newcomer, Fault::Firewall),
+    (Target::Newcomer, Fault::StaleCopy),
+];
+
+/// Whether the job has more workers than its `--workers`.
+pub(super) fn adds_a_worker(fault: Fault) -> bool {
+    matches!(fault, Fault::Firewall | Fault::StaleCopy)
 }
 
-impl Disturbance {
-    /// Whether the job has more workers than its `--workers`.
-    pub(super) fn adds_a_worker(self) -> bool {
-        matches!(self, Self::FirewalledNewcomer | Self::StaleCopy)
-    }
+/// Whether it cuts hosts off from each other, none of which may then have the coordinator.
+pub(super) fn breaks_links(fault: Fault) -> bool {
+    fault == Fault::Firewall || costs_a_host(fault)
+}
 
-    /// Whether it cuts hosts off from each other, none of which may then have the coordinator.
-    pub(super) fn breaks_links(self) -> bool {
-        matches!(self, Self::BrokenLink | Self::FirewalledNewcomer)
-    }
+/// Whether the job has to go on without its last host.
+pub(super) fn costs_a_host(fault: Fault) -> bool {
+    fault == Fault::BrokenLink
 }
 
 /// The first event in any journal of the job after which it is disturbed, or the end of its first `epoch`. A short job
@@ -153,7 +154,7 @@ pub struct Job {
     /// Whether some of the job's images are truncated.
     pub has_corrupt_image: bool,
     /// What happens to the job, and after which event.
-    pub disturbance: Option<(Disturbance, &'static str)>,
+    pub disturbance: Option<(Target, Fault, &'static str)>,
     /// Whether a resume repeats the first command with `--resume-if-exists`, instead of using `--resume`.
     pub repeats_command: bool,
     /// The flag with which the finished run gets other thresholds.
@@ -207,7 +208,6 @@ impl Placement {
 
 impl Job {
     pub fn draw(seed: u64) -> Self {
-        use Disturbance::{InterruptCoordinator, KillCoordinator, KillWorker};
         use Kind::{AutoWithTrials, AutoWithoutTrials, Continued, Plain, Student, Sweep};
         use Task::{MultiLabel, Regression, SingleLabel};
 
@@ -216,7 +216,7 @@ impl Job {
         let kind = Kind::draw(random);
         let placement = Placement::draw(random);
         let has_fake_gpus = one_in(random, 7);
-        let disturbance = pick(random, &[KillWorker, KillCoordinator, InterruptCoordinator]);
+        let (target, fault) = pick(random, &SIGNALS);
         let moment = pick(random, &MOMENTS);
         let is_disturbed = one_in(random, 3);
         let repeats_command = random.bool();
@@ -272,7 +272,7 @@ impl Job {
             placement,
             has_fake_gpus,
             has_corrupt_image: false,
-            disturbance: is_disturbed.then_some((disturbance, moment)),
+            disturbance: is_disturbed.then_some((target, fault, moment)),
             repeats_command,
             later_recalls: None,
             settings,
@@ -324,8 +324,6 @@ impl Job {
 
     /// Draws the number of workers, and the faults of a machine that is half broken.
     fn with_cluster(mut self, random: &mut Rng, moment: &'static str) -> Self {
-        use Disturbance::{BrokenLink, FirewalledNewcomer, SlowWorker, StaleCopy};
-
         let count = pick(
             random,
             &[
@@ -353,37 +351,33 @@ impl Job {
             self.has_corrupt_image = true;
             self.settings.push("--streaming=on");
         }
-        let fault = pick(random, &[BrokenLink, FirewalledNewcomer, StaleCopy]);
+        let (target, fault) = pick(random, &HALF_BROKEN);
         match (&mut self.placement, self.disturbance) {
             (_, Some(_)) => {}
-            _ if one_in(random, 8) => self.disturbance = Some((SlowWorker, moment)),
+            _ if one_in(random, 8) => {
+                self.disturbance = Some((Target::Worker(0), Fault::Throttle, moment))
+            }
             (Placement::External(external), None) if !one_in(random, 3) => {
-                if fault == BrokenLink {
+                if fault == Fault::BrokenLink {
                     external.workers = external.workers.max(2);
                     external.hosts = external.workers;
                 }
-                if fault.breaks_links() {
-                    // Only a timeout ends a collective whose packets are lost.
-                    self.settings
-                        .push("--collective-timeout=5 --rejoin-timeout=1");
-                }
-                self.disturbance =
-                    (fault != StaleCopy || has_own_images).then_some((fault, moment));
+                self.disturbance = (fault != Fault::StaleCopy || has_own_images)
+                    .then_some((target, fault, moment));
             }
             _ => {}
         }
         self
     }
 
-    pub(super) fn suffers(&self, holds: impl Fn(Disturbance) -> bool) -> bool {
-        self.disturbance
-            .is_some_and(|(disturbance, _)| holds(disturbance))
+    pub(super) fn suffers(&self, holds: impl Fn(Fault) -> bool) -> bool {
+        self.disturbance.is_some_and(|(_, fault, _)| holds(fault))
     }
 
     /// Returns the same job without its disturbance, if that must end with the same weights, bit for bit. Otherwise the
     /// number of ranks or a measured time may differ.
     pub(super) fn undisturbed_twin(&self) -> Option<Self> {
-        let keeps_its_ranks = self.suffers(|what| !what.adds_a_worker() && !what.breaks_links());
+        let keeps_its_ranks = self.suffers(|fault| !adds_a_worker(fault) && !breaks_links(fault));
         let is_one_run = matches!(self.kind, Kind::Plain | Kind::Student | Kind::Continued);
         let adapts = |flags: &&str| {
             flags.starts_with("--max-time")
@@ -406,6 +400,9 @@ impl Job {
             .settings
             .iter()
             .flat_map(|flags| flags.split_whitespace());
+        // Only a timeout ends a collective whose packets are lost.
+        let timeouts = ["--collective-timeout=5", "--rejoin-timeout=1"];
+        let settings = settings.chain(timeouts.into_iter().filter(|_| self.suffers(breaks_links)));
         recipe
             .into_iter()
             .chain(settings.map(str::to_owned))
@@ -428,8 +425,8 @@ impl fmt::Display for Job {
         if self.has_corrupt_image {
             f.write_str(", corrupt images")?;
         }
-        if let Some((disturbance, moment)) = self.disturbance {
-            write!(f, ", {disturbance:?} after `{moment}`")?;
+        if let Some((target, fault, moment)) = self.disturbance {
+            write!(f, ", {}, {} after `{moment}`", target.name(), fault.name())?;
         }
         if let Some(recalls) = self.later_recalls {
             write!(f, ", later {recalls}")?;

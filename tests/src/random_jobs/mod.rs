@@ -3,20 +3,21 @@
 //! model that it reports, and keep its bits through a kill.
 
 mod checks;
-mod cluster;
 mod data;
 mod figures;
 mod job;
+mod launch;
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
 use anyhow::{Result, ensure};
 
-use self::cluster::Cluster;
 pub use self::data::Data;
-pub use self::job::{Disturbance, External, Job, Kind, Placement, Task};
-use crate::{caught, events, scratch};
+pub use self::job::Job;
+use self::launch::Launch;
+use crate::ended::run_directories;
+use crate::fault::{Cluster, Fault};
+use crate::{caught, events};
 
 /// The exit code for invalid settings.
 const USAGE: i32 = 2;
@@ -38,59 +39,50 @@ pub enum Outcome {
 /// Runs the job of `seed`. If it fails, its run directory and its logs are kept below the tests' working directory.
 pub fn run(seed: u64, data: &Data) -> Outcome {
     let job = Job::draw(seed);
-    let Some(mut cluster) = Cluster::new(&job, data) else {
-        return Outcome::Skipped;
-    };
-    let judged = caught(|| judge(&job, &mut cluster, data).map_err(|error| error.to_string()));
-    judged.flatten().unwrap_or_else(|fault| {
-        let kept = scratch().join(format!("random-job-{seed}"));
-        // An earlier failure of this seed may have left the folder.
-        let _ = std::fs::remove_dir_all(&kept);
-        let mut copy = Command::new("cp");
-        // The copy lacks a file that a worker removes meanwhile, which does not change the outcome.
-        let _ = copy.arg("-r").arg(cluster.folder()).arg(&kept).output();
-        Outcome::Failed(format!("{fault}; see {}", kept.display()))
-    })
+    let examined = caught(|| {
+        let Some((launch, mut cluster)) = Launch::new(&job, data) else {
+            return Ok(Outcome::Skipped);
+        };
+        let name = format!("random-job-{seed}");
+        cluster.examine(&name, |cluster| judge(&job, &launch, cluster, data))
+    });
+    examined.flatten().unwrap_or_else(Outcome::Failed)
 }
 
-fn judge(job: &Job, cluster: &mut Cluster<'_>, data: &Data) -> Result<Outcome> {
-    let ended = cluster.run()?;
+fn judge(job: &Job, launch: &Launch<'_>, cluster: &mut Cluster, data: &Data) -> Result<Outcome> {
+    let ended = launch.run(cluster)?;
     let last_line = ended.output.lines().last().unwrap_or_default();
     let has_trained = run_directories(&ended.path())
         .iter()
         .any(|directory| !events(directory, "formed").is_empty());
     let lacks_images =
         ended.code == DATA && last_line.contains(TOO_FEW) && ended.epochs().is_empty();
-    if ended.code == USAGE && !has_trained && !cluster.has_resumed() || lacks_images {
+    if ended.code == USAGE && !has_trained && cluster.resumes == 0 || lacks_images {
         return Ok(Outcome::Refused(last_line.to_owned()));
     }
-    ensure!(ended.code == 0, "exit code {}: {last_line}", ended.code);
-    cluster.await_workers()?;
-    let has_stale_copy = job.suffers(|what| what == Disturbance::StaleCopy);
-    checks::loses_no_healthy_worker(&ended, cluster.killed_workers(), has_stale_copy)?;
+    cluster.verdict(&ended, job.disturbance.is_some())?;
+    if !job.suffers(|fault| fault == Fault::StaleCopy) {
+        checks::refuses_no_worker(&ended)?;
+    }
     checks::runs_every_phase(&ended)?;
-    figures::shows_the_figures_of_predict(
-        &ended,
-        job.task,
-        &cluster.images(),
-        Some(&ended.output),
-    )?;
-    checks::exports_what_it_reports(&ended, &cluster.images())?;
+    let images = &launch.images;
+    figures::shows_the_figures_of_predict(&ended, job.task, images, Some(&ended.output))?;
+    checks::exports_what_it_reports(&ended, images)?;
     if let Some(twin) = job.undisturbed_twin() {
-        let Some(mut undisturbed) = Cluster::new(&twin, data) else {
+        let Some((launch, mut undisturbed)) = Launch::new(&twin, data) else {
             return Ok(Outcome::Skipped);
         };
         // The best weights may be older than the disturbance, and the losses are not.
         let bits = |run: &crate::Ended| (run.weights(), run.column("validation_loss"));
         ensure!(
-            bits(&undisturbed.run()?) == bits(&ended),
+            bits(&launch.run(&mut undisturbed)?) == bits(&ended),
             "the weights or the losses differ from those of an undisturbed run"
         );
     }
     if let Some(recalls) = job.later_recalls
-        && saves_thresholds(&ended.path(), recalls, &cluster.images())?
+        && saves_thresholds(&ended.path(), recalls, images)?
     {
-        figures::shows_the_figures_of_predict(&ended, job.task, &cluster.images(), None)?;
+        figures::shows_the_figures_of_predict(&ended, job.task, images, None)?;
     }
     Ok(Outcome::Passed)
 }
@@ -112,12 +104,4 @@ fn saves_thresholds(run: &Path, recalls: &str, folder: &Path) -> Result<bool> {
         "evaluate {recalls} has failed: {error}"
     );
     Ok(!is_refused)
-}
-
-/// Returns the directory of a job, and those of its candidates.
-fn run_directories(job: &Path) -> Vec<PathBuf> {
-    let candidates = std::fs::read_dir(job.join("candidates"));
-    let candidates = candidates.into_iter().flatten().flatten();
-    let candidates = candidates.map(|entry| entry.path());
-    std::iter::once(job.to_owned()).chain(candidates).collect()
 }

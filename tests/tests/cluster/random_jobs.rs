@@ -27,7 +27,7 @@ fn jobs_on_two_hosts_pass() {
 #[test]
 fn jobs_on_spawned_workers_pass() {
     assert_pass(&[
-        (6, &["fake GPUs", "KillWorker"]),
+        (6, &["fake GPUs", "a worker, SIGKILL"]),
         (31, &["AutoWithTrials", "--unfreeze-epoch"]),
     ]);
 }

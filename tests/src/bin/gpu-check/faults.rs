@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use integration_tests::fake_gpu::FakeGpu;
-use integration_tests::fault::{Fault, PATIENCE, Target, kill_and_recover, steps_lost};
+use integration_tests::fault::{Stopwatch, kill_and_recover, steps_lost};
 use integration_tests::injection_point::LOGS;
 use integration_tests::{
     Cause, Ended, METRICS, Run, SMALL, STEADY, assert_lacks, kill, pause, unpause,
@@ -64,13 +64,9 @@ pub(crate) fn one_worker(setting: &Setting, seen: &mut Seen) -> Result<(), Waits
     seen.figure("after the worker, s", of_worker);
 
     train_further(&mut run, 2);
-    let (run, recovery) = Target::Coordinator.strike(Fault::Kill, run, PATIENCE, |killed| {
-        killed.resume_with(&[], prepare)
-    });
-    let mut run = run.unwrap_or_else(|ended| panic!("it ended:\n{}", ended.output));
-    let Some(of_coordinator) = recovery.seconds else {
-        panic!("no step after a resumption:\n{}", run.output());
-    };
+    let watch = Stopwatch::start(&run);
+    let mut run = run.kill().resume_with(&[], prepare);
+    let of_coordinator = watch.stop(&mut run);
     seen.figure("after the coordinator, s", of_coordinator);
 
     train_further(&mut run, 2);

@@ -1,21 +1,14 @@
-//! `make random-jobs` runs whole jobs that are drawn at random, and fails if one breaks what must hold for every job.
-//! Their hosts are network namespaces, which need root.
-//!
-//! Environment variables:
-//! - `JOBS` is the number of jobs, 40 by default.
-//! - `SEED` is the seed of the first job. Each further job has the next.
-//! - `PARALLEL` is the number of jobs that run side by side, by default that of the processors.
-//! - `BINARIES` is the folder of other programs to test, such as those of a release.
+//! Runs whole jobs that are drawn at random, side by side.
 
-use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::ensure;
+use integration_tests::fault::interrupt::interrupted;
+use integration_tests::number;
 use integration_tests::random_jobs::{self, Data, Job, Outcome};
-use integration_tests::{number, seed};
 
-fn main() -> anyhow::Result<ExitCode> {
-    let first = seed()?;
+/// Runs the jobs from the seed `first` on. Returns whether none has failed or was skipped.
+pub(crate) fn run(first: u64) -> anyhow::Result<bool> {
     let jobs: u64 = number("JOBS")?.unwrap_or(40);
     let processors = std::thread::available_parallelism()?.get();
     let parallel = number("PARALLEL")?.unwrap_or(processors);
@@ -25,7 +18,7 @@ fn main() -> anyhow::Result<ExitCode> {
     let [passed, refused, skipped, failed] = [0; 4].map(AtomicU64::new);
     let work = || {
         let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        for seed in seeds.take_while(|seed| seed - first < jobs) {
+        for seed in seeds.take_while(|seed| seed - first < jobs && !interrupted()) {
             let (count, verdict) = match random_jobs::run(seed, &data) {
                 Outcome::Passed => (&passed, "passed".to_owned()),
                 Outcome::Refused(message) => (&refused, format!("refused: {message}")),
@@ -46,5 +39,5 @@ fn main() -> anyhow::Result<ExitCode> {
     println!("\n{passed} passed, {refused} refused, {skipped} skipped, {failed} failed");
     // Some draws are invalid on purpose, but a flag that every job refuses would leave nothing tested.
     ensure!(jobs < 10 || refused <= jobs / 2, "most jobs were refused");
-    Ok(ExitCode::from(u8::from(failed + skipped > 0)))
+    Ok(failed + skipped == 0)
 }

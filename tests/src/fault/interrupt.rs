@@ -3,14 +3,14 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::ensure;
-use integration_tests::within;
 use tokio::signal::unix::{SignalKind, signal};
+
+use crate::within;
 
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
 /// Starts a thread that watches for SIGINT and SIGTERM.
-pub(crate) fn watch() -> anyhow::Result<()> {
+pub fn watch() -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .build()?;
@@ -33,18 +33,11 @@ pub(crate) fn watch() -> anyhow::Result<()> {
 }
 
 /// Whether SIGINT or SIGTERM has been received.
-pub(crate) fn interrupted() -> bool {
+pub fn interrupted() -> bool {
     INTERRUPTED.load(Ordering::Relaxed)
 }
 
-/// Waits until `done` returns true or `limit` has passed. Fails if interrupted.
-pub(crate) fn until(limit: Duration, mut done: impl FnMut() -> bool) -> anyhow::Result<()> {
-    within(limit, || interrupted() || done());
-    ensure!(!interrupted(), "interrupted");
-    Ok(())
-}
-
-/// Sleeps for `time`. Fails if interrupted.
-pub(crate) fn pause(time: Duration) -> anyhow::Result<()> {
-    until(time, || false)
+/// Sleeps for `time`, or until an interruption.
+pub(super) fn sleep(time: Duration) {
+    within(time, interrupted);
 }

@@ -81,6 +81,24 @@ impl Network {
         self.set_neighbours(one, other, "delete", "");
     }
 
+    /// Loses the large packets of a host without an error, as a switch with too small an MTU does. Only its connections
+    /// with the host `spared` use packets that fit.
+    pub fn drop_large_packets(&self, host: usize, spared: usize) {
+        let route = |from: usize, to| {
+            let (from, to) = (&self.hosts[from], Self::address(to));
+            format!("-n {from} route replace {to} dev eth0 mtu 1000")
+        };
+        for step in [
+            route(host, spared),
+            route(spared, host),
+            // A batch of segments passes a virtual link whatever its size.
+            format!("-n {} link set eth0 gso_max_segs 1", self.hosts[host]),
+            format!("-n {} link set port{host} mtu 1000", self.switch),
+        ] {
+            ip(&step).expect("the host exists");
+        }
+    }
+
     fn set_neighbours(&self, one: usize, other: usize, verb: &str, entry: &str) {
         for (host, peer) in [(one, other), (other, one)] {
             let (host, peer) = (&self.hosts[host], Self::address(peer));

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
+use super::flapping::Flapping;
 use super::interrupt::interrupted;
 use super::kind::Fault;
 use super::machines::Machines;
@@ -70,6 +71,7 @@ pub struct Cluster {
     pub(crate) resumes: usize,
     pub(super) workers: Vec<Worker>,
     pub(super) throttled: Option<Throttled>,
+    pub(super) flapping: Option<Flapping>,
     /// The first coordinator's command, before it was placed on its host.
     first: Command,
     pub(super) machines: Machines,
@@ -94,6 +96,7 @@ impl Cluster {
             resumes: 0,
             workers: Vec::new(),
             throttled: None,
+            flapping: None,
             first,
             machines,
         }
@@ -164,6 +167,9 @@ impl Cluster {
             ensure!(is_retryable, "exit code {}: {last}", ended.code);
             ensure!(self.resumes < RESUMES, "resumed {RESUMES} times: {last}");
             self.resume(None)?;
+        }
+        if let Some(flapping) = &mut self.flapping {
+            flapping.advance(self.machines.network(), &self.run.path());
         }
         match self.restart_workers() {
             // The workers of a refused run may exit before their coordinator. After a success, the verdict checks them.

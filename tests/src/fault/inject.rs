@@ -6,9 +6,10 @@ use anyhow::{Result, ensure};
 use rustix::process::Signal;
 
 use super::cluster::{Cluster, Worker};
+use super::flapping::Flapping;
 use super::interrupt::{interrupted, sleep};
 use super::kind::{Fault, Target};
-use crate::{TIMEOUT, Throttled, pause, read, terminate, unpause, within};
+use crate::{TIMEOUT, Throttled, alive, pause, read, terminate, unpause, within};
 
 /// The timeout for the coordinator to notice a full disk, which it does at its next write.
 const NOTICED: Duration = Duration::from_secs(120);
@@ -53,6 +54,7 @@ impl Cluster {
                 }
             }
             Fault::Join | Fault::StaleCopy => self.add_newcomer()?,
+            Fault::RotateToken => self.rotate_token(target, &pids)?,
             _ => {
                 if let Some(host) = self.host(target, &pids) {
                     self.inject_into_host(host, fault)?;
@@ -77,6 +79,8 @@ impl Cluster {
                 network.speed_up(host);
             }
             Fault::BrokenLink => network.break_link(host, host - 1),
+            Fault::FlappingLink => self.flapping = Some(Flapping::new(host)),
+            Fault::BlackHole => network.drop_large_packets(host, 0),
             Fault::SetClock(seconds) => self.machines.hardware().clocks[host].set(seconds),
             Fault::Firewall => {
                 (1..host).for_each(|peer| network.break_link(host, peer));
@@ -160,6 +164,27 @@ impl Cluster {
         if target.includes_coordinator() {
             self.resume(Some(Fault::Kill))?;
         }
+        Ok(())
+    }
+
+    /// Replaces the join token, and kills the target so that new connections need it.
+    fn rotate_token(&mut self, target: Target, pids: &[u32]) -> Result<()> {
+        let token = "the-join-token-after-the-rotation";
+        self.machines.set_token("coordinator", token);
+        if target != Target::Coordinator {
+            self.machines.set_token("workers", token);
+            return self.kill(target, pids, Duration::ZERO);
+        }
+        self.kill(target, pids, Duration::ZERO)?;
+        // No worker restarts meanwhile, because one that starts with the wrong token is rightly refused.
+        let has_noticed = |worker: &Worker| {
+            !alive(worker.child.id()) || read(&worker.log).contains("another join token")
+        };
+        let is_noticed = within(TIMEOUT, || {
+            interrupted() || self.run.has_ended() || self.workers.iter().any(has_noticed)
+        });
+        ensure!(is_noticed, "no worker says that the tokens differ");
+        self.machines.set_token("workers", token);
         Ok(())
     }
 

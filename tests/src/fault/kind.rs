@@ -43,6 +43,12 @@ pub enum Fault {
     SlowLink(Duration, u32),
     /// The host no longer reaches the one before it.
     BrokenLink,
+    /// The host reaches the other workers long enough to form a process group, and then not for a while.
+    FlappingLink,
+    /// Only small packets pass between the host and the other workers, as with a wrong MTU.
+    BlackHole,
+    /// The join token is replaced, and the target is killed. A new coordinator has the new token before its workers.
+    RotateToken,
     /// The host's clock is wrong by these seconds.
     SetClock(i64),
     /// Each `fsync` of the coordinator takes a tenth of the duration.
@@ -92,6 +98,9 @@ impl Fault {
             Self::Disconnect(_) => "link down",
             Self::SlowLink(..) => "link slow",
             Self::BrokenLink => "broken link",
+            Self::FlappingLink => "flapping link",
+            Self::BlackHole => "black hole",
+            Self::RotateToken => "rotated token",
             Self::SetClock(_) => "clock set",
             Self::SlowDisk(_) => "slow disk",
             Self::FullDisk => "full disk",

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
-use crate::Preload;
 use crate::disk::Disk;
 use crate::network::Network;
 use crate::run::Location;
+use crate::{Preload, flag};
 
 /// This machine, or hosts that are network namespaces. The coordinator runs on host 0.
 #[derive(Debug)]
@@ -65,6 +65,16 @@ impl Machines {
     /// Returns the folder with the output of all processes.
     pub(crate) fn folder(&self) -> &Path {
         self.location.folder()
+    }
+
+    /// Writes a join token to the file of the `coordinator` or of the `workers`, and returns the flag that names the file.
+    pub(crate) fn set_token(&self, side: &str, token: &str) -> String {
+        // A temporary file has the private mode that a token needs.
+        let new = tempfile::NamedTempFile::new_in(self.folder()).expect("a file");
+        std::fs::write(&new, token).expect("a token");
+        let file = self.folder().join(format!("token-of-{side}"));
+        new.persist(&file).expect("a new name");
+        flag("token-file", file)
     }
 
     pub(crate) fn network(&self) -> &Network {

@@ -2,6 +2,7 @@
 //! [`Fault`] into a [`Target`], restarts processes as a supervisor would, and judges how they have ended.
 
 mod cluster;
+mod flapping;
 mod inject;
 mod injection;
 pub mod interrupt;

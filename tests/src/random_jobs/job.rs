@@ -125,6 +125,12 @@ const HALF_BROKEN: [(Target, Fault); 3] = [
     (Target::Newcomer, Fault::Firewall),
     (Target::Newcomer, Fault::StaleCopy),
 ];
+const PARTIAL: [(Target, Fault); 4] = [
+    (Target::LastHost, Fault::FlappingLink),
+    (Target::LastHost, Fault::BlackHole),
+    (Target::Worker(0), Fault::RotateToken),
+    (Target::Coordinator, Fault::RotateToken),
+];
 
 /// Whether the job has more workers than its `--workers`.
 pub(super) fn adds_a_worker(fault: Fault) -> bool {
@@ -138,7 +144,10 @@ pub(super) fn breaks_links(fault: Fault) -> bool {
 
 /// Whether the job has to go on without its last host.
 pub(super) fn costs_a_host(fault: Fault) -> bool {
-    fault == Fault::BrokenLink
+    matches!(
+        fault,
+        Fault::BrokenLink | Fault::FlappingLink | Fault::BlackHole
+    )
 }
 
 /// The first event in any journal of the job after which it is disturbed, or the end of its first `epoch`. A short job
@@ -278,7 +287,28 @@ impl Job {
             settings,
             recipe,
         };
-        job.with_cluster(random, moment).with_scoring(random)
+        job.with_cluster(random, moment)
+            .with_scoring(random)
+            .with_partial_fault(random)
+    }
+
+    /// For some jobs with external workers, draws a fault that no check before the training can see, instead of any other.
+    fn with_partial_fault(mut self, random: &mut Rng) -> Self {
+        let (target, fault) = pick(random, &PARTIAL);
+        // Every worker has joined by then, and training is still to come.
+        let moment = pick(random, &["formed", "formed", "epoch"]);
+        if let Placement::External(external) = &mut self.placement
+            && one_in(random, 3)
+        {
+            self.disturbance = Some((target, fault, moment));
+            if costs_a_host(fault) {
+                external.workers = external.workers.max(3);
+                external.hosts = external.workers;
+                // A step then takes longer than breaking the link.
+                external.megabits = Some(20);
+            }
+        }
+        self
     }
 
     /// Draws what may make the figures of a run differ from those of its predictions.

@@ -18,6 +18,8 @@ pub(super) struct Launch<'a> {
     job: &'a Job,
     data: &'a Data,
     gpu: Option<FakeGpu>,
+    /// The flag with the workers' join token, if the job has one.
+    token: Option<String>,
     /// The folder for the job's own files.
     folder: PathBuf,
     /// The working directory of the job's healthy processes.
@@ -45,6 +47,7 @@ impl<'a> Launch<'a> {
             job,
             data,
             gpu: None,
+            token: None,
             folder: machines.folder().to_owned(),
             images: data.folder().to_owned(),
         };
@@ -52,7 +55,13 @@ impl<'a> Launch<'a> {
             launch.gpu = Some(FakeGpu::new()?);
         }
         // The flags come first, because they may add the pretrained weights to the images' folder.
-        let arguments = launch.arguments();
+        let mut arguments = launch.arguments();
+        if job.suffers(|fault| fault == Fault::RotateToken) {
+            let token = "the-join-token-before-the-rotation";
+            arguments.retain(|flag| flag != "--insecure");
+            arguments.push(machines.set_token("coordinator", token));
+            launch.token = Some(machines.set_token("workers", token));
+        }
         if job.has_corrupt_image {
             launch.images = launch.folder.join("images");
             let copied = data.copy(&launch.images, 3..9, |bytes| bytes.truncate(100));
@@ -139,6 +148,7 @@ impl<'a> Launch<'a> {
     /// Returns the command of a worker or a launcher with these `gpus`.
     fn worker(&self, cluster: &mut Cluster, gpus: &[usize], downloads: bool) -> Command {
         let mut command = cluster.worker();
+        command.args(&self.token);
         if downloads {
             let cache = self.folder.join(format!("cache-{}", gpus[0]));
             command.args(["--data=coordinator", &flag("cache-dir", cache)]);

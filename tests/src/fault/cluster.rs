@@ -130,7 +130,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Looks after the processes until `holds` returns true or the run has ended. Returns `false` if `limit` passes first.
+    /// Looks after the processes until `holds` or the run has ended. Returns `false` if `limit` passes first.
     pub fn until(&mut self, limit: Duration, mut holds: impl FnMut(&Run) -> bool) -> Result<bool> {
         let mut goes_on = Ok(true);
         let has_arrived = within(limit, || {

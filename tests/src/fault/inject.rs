@@ -144,7 +144,7 @@ impl Cluster {
         }
     }
 
-    /// Records that `fault` ends those of the cluster's own workers that have these `pids`. Returns whether there are any.
+    /// Records that `fault` ends the cluster's own workers among `pids`. Returns whether there are any.
     fn mark(&mut self, pids: &[u32], fault: Fault) -> bool {
         let hit = self.workers.iter_mut();
         let hit = hit.filter(|worker| pids.contains(&worker.child.id()));

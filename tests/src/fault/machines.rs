@@ -67,7 +67,7 @@ impl Machines {
         self.location.folder()
     }
 
-    /// Writes a join token to the file of the `coordinator` or of the `workers`, and returns the flag that names the file.
+    /// Writes the join token of one `side`, `coordinator` or `workers`. Returns the flag that names its file.
     pub(crate) fn set_token(&self, side: &str, token: &str) -> String {
         // A temporary file has the private mode that a token needs.
         let new = tempfile::NamedTempFile::new_in(self.folder()).expect("a file");

@@ -292,7 +292,7 @@ impl Job {
             .with_partial_fault(random)
     }
 
-    /// For some jobs with external workers, draws a fault that no check before the training can see, instead of any other.
+    /// Gives some jobs with external workers a fault that no check can see beforehand, instead of any other.
     fn with_partial_fault(mut self, random: &mut Rng) -> Self {
         let (target, fault) = pick(random, &PARTIAL);
         // Every worker has joined by then, and training is still to come.

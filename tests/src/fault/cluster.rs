@@ -20,6 +20,9 @@ const RESTART: Duration = Duration::from_secs(1);
 /// The number of resumes after which a run counts as failed.
 const RESUMES: usize = 20;
 
+/// Why the coordinator refuses a worker that has never trained while the others have.
+pub(crate) const BREAKS_GROUPS: &str = "every process group with it broke";
+
 /// A plain worker or a launcher that the cluster has started.
 #[derive(Debug)]
 pub(super) struct Worker {
@@ -27,6 +30,8 @@ pub(super) struct Worker {
     pub(super) child: Child,
     pub(super) log: PathBuf,
     pub(super) is_newcomer: bool,
+    /// Whether its host breaks process groups although it passes the check of the links.
+    pub(super) breaks_groups: bool,
     /// The fault that has ended this process, or that may end it.
     pub(super) ended_by: Option<Fault>,
     /// The fault that has ended the coordinator for which this process was started.
@@ -45,6 +50,9 @@ impl Worker {
     /// ends the workers with code 1.
     pub(super) fn check(&self, status: ExitStatus) -> Result<()> {
         let is_excused = self.is_newcomer
+            || self.breaks_groups
+                && status.code() == Some(1)
+                && read(&self.log).contains(BREAKS_GROUPS)
             || self.ended_by == Some(Fault::Kill)
             || self.outlives == Some(Fault::Interrupt) && status.code() == Some(1);
         ensure!(
@@ -122,6 +130,7 @@ impl Cluster {
             child: command.stdout(file.try_clone()?).stderr(file).spawn()?,
             log,
             is_newcomer: false,
+            breaks_groups: false,
             ended_by: None,
             outlives: None,
             command,

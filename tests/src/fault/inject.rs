@@ -65,6 +65,9 @@ impl Cluster {
     }
 
     fn inject_into_host(&mut self, host: usize, fault: Fault) -> Result<()> {
+        for worker in self.workers.iter_mut().filter(|worker| worker.host == host) {
+            worker.breaks_groups |= matches!(fault, Fault::FlappingLink | Fault::BlackHole);
+        }
         let network = self.machines.network();
         match fault {
             Fault::Disconnect(time) => {

@@ -11,6 +11,7 @@ mod machines;
 mod recovery;
 mod verdict;
 
+pub(crate) use cluster::BREAKS_GROUPS;
 pub use cluster::Cluster;
 pub use injection::{Injection, Outcome};
 pub use kind::{Fault, Target};

@@ -7,15 +7,17 @@ use safetensors::SafeTensors;
 use serde_json::Value;
 
 use crate::ended::{epochs, run_directories};
+use crate::fault::BREAKS_GROUPS;
 use crate::{Ended, coordinator, events, flag, read};
 
 /// The relative difference between two computations of a loss that rounding explains.
 const ROUNDING: f64 = 2e-3;
 
-/// Checks that the job has refused no worker.
+/// Checks that the job has refused no worker. The cluster's verdict checks one that was refused for breaking groups.
 pub(super) fn refuses_no_worker(ended: &Ended) -> Result<()> {
     let said = ended.said_with_candidates();
-    let refusal = said.lines().find(|line| line.starts_with("refused "));
+    let mut refusals = said.lines().filter(|line| line.starts_with("refused "));
+    let refusal = refusals.find(|line| !line.contains(BREAKS_GROUPS));
     refusal.map_or(Ok(()), |line| Err(anyhow!("{line}")))
 }
 

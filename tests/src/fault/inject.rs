@@ -99,7 +99,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the target's processes, waiting up to a second for local ranks that are starting.
+    /// Returns the ids of the processes that a fault on `target` hits. It waits up to a second for workers that are starting.
     fn pids(&mut self, target: Target) -> Vec<u32> {
         let launchers = self.workers.iter().filter(|worker| worker.is_launcher());
         let launchers = Vec::from_iter(launchers.map(|worker| worker.child.id()));

@@ -53,7 +53,7 @@ fn the_sixth_epoch_has_a_checkpoint_of_the_fourth_although_the_disk_is_slow() {
     let Some(disk) = Preload::slow_disk() else {
         return;
     };
-    // The shorter an epoch is, the further training could get ahead of the disk.
+    // Epochs of two steps end faster than the slow disk writes their checkpoints, so training has to wait for it.
     let (settings, steps) = ([STEADY, ENDLESS, &["--limit-per-class=4"]].concat(), 2);
     let arguments = [&["--workers=2"], SMALL, &settings].concat();
     let mut run = Run::start_with(&arguments, |command| disk.prepare(command));

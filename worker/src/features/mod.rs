@@ -1,5 +1,5 @@
-//! The feature cache on disk, which outlasts a run. All commands share it, so a backbone sees an image once. Those that
-//! learn from a data set fill it. Those that answer requests only read it, so that a service stores nothing of its images.
+//! The feature cache on disk, which outlasts a run. Commands that learn from a data set fill it. `embed` and
+//! `predict --raw` only read it, so that a service stores nothing of its images.
 //!
 //! Each backbone has one file, which is named by the hash of its features for a fixed input. Other weights, kernels,
 //! processors or image sizes therefore get another file. A record is found by the hash of its input tensor, so a hit

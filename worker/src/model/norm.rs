@@ -136,7 +136,7 @@ fn normalise(
     mode: kernels::Statistics,
 ) -> Result<Tensor, Error> {
     let batch = match mode {
-        // That kernel has no float16.
+        // The CPU's fused BatchNorm has no float16.
         kernels::Statistics::AllRanks(_) if selected.synchronise_in_fused_batch_norm() => {
             return Ok(norm
                 .forward(&x.to_kind(Kind::Float), None, mode, Identity)?

@@ -17,7 +17,7 @@ const GPU_INFERENCE_BATCH: usize = 256;
 /// are expected to gain more than overlapping the two does. That is estimated from the number of launches.
 const FLATTENED_BATCH: u32 = 128;
 
-/// A generous estimate of the GPU memory that a forward pass in fp32 takes at its peak, for each pixel of its batch.
+/// An unmeasured estimate of the GPU memory that a forward pass in fp32 takes at its peak, for each pixel of its batch.
 const INFERENCE_BYTES_PER_PIXEL: u64 = 512;
 
 /// Returns the batch size of `predict` and the other commands that only read images, each of this many `pixels`.

@@ -28,7 +28,8 @@ pub struct Weights {
     /// The decision threshold of each class of a single-label model. It is empty if no class has one.
     pub(crate) of_classes: Vec<OutputStats>,
     pub(crate) rule: DecisionRule,
-    /// The validation loss, and the `--min-recall` saved after training. An export of these weights has the same two.
+    /// Identifies the model, so that an ONNX export can be matched to its run: the validation loss in the file's metadata,
+    /// and the `--min-recall` that `evaluate --save` has stored.
     pub id: [Option<String>; 2],
 }
 

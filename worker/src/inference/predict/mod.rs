@@ -83,7 +83,7 @@ enum Line {
 /// The most requests that are read before the first is answered. They are whole batches.
 const REQUESTS_AT_ONCE: usize = 8192;
 
-/// Fewer images are computed sooner than a large feature cache is opened.
+/// The fewest images of a batch for which `embed` opens the feature cache, because that reads the key of every record.
 const IMAGES_TO_OPEN_CACHE: usize = 16;
 
 type FileRequest = InferenceRequest<ImageFile>;

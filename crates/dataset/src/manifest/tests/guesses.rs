@@ -1,4 +1,5 @@
-//! Tests that guesses about a list are checked against the files, and that tables beside the data are named.
+//! Tests that the detected separator and label column of an annotation file are checked against the image files, and
+//! that a note names any unused file of labels or of a split beside the data.
 
 use super::*;
 

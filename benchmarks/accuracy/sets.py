@@ -12,6 +12,7 @@ from default_recipe_sets import flowers, fundus, rooms, scenes, sports, wildfire
 from further_held_out_sets import aerial, birds, fruit, magnets, numerals, sperm
 from grouped_sets import groceries, skin, traffic
 from held_out_sets import beetles, cracks, faces, scans, screws
+from image_size_sets import fashion, implants, letters, nuclei, plants, radar
 from public_sets import (
     boards,
     cells,
@@ -162,6 +163,12 @@ SETS = [
     DataSet("fundus", "PerceptiLabs/ocular-disease", fundus, held_out=True, group_pattern=r"^(\d+)_"),
     DataSet("rooms", "emanhamed/Houses-dataset", rooms, held_out=True, group_pattern=r"^(\d+)_"),
     DataSet("scenes", "luangtatipsy/intel-image-classification", scenes, held_out=True),
+    DataSet("fashion", "zalandoresearch/fashion-mnist", fashion, held_out=True),
+    DataSet("letters", "israksu/Hijja2", letters, flips=False, held_out=True),
+    DataSet("nuclei", "s2105802-Nelson/COSC2673-A2-Group42", nuclei, held_out=True, group_pattern=r"^(\d+)_"),
+    DataSet("radar", "benjaminlewis-afrl/SAMPLE_dataset_public", radar, held_out=True),
+    DataSet("plants", "pratikkayal/PlantDoc-Dataset", plants, held_out=True),
+    DataSet("implants", "LittleBeanBun/Classification-of-Shoulder-Implant-Manufacturers", implants, held_out=True),
 ]
 # The names that select sets. A held-out set is measured only if it is asked for.
 SELECTIONS = {

@@ -8,9 +8,9 @@
 //! whose file is not known has the input's key twice, and zeros for a signature.
 
 use std::collections::HashMap;
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::time::Duration;
 
@@ -144,7 +144,7 @@ impl RecordFile {
 }
 
 /// Removes the files in `folder` that were written longest ago, until those beside `own` are within [`MOST_BYTES`]. A process
-/// that has one open keeps its records.
+/// that has one open keeps its records. The others become private, which those of an earlier release are not.
 fn make_room(folder: &Path, own: &Path) -> io::Result<()> {
     let described = |entry: std::fs::DirEntry| {
         let (path, about) = (entry.path(), entry.metadata().ok()?);
@@ -164,6 +164,9 @@ fn make_room(folder: &Path, own: &Path) -> io::Result<()> {
         if is_surplus {
             // Another worker may have been faster.
             let _ = std::fs::remove_file(path);
+        } else {
+            // Some file systems have no permissions.
+            let _ = std::fs::set_permissions(path, Permissions::from_mode(0o600));
         }
     }
     Ok(())
@@ -204,7 +207,12 @@ mod tests {
     #[test]
     fn the_file_is_private_and_stops_growing_at_its_limit() {
         let folder = tempfile::tempdir().unwrap();
+        let earlier = File::create(folder.path().join("earlier.features")).unwrap();
+        earlier
+            .set_permissions(Permissions::from_mode(0o644))
+            .unwrap();
         let file = RecordFile::append(&folder.path().join("file"), 1).unwrap();
+        assert_eq!(earlier.metadata().unwrap().mode() & 0o077, 0);
         assert_eq!(file.file.metadata().unwrap().mode() & 0o077, 0);
         assert!(file.limit <= MOST_BYTES);
         file.file.set_len(file.limit - file.record_bytes).unwrap();

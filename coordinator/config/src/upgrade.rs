@@ -63,8 +63,8 @@ pub(super) fn settings(stored: &mut Texts) {
 }
 
 impl Asked {
-    /// Returns the values that further candidates of a sweep need in order to be like its stored `candidates`, whose defaults
-    /// may have been others. `varied` has a value of each setting that the sweep varies.
+    /// Returns the values that further candidates of a sweep need in order to be like those of its stored `candidates`
+    /// that lack settings. `varied` has a value of each setting that the sweep varies.
     pub fn like_candidates<'a>(
         candidates: impl IntoIterator<Item = &'a Texts>,
         varied: &Self,
@@ -74,16 +74,10 @@ impl Asked {
             settings(&mut stored);
             Self::from_valid_texts(&stored)
         };
-        let candidates = Vec::from_iter(candidates);
-        let earlier = candidates.iter().filter(|stored| is_earlier(stored));
-        let all = Vec::from_iter(earlier.map(|stored| upgraded(stored)));
+        let earlier = candidates.into_iter().filter(|stored| is_earlier(stored));
+        let all = Vec::from_iter(earlier.map(upgraded));
         let Some(first) = all.first() else {
-            let mut places = (candidates.iter()).map(|stored| upgraded(stored).training.augment_on);
-            let mut former = Self::default();
-            if !candidates.is_empty() && places.all(|place| place == Some(AugmentOn::Host)) {
-                former.training.augment_on = Some(AugmentOn::Host);
-            }
-            return former;
+            return Self::default();
         };
         let mut former = Self {
             recipe: first.recipe,
@@ -122,22 +116,6 @@ mod tests {
         for (stall, expected) in [(60, "20"), (61, "60")] {
             let stored = upgraded(&format!("collective-timeout = 60\nstall-timeout = {stall}"));
             assert_eq!(stored["collective-timeout"], expected);
-        }
-    }
-
-    #[test]
-    fn further_candidates_augment_on_the_host_if_the_stored_ones_do() {
-        for (stored, expected) in [
-            ("", Some(AugmentOn::Host)),
-            (
-                "presentation = 'apply'\naugment-on = 'host'",
-                Some(AugmentOn::Host),
-            ),
-            ("presentation = 'apply'\naugment-on = 'auto'", None),
-        ] {
-            let candidate = table_texts(&stored.parse().unwrap());
-            let further = Asked::like_candidates([&candidate], &Asked::default());
-            assert_eq!(further.training.augment_on, expected, "{stored}");
         }
     }
 

@@ -32,16 +32,23 @@ pub(crate) fn add_candidates(
     let fixed = (asked.of_training().or(&Asked::from_texts(&study.fixed)?))
         .or(&Asked::like_candidates(stored, &sweep.first_values()));
     let fixed = fixed.only(|setting| !sweep.varies(setting));
-    let anew = TrainArgs {
-        config: None,
-        settings: fixed.or(&of_job).derived(),
-        ..arguments.clone()
+    let mut plan = |fixed: Asked| {
+        let anew = TrainArgs {
+            config: None,
+            settings: fixed.or(&of_job).derived(),
+            ..arguments.clone()
+        };
+        let planned = sweep::plan(sweep, &anew, progress)?;
+        let study = planned.study.map(|study| (study, planned.warnings));
+        study.ok_or_else(|| Failure::internal("a sweep has no study"))
     };
-    let planned = sweep::plan(sweep, &anew, progress)?;
-    request.warnings.extend(planned.warnings);
-    let planned = planned
-        .study
-        .ok_or_else(|| Failure::internal("a sweep has no study"))?;
+    let (mut planned, mut warnings) = plan(fixed.clone())?;
+    let former = former_defaults(study, &planned, &request.config)?
+        .only(|setting| !sweep.varies(setting) && !fixed.has(setting));
+    if former != Asked::default() {
+        (planned, warnings) = plan(fixed.or(&former))?;
+    }
+    request.warnings.extend(warnings);
     let kept = study.candidates.len();
     merge(study, planned, &request.config)?;
     let count = study.candidates.len();
@@ -49,6 +56,31 @@ pub(crate) fn add_candidates(
         .changes
         .push(format!("the sweep grows from {kept} to {count} candidates"));
     Ok(())
+}
+
+/// Returns the values that all candidates of `study` have, and no `planned` one. They were defaults in an earlier release.
+fn former_defaults(
+    study: &StudyRecord,
+    planned: &StudyRecord,
+    job: &RunConfig,
+) -> Result<Asked, Failure> {
+    let resolved = |study: &StudyRecord| {
+        let candidates = study.candidates.iter();
+        candidates
+            .map(|candidate| {
+                Ok(job
+                    .with_candidate(&candidate.settings, None)?
+                    .candidate_settings())
+            })
+            .collect::<Result<Vec<_>, Failure>>()
+    };
+    let (stored, planned) = (resolved(study)?, resolved(planned)?);
+    let mut former = stored.first().cloned().unwrap_or_default();
+    former.retain(|key, value| {
+        let has_it = |settings: &Texts| settings.get(key) == Some(value);
+        stored.iter().all(has_it) && !planned.iter().any(has_it)
+    });
+    Ok(Asked::from_texts(former)?)
 }
 
 /// Appends the candidates that only the `planned` study has. Fails unless it has all of `study` too.

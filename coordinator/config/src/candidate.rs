@@ -1,10 +1,13 @@
 //! Divides the settings of a study between its candidates, which differ in what they train, and the job, which decides
 //! where they train.
 
-use declaration::Declaration;
+use declaration::{Declaration, Settings};
+use input::text::quoted;
 
 use super::facts::{Facts, Images, InitialWeights};
-use super::{Asked, ConfigError, RunConfig, Sources, Texts, Weights, model_file, resolve, upgrade};
+use super::{
+    Asked, ConfigError, RunConfig, Sources, Texts, Weights, key, model_file, resolve, upgrade,
+};
 
 impl Asked {
     /// Reads the [stored settings](RunConfig::candidate_settings) of a candidate.
@@ -18,6 +21,27 @@ impl Asked {
     #[must_use]
     pub fn of_training(&self) -> Self {
         self.only(Declaration::is_of_candidate)
+    }
+
+    /// Returns the flags with which another run reads the same images and labels, and has the same aims and device.
+    pub fn flags_of_data(&self) -> String {
+        let others = [key::SEED, key::METRIC, key::MIN_RECALL, key::DEVICE];
+        let of_data = self.only(|setting| {
+            setting.is_input
+                || setting.decides_split
+                || setting.is_of_teacher
+                || others.contains(&setting.name)
+        });
+        let own = Self {
+            data: None,
+            ..of_data
+        }
+        .unlike(&RunConfig::defaults().to_asked());
+        let data = self.data.iter().map(|data| quoted(&data.to_string()));
+        let flags = own
+            .entries()
+            .map(|(setting, value)| format!("--{}={}", setting.name, quoted(&value)));
+        Vec::from_iter(data.chain(flags)).join(" ")
     }
 
     /// Returns the values that belong to a job, whichever candidate it trains.

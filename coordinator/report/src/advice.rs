@@ -20,6 +20,9 @@ const NEARLY_PERFECT: f64 = 0.98;
 /// A fraction below which another way to train promises more than class weights.
 const POOR: f64 = 0.5;
 
+/// A fraction below which a larger backbone is likely to repay its time.
+const MEDIOCRE: f64 = 0.8;
+
 const NEW_IMAGES: &str =
     "measure the model on images from another source, with `coordinator evaluate RUN --data DIR`";
 
@@ -29,6 +32,21 @@ impl Assessment {
         self.training
             .as_ref()
             .is_some_and(|training| training.settings.teacher.is_some())
+    }
+
+    /// Returns the arguments of `train` that would probably give a much better model than the default recipe has.
+    pub fn better_arguments(&self) -> Option<String> {
+        let settings = &self.training.as_ref()?.settings;
+        let (metric, estimate) = self.set(SetKind::Validation)?.evaluation.headline()?;
+        let is_first_try = settings.recipe == Some(Preset::Default)
+            && settings.weights().is_some()
+            && settings.corrections.is_none()
+            && settings.teacher.is_none()
+            && settings.no_spawn != Some(true)
+            && settings.data != Some(DataSource::Demo)
+            && self.comparison.is_none();
+        (is_first_try && metric.is_fraction() && estimate.value < MEDIOCRE)
+            .then(|| format!("{} --recipe auto --workers auto", settings.flags_of_data()))
     }
 }
 
@@ -249,6 +267,27 @@ mod tests {
         let results = assessed(&[(SetKind::Validation, [(40, 90), (0, 10)])]);
         let advice = training("class-weights = 'none'", [64, 64]).next_step(&results);
         assert!(advice.contains("--recipe auto"), "{advice}");
+    }
+
+    #[test]
+    fn a_mediocre_first_model_gets_a_command_with_the_same_data() {
+        let arguments = |settings: &str, counts| {
+            let results = Assessment {
+                training: Some(training(
+                    &format!("pretrained = 'a.pth'\n{settings}"),
+                    [64, 64],
+                )),
+                ..assessed(&[(SetKind::Validation, [counts; 2])])
+            };
+            results.better_arguments()
+        };
+        let own = "recipe = 'default'\ngroup-pattern = '^(.)'\ntest-fraction = 0.2\nbands = '2'\nepochs = 3";
+        assert_eq!(
+            arguments(own, (30, 50)).unwrap(),
+            "photos --group-pattern='^(.)' --bands=2 --test-fraction=0.2 --recipe auto --workers auto"
+        );
+        assert_eq!(arguments(own, (45, 50)), None);
+        assert_eq!(arguments("recipe = 'auto'", (30, 50)), None);
     }
 
     #[test]

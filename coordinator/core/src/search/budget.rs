@@ -50,6 +50,13 @@ impl Budget {
     }
 }
 
+/// Returns the seconds in which CPUs use up the normal budget for so many `images`, if they train a model at
+/// `images_per_second`. Its forward pass has the work `forward`.
+pub fn seconds_on_cpus(images: usize, forward: f64, images_per_second: f64) -> f64 {
+    let work = Effort::Normal.factor() * CPU_WORK * images as f64;
+    OVERHEAD + work / (images_per_second * STEP * forward)
+}
+
 impl Effort {
     /// Returns the work relative to that of `quick`.
     fn factor(self) -> f64 {

@@ -29,7 +29,7 @@ mod trial;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub use budget::OVERHEAD;
+pub use budget::{OVERHEAD, seconds_on_cpus};
 pub use decision::{Decision, Reason};
 pub use growth::{PAPER_RECIPES, PaperRecipe};
 pub use overview::{Overview, overview};

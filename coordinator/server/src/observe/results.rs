@@ -7,6 +7,7 @@ use std::path::Path;
 
 use coordinator_core::budget::ValidatedEpoch;
 use coordinator_core::event::{FinishedEpoch, Outcome, Precision, StopReason};
+use coordinator_core::search;
 use models::Readout;
 use report::assessment::Assessment;
 use report::leaderboard::ensemble_advice;
@@ -203,8 +204,20 @@ impl Observers {
             },
             files,
             ensemble_advice: self.ensemble_advice(),
+            auto_seconds: self.auto_seconds(),
             size: JobSize::of(&self.setup.run_dir),
         });
+    }
+
+    /// Estimates the time of the auto recipe from the speed of the last epoch, which says little about a GPU.
+    fn auto_seconds(&self) -> Option<f64> {
+        let (about, view) = (&self.setup.card, &self.view);
+        let speed = view.record.epochs.last()?.images_per_second;
+        let pixels = about.preprocessing.image_size.area() as f64;
+        let forward = about.model.cost() * pixels / (224.0 * 224.0);
+        let images = view.data.images[0] + view.data.images[1];
+        (speed > 0.0 && view.workers.iter().all(|worker| worker.device == "cpu"))
+            .then(|| search::seconds_on_cpus(images, forward, speed))
     }
 
     /// Describes the ensemble that the study advises, unless the job has one already, or its winner has trained on.

@@ -56,6 +56,8 @@ pub struct Summary {
     pub unused_gpus: Option<String>,
     /// What an ensemble of the study's candidates would gain and cost, if it is clearly better.
     pub ensemble_advice: Option<String>,
+    /// The seconds that the auto recipe would take at most on these workers, if they are CPUs.
+    pub auto_seconds: Option<f64>,
     pub run_dir: PathBuf,
     pub files: Vec<String>,
     pub size: JobSize,
@@ -100,7 +102,7 @@ impl Part {
 /// A command that the user may want to run next.
 struct Suggestion {
     command: String,
-    purpose: &'static str,
+    purpose: String,
     /// Whether the command explains itself, so that the default console omits the purpose.
     is_obvious: bool,
 }
@@ -144,7 +146,7 @@ fn report_and_next_command(summary: &Summary) -> Vec<String> {
     } else if let Some(next) = suggestions(summary).pop() {
         lines.push(label("next") + &next.command);
         if !next.is_obvious {
-            lines.push(hanging(&label(""), next.purpose));
+            lines.push(hanging(&label(""), &next.purpose));
         }
     }
     lines
@@ -209,12 +211,12 @@ fn disk_space(summary: &Summary) -> Option<String> {
 /// only suggestion is to resume it.
 fn suggestions(summary: &Summary) -> Vec<Suggestion> {
     let run = quoted(&summary.run_dir.to_string_lossy());
-    let explained = |arguments: String, purpose| Suggestion {
+    let explained = |arguments: String, purpose: &str| Suggestion {
         command: format!("{} {arguments}", quoted(&summary.program)),
-        purpose,
+        purpose: purpose.to_owned(),
         is_obvious: false,
     };
-    let obvious = |arguments, purpose| Suggestion {
+    let obvious = |arguments, purpose: &str| Suggestion {
         is_obvious: true,
         ..explained(arguments, purpose)
     };
@@ -246,6 +248,18 @@ fn suggestions(summary: &Summary) -> Vec<Suggestion> {
         let config = quoted(&summary.run_dir.join(CONFIG).to_string_lossy());
         let arguments = format!("train --config {config} --lr {}", summary.lower_lrs);
         next.push(explained(arguments, again));
+    } else if let Some(arguments) = summary
+        .results
+        .as_ref()
+        .and_then(Assessment::better_arguments)
+    {
+        let time =
+            (summary.auto_seconds).map(|seconds| format!(", in up to about {}", duration(seconds)));
+        let better = format!(
+            "to compare larger pretrained models, which usually do much better{}; the first use downloads 340 MB",
+            time.unwrap_or_default()
+        );
+        next.push(explained(format!("train {arguments}"), &better));
     } else if summary.reason == StopReason::MaxEpochs && summary.improves {
         let epochs = 2 * summary.epochs;
         let more = "to train for longer, because the validation loss was still improving";

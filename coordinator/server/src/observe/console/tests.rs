@@ -192,6 +192,7 @@ fn ended() -> Summary {
         demo: true,
         unused_gpus: None,
         ensemble_advice: None,
+        auto_seconds: None,
         run_dir: "runs/one".into(),
         files: vec!["best.safetensors".to_owned()],
         size: rundir::surplus::JobSize {

@@ -52,7 +52,7 @@ class Settings(TypedDict, total=False):
     """Leave out files, folders and labels that match these comma-separated patterns, such as '*_mask.png,thumbnails'.
     Command-line default: none."""
     image_size: int | str | Sequence[int] | None
-    """Image size in pixels, or HxW. Command-line default: 224; demo: 64."""
+    """Image size in pixels, or HxW. Command-line default: 224, or 96 or 128 for a ResNet on small files; demo: 64."""
     resize: Literal["squash", "crop", "letterbox"] | None
     """How an image is resized to --image-size. Command-line default: `squash`."""
     exif_orientation: Literal["ignore", "apply"] | None
@@ -117,7 +117,8 @@ class Settings(TypedDict, total=False):
     pretrained: StrPath | bool | None
     """Initial weights: a file, a run, or `none`. Command-line default: auto."""
     epochs: int | None
-    """Train at most N epochs. Command-line default: 4; random weights: 15; demo: 5."""
+    """Train at most N epochs. Command-line default: 4, or up to 10 for a few small images; random weights: 15; demo:
+    5."""
     max_time: str | Literal["none"] | None
     """Time limit, such as `90s`, `1h30m` or `2d`; in a sweep, of each candidate and fold. Command-line default:
     `none`."""

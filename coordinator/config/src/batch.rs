@@ -3,7 +3,6 @@
 use coordinator_core::scaling::BATCH_PER_GPU;
 use coordinator_core::search::{MAX_BATCH, MIN_IMAGES_PER_SAMPLE};
 use coordinator_core::words::count;
-use dataset::manifest::Part;
 use settings::layout::Objective;
 use settings::training::BatchNorm;
 
@@ -119,15 +118,9 @@ fn fitting(images: usize) -> usize {
 
 /// Lowers the batch size of a run from random weights if its training set is small, and adds a note.
 pub(super) fn fit(config: &mut RunConfig, images: &Images, notes: &mut Vec<String>) {
-    let Some(parts) = images.parts(ENOUGH_IMAGES) else {
+    let Some(images) = images.training(config, ENOUGH_IMAGES) else {
         return;
     };
-    let files_in = |part| parts.iter().filter(|own| **own == part).count();
-    let drawn = |part, share| if files_in(part) == 0 { share } else { 0.0 };
-    let drawn = drawn(Part::Validation, config.validation_fraction)
-        + drawn(Part::Test, config.test_fraction);
-    let images = (files_in(Part::Any) + files_in(Part::Train)) as f64 * (1.0 - drawn);
-    let images = images.round() as usize;
     config.global_batch = fitting(images);
     if config.global_batch < DEFAULT_BATCH {
         notes.push(format!(

@@ -1,11 +1,14 @@
 //! What a recipe may know of the data and the weights. All the I/O on which settings depend is here, or called from here.
 
 use std::cell::OnceCell;
+use std::f64::consts::GOLDEN_RATIO;
 use std::path::{Path, PathBuf};
 
+use dataset::image_file::ImageFile;
 use dataset::manifest::{Part, Source};
+use dataset::storage::read_each;
 use models::Model;
-use models::preprocessing::Channels;
+use models::preprocessing::{Channels, Preprocessing};
 
 use super::{
     Asked, AutoWeights, DEFAULT_DATA, DataSource, RunConfig, Sources, Weights, auto_weights,
@@ -14,6 +17,11 @@ use super::{
 
 /// Caltech101's directory of classes, which `fetch` creates only once the download is complete.
 const FETCHED: &str = "data/caltech101/101_ObjectCategories";
+
+/// The number of training images whose size is read.
+const SAMPLED: u32 = 32;
+/// The size of a file from which its image is taken to be large, without reading it.
+const LARGE_FILE: u64 = 1 << 20;
 
 /// Returns the default for `--data` with a note: Caltech101 if it is downloaded, else the demo set.
 pub(super) fn default_data(root: &Path) -> (DataSource, String) {
@@ -30,7 +38,43 @@ pub(super) fn default_data(root: &Path) -> (DataSource, String) {
 #[derive(Default)]
 pub(super) struct Images {
     source: Option<Source>,
-    parts: OnceCell<Option<Vec<Part>>>,
+    listing: OnceCell<Option<Listing>>,
+}
+
+struct Listing {
+    /// The set that the data gives to each image.
+    parts: Vec<Part>,
+    /// Some of the images that may train. A large file is `None`.
+    sample: Vec<Option<ImageFile>>,
+}
+
+impl Listing {
+    fn read(source: &Source) -> Option<Self> {
+        let manifest = source.read().ok()?;
+        let files = (0..).zip(&manifest.files);
+        let may_train = |part| matches!(part, Part::Any | Part::Train);
+        let training = Vec::from_iter(files.filter(|(_, file)| may_train(file.part)));
+        // Unlike equal steps, those of the golden ratio cannot fall in with a pattern in the order of the files.
+        let sample = (0..SAMPLED).filter_map(|number| {
+            let share = (f64::from(number) * GOLDEN_RATIO).fract();
+            let (index, file) = training.get((share * training.len() as f64) as usize)?;
+            Some(manifest.image(*index).filter(|_| file.size < LARGE_FILE))
+        });
+        Some(Self {
+            parts: manifest.files.iter().map(|file| file.part).collect(),
+            sample: sample.collect(),
+        })
+    }
+}
+
+/// Returns the longer side of the image in `file`, in pixels.
+fn longer_side(file: &ImageFile, reading: &Preprocessing) -> Option<u32> {
+    let bytes = file.read().ok()?;
+    if let Ok(size) = imagesize::blob_size(&bytes) {
+        return size.width.max(size.height).try_into().ok();
+    }
+    let raster = raster::read(&bytes, reading).ok()??;
+    Some(raster.width.max(raster.height))
 }
 
 impl Images {
@@ -42,20 +86,25 @@ impl Images {
         };
         Self {
             source: config.source().map(there),
-            parts: OnceCell::new(),
+            listing: OnceCell::new(),
         }
     }
 
-    fn listed(&self) -> Option<&[Part]> {
-        let list = || {
-            let files = self.source.as_ref()?.read().ok()?.files;
-            Some(files.iter().map(|file| file.part).collect())
-        };
-        self.parts.get_or_init(list).as_deref()
+    fn listed(&self) -> Option<&Listing> {
+        let read = || Listing::read(self.source.as_ref()?);
+        self.listing.get_or_init(read).as_ref()
+    }
+
+    fn listed_below(&self, many: usize) -> Option<&Listing> {
+        let source = self.source.as_ref()?;
+        match source.limit_per_class.is_none() && source.has(many) {
+            true => None,
+            false => self.listed(),
+        }
     }
 
     pub(super) fn are_at_least(&self, count: usize) -> bool {
-        let is_within_limit = || self.listed().is_some_and(|all| all.len() >= count);
+        let is_within_limit = || self.listed().is_some_and(|all| all.parts.len() >= count);
         (self.source.as_ref()).is_some_and(|source| {
             source.has(count) && (source.limit_per_class.is_none() || is_within_limit())
         })
@@ -67,11 +116,27 @@ impl Images {
 
     /// Returns the set that the data gives to each image, unless there are `many` or more.
     pub(super) fn parts(&self, many: usize) -> Option<&[Part]> {
-        let source = self.source.as_ref()?;
-        match source.limit_per_class.is_none() && source.has(many) {
-            true => None,
-            false => self.listed(),
-        }
+        Some(&self.listed_below(many)?.parts)
+    }
+
+    /// Returns about how many images train with the split of `config`, unless there are `many` or more in all.
+    pub(super) fn training(&self, config: &RunConfig, many: usize) -> Option<usize> {
+        let parts = self.parts(many)?;
+        let files_in = |part| parts.iter().filter(|own| **own == part).count();
+        let drawn = |part, share| if files_in(part) == 0 { share } else { 0.0 };
+        let drawn = drawn(Part::Validation, config.validation_fraction)
+            + drawn(Part::Test, config.test_fraction);
+        let images = (files_in(Part::Any) + files_in(Part::Train)) as f64 * (1.0 - drawn);
+        Some(images.round() as usize)
+    }
+
+    /// Returns the longer side in pixels that three quarters of the training images do not exceed. It is `None` if they
+    /// are large or unreadable, or if there are `many` or more.
+    pub(super) fn side(&self, reading: &Preprocessing, many: usize) -> Option<u32> {
+        let sample = &self.listed_below(many)?.sample;
+        let mut sides = read_each(sample, |file| longer_side(file.as_ref()?, reading));
+        sides.sort_by_key(|side| side.unwrap_or(u32::MAX));
+        *sides.get(sides.len() * 3 / 4)?
     }
 }
 

@@ -32,6 +32,7 @@ mod resolve;
 mod run_config;
 mod run_file;
 mod selection;
+mod small_images;
 mod sources;
 mod split_size;
 mod sweep;

@@ -86,6 +86,7 @@ fn adamw(config: &mut RunConfig) {
 }
 
 /// Fine-tunes all layers behind a fitted head, for so few epochs that augmentation would only slow the fit down.
+/// `small_images` changes some of these values.
 fn default(config: &mut RunConfig) {
     adamw(config);
     (config.epochs, config.patience) = (4, 2);
@@ -267,7 +268,7 @@ fn help() -> String {
     format!(
         "A preset of hyperparameters for a new run [default: default]\n\n\
          Each recipe starts from the defaults of a run with random weights. Other flags override its values. For a \
-         pretrained ResNet18, {}. `coordinator check` shows the values for other models",
+         pretrained ResNet18, {}. `coordinator check` shows the values for other models and for small images",
         recipes.join("; ")
     )
 }

@@ -14,7 +14,7 @@ use super::notes::{FEATURE_CACHE, LEARNING_RATES};
 use super::run_config::DEFAULT_BATCH;
 use super::{
     Asked, Balance, BrokenRule, ConfigError, DataSource, LrSchedule, Precision, Preset, RunConfig,
-    batch, key, layer_lr, model_file, recipe, scheduled_phases, split_size,
+    batch, key, layer_lr, model_file, recipe, scheduled_phases, small_images, split_size,
 };
 
 /// The default image size of the demo set.
@@ -35,7 +35,14 @@ pub(super) fn new(asked: &Asked, facts: &Facts) -> Result<Resolved, ConfigError>
     let of_head = asked.has_multilayer_head().then_some(Preset::Probe);
     let recipe = asked.recipe.or(of_head).unwrap_or(Preset::Default);
     require_weights(recipe, asked, weights)?;
-    let of_recipe = values_of(recipe, &draft, weights);
+    let mut notes = Vec::from_iter(model_file::note(draft.training.model, weights));
+    notes.extend(weights.notes.iter().cloned());
+    let mut of_recipe = values_of(recipe, &draft, weights);
+    let fine_tunes = recipe == Preset::Default && weights.are_pretrained();
+    if fine_tunes {
+        of_recipe =
+            small_images::values(asked, &of_recipe, facts.images, &mut notes).or(&of_recipe);
+    }
     let is_demo = draft.data == DataSource::Demo;
     let of_demo = if is_demo {
         demo(draft.training.model)
@@ -50,10 +57,7 @@ pub(super) fn new(asked: &Asked, facts: &Facts) -> Result<Resolved, ConfigError>
     layers.into_iter().for_each(|values| config.apply(values));
     config.recipe = recipe;
 
-    let mut notes = Vec::from_iter(model_file::note(config.training.model, weights));
-    notes.extend(weights.notes.iter().cloned());
     notes.extend(adopt_normalization(&mut config, asked, weights));
-    let fine_tunes = recipe == Preset::Default && weights.are_pretrained();
     if fine_tunes && !is_demo {
         notes.push(
             "recipe: default (--recipe auto is usually more accurate, and takes longer)".to_owned(),
@@ -109,6 +113,7 @@ pub(super) fn yield_to_flags(repeated: &mut Asked, own: &Asked) {
     if own.epochs == Some(1) && own.warmup_epochs.is_none() {
         repeated.warmup_epochs = None;
     }
+    small_images::yield_to_flags(repeated, own);
 }
 
 /// Returns the values that `recipe` changes for the model, the task and the precision of `draft`.
@@ -308,7 +313,7 @@ fn learning_rates(
     if matches!(training.head, Head::Fitted | Head::Soft) && config.pretrained.is_none() {
         notes.push("head: random, as there are no pretrained weights to fit it to".to_owned());
     }
-    let (pretrained, said) = pretrained_rates(config, weights);
+    let (pretrained, said) = pretrained_rates(config, asked, weights);
     let only_probes = training.head.is_probe() && config.epochs == 1;
     if weights.are_pretrained() && *rates == Rates::Auto && !only_probes {
         let scaled = (factor > 1.0).then(|| format!("; times {factor} for the larger batch"));
@@ -332,12 +337,18 @@ fn learning_rates(
 }
 
 /// Returns the default rates for pretrained weights, and describes them.
-fn pretrained_rates(config: &RunConfig, weights: &InitialWeights) -> (GroupLrs, String) {
+fn pretrained_rates(
+    config: &RunConfig,
+    asked: &Asked,
+    weights: &InitialWeights,
+) -> (GroupLrs, String) {
     let model = config.training.model;
     let uniform = |lr| GroupLrs::uniform(model.groups(), lr);
     let (preset, said) = match config.training.head {
         _ if config.recipe == Preset::Default => {
-            let rates = recipe::default_rates(config, weights).map(layer_lr::rounded);
+            let factor = small_images::lr_factor(config, asked);
+            let rates =
+                recipe::default_rates(config, weights).map(|lr| layer_lr::rounded(lr * factor));
             let said = format!(
                 "{:e} in the first layers to {:e} in the last",
                 rates[0],

@@ -62,6 +62,8 @@ const BEST: OnResume =
     pub is_derived: bool,
     /// Whether these are the flags of one candidate of a sweep, which gets only some of the workers.
     pub is_of_sweep: bool,
+    /// Whether that sweep compares models, frozen layers or image sizes, of which only some have values for small images.
+    pub compares_networks: bool,
     /// The `config.toml` of an earlier run from which these flags inherit the data and the model, but not where it has run.
     pub inherits_from: Option<PathBuf>,
     /// Whether `inherits_from` belongs to the run that `--pretrained` names.
@@ -252,7 +254,7 @@ pub struct RunConfig {
     #[setting(asked = Weights, on_resume = OnResume::Initial, is_path)]
     pub pretrained: OrNone<PathBuf>,
 
-    /// Train at most N epochs [default: 4; random weights: 15; demo: 5]
+    /// Train at most N epochs [default: 4, or up to 10 for a few small images; random weights: 15; demo: 5]
     #[arg(long, value_name = "N", default_value = "15", hide_default_value = true,
         value_parser = whole::<u32>(1..), help_heading = RECIPE)]
     #[setting(on_resume = OnResume::Limit)]

@@ -182,6 +182,7 @@ pub(super) fn merge(sources: &Sources) -> Result<Merged, ConfigError> {
     let origins = Origins(origins);
     let mut asked = Asked {
         is_of_sweep: sources.flags.is_of_sweep,
+        compares_networks: sources.flags.compares_networks,
         ..Asked::default()
     };
     let merged = builder.build().and_then(|merged| merged.collect());

@@ -7,7 +7,7 @@ use declaration::Declaration;
 use super::asked::declared;
 use super::idle::{Idle, why_idle, why_ignored};
 use super::sources::key_of;
-use super::{Asked, ConfigError, RunConfig, Sources, key};
+use super::{Asked, ConfigError, RunConfig, Sources, key, small_images};
 
 /// The most candidates of a sweep, counting each fold. Each keeps its checkpoints.
 const MAX_CANDIDATES: usize = 256;
@@ -131,6 +131,8 @@ impl Sweep {
             name: String::new(),
             flags: Asked {
                 is_of_sweep: true,
+                compares_networks: (self.varied.iter())
+                    .any(|varied| small_images::DEPENDS_ON.contains(&&*varied.key)),
                 ..flags.clone()
             },
         }];

@@ -29,7 +29,7 @@ pub const FILL: [u8; 3] = [124, 116, 104];
 #[command(next_help_heading = "Data")]
 #[setting(on_resume = OnResume::INPUT, is_of_teacher)]
 pub struct Preprocessing {
-    /// Image size in pixels, or HxW [default: 224; demo: 64]
+    /// Image size in pixels, or HxW [default: 224, or 96 or 128 for a ResNet on small files; demo: 64]
     #[arg(long, value_name = "PIXELS|HxW", default_value = "224", hide_default_value = true, value_parser = image_size)]
     #[setting(is_of_teacher = false, affects_speed)]
     pub image_size: ImageSize,

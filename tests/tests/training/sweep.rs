@@ -232,6 +232,15 @@ fn further_values_train_only_their_candidates_and_give_the_result_of_the_whole_s
         &["the candidate lr=1e-8", "repeat"],
     );
     assert_contains(&widen("--vary=lr=1e-7,1e-8 --folds=2", 2), &["no --folds"]);
+    // Without the flag in the record, the candidates' epochs look like the default of an earlier release.
+    let mut study = first.json("study.json");
+    study["fixed"]
+        .as_object_mut()
+        .unwrap()
+        .remove("epochs")
+        .unwrap();
+    std::fs::write(first.path().join("study.json"), study.to_string()).unwrap();
+    std::fs::remove_file(first.path().join("checksums.json")).unwrap();
     let said = widen("--vary=lr=1e-3,1e-7,1e-8", 0);
     assert_contains(&said, &["from 2 to 3 candidates"]);
     assert_eq!(journal(), trained);

@@ -34,7 +34,7 @@ impl Assessment {
             .is_some_and(|training| training.settings.teacher.is_some())
     }
 
-    /// Returns the arguments of `train` that would probably give a much better model than the default recipe has.
+    /// Returns the arguments of `train` that would probably give a better model than the default recipe has.
     pub fn better_arguments(&self) -> Option<String> {
         let settings = &self.training.as_ref()?.settings;
         let (metric, estimate) = self.set(SetKind::Validation)?.evaluation.headline()?;

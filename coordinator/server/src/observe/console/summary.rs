@@ -256,7 +256,7 @@ fn suggestions(summary: &Summary) -> Vec<Suggestion> {
         let time =
             (summary.auto_seconds).map(|seconds| format!(", in up to about {}", duration(seconds)));
         let better = format!(
-            "to compare larger pretrained models, which usually do much better{}; the first use downloads 340 MB",
+            "to compare larger pretrained models, which usually do better{}; the first use downloads 340 MB",
             time.unwrap_or_default()
         );
         next.push(explained(format!("train {arguments}"), &better));

@@ -20,7 +20,7 @@ const FETCHED: &str = "data/caltech101/101_ObjectCategories";
 
 /// The number of training images whose size is read.
 const SAMPLED: u32 = 32;
-/// The size of a file from which its image is taken to be large, without reading it.
+/// Files of at least this many bytes are assumed to hold large images, and are not opened.
 const LARGE_FILE: u64 = 1 << 20;
 
 /// Returns the default for `--data` with a note: Caltech101 if it is downloaded, else the demo set.
@@ -42,9 +42,9 @@ pub(super) struct Images {
 }
 
 struct Listing {
-    /// The set that the data gives to each image.
+    /// Each image's predefined split (train, validation or test), or `Part::Any` if it has none.
     parts: Vec<Part>,
-    /// Some of the images that may train. A large file is `None`.
+    /// A sample of the images outside the predefined validation and test splits. A large file is `None`.
     sample: Vec<Option<ImageFile>>,
 }
 
@@ -54,7 +54,7 @@ impl Listing {
         let files = (0..).zip(&manifest.files);
         let may_train = |part| matches!(part, Part::Any | Part::Train);
         let training = Vec::from_iter(files.filter(|(_, file)| may_train(file.part)));
-        // Unlike equal steps, those of the golden ratio cannot fall in with a pattern in the order of the files.
+        // A fixed stride could hit only every second file, such as the thumbnails. A golden-ratio sequence does not.
         let sample = (0..SAMPLED).filter_map(|number| {
             let share = (f64::from(number) * GOLDEN_RATIO).fract();
             let (index, file) = training.get((share * training.len() as f64) as usize)?;

@@ -10,20 +10,20 @@ use settings::layout::Objective;
 use super::facts::Images;
 use super::{Asked, DataSource, RunConfig, batch, key};
 
-/// The image sizes for small files. Below the first, the pretrained layers recognise much less.
+/// The values of `--image-size` that small images get instead of 224. 64 px was less accurate on CIFAR-10.
 const SIZES: [u32; 2] = [96, 128];
-/// The sides of the inputs that get these values, also through `--image-size`.
+/// The heights and widths of the input at which a run gets more epochs, higher learning rates and augmentation.
 const SIDES: RangeInclusive<u32> = 64..=128;
 /// The number of files from which the data set is not listed, because that would delay the start.
 const MANY_FILES: usize = 200_000;
 
-/// The number of steps that a run should have, and the most epochs that it takes for them.
+/// The target number of optimizer steps, and the maximum number of epochs in which to reach it.
 const STEPS: usize = 120;
 const MOST_EPOCHS: u32 = 10;
-/// The least share of an image in a crop, and the largest rotation.
+/// The lower bound of RandomResizedCrop's `scale`, and RandomAffine's `degrees`.
 const CROP_SCALE: f64 = 0.8;
 const DEGREES: f64 = 10.0;
-/// The pretrained features suit small images less, so the layers have further to go.
+/// The factor by which the learning rates exceed those at 224 px.
 const LR_FACTOR: f64 = 2.0;
 
 /// The settings that decide whether the values apply. A sweep of one of them goes without, because its candidates would

@@ -232,7 +232,7 @@ fn further_values_train_only_their_candidates_and_give_the_result_of_the_whole_s
         &["the candidate lr=1e-8", "repeat"],
     );
     assert_contains(&widen("--vary=lr=1e-7,1e-8 --folds=2", 2), &["no --folds"]);
-    // Without the flag in the record, the candidates' epochs look like the default of an earlier release.
+    // Simulates a changed default: the candidates have 3 epochs, but study.json no longer lists --epochs=3.
     let mut study = first.json("study.json");
     study["fixed"]
         .as_object_mut()

@@ -90,7 +90,7 @@ impl Run {
         let assigned = self.members.get(worker).is_some_and(Member::is_assigned);
         if assigned {
             self.begin_outage(OutageCause::WorkerDied);
-            self.failures.reset_group_failures();
+            self.forget_broken_groups();
             self.peer_to_peer.lost_rank();
         }
         let location = self.location(worker);
@@ -238,6 +238,8 @@ impl Run {
             location: self.location(worker),
             cause,
         };
+        let host = member.host.clone();
+        self.note_broken_group();
         if let Some(groups) = self.failures.break_group(loss.clone())
             && !self.try_without_next()
         {
@@ -245,6 +247,7 @@ impl Run {
             let p2p = self.peer_to_peer.usage();
             return self.fail(RunError::GroupsFailing { groups, last, p2p });
         }
+        self.report_broken_groups(host, &loss);
         self.begin_outage(OutageCause::GroupBroke);
         if let Some(outage) = &mut self.outage {
             outage.broke_by(loss);

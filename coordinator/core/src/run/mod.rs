@@ -55,8 +55,8 @@ use std::time::Duration;
 
 pub use durability::MAX_UNSAVED_EPOCHS;
 use parts::{
-    BestWeights, Checkpoints, Dataset, Failures, History, Hosts, Ledger, Links, LocalWorkers,
-    Members, Outage, PeerToPeer,
+    BestWeights, BrokenGroups, Checkpoints, Dataset, Failures, History, Hosts, Ledger, Links,
+    LocalWorkers, Members, Outage, PeerToPeer,
 };
 pub use parts::{Files, Limits, Sets, SplitPaths};
 use phase::{Pause, Phase};
@@ -100,6 +100,7 @@ pub struct Run {
     /// The time since which too few workers have been present for training to start.
     short_since: Option<Now>,
     failures: Failures,
+    broken_groups: BrokenGroups,
     hosts: Hosts,
     links: Links,
     /// The obstacles between GPUs that the run has warned of.
@@ -155,6 +156,7 @@ impl Run {
             outage: None,
             short_since: None,
             failures: Failures::default(),
+            broken_groups: BrokenGroups::default(),
             hosts: Hosts::new(spec.quarantine),
             links: Links::default(),
             obstacles: BTreeSet::new(),
@@ -409,7 +411,7 @@ impl Run {
         }
         self.stepped = true;
         self.generation_stepped = true;
-        self.failures.reset_group_failures();
+        self.forget_broken_groups();
         self.peer_to_peer.stepped();
     }
 

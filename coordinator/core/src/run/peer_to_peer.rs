@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use super::parts::BrokenGroups;
 use super::parts::Member;
 use super::{Run, Work};
 use crate::event::{Fact, NcclCause, NcclFeature, RestartCause, WorkerId};
@@ -50,6 +51,10 @@ impl Run {
                 member.draining = true;
                 member.restarts_without = Some(feature);
             }
+        }
+        if !restarts.workers.is_empty() {
+            // The groups that have broken may work without the feature.
+            self.broken_groups = BrokenGroups::default();
         }
         self.release_draining();
         !restarts.workers.is_empty()

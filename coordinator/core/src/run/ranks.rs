@@ -2,21 +2,27 @@
 //!
 //! A *newcomer* is a member that has not trained yet, in a run whose other ranks have. It is a *suspect* if a group has
 //! broken before its first step with it. That finds the faults which a check of the links cannot see. If groups of proven
-//! members keep breaking, the run tries one without each machine before it gives up.
+//! members keep breaking, the run tries groups without some machines before it gives up.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use itertools::Itertools;
+
 use super::Run;
-use super::parts::{Blame, Member, Readiness};
+use super::parts::{Blame, BrokenGroups, Machine, Member, Readiness};
 use crate::connected::Workers;
-use crate::event::{Fact, Position, RefusalReason, WorkerId};
+use crate::event::{Fact, Loss, Position, RefusalReason, WorkerId};
 
 /// The number of groups that may break with a newcomer before it is refused. Some of them may have failed because of
 /// another newcomer, or for want of a setting that NCCL gets after the third.
 const MAX_STRIKES: u32 = 3;
 
 type Ready<'a> = Vec<(WorkerId, &'a Member)>;
+
+fn machine(member: &Member) -> Machine {
+    member.link_address().map(|address| address.ip())
+}
 
 impl Run {
     /// Returns the workers of the next generation, preferring the current ranks, then the most advanced retained state,
@@ -91,46 +97,59 @@ impl Run {
         ready
     }
 
-    /// Puts the next machine on trial, because another group has broken. Returns `false`
-    /// if all have been tried without which `min_workers` remain.
-    pub(super) fn try_without_next(&mut self) -> bool {
-        let on_trial = self
+    /// Notes the machines of the generation, which has broken.
+    pub(super) fn note_broken_group(&mut self) {
+        let machines = self
             .members
-            .values_mut()
-            .filter(|member| member.blame == Blame::OnTrial);
-        on_trial.for_each(|member| member.blame = Blame::Cleared);
+            .assigned()
+            .map(|(_, member, _)| machine(member));
+        self.broken_groups.add(machines.collect());
+    }
+
+    /// Puts other machines on trial, because another group has broken. Returns `false` if nothing is left to try.
+    pub(super) fn try_without_next(&mut self) -> bool {
         let is_usable = |member: &Member| member.is_available() && member.blame != Blame::Guilty;
-        let usable = Vec::from_iter(self.members.iter().filter(|(_, member)| is_usable(member)));
-        let machine = |member: &Member| member.link_address().map(|address| address.ip());
-        let tried_with = |(_, member): &(WorkerId, &Member)| {
-            let beside = usable
-                .iter()
-                .filter(|(_, own)| machine(own) == machine(member));
-            Vec::from_iter(beside.map(|(other, _)| *other))
-        };
-        let untested = (usable.iter().rev())
-            .filter(|(_, member)| member.is_assigned() && member.blame == Blame::Untested);
-        let leaves_enough =
-            |tried: &Vec<WorkerId>| usable.len() - tried.len() >= self.spec.min_workers;
-        let Some(tried) = untested.map(tried_with).find(leaves_enough) else {
+        let usable = self.members.values().filter(|member| is_usable(member));
+        let usable = Vec::from_iter(usable.map(machine));
+        let Some(out) = (self.broken_groups).next_to_leave_out(&usable, self.spec.min_workers)
+        else {
             return self.pardon() && self.try_without_next();
         };
-        for worker in tried {
-            if let Some(member) = self.members.get_mut(worker) {
-                member.blame = Blame::OnTrial;
-            }
+        for member in self.members.values_mut().filter(|member| is_usable(member)) {
+            member.blame = match out.contains(&machine(member)) {
+                true => Blame::OnTrial,
+                false => Blame::Untested,
+            };
         }
         true
     }
 
-    /// Clears the guilty members, and returns whether there were any. A group with a flapping link can train by luck, so
-    /// its breaking again shows that the wrong ones were blamed.
+    /// Returns whether there were guilty members, which are now usable again. A group with a flapping link can train by
+    /// luck, so its breaking again shows that the wrong ones were blamed.
     fn pardon(&mut self) -> bool {
         let guilty = self
             .members
             .values_mut()
             .filter(|member| member.blame == Blame::Guilty);
-        guilty.map(|member| member.blame = Blame::Cleared).count() > 0
+        guilty.map(|member| member.blame = Blame::Untested).count() > 0
+    }
+
+    /// Tells the user that the latest of several groups has broken on `host`, and which workers the next one lacks.
+    pub(super) fn report_broken_groups(&mut self, host: String, loss: &Loss) {
+        let groups = self.failures.broken_groups();
+        let mut warning = format!("{groups} process groups in a row broke (last failure: {loss})");
+        let on_trial = (self.members.iter()).filter(|(_, member)| member.blame == Blame::OnTrial);
+        let hosts = on_trial.map(|(_, member)| &member.host).unique().join(", ");
+        if !hosts.is_empty() {
+            warning += &format!("; trying one without {hosts}");
+        }
+        self.notify_all((groups > 1).then_some(Fact::Warned { host, warning }));
+    }
+
+    /// Forgets the broken groups, after a completed step or the loss of a member that may have caused them.
+    pub(super) fn forget_broken_groups(&mut self) {
+        self.failures.reset_group_failures();
+        self.broken_groups = BrokenGroups::default();
     }
 
     /// Blames the members on trial, because a group has trained without them.
@@ -204,7 +223,7 @@ impl Run {
         let Some(worker) = suspect.filter(|_| has_others) else {
             return false;
         };
-        self.failures.reset_group_failures();
+        self.forget_broken_groups();
         self.expel(worker, RefusalReason::BreaksGroups);
         true
     }

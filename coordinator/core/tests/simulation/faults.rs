@@ -51,7 +51,11 @@ impl Cluster {
                 let machines = self.two_machines();
                 let until =
                     [self.now + self.between(500, 20_000), u64::MAX][self.between(0, 1) as usize];
-                self.break_link(BrokenLink { machines, until });
+                self.break_link(BrokenLink {
+                    machines,
+                    until,
+                    passes_check: false,
+                });
             }
             25..27 => self.break_session(),
             _ => {

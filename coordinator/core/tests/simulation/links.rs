@@ -13,6 +13,8 @@ const CHECK_TIMEOUT: u64 = 4_000;
 pub(super) struct BrokenLink {
     pub(super) machines: [usize; 2],
     pub(super) until: u64,
+    /// Whether small packets pass, as with a wrong MTU, so that only process groups notice the fault.
+    pub(super) passes_check: bool,
 }
 
 impl Cluster {
@@ -24,11 +26,14 @@ impl Cluster {
         ([10, 0, 0, self.machine(pid) as u8], pid as u16).into()
     }
 
-    pub(super) fn reaches(&self, from: usize, to: usize) -> bool {
+    fn faults_between(&self, from: usize, to: usize) -> impl Iterator<Item = &BrokenLink> {
         let (a, b) = (self.machine(from), self.machine(to));
-        let is_between = |link: &&BrokenLink| link.machines == [a, b] || link.machines == [b, a];
-        let mut links = self.broken_links.iter().filter(is_between);
-        links.all(|link| link.until <= self.now)
+        let links = self.broken_links.iter();
+        links.filter(move |link| [[a, b], [b, a]].contains(&link.machines) && self.now < link.until)
+    }
+
+    pub(super) fn reaches(&self, from: usize, to: usize) -> bool {
+        self.faults_between(from, to).next().is_none()
     }
 
     /// Returns whether a link of the process's machine is broken, or has been.
@@ -56,7 +61,7 @@ impl Cluster {
     pub(super) fn check_links(&mut self, sid: usize, peers: Vec<(WorkerId, SocketAddr)>) {
         for (peer, address) in peers {
             let (from, to) = (self.sessions[sid].pid, usize::from(address.port()));
-            let (delay, works) = match self.reaches(from, to) {
+            let (delay, works) = match self.faults_between(from, to).all(|link| link.passes_check) {
                 true => (1, self.processes[to].alive),
                 false => (CHECK_TIMEOUT, false),
             };

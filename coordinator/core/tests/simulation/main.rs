@@ -223,27 +223,71 @@ fn a_pause_beyond_the_timeouts_loses_no_result() {
     }
 }
 
-/// Each worker has a machine, and random links break for good, before the start or during the run.
+/// Returns a cluster without faults in which each of the `workers` has a machine, unless the seed's job does not suit that.
+fn on_machines(seed: u64, workers: usize, min_workers: usize) -> Option<Cluster> {
+    let mut scenario = Scenario::new(seed, true);
+    let spec = &mut scenario.spec;
+    if spec.global_batch < workers || spec.budget.time.is_some() {
+        return None;
+    }
+    (spec.workers, spec.max_workers) = (workers, workers);
+    (spec.min_workers, spec.spares, spec.local_ranks) = (min_workers, 0, 0);
+    spec.exchange.stays_on_one_machine = false;
+    spec.stall_timeout = Duration::from_secs(60);
+    scenario.machines = workers;
+    Some(Cluster::of(seed, scenario, false))
+}
+
+/// Random links pass only small packets, from the start or during the run. The cluster checks that the run does not fail.
+#[test]
+fn a_run_finds_a_healthy_group_although_the_broken_links_pass_their_check() {
+    let mut lacking_several = 0;
+    for seed in 0..300 {
+        let workers = 3 + seed as usize % 4;
+        let Some(mut cluster) = on_machines(seed, workers, 2) else {
+            continue;
+        };
+        let broken_at = [0, cluster.between(2_000, 6_000)][seed as usize / 4 % 2];
+        // With fewer broken links than machines, two machines still reach each other.
+        for _ in 1..workers {
+            let machines = cluster.two_machines();
+            let link = BrokenLink {
+                machines,
+                until: u64::MAX,
+                passes_check: true,
+            };
+            cluster.at(broken_at, Item::Break(link));
+        }
+        cluster.play();
+        assert_eq!(cluster.incarnations, 1, "seed {seed}");
+        lacking_several += usize::from(
+            cluster
+                .groups
+                .last()
+                .is_some_and(|size| size + 2 <= workers),
+        );
+    }
+    assert!(lacking_several > 30, "{lacking_several}");
+}
+
+/// Random links break for good, before the start or during the run.
 #[test]
 fn the_largest_group_that_is_connected_completes_the_run() {
     let mut smaller_groups = 0;
     for seed in 0..1_000 {
-        let mut scenario = Scenario::new(seed, true);
-        let (workers, spec) = (2 + seed as usize % 5, &mut scenario.spec);
-        if spec.global_batch < workers || spec.budget.time.is_some() {
+        let workers = 2 + seed as usize % 5;
+        let Some(mut cluster) = on_machines(seed, workers, 1) else {
             continue;
-        }
-        (spec.workers, spec.max_workers) = (workers, workers);
-        (spec.min_workers, spec.spares, spec.local_ranks) = (1, 0, 0);
-        spec.exchange.stays_on_one_machine = false;
-        spec.stall_timeout = Duration::from_secs(60);
-        scenario.machines = workers;
-        let mut cluster = Cluster::of(seed, scenario, false);
+        };
         let broken_at = [0, cluster.between(2_000, 6_000)][seed as usize % 2];
         for _ in 0..cluster.between(1, 4) {
             let machines = cluster.two_machines();
-            let until = u64::MAX;
-            cluster.at(broken_at, Item::Break(BrokenLink { machines, until }));
+            let link = BrokenLink {
+                machines,
+                until: u64::MAX,
+                passes_check: false,
+            };
+            cluster.at(broken_at, Item::Break(link));
         }
         cluster.play();
         assert_eq!(cluster.incarnations, 1, "seed {seed}");

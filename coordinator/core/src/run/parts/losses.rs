@@ -41,8 +41,6 @@ impl Failures {
         self.groups
     }
 
-    /// Resets the count of process group failures, after a completed step or the loss of a member that may
-    /// have caused them.
     pub(crate) fn reset_group_failures(&mut self) {
         self.groups = 0;
     }

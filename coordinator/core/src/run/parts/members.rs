@@ -69,8 +69,6 @@ pub(crate) enum Blame {
     Untested,
     /// The next group is without it.
     OnTrial,
-    /// That group broke too.
-    Cleared,
     /// That group has trained, so the member is only a spare.
     Guilty,
 }

@@ -16,6 +16,7 @@ mod related;
 mod sets;
 mod signatures;
 mod skipped;
+mod suspects;
 mod test_set;
 mod uploads;
 
@@ -29,5 +30,6 @@ pub(super) use members::{Assignment, Blame, Decoding, Member, Members, Readiness
 pub(super) use peer_to_peer::PeerToPeer;
 pub(super) use progress::{History, Ledger};
 pub use sets::{Files, Sets};
+pub(super) use suspects::{BrokenGroups, Machine};
 pub(super) use test_set::TestSet;
 pub(super) use uploads::{BestWeights, Checkpoints};

@@ -214,6 +214,15 @@ fn after_six_broken_groups_the_run_tries_one_without_each_machine_before_it_give
         Some(Err(RunError::GroupsFailing { groups: 9, .. }))
     ));
 
+    let (mut bench, _) = break_groups(6);
+    let names_the_trial = |action: &Action| matches!(action, Action::Notify(Fact::Warned { warning, .. }) if warning.starts_with("7 process groups") && warning.contains("timed out); trying one without"));
+    assert!(
+        bench
+            .fail(0, FailureKind::Collective, "timed out")
+            .iter()
+            .any(names_the_trial)
+    );
+
     let (mut bench, _) = break_groups(7);
     bench.form_group();
     let actions = bench.step(0, 2);

@@ -179,7 +179,6 @@ impl Cluster {
             return self.kill(target, pids, Duration::ZERO);
         }
         self.kill(target, pids, Duration::ZERO)?;
-        // No worker restarts meanwhile, because one that starts with the wrong token is rightly refused.
         let has_noticed = |worker: &Worker| {
             !alive(worker.child.id()) || read(&worker.log).contains("another join token")
         };

@@ -39,6 +39,12 @@ fn ended(worker: Child, code: i32, words: &[&str]) -> String {
     said
 }
 
+/// Checks that a worker with the flag `token` is refused once its time to connect is over.
+fn assert_other_token(url: &str, token: String) {
+    let flags = [token, "--connect-timeout=0".to_owned()];
+    ended(start(url, &flags), 1, &["another join token"]);
+}
+
 /// Starts a run that waits for two workers, and returns it with the URL at which they join.
 fn waiting(arguments: &[&str]) -> (Run, String) {
     let mut run = Run::small(2, &[&["--no-spawn"], arguments].concat());
@@ -105,7 +111,7 @@ fn a_run_that_starts_its_own_workers_takes_no_others() {
     assert_eq!(client.download(0).code(), Code::Unauthenticated);
     let folder = tempfile::tempdir().expect("a temporary folder");
     let token = token_file(folder.path(), SECRET);
-    ended(start(&url, &[token]), 1, &["another join token"]);
+    assert_other_token(&url, token);
     ended(start(&url, &[]), 1, &["refused this worker", "join token"]);
 
     let steps = run.steps();
@@ -132,7 +138,7 @@ fn only_workers_with_the_token_and_the_same_build_join_and_invalid_input_changes
     }
     let other = tempfile::tempdir().expect("a temporary folder");
     let other = token_file(other.path(), "another-token-than-that-one");
-    ended(start(&url, &[other]), 1, &["another join token"]);
+    assert_other_token(&url, other);
     run.until_said("its join token does not match");
     ended(start(&url, &[]), 1, &["requires a join token"]);
     let unknown = RogueClient::at(&url, None);

@@ -42,7 +42,7 @@ use self::connect::{Coordinator, parent_exited};
 use self::health::Health;
 use self::leaving::LeaveRequests;
 use self::serve::Trainer;
-use self::session::{Former, Identity, Session, job_id};
+use self::session::{Identity, Session, job_id};
 use self::settings_change::needs_new_thread;
 use crate::cli::Cli;
 use crate::error::AgentError;
@@ -106,7 +106,7 @@ async fn join(
         // An orphan must not register with its coordinator's successor, only to leave at once.
         biased;
         () = parent_exited(), if launched => return Err(AgentError::Broken(ORPHANED.to_owned())),
-        first = session::open(&coordinator, who, Former::NoSession, patience) => first?,
+        first = session::open(&coordinator, who, None, patience) => first?,
         () = asked_to_end.recv() => return Ok(Ended::AskedToEnd),
     };
     while let Some(session) = next {
@@ -118,7 +118,7 @@ async fn join(
                 tracing::info!(cause, "the session ended early; opening the next");
                 drop(session);
                 next = tokio::select! {
-                    session = session::open(&coordinator, who, Former::Session(None), patience) => session.map_err(disconnected)?,
+                    session = session::open(&coordinator, who, None, patience) => session.map_err(disconnected)?,
                     () = asked_to_end.recv() => return Ok(Ended::AskedToEnd),
                 };
                 continue;
@@ -152,7 +152,7 @@ async fn join(
                 health.set(health::State::Connecting);
                 let timeout = hold_timeout.max(patience);
                 tokio::select! {
-                    session = session::open(&coordinator, who, Former::Session(None), timeout) => session.map_err(disconnected)?,
+                    session = session::open(&coordinator, who, None, timeout) => session.map_err(disconnected)?,
                     () = asked_to_end.recv() => return Ok(Ended::AskedToEnd),
                 }
             }
@@ -201,7 +201,9 @@ fn outdates_images(left: &Result<Left, AgentError>) -> bool {
 /// Converts the error of an attempt to reach a coordinator that has answered before.
 fn disconnected(error: AgentError) -> AgentError {
     match error {
-        AgentError::Unreachable { .. } => AgentError::Disconnected(error.to_string()),
+        AgentError::Unreachable { .. } | AgentError::OtherToken(_) => {
+            AgentError::Disconnected(error.to_string())
+        }
         other => other,
     }
 }
@@ -269,7 +271,7 @@ impl JoinedRun<'_> {
             }
             let former = Some(self.joined.run_id.as_str());
             let reopened = tokio::select! {
-                session = session::open(self.coordinator, self.who, Former::Session(former), self.hold_timeout) => {
+                session = session::open(self.coordinator, self.who, former, self.hold_timeout) => {
                     session.map_err(disconnected)?
                 }
                 () = asked_to_end.recv() => return Ok(Left::Ended(Ended::AskedToEnd)),

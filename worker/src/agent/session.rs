@@ -66,20 +66,12 @@ enum Answer {
     Interrupted,
 }
 
-/// What a worker has from its earlier sessions.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Former<'a> {
-    NoSession,
-    /// With the run whose state it retains, if any.
-    Session(Option<&'a str>),
-}
-
 /// Connects and registers, retrying for up to `timeout`. In a study, it then waits for a candidate for as long as
-/// it takes, and returns `None` if the study ends first.
+/// it takes, and returns `None` if the study ends first. `former` is the run whose state the worker retains.
 pub(crate) async fn open(
     coordinator: &Coordinator,
     who: Identity,
-    former: Former<'_>,
+    former: Option<&str>,
     timeout: Duration,
 ) -> Result<Option<Session>, AgentError> {
     let unreachable = |cause: String| AgentError::Unreachable {
@@ -89,12 +81,8 @@ pub(crate) async fn open(
     };
     let mut deadline = Instant::now() + timeout;
     let mut logged = String::new();
-    let run = match former {
-        Former::NoSession => None,
-        Former::Session(run) => run,
-    };
     loop {
-        let cause = match register(coordinator, who, run).await {
+        let cause = match register(coordinator, who, former).await {
             Ok(Answer::Session(session)) => return Ok(Some(*session)),
             Ok(Answer::StudyOver) => return Ok(None),
             Ok(Answer::Interrupted) => {
@@ -103,8 +91,8 @@ pub(crate) async fn open(
                 continue;
             }
             Err(AgentError::Broken(cause)) => cause,
-            // A worker that was admitted before waits until both sides have the new token.
-            Err(AgentError::OtherToken(cause)) if former != Former::NoSession => cause,
+            // During a rotation, one side has the new token first.
+            Err(AgentError::OtherToken(cause)) if Instant::now() < deadline => cause,
             Err(error) => return Err(error),
         };
         if Instant::now() >= deadline {

@@ -12,7 +12,7 @@ use tonic::Code;
 
 use super::certificates::Authority;
 use super::rogue_client::RogueClient;
-use super::{SECRET, ended, start, token_file};
+use super::{SECRET, assert_other_token, ended, start, token_file};
 use crate::training::own_models::MODEL;
 
 /// Forwards connections to a coordinator, and keeps the bytes of each direction of each connection.
@@ -156,11 +156,33 @@ fn a_worker_with_a_token_never_falls_back_to_a_coordinator_without_it() {
     let said = BufReader::new(joined.stderr.take().unwrap()).lines();
     let mut said = said.map_while(Result::ok);
     assert!(said.any(|line| line.contains("another join token")));
-    ended(start(&url, &[token]), 1, &["another join token"]);
+    assert_other_token(&url, token);
     assert_eq!(events(&resumed.path(), "joined").len(), 1);
     joined.kill().unwrap();
     joined.wait().unwrap();
     resumed.interrupt();
+}
+
+#[test]
+fn a_worker_that_starts_during_a_rotation_joins_once_the_coordinator_has_the_new_token() {
+    let [ours, theirs] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let former = token_file(ours.path(), "the-token-before-the-rotation");
+    let mut run = Run::small(1, &["--no-spawn", "--epochs=1", &former]);
+    let flags = [
+        token_file(theirs.path(), SECRET),
+        "--connect-timeout=170".to_owned(),
+    ];
+    let mut worker = start(&run.url(), &flags);
+    let said = BufReader::new(worker.stderr.take().unwrap()).lines();
+    let mut said = said.map_while(Result::ok);
+    assert!(said.any(|line| line.contains("another join token")));
+    token_file(ours.path(), SECRET);
+    run.finish();
+    assert!(
+        worker.wait().unwrap().success(),
+        "{:?}",
+        Vec::from_iter(said)
+    );
 }
 
 #[test]

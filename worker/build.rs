@@ -6,8 +6,14 @@ use std::path::PathBuf;
 use std::{fs, io};
 
 /// What a worker is compiled from, relative to this package.
-const ROOTS: [&str; 4] = [".", "../crates", "../proto", "../Cargo.lock"];
-const EXTENSIONS: [&str; 6] = ["rs", "cc", "h", "cu", "proto", "lock"];
+const ROOTS: [&str; 5] = [
+    ".",
+    "../crates",
+    "../proto",
+    "../Cargo.toml",
+    "../Cargo.lock",
+];
+const EXTENSIONS: [&str; 8] = ["rs", "cc", "h", "cu", "proto", "txt", "toml", "lock"];
 
 fn main() -> io::Result<()> {
     // A revision of git would be missing in an archive, and would not show uncommitted changes.

@@ -1,7 +1,9 @@
 """`mlflow_uri` against a small imitation of MLflow's server. `make integrations-test` uses the real one."""
 
 import json
+import os
 import shutil
+import socket
 import subprocess
 import threading
 import warnings
@@ -110,6 +112,18 @@ def test_a_resume_continues_its_run_and_sends_what_an_outage_has_kept_back(serve
     ]
     assert server.files["0/model/best.safetensors"] == (run.path / "best.safetensors").read_bytes()
     assert not any(b"secret-token" in file.read_bytes() for file in run.path.rglob("*") if file.is_file())
+
+
+def test_the_wait_for_a_silent_server_is_explained_and_a_command_that_only_sends_fails(finished_run: Path) -> None:
+    shutil.copytree(finished_run, "run")
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        flags = [f"--mlflow-uri=http://127.0.0.1:{silent.getsockname()[1]}", "--upload-timeout=12"]
+        command = ["coordinator", "train", "--run-dir=run", "--resume-if-exists", *flags]
+        variables = os.environ | {"no_proxy": "127.0.0.1"}
+        ended = subprocess.run(command, check=False, capture_output=True, text=True, env=variables)
+    said = ended.stdout + ended.stderr
+    assert ended.returncode == 11, said
+    assert said.index("waiting for MLflow") < said.index("has not answered in time")
 
 
 def test_candidates_are_nested_runs(server: Server, photos: Path) -> None:

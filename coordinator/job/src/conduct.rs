@@ -252,9 +252,9 @@ impl Conductor {
     }
 
     /// Waits until MLflow has the results, but not beyond `--upload-timeout` or for long after an interrupt.
-    async fn finish_tracking(&mut self) {
+    async fn finish_tracking(&mut self) -> ExitCode {
         let Some(tracker) = self.tracker.take() else {
-            return;
+            return ExitCode::Success;
         };
         let interrupts = self
             .resources
@@ -269,7 +269,7 @@ impl Conductor {
         };
         let patience = self.arguments.upload_timeout.max(TRACKING_GRACE);
         let give_up = async { drop(tokio::time::timeout(patience, interrupted).await) };
-        tracker.finish(give_up, &self.output).await;
+        tracker.finish(give_up, &self.output).await
     }
 
     /// Returns the job's resources. The first run's `config` and its `former` address decide what they are.
@@ -460,7 +460,11 @@ impl Conductor {
             let judged = tokio::task::spawn_blocking(move || gate::check(&config)).await;
             ended = judged.map_err(Failure::internal).flatten().and(ended);
         }
-        self.finish_tracking().await;
+        let sent = self.finish_tracking().await;
+        // A job without resources had already ended, so sending was all that the command had to do.
+        if self.resources.is_none() && matches!(ended, Ok(ExitCode::Success)) {
+            ended = Ok(sent);
+        }
         if let Some(resources) = self.resources.take() {
             resources.close(is_complete).await;
         }

@@ -17,6 +17,7 @@ use sync::{Experiment, Uploader};
 use tokio::sync::oneshot;
 
 use crate::exit::Failure;
+use crate::exit_code::ExitCode;
 use crate::output::Output;
 use crate::stored::find;
 
@@ -78,8 +79,13 @@ impl Tracker {
         let _ = self.runs.send(directory);
     }
 
-    /// Waits for the last pass until the job wants to `give_up`, and says how it has ended.
-    pub(crate) async fn finish(self, give_up: impl Future<Output = ()>, output: &Output) {
+    /// Waits for the last pass until the job wants to `give_up`, and says how it has ended. Returns the exit code
+    /// of a command that had nothing else to do.
+    pub(crate) async fn finish(
+        self,
+        give_up: impl Future<Output = ()>,
+        output: &Output,
+    ) -> ExitCode {
         drop(self.runs);
         let notice = async {
             tokio::time::sleep(NOTICEABLE).await;
@@ -90,6 +96,11 @@ impl Tracker {
             ended = self.done => ended.unwrap_or_else(|error| Err(Error::Unavailable(error.to_string()))),
             () = give_up => Err(Error::Unavailable("it has not answered in time".to_owned())),
             never = notice => never,
+        };
+        let code = match ended {
+            Ok(_) => ExitCode::Success,
+            Err(Error::Unavailable(_)) => ExitCode::Fetch,
+            Err(Error::Refused { .. }) => ExitCode::Usage,
         };
         let line = ended.unwrap_or_else(|cause| {
             let run = quoted(&bucket::cache::origin(&self.last).to_string_lossy());
@@ -104,6 +115,7 @@ impl Tracker {
             ))
         });
         line.iter().for_each(|line| output.note(&printable(line)));
+        code
     }
 }
 

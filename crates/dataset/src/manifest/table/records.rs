@@ -4,6 +4,11 @@ use std::ops::Index;
 
 /// The number of records after which [`Records::convert`] releases their memory.
 const RELEASED_AT_ONCE: usize = 1 << 14;
+/// The bytes of a text from which the buffers for its cells should lie outside the heap.
+const LONG_TEXT: usize = 4 << 20;
+/// glibc maps a buffer of so many bytes apart from the heap, so that shrinking it returns the memory. For smaller ones,
+/// that depends on what the process has freed before.
+const ALWAYS_MAPPED: usize = 33 << 20;
 
 #[derive(Clone)]
 pub(crate) struct Records {
@@ -59,6 +64,11 @@ impl Records {
     /// whereas room that is not used takes no memory.
     pub(crate) fn for_text(bytes: usize) -> Self {
         let mut records = Self::default();
+        let bytes = if bytes < LONG_TEXT {
+            bytes
+        } else {
+            bytes.max(ALWAYS_MAPPED)
+        };
         records.text.reserve(bytes);
         records.bounds.reserve(bytes / 8);
         records.starts.reserve(bytes / 16);

@@ -1,21 +1,16 @@
-//! `crowd WORKERS SECONDS` load-tests a real coordinator with many simulated workers. It prints the time that
-//! they take to register, the coordinator's CPU, memory and scrape time, and the wait for the next epoch's
-//! plan. It fails if a worker loses its session.
+//! `crowd WORKERS SECONDS` runs a real coordinator with many simulated workers, so that the dashboards can be tested
+//! with a large run. It fails if a worker loses its session.
 
-mod measure;
 mod worker;
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use integration_tests::Run;
 use rustix::process::{Resource, getrlimit, setrlimit};
-use tokio::sync::watch;
-use worker::Shared;
+use tokio::task::JoinSet;
 
 const STEPS: usize = 6;
-const STEP_TIME: Duration = Duration::from_secs(1);
 /// The number of samples per worker in each step.
 const SAMPLES: usize = 2;
 
@@ -47,38 +42,12 @@ async fn main() -> anyhow::Result<()> {
     let mut coordinator = Run::start_with(&arguments, |command| {
         command.env("RUST_LOG", "warn");
     });
-    let shared = Arc::new(Shared {
-        url: coordinator.url(),
-        // A fifth of the images go to the validation set.
-        files: global_batch * STEPS * 5 / 4,
-        step_time: STEP_TIME,
-        record: Default::default(),
-    });
-    let (end, ended) = watch::channel(false);
-    let began = Instant::now();
-    let tasks: Vec<_> = (0..workers)
-        .map(|at| tokio::spawn(worker::run(shared.clone(), at, ended.clone())))
-        .collect();
-    measure::registration(&shared, workers, began).await?;
-    measure::load(&coordinator, Duration::from_secs(seconds as u64)).await?;
-
-    let (waits, lost) = shared.record(|record| (record.waits.clone(), record.lost.clone()));
-    let longest = waits.iter().max().copied().unwrap_or_default();
-    println!(
-        "{} epochs; from the last report of an epoch to the last plan of the next at most {:.3} s",
-        waits.len(),
-        longest.as_secs_f64()
-    );
-    // Sending fails only if all workers have already failed.
-    let _ = end.send(true);
-    for task in tasks {
-        task.await?;
+    // A fifth of the images go to the validation set.
+    let (url, files) = (coordinator.url(), global_batch * STEPS * 5 / 4);
+    let mut sessions =
+        JoinSet::from_iter((0..workers).map(|at| worker::session(url.clone(), files, at)));
+    match tokio::time::timeout(Duration::from_secs(seconds as u64), sessions.join_next()).await {
+        Ok(Some(ended)) => ended?,
+        _ => Ok(()),
     }
-    ensure!(
-        lost.is_empty(),
-        "{} workers lost their session: {}",
-        lost.len(),
-        lost.join("; ")
-    );
-    Ok(())
 }

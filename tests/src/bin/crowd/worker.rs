@@ -1,8 +1,7 @@
-//! A simulated worker that sends a real worker's messages, with one step every `step_time`. It computes
+//! A simulated worker that sends a real worker's messages, with one step a second. It computes
 //! nothing, and uploads one byte in place of weights.
 
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use proto::v1;
@@ -10,64 +9,29 @@ use proto::v1::coordinator_message::Message as Down;
 use proto::v1::trainer_client::TrainerClient;
 use proto::v1::worker_message::Message as Up;
 use protocol::SaveState;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
+const STEP_TIME: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(200);
 /// The file size that a simulated worker reports for each image.
 const IMAGE_BYTES: u64 = 10_000;
 
-/// The settings and statistics that all simulated workers share.
-pub(crate) struct Shared {
-    pub(crate) url: String,
-    pub(crate) files: usize,
-    pub(crate) step_time: Duration,
-    pub(crate) record: Mutex<Record>,
-}
-
-/// Statistics over all simulated workers.
-#[derive(Debug, Default)]
-pub(crate) struct Record {
-    pub(crate) registered: usize,
-    pub(crate) last_registered: Option<Instant>,
-    /// The number of failed attempts to register.
-    pub(crate) refused: usize,
-    /// The number of epoch plans received.
-    pub(crate) planned: usize,
-    pub(crate) last_plan: Option<Instant>,
-    pub(crate) last_report: Option<Instant>,
-    /// For each epoch, the time from its last report to the last plan of the next epoch.
-    pub(crate) waits: Vec<Duration>,
-    /// The error of each session that ended early.
-    pub(crate) lost: Vec<String>,
-}
-
-impl Shared {
-    pub(crate) fn record<T>(&self, change: impl FnOnce(&mut Record) -> T) -> T {
-        change(&mut self.record.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
-/// Runs one simulated worker until its session ends or `end` becomes true.
-pub(crate) async fn run(shared: Arc<Shared>, number: usize, end: watch::Receiver<bool>) {
-    if let Err(error) = session(&shared, number, end).await {
-        shared.record(|record| record.lost.push(format!("worker {number}: {error:#}")));
-    }
-}
-
-async fn session(
-    shared: &Shared,
-    number: usize,
-    mut end: watch::Receiver<bool>,
-) -> anyhow::Result<()> {
-    let (outbox, mut inbound, mut uploader) = register(shared, number).await;
+/// Runs one simulated worker with so many `files`, and returns only if its session ends.
+pub(crate) async fn session(url: String, files: usize, number: usize) -> anyhow::Result<()> {
+    let (outbox, mut inbound, mut uploader) = loop {
+        match register(&url, files, number).await {
+            Ok(session) => break session,
+            Err(_) => tokio::time::sleep(RETRY).await,
+        }
+    };
     let send = |message| send(&outbox, message);
     let mut heartbeats = tokio::time::interval(HEARTBEAT);
     let (mut plan, mut done, mut granted): (Option<v1::EpochPlan>, usize, u32) = (None, 0, 0);
-    let mut steps = tokio::time::interval(shared.step_time);
+    let mut steps = tokio::time::interval(STEP_TIME);
     loop {
         let may_step = plan.as_ref().is_some_and(|plan| {
             done < plan.local_counts.len() && plan.completed + (done as u32) < granted
@@ -81,16 +45,14 @@ async fn session(
             }
             _ = steps.tick(), if may_step => {
                 if let Some(plan) = &plan {
-                    send(step(plan, done, shared.step_time))?;
+                    send(step(plan, done))?;
                     done += 1;
                     if done == plan.local_counts.len() {
                         send(epoch(plan))?;
-                        shared.record(|record| record.last_report = Some(Instant::now()));
                     }
                 }
                 continue;
             }
-            _ = end.changed() => return Ok(()),
         };
         match message.context("the session was closed")? {
             Down::Prepare(_) => send(Up::Prepared(v1::Prepared::default()))?,
@@ -110,7 +72,6 @@ async fn session(
                 done = 0;
                 plan = Some(next);
                 steps.reset();
-                shared.record(Record::plan_received);
             }
             Down::StepGrant(grant) => granted = grant.granted,
             Down::AbortGeneration(abort) => {
@@ -172,25 +133,8 @@ impl Uploader {
     }
 }
 
-/// Retries registration until it succeeds, as a real worker does.
-async fn register(shared: &Shared, number: usize) -> Session {
-    loop {
-        match try_to_register(shared, number).await {
-            Ok(session) => {
-                shared.record(|record| {
-                    record.registered += 1;
-                    record.last_registered = Some(Instant::now());
-                });
-                return session;
-            }
-            Err(_) => shared.record(|record| record.refused += 1),
-        }
-        tokio::time::sleep(RETRY).await;
-    }
-}
-
-async fn try_to_register(shared: &Shared, number: usize) -> anyhow::Result<Session> {
-    let channel = Endpoint::from_shared(shared.url.clone())?.connect().await?;
+async fn register(url: &str, files: usize, number: usize) -> anyhow::Result<Session> {
+    let channel = Endpoint::from_shared(url.to_owned())?.connect().await?;
     let mut client =
         TrainerClient::new(channel).max_decoding_message_size(proto::MAX_MESSAGE_BYTES);
     let (outbox, outgoing) = mpsc::unbounded_channel();
@@ -213,7 +157,7 @@ async fn try_to_register(shared: &Shared, number: usize) -> anyhow::Result<Sessi
     send(Up::Scanned(v1::Scanned {
         fingerprint: "simulated".to_owned(),
         classes: vec!["a".to_owned(), "b".to_owned()],
-        files: (0..shared.files)
+        files: (0..files)
             .map(|at| v1::FileEntry {
                 path: format!("a/image_{at:05}.jpg"),
                 size: IMAGE_BYTES,
@@ -233,9 +177,9 @@ fn send(outbox: &mpsc::UnboundedSender<v1::WorkerMessage>, message: Up) -> anyho
     sent.ok().context("the session was closed")
 }
 
-fn step(plan: &v1::EpochPlan, done: usize, step_time: Duration) -> Up {
+fn step(plan: &v1::EpochPlan, done: usize) -> Up {
     let samples = plan.local_counts.get(done).copied().unwrap_or_default();
-    let seconds = step_time.as_secs_f64();
+    let seconds = STEP_TIME.as_secs_f64();
     Up::StepReport(v1::StepReport {
         generation: plan.generation,
         epoch: plan.epoch,
@@ -272,22 +216,4 @@ fn epoch(plan: &v1::EpochPlan) -> Up {
         skipped_steps: 0,
         out_of_fold: None,
     })
-}
-
-impl Record {
-    /// Counts a received plan. The first plan of an epoch adds an entry to `waits`.
-    fn plan_received(&mut self) {
-        let now = Instant::now();
-        self.planned += 1;
-        self.last_plan = Some(now);
-        let Some(reported) = self.last_report else {
-            return;
-        };
-        let took = now - reported;
-        match self.waits.last_mut() {
-            // All plans after the same last report belong to one epoch.
-            Some(wait) if self.planned % self.registered != 1 => *wait = took,
-            _ => self.waits.push(took),
-        }
-    }
 }

@@ -174,6 +174,9 @@ def write_weights(folder):
     files = {name: folder / f"weights/{name}.safetensors" for name in BUILT_IN_WEIGHTS}
     for name, file in (files | {HUB_MODEL: snapshot / "model.safetensors"}).items():
         safetensors.torch.save_file(seemingly_trained(timm.create_model(name)), file)
+    # `fetch weights --sha256` leaves these files, with which other weights can stand in for the published ones.
+    for file in files.values():
+        Path(f"{file}.sha256").write_text(hashlib.sha256(file.read_bytes()).hexdigest())
     (references / "main").write_text(snapshot.name)
     url = torchvision.models.RegNet_Y_400MF_Weights.DEFAULT.url
     torch.save(seemingly_trained(torchvision.models.regnet_y_400mf()), checkpoints / Path(url).name)

@@ -1,5 +1,6 @@
 """A job whose limit needs a teacher, a student and an int8 export, and the moments at which tests kill it."""
 
+import hashlib
 import json
 import shutil
 from collections.abc import Callable, Iterable
@@ -39,6 +40,8 @@ def write_inputs(programs: Path, folder: Path) -> None:
             run.ends()
         (folder / weights).parent.mkdir(parents=True, exist_ok=True)
         (folder / weights).write_bytes(without_metadata((scratch / model / "best.safetensors").read_bytes()))
+    # `fetch weights --sha256` leaves this file, with which other weights can stand in for the published ones.
+    (folder / f"{WEIGHTS}.sha256").write_text(hashlib.sha256((folder / WEIGHTS).read_bytes()).hexdigest())
     for name in "circle", "cross":
         for number, image in enumerate(sorted(scratch.glob(f"data/demo/*/{name}/*"))[-16:]):
             target = folder / ("photos" if number < 12 else "inbox") / f"new-{name}"

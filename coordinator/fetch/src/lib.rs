@@ -108,8 +108,8 @@ pub fn weights(model: Model, folder: &Path, quiet: bool) -> Result<PathBuf, Erro
     obtain(&source, folder, &impatient_client(quiet)).map_err(|error| Remedies::RUN.apply(error))
 }
 
-/// Fails if `file` is the cached copy of the published weights of `model`, and has another checksum. Any other file is the
-/// user's own.
+/// Fails if `file` lies where a run looks for the published weights of `model`, and has another checksum. Any other file is
+/// the user's own.
 pub fn verify_cached(model: Model, file: &Path) -> Result<(), Error> {
     let Ok(source) = Source::resolve(Target::Weights, model, None, None, variable) else {
         return Ok(());
@@ -117,10 +117,12 @@ pub fn verify_cached(model: Model, file: &Path) -> Result<(), Error> {
     let sources = [Some(&source), source.equivalent.as_deref()]
         .into_iter()
         .flatten();
-    let is_in_cache = |source: &&Source| {
-        !file.starts_with(DATA_DIR) && source.cached.iter().any(|path| path == file)
-    };
-    for source in sources.filter(is_in_cache) {
+    let real = file.canonicalize()?;
+    let is_file = |path: &&PathBuf| path.canonicalize().is_ok_and(|path| path == real);
+    for source in sources {
+        let Some(cached) = source.cached.iter().find(is_file) else {
+            continue;
+        };
         let matches = |digits| {
             let replacement = Source {
                 checksum: Checksum::Sha256(digits),
@@ -129,11 +131,11 @@ pub fn verify_cached(model: Model, file: &Path) -> Result<(), Error> {
             matches!(replacement.mismatch(file), Ok(None))
         };
         if let Some(wrong) = source.mismatch(file)?
-            && !std::fs::read_to_string(checksum_file(file))
+            && !std::fs::read_to_string(checksum_file(cached))
                 .is_ok_and(|digits| !digits.is_empty() && matches(digits))
         {
             bail!(
-                "{} {wrong}; remove it, and the run downloads it again, or move it out of the cache if it is your own",
+                "{} {wrong}; remove it, and the run downloads it again, or give it another name if it is your own",
                 file.display()
             );
         }
@@ -153,13 +155,18 @@ pub fn replace_damaged(model: Model, file: &Path, quiet: bool) -> Result<Option<
         Ok(digits) => source.checksum == Checksum::Sha256(digits),
         Err(_) => !source.is_replacement,
     };
-    let kept = file.with_added_extension("damaged");
-    let is_replaceable = file == folder.join(&source.file_name) && is_from_source && !kept.exists();
+    let is_replaceable = file == folder.join(&source.file_name) && is_from_source && file.exists();
     if !is_replaceable || verify_cached(model, file).is_ok() {
         return Ok(None);
     }
+    let mut kept = file.to_owned();
+    while kept.exists() {
+        kept.add_extension("damaged");
+    }
     std::fs::rename(file, &kept)?;
     if let Err(error) = obtain_exactly(&source, &folder, &impatient_client(quiet)) {
+        // The partial file may have filled the disk.
+        let _ = std::fs::remove_file(download::part_of(file));
         std::fs::rename(&kept, file)?;
         return Err(error);
     }

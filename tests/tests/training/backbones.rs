@@ -2,9 +2,12 @@
 //! are random.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use integration_tests::baseline::Baseline;
-use integration_tests::{Ended, Run, assert_contains, assert_succeeded, demo_set, flag, words};
+use integration_tests::{
+    Ended, Run, assert_contains, assert_succeeded, demo_set, flag, printed, words,
+};
 use models::{Model, Role};
 use safetensors::tensor::{Dtype, TensorView, serialize_to_file};
 use serde_json::Value;
@@ -64,6 +67,11 @@ pub(crate) fn write_weights(folder: &Path, model: &str) -> PathBuf {
     let path = folder.join("data/weights").join(name);
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     serialize_to_file(views, None, &path).unwrap();
+    if model.pretrained().is_some() {
+        // `fetch weights --sha256` leaves this file, with which other weights can stand in for the published ones.
+        let [sum, _] = printed(Command::new("sha256sum").arg(&path), 0);
+        std::fs::write(path.with_added_extension("sha256"), &sum[..64]).unwrap();
+    }
     path
 }
 

@@ -123,11 +123,20 @@ fn a_run_and_fetch_download_into_one_place_that_serves_local_and_remote_workers(
         command.env("XDG_CACHE_HOME", of_run.path());
     });
     damaged.wait().assert_said(4, &["has the wrong checksum"]);
+    let earlier = cached.with_added_extension("damaged");
+    std::fs::write(&earlier, "kept").unwrap();
     let repaired = Run::start_with(&arguments, |command| {
         command.env("XDG_CACHE_HOME", of_run.path()).envs(online);
     });
     assert!(repaired.finish().weights() == remote.weights());
-    assert!(std::fs::read(cached.with_added_extension("damaged")).unwrap() == bytes);
+    assert!(std::fs::read(earlier.with_added_extension("damaged")).unwrap() == bytes);
+    // The copy in the working directory, which a run prefers, is verified too.
+    std::fs::write(&published, &bytes).unwrap();
+    let mut check = coordinator();
+    check.arg("check").args(&arguments).current_dir(hub.path());
+    let [_, said] = printed(&mut check, 4);
+    assert_contains(&said, &["data/weights/resnet18", "has the wrong checksum"]);
+    std::fs::copy(&cached, &published).unwrap();
 
     let mut fetch = coordinator();
     fetch

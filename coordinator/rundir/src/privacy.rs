@@ -3,7 +3,7 @@
 //! Such copies are in many files, from reports to logs. So this narrows the umask of the process, which its workers
 //! inherit, and never widens it.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::fs::Metadata;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -22,10 +22,12 @@ const OTHERS: u32 = 0o007;
 const READ: u32 = 0o444;
 const SEARCH: u32 = 0o111;
 
-/// The most images of a list, and the most entries of one folder, whose permissions are read.
+/// The size of the sample of the images of a list, and the most entries of one folder, whose permissions are read.
 const SAMPLE: usize = 64;
 /// The most folders of a data set whose entries are read.
 const FOLDERS: usize = 64;
+/// The most folders of a list's images whose permissions are read.
+const LISTED_FOLDERS: usize = 1000;
 
 /// The place to which a command writes. Each of its methods makes all files that this process creates from then on no
 /// more readable than some data.
@@ -61,18 +63,15 @@ impl Destination {
     }
 
     pub fn protect_images<'a>(&self, images: impl ExactSizeIterator<Item = &'a ImageFile>) {
-        let stride = images.len() / SAMPLE + 1;
-        images
-            .step_by(stride)
-            .for_each(|image| self.protect(&to_path(image.path())));
+        let count = images.len();
+        let paths = images.map(|image| to_path(image.path()).into_owned());
+        sample(paths, count).for_each(|path| self.protect(&path));
     }
 
     pub fn protect_listed(&self, manifest: &Manifest) {
-        let images = manifest.files.len();
-        let sample = (0..images as u32).step_by(images / SAMPLE + 1);
-        sample
-            .filter_map(|index| manifest.location(index))
-            .for_each(|path| self.protect(&path));
+        let count = manifest.files.len();
+        let paths = (0..count as u32).filter_map(|index| manifest.location(index));
+        sample(paths, count).for_each(|path| self.protect(&path));
     }
 
     pub fn protect_source(&self, source: &Source) {
@@ -140,6 +139,17 @@ impl Destination {
     }
 }
 
+/// Returns an evenly spaced sample of the `count` `paths`, and the first one in each folder.
+fn sample(paths: impl Iterator<Item = PathBuf>, count: usize) -> impl Iterator<Item = PathBuf> {
+    let (stride, mut folders) = (count / SAMPLE + 1, HashSet::new());
+    let sampled = paths.enumerate().filter(move |(at, path)| {
+        let is_first =
+            folders.len() < LISTED_FOLDERS && folders.insert(path.parent().map(Path::to_owned));
+        is_first || at % stride == 0
+    });
+    sampled.map(|(_, path)| path)
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -185,6 +195,18 @@ mod tests {
             let excluded = destination.excluded(&root.path().join("home/data"));
             assert_eq!(excluded, expected, "{path} {mode:o} {run}");
         }
+    }
+
+    #[test]
+    fn the_sample_of_many_images_has_one_of_each_folder() {
+        let path = |at: usize| {
+            PathBuf::from(format!(
+                "{}/{at}.jpg",
+                if at == 501 { "private" } else { "public" }
+            ))
+        };
+        let sampled = Vec::from_iter(sample((0..1000).map(path), 1000));
+        assert!(sampled.contains(&path(501)) && sampled.len() <= SAMPLE + 2);
     }
 
     #[test]

@@ -59,3 +59,44 @@ fn a_run_of_private_images_shows_them_to_nobody_else() {
         assert_eq!(shared(&path), Vec::<PathBuf>::new());
     }
 }
+
+#[test]
+fn the_names_and_labels_in_a_private_list_of_public_images_stay_private() {
+    let (data, outputs) = (two_classes(), tempfile::tempdir().unwrap());
+    fs::set_permissions(&data, PermissionsExt::from_mode(0o755)).unwrap();
+    let rows = sorted(data.path()).into_iter().zip(["well", "ill"]);
+    let rows = rows.flat_map(|(class, label)| {
+        sorted(&class)
+            .into_iter()
+            .map(move |image| format!("{},{label}\n", image.display()))
+    });
+    let list = data.path().join("labels.csv");
+    fs::write(&list, format!("path,label\n{}", String::from_iter(rows))).unwrap();
+    fs::set_permissions(&list, PermissionsExt::from_mode(0o600)).unwrap();
+    let own = words("--workers=1 --epochs=1");
+    let run = Run::start(&[SMALL, &own, &[&flag("data", &list)]].concat()).finish();
+    let output = |name: &str, file: &str| flag(name, outputs.path().join(file));
+    run.ask(
+        "predict",
+        &[
+            list.to_str().unwrap(),
+            &output("output", "rows.csv"),
+            "--device=cpu",
+        ],
+        0,
+    );
+    run.ask(
+        "evaluate",
+        &[&output("report", "evaluation.html"), "--device=cpu"],
+        0,
+    );
+    run.ask(
+        "review",
+        &[&output("output", "review.html"), "--device=cpu"],
+        0,
+    );
+    assert_eq!(
+        shared(outputs.path()).iter().find(|path| path.is_file()),
+        None
+    );
+}

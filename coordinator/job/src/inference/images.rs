@@ -47,11 +47,20 @@ pub struct Images {
 
 impl ImageArgs {
     /// Lists the images in input order, and prints what was skipped. Fails if one of `outputs` is an input, under
-    /// any name. The `outputs` will be no more readable than the images.
+    /// any name. The `outputs` will be no more readable than the images and their lists.
     pub fn list(&self, outputs: &[PathBuf], companions: Companions) -> Result<Images, Failure> {
         let images = self.images(companions)?;
         for output in outputs {
-            Destination::at(output).protect_images(images.files.iter());
+            let destination = Destination::at(output);
+            destination.protect_images(images.files.iter());
+            // The Python package passes paths in a list of its own, in a private cache directory.
+            let is_users = |path: &&PathBuf| path.parent() != Some(&RunConfig::cache_dir());
+            let lists = self
+                .paths
+                .iter()
+                .filter(|path| is_list(path))
+                .filter(is_users);
+            lists.for_each(|list| destination.protect(list));
             let files = images.files.iter().map(|file| to_path(file.path()));
             inputs::protect(output, files)?;
             let named = self

@@ -206,7 +206,9 @@ fn images(
     let survey = survey::look(config, &found.manifest, asked.report.is_some(), output)?;
     if let Some(file) = &asked.report {
         let page = report::html::survey(&data.source, &survey);
-        rundir::Destination::at(file).protect_listed(&found.manifest);
+        let destination = rundir::Destination::at(file);
+        source.paths().for_each(|path| destination.protect(path));
+        destination.protect_listed(&found.manifest);
         rundir::write_output(file, page.as_bytes(), asked.force)?;
         eprintln!("written: {}", printable_path(file));
     }

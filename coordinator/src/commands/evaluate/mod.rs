@@ -6,7 +6,7 @@ mod promotion;
 mod text;
 mod thresholds;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use coordinator_config::{ClassRecalls, RequiredScores};
 use coordinator_core::warning::{Warning, WarningKind};
@@ -184,7 +184,7 @@ impl EvaluateArgs {
                 evaluator.draw_mistakes(&mut set)?;
                 replace(&mut results, set);
             }
-            Destination::at(file).protect_images(samples.files.iter().map(|(image, _)| image));
+            self.protect(file, &run, &samples);
             let report = html::evaluation(&run, &samples.title, &results);
             write_output(file, report.as_bytes(), self.force)?;
         }
@@ -193,6 +193,16 @@ impl EvaluateArgs {
             gate::outcome(verdict)?;
         }
         Ok(problems.unreadable.is_empty())
+    }
+
+    /// Makes the `report` no more readable than the `run`, the data and its images.
+    fn protect(&self, report: &Path, run: &Path, samples: &Samples) {
+        let destination = Destination::at(report);
+        destination.protect(&run.join(rundir::CONFIG));
+        // A pattern of shards names no file.
+        let data = self.data.iter().filter(|data| data.exists());
+        data.for_each(|data| destination.protect(data));
+        destination.protect_images(samples.files.iter().map(|(image, _)| image));
     }
 
     /// Returns the model to score: the `--onnx` file if one is given, or else the run's `own` weights. Fails if that file

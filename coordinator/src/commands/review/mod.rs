@@ -28,7 +28,7 @@ use coordinator_job::stored::identity::{lasting, reviewed};
 use coordinator_job::stored::latest::note_skipped_run;
 use coordinator_job::stored::run_data::RunData;
 use coordinator_job::weights::backbone;
-use dataset::manifest::Companions;
+use dataset::manifest::{Companions, is_list};
 use input::text::quoted;
 use report::assessment::Assessment;
 use report::review::{Framing, Page};
@@ -176,6 +176,7 @@ impl ReviewArgs {
             framing,
             ..Page::default()
         };
+        Destination::at(&file).protect(&run.path.join(rundir::CONFIG));
         self.write(page, inventory, arguments, &file, force, output)
     }
 
@@ -285,8 +286,10 @@ impl ReviewArgs {
             .display()
             .to_string();
         content::fill(&mut page, &mut queues, &inventory);
-        Destination::at(file)
-            .protect_images(inventory.images.iter().map(|image| &image.request.file));
+        let destination = Destination::at(file);
+        let lists = inventory.collection.iter().filter(|path| is_list(path));
+        lists.for_each(|list| destination.protect(list));
+        destination.protect_images(inventory.images.iter().map(|image| &image.request.file));
         write_output(file, page.render().as_bytes(), force)?;
         print_warnings(&[inventory.warnings("review"), queues.warnings.clone()].concat());
         print(&content::summary(&page, &queues, &inventory, file))

@@ -60,7 +60,7 @@ impl Flags<'_> {
         // Nothing is trained, so no image size is too small for BatchNorm.
         given.training.batch_norm = Some(BatchNorm::Frozen);
         if self.bands.is_none() {
-            // An estimated range would make the features of an image depend on the other images.
+            // An estimated range differs between any two sets of images, and so would the features of one image.
             (given.preprocessing.intensity_range).get_or_insert(IntensityRange::None);
         }
         given.read_variables(std::env::vars_os())?;

@@ -1,5 +1,5 @@
 use models::bands::{BandNames, Bands, Declarations, Window};
-use models::preprocessing::Preprocessing;
+use models::preprocessing::{BitDepth, Preprocessing};
 use protocol::warning::WarningKind;
 
 use super::{Choice, Request, Summary, choose};
@@ -15,6 +15,7 @@ fn survey(range: &str, file: impl Fn(u32) -> Vec<u8>) -> Choice {
     let preprocessing = &Preprocessing {
         declarations: Declarations::Auto,
         band_names: BandNames::Auto,
+        bit_depth: BitDepth::Auto,
         ..settings("auto", range)
     };
     let summary = |number: u32| {
@@ -160,6 +161,27 @@ fn array(values: Vec<f32>) -> Vec<u8> {
 fn page(values: Vec<f32>) -> Page {
     let values = Vec::from_iter(values.into_iter().map(|value| value as u16));
     Page::of([SIDE as u16, SIDE as u16, 1], &values)
+}
+
+#[test]
+fn photographs_of_16_bits_get_the_one_depth_that_holds_the_brightest() {
+    for (white, depth) in [
+        (1000, BitDepth::Ten),
+        (4000, BitDepth::Twelve),
+        (16_000, BitDepth::Fourteen),
+    ] {
+        // The classes are four times apart in brightness, which a depth for each file would erase.
+        let choice = survey("none", |number| {
+            let own = if number % 3 == 0 { white } else { white / 4 };
+            let values = Vec::from_iter(
+                noise(number)
+                    .map(|value| (own as f32 * value) as u16)
+                    .take(256),
+            );
+            file_of(&[Page::of([16, 16, 1], &values)])
+        });
+        assert_eq!(choice.bit_depth, Some(depth), "{choice:?}");
+    }
 }
 
 /// Returns a radiograph that declares `bits`, and whose values reach `white`.

@@ -1,8 +1,9 @@
-//! Completes `--bands` and `--intensity-range` of a pretrained model from a sample of the images, as a new run does.
+//! Completes `--bands`, `--intensity-range` and `--bit-depth` of a pretrained model from a sample of the images, as a new run does.
 
 use coordinator_config::Asked;
 use dataset::image_file::ImageFile;
 use input::text::printable;
+use models::preprocessing::BitDepth;
 use raster::survey::{self, Request, Summary};
 use settings::preprocessing::Preprocessing;
 
@@ -41,6 +42,15 @@ pub(super) fn complete(
     let choice = choice.map_err(|line| error::data(printable(&line)))?;
     for note in &choice.notes {
         eprintln!("{}", printable(&note.replace("training images", "images")));
+    }
+    if let Some(depth) = choice
+        .bit_depth
+        .filter(|_| asked.bit_depth == BitDepth::Auto)
+    {
+        given.preprocessing.bit_depth = Some(depth);
+        eprintln!(
+            "bit depth: {depth}, which holds the brightest of the images (FINETUNE_BIT_DEPTH sets another)"
+        );
     }
     print_warnings(&choice.warnings);
     set_reading(given, &choice);

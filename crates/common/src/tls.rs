@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use sha2::{Digest, Sha256};
 
 /// The only ALPN protocol offered: HTTP/2, which gRPC uses (RFC 7540, section 3.1).
@@ -97,10 +97,15 @@ impl TlsFiles {
                 unusable(&self.ca, "--tls-ca", &reason)
             })?;
         }
+        let authorities = Arc::new(authorities);
+        if has_expired(&own.cert[0], &authorities, &provider) {
+            let reason = "has expired; renew it, or correct this machine's clock";
+            return Err(unusable(&self.cert, "--tls-cert", reason));
+        }
         Ok(TlsIdentity {
             provider,
             own: Arc::new(own.into()),
-            authorities: Arc::new(authorities),
+            authorities,
         })
     }
 
@@ -143,6 +148,24 @@ impl TlsIdentity {
         config.resumption = rustls::client::Resumption::disabled();
         Ok(Arc::new(config))
     }
+}
+
+/// Whether a peer would refuse `leaf` for its age. The dates are checked before the issuer, which may be any.
+fn has_expired(
+    leaf: &CertificateDer<'_>,
+    authorities: &Arc<RootCertStore>,
+    provider: &Arc<CryptoProvider>,
+) -> bool {
+    let verifier =
+        WebPkiClientVerifier::builder_with_provider(Arc::clone(authorities), Arc::clone(provider));
+    verifier.build().is_ok_and(|verifier| {
+        matches!(
+            verifier.verify_client_cert(leaf, &[], UnixTime::now()),
+            Err(rustls::Error::InvalidCertificate(
+                CertificateError::ExpiredContext { .. }
+            ))
+        )
+    })
 }
 
 fn unusable(path: &Path, flag: &str, reason: &str) -> TlsError {
@@ -217,6 +240,10 @@ mod tests {
         );
         let other = put("other.pem", &other_key);
         let large = put("large.pem", &"x".repeat(2 << 20));
+        let mut past = rcgen::CertificateParams::default();
+        past.not_after = rcgen::date_time_ymd(2021, 1, 1);
+        let expired = past.self_signed(&rcgen::KeyPair::from_pem(&key).unwrap());
+        let expired = put("expired.pem", &expired.unwrap().pem());
         let missing = folder.path().join("missing.pem");
         #[rustfmt::skip]
         let refused = [
@@ -225,6 +252,7 @@ mod tests {
             (changed(&|f| f.ca = missing.clone()), &missing, "--tls-ca"),
             (changed(&|f| f.cert = text.clone()), &text, "--tls-cert"),
             (changed(&|f| f.cert = broken.clone()), &broken, "--tls-cert"),
+            (changed(&|f| f.cert = expired.clone()), &expired, "--tls-cert has expired"),
             (changed(&|f| f.ca = broken.clone()), &broken, "--tls-ca"),
             (changed(&|f| f.key = text.clone()), &text, "--tls-key"),
             (changed(&|f| f.key = f.cert.clone()), &sound.cert, "--tls-key"),

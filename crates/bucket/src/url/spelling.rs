@@ -28,7 +28,7 @@ enum Meant {
 ///
 /// A name that exists or starts with `./` is always local. No message repeats the name, which may hold a secret.
 pub fn check_path_or_url(path: &Path) -> Result<(), Error> {
-    check_tilde(path)?;
+    check_expanded(path)?;
     let problem = match misspelt(path) {
         None => return Url::of(path).map(drop),
         Some(Meant::Bucket(url)) => {
@@ -45,7 +45,7 @@ pub fn check_path_or_url(path: &Path) -> Result<(), Error> {
 
 /// Is like [`check_path_or_url`] for a name that must be a local path.
 pub fn check_local_path(path: &Path) -> Result<(), Error> {
-    check_tilde(path)?;
+    check_expanded(path)?;
     let meant = match is_url(path) {
         true => meant(&path.to_string_lossy()),
         false => misspelt(path),
@@ -64,13 +64,16 @@ pub fn check_local_path(path: &Path) -> Result<(), Error> {
     Err(Error::new(Kind::Invalid, problem))
 }
 
-/// Refuses a path that starts with `~`. Only a shell expands that, so it would name a folder called `~`.
-fn check_tilde(path: &Path) -> Result<(), Error> {
-    let problem =
-        "only a shell expands ~; write the home directory out, or ./~ for a folder of that name";
-    match path.starts_with("~") && !Path::new("~").exists() {
-        true => Err(Error::new(Kind::Invalid, problem.to_owned())),
-        false => Ok(()),
+/// Refuses a path that starts with `~`, `~user/` or `$NAME/`, unless that folder exists. Only a shell expands these.
+fn check_expanded(path: &Path) -> Result<(), Error> {
+    let text = path.to_string_lossy();
+    let first = text.split_once('/').map(|(first, _)| first);
+    match first.or((text == "~").then_some("~")) {
+        Some(first) if first.starts_with(['~', '$']) && !Path::new(first).exists() => {
+            let problem = "only a shell expands ~ and variables; write the folder out, or put ./ before one of that name";
+            Err(Error::new(Kind::Invalid, problem.to_owned()))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -178,11 +181,19 @@ mod tests {
     }
 
     #[test]
-    fn a_tilde_that_no_shell_has_expanded_is_refused() {
+    fn a_tilde_or_a_variable_that_no_shell_has_expanded_is_refused() {
         for check in [check_path_or_url, check_local_path] {
-            let results = ["~", "~/runs", "./~/runs", "~old", "a/~"]
-                .map(|path| check(Path::new(path)).is_ok());
-            assert_eq!(results, [false, false, true, true, true]);
+            let results = [
+                "~",
+                "~/runs",
+                "~ann/runs",
+                "$HOME/runs",
+                "./~/runs",
+                "~old",
+                "a/~",
+            ]
+            .map(|path| check(Path::new(path)).is_ok());
+            assert_eq!(results, [false, false, false, false, true, true, true]);
         }
     }
 }

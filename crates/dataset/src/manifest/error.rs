@@ -108,7 +108,7 @@ pub enum ManifestError {
 
     #[error(
         "none of the {count} files in `{}` exists, the first is `{}`: put the list beside \
-         the images or their folder, or give --path-column if the column {} does not name them",
+         the images or their folder, check its separator if it is text, or give --path-column if the column {} does not name them",
         .file.display(), excerpt(&.first.display().to_string()), quoted(&excerpt(.column))
     )]
     ListWithoutFiles {

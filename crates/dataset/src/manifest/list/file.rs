@@ -340,6 +340,7 @@ fn parquet_table(
     tree: &Tree,
     list: &Path,
     request: &ListingRequest,
+    labelled: bool,
 ) -> Result<Table, ArchiveError> {
     let file = match tree.file(list) {
         ImageFile::Plain(_) => Parquet::open(list)?,
@@ -353,6 +354,12 @@ fn parquet_table(
         let what = "holds images, which are not read from an archive or beside other images: name the unpacked \
                     file with --data";
         return Err(ArchiveError::Content(what.to_owned()));
+    }
+    if labelled && file.rows() > MAX_FILES {
+        return Err(ArchiveError::Content(format!(
+            "has {}",
+            text::too_many_rows().1
+        )));
     }
     parquet::read(&file, Some(request), None)
 }
@@ -375,7 +382,7 @@ pub(super) fn table(
     labelled: bool,
 ) -> Result<Table> {
     if extension(list) == "parquet" {
-        return parquet_table(tree, list, request).map_err(in_archive(list));
+        return parquet_table(tree, list, request, labelled).map_err(in_archive(list));
     }
     let text = text_of(tree, list)?;
     let refused = |what: &str| Err((0, what.to_owned()));
@@ -386,6 +393,7 @@ pub(super) fn table(
         _ if text.starts_with(b"PK\x03\x04") => {
             refused("it is a spreadsheet or a zip file: save it as `CSV UTF-8`, or unpack it")
         }
+        "jsonl" if labelled => text::limit_lines(&text).and_then(|()| json::read(&text, MAX_FILES)),
         "json" | "jsonl" => json::read(&text, if labelled { MAX_FILES } else { usize::MAX }),
         _ => text::read(&text, labelled),
     };

@@ -32,11 +32,12 @@ pub(crate) enum Separator {
 
 impl Separator {
     /// Those that are tried if the detected one gives no path of a file, each with its effect on a line.
-    pub(crate) const OTHERS: [(Self, &str); 6] = [
+    pub(crate) const OTHERS: [(Self, &str); 7] = [
         (Self::Byte(b'\t'), "split at tabs"),
         (Self::Byte(b';'), "split at semicolons"),
         (Self::Byte(b','), "split at commas"),
         (Self::Byte(b'|'), "split at `|`"),
+        (Self::Byte(b':'), "split at colons"),
         (Self::None, "not split"),
         (Self::SpaceAfterWord, "split at the first space"),
     ];
@@ -44,16 +45,8 @@ impl Separator {
 
 /// Parses a delimited list. Unless it is `labelled`, a line such as `01 beach.jpg` is one path.
 pub(crate) fn read(text: &[u8], labelled: bool) -> Result<Table, LineError> {
-    if labelled && text.len() > 2 * MAX_FILES {
-        let lines = text.split(|byte| matches!(byte, b'\n' | b'\r'));
-        // One line may be the header.
-        if lines
-            .filter(|line| !line.is_empty())
-            .nth(MAX_FILES + 1)
-            .is_some()
-        {
-            return Err(too_many_rows());
-        }
+    if labelled {
+        limit_lines(text)?;
     }
     read_with(text, separator(text, labelled))
 }
@@ -89,7 +82,18 @@ pub(crate) fn read_with(text: &[u8], separator: Separator) -> Result<Table, Line
     })
 }
 
-pub(super) fn too_many_rows() -> LineError {
+/// Refuses a `text` with more lines than a run can have images, before anything parses them.
+pub(crate) fn limit_lines(text: &[u8]) -> Result<(), LineError> {
+    let lines = text.split(|byte| matches!(byte, b'\n' | b'\r'));
+    let mut lines = lines.filter(|line| !line.is_empty());
+    // One line may be the header.
+    match text.len() > 2 * MAX_FILES && lines.nth(MAX_FILES + 1).is_some() {
+        true => Err(too_many_rows()),
+        false => Ok(()),
+    }
+}
+
+pub(crate) fn too_many_rows() -> LineError {
     (0, format!("too many rows; a run can have {MAX_FILES}"))
 }
 

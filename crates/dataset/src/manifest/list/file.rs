@@ -9,7 +9,7 @@ use protocol::warning::{Warning, WarningKind};
 
 use super::choice::Role;
 use super::locate::{self, Finder, Located, any_found};
-use super::purity::purities;
+use super::purity::associations;
 use super::{per_label, urls};
 use crate::archive::ArchiveError;
 use crate::archive::parquet::Parquet;
@@ -207,7 +207,7 @@ impl List {
         let may_be_class =
             |(name, _): &(&str, &str)| name.contains(char::is_alphabetic) && !is_storage(name);
         let disagree =
-            pairs.iter().all(may_be_class) && purities(&pairs).iter().all(|purity| *purity < 0.75);
+            pairs.iter().all(may_be_class) && associations(&pairs).iter().all(|share| *share < 0.5);
         let (folder, _) = pairs.first().filter(|_| disagree)?;
         let column = printable(&quoted(&excerpt(&self.reading.label_columns.concat())));
         let folder = printable(&excerpt(folder));

@@ -452,5 +452,6 @@ fn lists_divide_class_folders_only_if_they_define_one_split() {
     let of_other_data = folders()
         .with("train.txt", "x/a/1.jpg\n")
         .with("test.txt", "x/a/2.jpg\n");
-    assert_eq!(of_other_data.data("images").manifest().notes, [""; 0]);
+    of_other_data.assert_lists("images", undivided);
+    of_other_data.assert_says("images", &["test.txt seems to hold a split"]);
 }

@@ -14,6 +14,7 @@ fn notes(dir: &Folder, arguments: &str) -> String {
 fn a_separator_that_gives_no_file_yields_to_one_that_does() {
     for (text, name) in [
         ("path|label\nx/1.jpg|a\nx/2.jpg|b\n", "`|`"),
+        ("x/1.jpg: a\nx/2.jpg: b\n", "colons"),
         ("a x/1.jpg\nb x/2.jpg\n", "the first space"),
     ] {
         let dir = tree("x/1.jpg x/2.jpg").with("l.txt", text);
@@ -74,6 +75,8 @@ fn a_split_that_is_not_used_is_named() {
             r#"{"train": ["p/1", "q/3"], "test": ["p/2", "q/4"]}"#,
         ),
         ("test.json", r#"["p/2.jpg", "q/4.jpg"]"#),
+        ("test.list", "/home/ann/p/2.jpg\n/home/ann/q/4.jpg\n"),
+        ("splits/first/val.yaml", "- 2.jpg\n- 4.jpg\n"),
     ] {
         let dir = tree(FILES).with(name, text);
         dir.assert_says("images", &[name, "seems to hold a split"]);
@@ -82,4 +85,36 @@ fn a_split_that_is_not_used_is_named() {
     }
     let dir = tree(FILES).with("notes.txt", "We test on 7.jpg and train on 1.jpg.");
     assert_eq!(notes(&dir, "images"), "");
+}
+
+#[test]
+fn any_other_file_that_says_something_about_most_images_is_named() {
+    for (name, text) in [
+        ("a.csv", "image,p1,p2\n1.jpg,0,1\n2.jpg,1,0\n3.jpg,0,1\n"),
+        ("a.json", r#"{"1.jpg": "a", "2.jpg": "b", "3.jpg": "a"}"#),
+    ] {
+        let dir = tree(FILES).with(name, text);
+        dir.assert_says("images", &[name, "describes the images"]);
+        dir.write("l.csv", format!("path,label{CROSSING}"));
+        assert_eq!(notes(&dir, "l.csv"), "");
+    }
+    assert_eq!(
+        notes(
+            &tree(FILES).with("all.txt", "1.jpg\n2.jpg\n3.jpg\n4.jpg\n"),
+            "images"
+        ),
+        ""
+    );
+}
+
+#[test]
+fn a_column_with_one_common_value_does_not_pass_for_the_folders() {
+    let files = Vec::from_iter((0..12).map(|at| format!("{}/{at}.jpg", ["p", "q"][at % 2])));
+    let rows = (files.iter().enumerate())
+        .map(|(at, file)| format!("{file},{}\n", if at < 2 { "own" } else { "free" }));
+    let dir = tree(&files.join(" ")).with(
+        "l.csv",
+        format!("path,licence\n{}", String::from_iter(rows)),
+    );
+    dir.assert_says("l.csv", &["values of licence"]);
 }

@@ -39,3 +39,16 @@ fn jobs_with_a_multilayer_head_pass() {
         (5455, &["--folds=2", "--head=multilayer"]),
     ]);
 }
+
+mod slow {
+    use super::assert_pass;
+
+    #[test]
+    fn jobs_with_a_flapping_link_a_black_hole_or_a_rotated_token_pass() {
+        assert_pass(&[
+            (195, &["flapping link"]),
+            (42, &["black hole"]),
+            (3, &["rotated token"]),
+        ]);
+    }
+}

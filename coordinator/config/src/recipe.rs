@@ -159,7 +159,7 @@ fn auto(config: &mut RunConfig, weights: &InitialWeights, only_probes: bool) {
     regularize(config);
     let model = config.training.model;
     config.training.batch_norm = BatchNorm::Ghost;
-    // A head that is fitted with BatchNorm's pretrained statistics does not suit those of a batch.
+    // The rates and the order of the candidates were chosen with random heads for the models with BatchNorm.
     if !weights.is_untrained && !model.has_batch_norm() {
         config.training.head = Head::Soft;
     }

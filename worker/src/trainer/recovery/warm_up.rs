@@ -37,6 +37,8 @@ impl WarmUp {
             tracing::debug!(%reason, "the warm-up failed: the first step will take longer");
         }
         if let (true, Some(device)) = (has_peers, context.compute.gpu()) {
+            // NCCL cannot use the memory that libtorch has kept. A failing GPU is reported at the rendezvous.
+            let _ = context.compute.empty_cache();
             context.activity.renew();
             if let Err(reason) = connect_alone(device) {
                 tracing::debug!(%reason, "the NCCL warm-up failed: the first rendezvous will take longer");
@@ -52,9 +54,9 @@ impl WarmUp {
         for kind in [kind_of(context.compute.precision(settings)), Kind::Float] {
             policy.kernels.of_gpu(kind);
         }
-        // A GPU loads other kernels for each batch size.
+        // A GPU loads other kernels for each batch size. cuDNN's search is left to the first step, which gets more time.
         let samples = match settings.micro_batch {
-            _ if !policy.is_asynchronous => 1,
+            _ if !policy.is_asynchronous || policy.searches_convolutions => 1,
             MicroBatch::Auto => settings.slice,
             MicroBatch::Samples(most) => settings.slice.min(most),
         };
@@ -105,7 +107,7 @@ fn connect_alone(device: u32) -> Result<(), c10d::Error> {
 fn compute(replica: &mut Replica, shape: [i64; 4], precision: Precision) -> Result<(), TrainError> {
     let before = replica.precision();
     replica.compute_in(precision);
-    replica.expect_shapes(true);
+    replica.expect_shapes(false);
     let options = (replica.image_kind(), replica.device());
     let images = Tensor::f_zeros(shape, options).map_err(internal)?;
     let inputs = replica.forward_frozen(&images.permute([0, 3, 1, 2]))?;

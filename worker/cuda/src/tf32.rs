@@ -9,6 +9,8 @@ const PRODUCTS: bool = true;
 /// Allows or forbids TF32 in convolutions, and in the products of a [`Tf32Products`] scope. It is allowed at first.
 pub fn allow_tf32(allowed: bool) {
     shim_cuda_use_tf32(CONVOLUTIONS, allowed);
+    // With TORCH_ALLOW_TF32_CUBLAS_OVERRIDE, libtorch starts with TF32 in all products.
+    shim_cuda_use_tf32(PRODUCTS, false);
 }
 
 /// A scope in which matrix products round as convolutions do. Outside it they keep all bits, which solvers need.
@@ -40,6 +42,7 @@ mod tests {
     fn products_follow_the_convolutions_only_within_a_scope() {
         assert!(shim_cuda_uses_tf32(CONVOLUTIONS));
         for allowed in [false, true] {
+            shim_cuda_use_tf32(PRODUCTS, true);
             allow_tf32(allowed);
             let outer = Tf32Products::enter();
             drop(Tf32Products::enter());

@@ -33,8 +33,9 @@ pub(super) fn runs_every_phase(ended: &Ended) -> Result<()> {
         let is_announced = read(directory.join("warnings.json")).contains("unreached_phase");
         for (flag, first) in settings.phases() {
             let has_no_time = end["reason"] == "max_time" || first > settings.number("epochs");
-            // After a linear probe, a warmup shrinks to fit into the time limit.
-            let shrinks = flag == "--warmup-epochs" && settings.text("head") == "probe";
+            // After a linear probe, a warmup shrinks to fit into the time limit. The recipes' single epoch gets no warning.
+            let shrinks = flag == "--warmup-epochs"
+                && (settings.text("head") == "probe" || settings.number("warmup-epochs") == 1);
             ensure!(
                 trained.is_empty()
                     || trained.len() >= first

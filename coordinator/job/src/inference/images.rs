@@ -53,8 +53,11 @@ impl ImageArgs {
         for output in outputs {
             let destination = Destination::at(output);
             destination.protect_images(images.files.iter());
-            // The Python package passes paths in a list of its own, in a private cache directory.
-            let is_users = |path: &&PathBuf| path.parent() != Some(&RunConfig::cache_dir());
+            // The Python package passes paths in a list of its own, in a temporary folder that is also its cache directory.
+            let is_users = |path: &&PathBuf| {
+                !path.starts_with(std::env::temp_dir())
+                    || path.parent() != Some(&RunConfig::cache_dir())
+            };
             let lists = self
                 .paths
                 .iter()

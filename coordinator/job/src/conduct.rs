@@ -461,7 +461,7 @@ impl Conductor {
             ended = judged.map_err(Failure::internal).flatten().and(ended);
         }
         let sent = self.finish_tracking().await;
-        // A job without resources had already ended, so sending was all that the command had to do.
+        // If the job has started no servers, its run had ended before, and the upload to MLflow decides the exit code.
         if self.resources.is_none() && matches!(ended, Ok(ExitCode::Success)) {
             ended = Ok(sent);
         }

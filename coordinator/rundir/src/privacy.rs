@@ -26,7 +26,7 @@ const SEARCH: u32 = 0o111;
 const SAMPLE: usize = 64;
 /// The most folders of a data set whose entries are read.
 const FOLDERS: usize = 64;
-/// The most folders of a list's images whose permissions are read.
+/// The maximum number of folders from each of which one further image's permissions are read.
 const LISTED_FOLDERS: usize = 1000;
 
 /// The place to which a command writes. Each of its methods makes all files that this process creates from then on no

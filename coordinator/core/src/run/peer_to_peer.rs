@@ -53,7 +53,7 @@ impl Run {
             }
         }
         if !restarts.workers.is_empty() {
-            // The groups that have broken may work without the feature.
+            // The groups that have broken may work once NCCL does without the feature.
             self.broken_groups = BrokenGroups::default();
         }
         self.release_draining();

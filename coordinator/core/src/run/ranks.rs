@@ -134,7 +134,7 @@ impl Run {
         guilty.map(|member| member.blame = Blame::Untested).count() > 0
     }
 
-    /// Tells the user that the latest of several groups has broken on `host`, and which workers the next one lacks.
+    /// Tells the user that the latest of several groups has broken on `host`, and which hosts the next one leaves out.
     pub(super) fn report_broken_groups(&mut self, host: String, loss: &Loss) {
         let groups = self.failures.broken_groups();
         let mut warning = format!("{groups} process groups in a row broke (last failure: {loss})");

@@ -238,7 +238,7 @@ fn on_machines(seed: u64, workers: usize, min_workers: usize) -> Option<Cluster>
     Some(Cluster::of(seed, scenario, false))
 }
 
-/// Random links pass only small packets, from the start or during the run. The cluster checks that the run does not fail.
+/// Network links between randomly chosen machines drop large packets, as with a wrong MTU. `play` checks that the run succeeds.
 #[test]
 fn a_run_finds_a_healthy_group_although_the_broken_links_pass_their_check() {
     let mut lacking_several = 0;
@@ -270,7 +270,7 @@ fn a_run_finds_a_healthy_group_although_the_broken_links_pass_their_check() {
     assert!(lacking_several > 30, "{lacking_several}");
 }
 
-/// Random links break for good, before the start or during the run.
+/// Network links between randomly chosen machines fail permanently, before or during training.
 #[test]
 fn the_largest_group_that_is_connected_completes_the_run() {
     let mut smaller_groups = 0;

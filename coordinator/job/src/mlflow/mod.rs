@@ -80,7 +80,7 @@ impl Tracker {
     }
 
     /// Waits for the last pass until the job wants to `give_up`, and says how it has ended. Returns the exit code
-    /// of a command that had nothing else to do.
+    /// for a command that only uploads a finished run to MLflow.
     pub(crate) async fn finish(
         self,
         give_up: impl Future<Output = ()>,

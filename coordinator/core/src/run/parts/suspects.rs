@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use itertools::Itertools;
 
-/// The most sets of one size that are tried, unless there are more machines than that.
+/// The maximum number of process groups that are tried for each number of machines left out. A larger cluster gets one
+/// trial per machine.
 const MAX_SETS: usize = 32;
 
 /// The address with which a machine's workers reach the others, if they have one.

@@ -20,9 +20,9 @@ use crate::manifest::{Layout, ListingRequest, Manifest, Part, Purpose, trains};
 
 /// The number of bytes that are read of each file.
 const START: usize = 64 << 10;
-/// The most subfolders of one folder that are searched.
+/// The maximum number of subfolders of one folder that are searched for annotation files.
 const MOST_SUBFOLDERS: usize = 16;
-/// The most files that are named.
+/// The maximum number of unused annotation files that get a note on the console.
 const MOST_NOTES: usize = 4;
 /// Parts of the names of files that may mention every image, but have neither labels nor a split.
 const UNRELATED: [&str; 6] = ["licen", "readme", "credit", "checksum", "md5", "sha256"];
@@ -35,9 +35,9 @@ struct Claims {
     /// Each name, with the set that the file has last mentioned before it or in its line.
     sets: Vec<(String, Part)>,
     labels: Vec<(String, String)>,
-    /// The words that may be names, unless it has a column of labels.
+    /// The words that may be file names of images. It is empty if the file has a label column.
     mentioned: Vec<String>,
-    /// The number of all its words.
+    /// The number of words in the file, or 0 if it has a label column.
     words: usize,
     /// Whether the file goes on.
     is_cut: bool,
@@ -74,7 +74,7 @@ pub(in crate::manifest) fn name(
     let files = Vec::from_iter(files.filter_map(|file| {
         let mut claims = Claims::of(tree, &file)?;
         claims.sets.retain(|_| may_divide);
-        // Whoever names a list has chosen it over the others.
+        // If --data is an annotation file, the user has already chosen it over the others in its folder.
         claims.mentioned.retain(|_| may_divide && may_label);
         claims.labels.retain(|_| may_label);
         (claims.names().count() > 0).then_some((file, claims))
@@ -191,7 +191,7 @@ impl Claims {
         }
         let names = self.mentioned.iter();
         let named = HashSet::<usize>::from_iter(names.filter_map(|name| image(name))).len();
-        // A file with little but the names says nothing about their images.
+        // With fewer than two words per image, the file only lists file names, and has neither labels nor a split.
         (are_many(named) && self.words >= 2 * named)
             .then(|| format!("{file} describes the images, but is not used, so any labels or split in it do not count"))
     }
